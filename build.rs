@@ -64,7 +64,8 @@ fn gateway_schema(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
     let mut needed = Vec::new();
     for service in pool.services().filter(|found| CLIENT_API.contains(&found.package_name())) {
         for method in service.methods() {
-            let (input, output) = (method.input(), method.output());
+            let input = method.input();
+            let output = method.output();
             writeln!(
                 text,
                 "Method {{ path: \"/{}/{}\", input: &{}, output: &{}, takes_many: {}, gives_many: {} }},",

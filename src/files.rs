@@ -170,7 +170,8 @@ mod tests {
     #[test]
     fn every_change_of_a_file_changes_its_stamp() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, next) = (dir.path().join("a"), dir.path().join("b"));
+        let file = dir.path().join("a");
+        let next = dir.path().join("b");
         let stamp = || Stamp::take([&file]);
         let mut stamps = vec![stamp()];
         fs::write(&file, "one").unwrap();
@@ -204,7 +205,8 @@ mod tests {
     #[test]
     fn a_failed_rename_names_its_target_and_keeps_the_temporary_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, temporary) = (dir.path().join("a"), dir.path().join("a.tmp"));
+        let path = dir.path().join("a");
+        let temporary = dir.path().join("a.tmp");
         fs::create_dir(&path).unwrap();
         let access = Access::Masked(0o600);
         let files = [Replacement { path: &path, temporary, contents: b"new", access }];

@@ -17,7 +17,8 @@ impl Cores {
     /// Reserves one core: this thread, and threads and processes started by it, no longer run
     /// there.
     pub(crate) fn set_aside() -> Result<Self, Error> {
-        let (mut proxy, mut others) = (CpuSet::new(), sched_getaffinity(None)?);
+        let mut proxy = CpuSet::new();
+        let mut others = sched_getaffinity(None)?;
         let first = (0..CpuSet::MAX_CPU).find(|core| others.is_set(*core));
         let core = first.filter(|_| others.count() > 1).ok_or("--proxy-apart needs two cores")?;
         proxy.set(core);

@@ -36,7 +36,8 @@ impl Feature {
                 format!("{METRICS_FLAG}{}", free_addresses(1)?.remove(0)),
             ],
             Self::Encryption => {
-                let (path, key) = (home.join("master.key"), [0; 32].map(|_: u8| fastrand::u8(..)));
+                let path = home.join("master.key");
+                let key = [0; 32].map(|_: u8| fastrand::u8(..));
                 let mut file =
                     File::options().write(true).create_new(true).mode(0o600).open(&path)?;
                 writeln!(file, "{}", STANDARD.encode(key))?;
@@ -48,7 +49,8 @@ impl Feature {
 
 /// The value of a metric without labels, from a plain HTTP listener.
 pub(crate) fn metric(address: &str, name: &str) -> Result<f64, Error> {
-    let (mut socket, mut response) = (TcpStream::connect(address)?, String::new());
+    let mut socket = TcpStream::connect(address)?;
+    let mut response = String::new();
     let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes())?;
     socket.read_to_string(&mut response)?;

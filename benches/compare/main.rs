@@ -76,7 +76,8 @@ async fn compare(options: &Options, cores: Option<&Cores>) -> Result<(), Error> 
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let rivals: Vec<Program> =
         options.references.iter().map(|dir| Program::rival(dir)).collect::<Result<_, _>>()?;
-    let (floor, plan) = (Program::floor()?, plan(options)?);
+    let floor = Program::floor()?;
+    let plan = plan(options)?;
     let ours = Program::ours(options.ours.as_deref(), None);
     let also = options.also.as_deref().map(|dir| Program::ours(Some(dir), None));
     if let Some(also) = &also
@@ -115,7 +116,8 @@ async fn compare(options: &Options, cores: Option<&Cores>) -> Result<(), Error> 
                 Baseline::Without => vec![&without, &with],
                 Baseline::Nothing => vec![&ours],
             };
-            let (known, start) = (results.rows.len(), Instant::now());
+            let known = results.rows.len();
+            let start = Instant::now();
             bench.alternate(workload, &programs, &mut results).await;
             results.rows[known..].iter().for_each(table::print);
             println!("{} took {:.0?}\n", workload.name, start.elapsed());
@@ -164,7 +166,8 @@ impl Bench<'_> {
     async fn alternate(&self, workload: &Workload, programs: &[&Program], results: &mut Results) {
         // Plaintext gets a single round, unless `--plain` selected it alone.
         let once = workload.once || (self.options.tls && self.identity.is_plain());
-        let (also, last) = (self.also.filter(|_| workload.both_builds), programs.len() - 1);
+        let also = self.also.filter(|_| workload.both_builds);
+        let last = programs.len() - 1;
         let of_rival: &[&str] = if also.is_some() { &["", ALSO] } else { &[""] };
         let mut turns: Vec<_> =
             (0..last).map(|column| (column, programs[column], of_rival)).collect();

@@ -48,9 +48,11 @@ impl Starting {
 
     /// Waits until the member logs its client address.
     pub(crate) fn serving(mut self) -> Result<Member, Error> {
-        let (log, (sender, receiver)) = (self.log, mpsc::channel());
+        let log = self.log;
+        let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
-            let (mut lines, mut logged) = (log.lines().map_while(Result::ok), Vec::new());
+            let mut lines = log.lines().map_while(Result::ok);
+            let mut logged = Vec::new();
             let address = lines.find_map(|line| {
                 let address = serving_address(&line);
                 logged.push(line);
@@ -68,9 +70,11 @@ impl Starting {
 
     /// Waits until the member logs a line that contains `text`.
     pub(crate) fn logged(self, text: &'static str) -> Result<Self, Error> {
-        let (Self { member, mut log }, (sender, receiver)) = (self, mpsc::channel());
+        let Self { member, mut log } = self;
+        let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
-            let (mut lines, mut last) = ((&mut log).lines().map_while(Result::ok), String::new());
+            let mut lines = (&mut log).lines().map_while(Result::ok);
+            let mut last = String::new();
             let is_found = lines.any(|line| {
                 last = line;
                 last.contains(text)

@@ -201,7 +201,8 @@ impl Options {
     }
 
     pub(crate) fn read(mut arguments: impl Iterator<Item = String>) -> Result<Self, String> {
-        let (mut options, mut sets) = (Self::new(), None);
+        let mut options = Self::new();
+        let mut sets = None;
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().ok_or(format!("{argument} needs a value\n{USAGE}"));
             match argument.as_str() {
@@ -265,7 +266,8 @@ impl Options {
                 let [one, three] = list(&value()?, number::<u64>)?[..] else {
                     return Err(format!("--record-keys needs two numbers\n{USAGE}"));
                 };
-                (self.scale.record_keys, self.scale.record_cluster_keys) = (one, three);
+                self.scale.record_keys = one;
+                self.scale.record_cluster_keys = three;
             }
             "--steps" => self.steps = Some(list(&value()?, str::parse::<Action>)?),
             "--compare-large" => self.compare_large = true,
@@ -281,14 +283,16 @@ impl Options {
     }
 
     fn shorten(&mut self) {
-        (self.brief, self.plain) = (true, false);
+        self.brief = true;
+        self.plain = false;
         self.scale.keys = vec![500_000];
         self.scale.warm_up = Duration::from_millis(300);
         self.scale.length = Duration::from_secs(1);
     }
 
     fn select_figures(&mut self) {
-        (self.figures, self.plain) = (true, false);
+        self.figures = true;
+        self.plain = false;
         self.sets = SECTIONS.map(|(set, ..)| set).to_vec();
         self.scale = Scale {
             keys: vec![500_000],

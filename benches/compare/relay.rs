@@ -84,7 +84,8 @@ pub(crate) fn round_trip() -> Result<Duration, Error> {
     far.set_nodelay(true)?;
     let mut times = Vec::new();
     for _ in 0..PINGS {
-        let (start, mut byte) = (Instant::now(), [0]);
+        let start = Instant::now();
+        let mut byte = [0];
         near.write_all(&byte)?;
         far.read_exact(&mut byte)?;
         far.write_all(&byte)?;

@@ -76,7 +76,8 @@ impl Server {
             Layout::Growing => (free_addresses(1)?, identity.scheme()),
             Layout::Three | Layout::Distant => (free_addresses(3)?, identity.scheme()),
         };
-        let (mut relays, mut peer_urls) = (Vec::new(), Vec::new());
+        let mut relays = Vec::new();
+        let mut peer_urls = Vec::new();
         for peer in &peers {
             let mut address: SocketAddr = peer.parse()?;
             if layout == Layout::Distant {
@@ -176,8 +177,10 @@ impl Server {
             format!("--endpoints={}://{}", identity.scheme(), cluster.address()?),
         ]);
         let proxy = Starting::new(program, dir.path().to_owned(), flags)?.serving()?;
-        let (program, cluster) = (program.clone(), Some(Box::new(cluster)));
-        let (members, peer_urls) = (vec![proxy], Vec::new());
+        let program = program.clone();
+        let cluster = Some(Box::new(cluster));
+        let members = vec![proxy];
+        let peer_urls = Vec::new();
         Ok(Self { program, members, peer_urls, _relays: Vec::new(), _cluster: cluster, dir })
     }
 
@@ -376,7 +379,8 @@ impl Server {
     /// Waits for flushes and merges to end, up to [`MAX_IDLE_WAIT`]. Memory takes longer to
     /// [settle](Self::settle).
     pub(crate) async fn idle(&self) -> Result<(), Error> {
-        let (start, members) = (Instant::now(), u32::try_from(self.members.len())?);
+        let start = Instant::now();
+        let members = u32::try_from(self.members.len())?;
         let idle = IDLE_WINDOW / 5 * members;
         loop {
             let before = self.usage()?.cpu;

@@ -60,7 +60,8 @@ mod tests {
         for (level, [own, target, older]) in
             [(Level::V3_5, ["3.5", "3.4", "3.3"]), (Level::V3_7, ["3.7", "3.6", "3.5"])]
         {
-            let (normal, downgrading) = (("3.5.0", level), ("3.4.0", level));
+            let normal = ("3.5.0", level);
+            let downgrading = ("3.4.0", level);
             assert_eq!(decide_at(Validate, target, normal), Ok(None));
             assert_eq!(decide_at(Enable, target, normal), Ok(Some("3.4.0".into())));
             assert_eq!(decide_at(Enable, own, normal), Err(DowngradeError::Target));

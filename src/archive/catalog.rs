@@ -72,7 +72,8 @@ impl Catalog {
             let snapshots = snapshots(store, id).await?;
             let segments = segments(store, id, &folders(store, id).await?, &mut damage).await?;
             if !snapshots.is_empty() || !segments.is_empty() || reported.is_some() {
-                let (written, is_live) = (reported.max(ended), is_running && reported.is_some());
+                let written = reported.max(ended);
+                let is_live = is_running && reported.is_some();
                 timelines.push(Timeline { id, snapshots, segments, written, is_live, end });
             }
         }

@@ -60,7 +60,8 @@ impl Timeline {
                 Some(last) => {
                     last.from.revision = last.from.revision.min(span.from.revision);
                     if span.to >= last.to {
-                        (last.to, last.gap) = (span.to, span.gap);
+                        last.to = span.to;
+                        last.gap = span.gap;
                     }
                 }
                 None => spans.push(span),
@@ -81,7 +82,8 @@ impl Catalog {
 }
 
 fn is_consecutive(one: &Listed<SegmentName>, next: &Listed<SegmentName>) -> bool {
-    let (one, next) = (&one.name, &next.name);
+    let one = &one.name;
+    let next = &next.name;
     one.folder.run == next.folder.run
         && one.sequence.checked_add(1) == Some(next.sequence)
         && one.last == next.after
@@ -102,7 +104,8 @@ impl<'a> Candidate<'a> {
     fn new(stretch: Stretch<'a>, at: Position) -> Option<Self> {
         let index =
             stretch.partition_point(|it| it.name.last <= at.revision && it.name.time <= at.time);
-        let (first, next) = (&stretch.first()?.name, &stretch.get(index)?.name);
+        let first = &stretch.first()?.name;
+        let next = &stretch.get(index)?.name;
         Some(Self { stretch, first, next, index })
     }
 
@@ -166,7 +169,8 @@ impl<'a> Chain<'a> {
 
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (first, last) = (self.from.revision.saturating_add(1), self.to.revision);
+        let first = self.from.revision.saturating_add(1);
+        let last = self.to.revision;
         match last.cmp(&first) {
             std::cmp::Ordering::Greater => write!(f, "revisions {first} to {last} are missing")?,
             std::cmp::Ordering::Equal => write!(f, "revision {first} is missing")?,
@@ -181,7 +185,8 @@ impl fmt::Display for Gap {
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { from, to, .. } = self;
-        let (began, ended) = (display(from.time), display(to.time));
+        let began = display(from.time);
+        let ended = display(to.time);
         write!(f, "revisions {} to {} ({began} to {ended})", from.revision, to.revision)
     }
 }

@@ -152,7 +152,8 @@ pub(super) async fn fetch(
     for merged in Listing::read(store, timeline, first.folder).await?.merged {
         let positions: HashMap<u64, _> =
             merged.parts.iter().map(|(name, range)| (name.sequence, range)).collect();
-        let (mut missing, mut ranges) = (Vec::new(), Vec::new());
+        let mut missing = Vec::new();
+        let mut ranges = Vec::new();
         for (name, slot) in names.iter().zip(&mut found).filter(|(_, slot)| slot.is_none()) {
             if let Some(&range) = positions.get(&name.sequence) {
                 missing.push(slot);

@@ -41,7 +41,8 @@ fn encode(revisions: &[i64]) -> Vec<u8> {
         Record { time: 1, kind: Some(Kind::Revision(Revision { events })), ..Record::default() }
     });
     let SegmentName { folder: Folder { run, .. }, sequence, after, last, .. } = NAME;
-    let (timeline, records) = (TIMELINE.to_string(), records.collect());
+    let timeline = TIMELINE.to_string();
+    let records = records.collect();
     Segment { timeline, run, sequence, after, last, records }.encode_to_vec()
 }
 

@@ -68,9 +68,12 @@ pub async fn keys_at(
     point: &Point,
     range: &KeyRange,
 ) -> Result<BTreeMap<Bytes, KeyValue>, ArchiveError> {
-    let (name, revision, range) = (point.timeline.to_string(), point.revision, range.clone());
+    let name = point.timeline.to_string();
+    let revision = point.revision;
+    let range = range.clone();
     Job::run(source, Arc::default(), drop, move |job| {
-        let (catalog, target) = (job.catalog()?, Target::Revision(revision));
+        let catalog = job.catalog()?;
+        let target = Target::Revision(revision);
         let timeline = catalog.select(Some(&name), target)?;
         let scratch = || scratch_file(&job.source.scratch);
         let (chain, contents) = download_base(job, timeline, (target, revision), scratch)?;

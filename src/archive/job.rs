@@ -68,7 +68,8 @@ impl Job {
         report: impl Fn(Step) + Send + Sync + 'static,
         work: impl FnOnce(&Self) -> Result<R, ArchiveError> + Send + 'static,
     ) -> Result<R, ArchiveError> {
-        let (source, report) = (source.clone(), Box::new(report));
+        let source = source.clone();
+        let report = Box::new(report);
         let job = Self { source, runtime: Handle::current(), stop, report };
         match tokio::task::spawn_blocking(move || work(&job)).await {
             Ok(done) => done,
@@ -118,7 +119,8 @@ impl Job {
         name: SnapshotName,
         file: ScratchFile,
     ) -> Result<Contents, ArchiveError> {
-        let (object, Source { store, identities, .. }) = (name.path(timeline), &self.source);
+        let object = name.path(timeline);
+        let Source { store, identities, .. } = &self.source;
         let progress = |bytes, all| self.report(Step::Downloads { bytes, all });
         self.wait(store.download(&object, &file, identities, progress))?;
         let path = Path::new("the snapshot");
@@ -182,7 +184,8 @@ impl Segments<'_> {
             let count = self.waiting.iter().take_while(fits).count();
             let batch: Vec<_> = self.waiting.drain(..count).collect();
             let names: Vec<_> = batch.iter().map(|segment| segment.name).collect();
-            let (store, timeline) = (self.job.source.store.clone(), self.timeline);
+            let store = self.job.source.store.clone();
+            let timeline = self.timeline;
             let (done, download) = oneshot::channel();
             // Sending fails only if the batch is no longer wanted.
             let task =

@@ -72,7 +72,8 @@ fn search_timeline(
     let start = start.into_iter().chain(base.filter(|_| before.is_empty())).min().unwrap_or(0);
     segments.retain(|it| it.name.after < it.name.last);
 
-    let (mut reached, mut skipped) = (start, Vec::new());
+    let mut reached = start;
+    let mut skipped = Vec::new();
     let missing = |after: i64, last: i64| format!("revisions {} to {last} are missing", after + 1);
     for (name, records) in job.segments(id, segments) {
         skipped.extend((name.after > reached).then(|| missing(reached, name.after)));
@@ -85,7 +86,8 @@ fn search_timeline(
         };
         for Record { time, late, kind, .. } in records {
             let Some(Kind::Revision(record)) = kind else { continue };
-            let (revision, time) = (number(&record), Time(time));
+            let revision = number(&record);
+            let time = Time(time);
             let is_wanted = |event: &&Event| {
                 revision > reached
                     && time >= query.since

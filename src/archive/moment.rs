@@ -25,7 +25,8 @@ pub fn display(time: Time) -> String {
 
 /// Formats a length of time by its two largest units, as `90d`, `1d12h` or `5m3s`.
 pub fn display_length(length: Duration) -> String {
-    let (mut rest, mut text) = (length.as_secs(), String::new());
+    let mut rest = length.as_secs();
+    let mut text = String::new();
     let units = [(86_400, 'd'), (3600, 'h'), (60, 'm'), (1, 's')];
     for (seconds, unit) in units.into_iter().filter(|(unit, _)| *unit <= length.as_secs()).take(2) {
         text.extend((rest >= seconds).then(|| format!("{}{unit}", rest / seconds)));

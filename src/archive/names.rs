@@ -71,7 +71,8 @@ pub struct TimelineId {
 impl TimelineId {
     pub fn parse(text: &str) -> Option<Self> {
         let [began, cluster, nonce] = fields(text)?;
-        let (cluster, nonce) = (hex(cluster)?, hex(nonce)?.try_into().ok()?);
+        let cluster = hex(cluster)?;
+        let nonce = hex(nonce)?.try_into().ok()?;
         let id = Self { began: Time::parse(began)?, cluster, nonce };
         (id.to_string() == text).then_some(id)
     }
@@ -115,7 +116,8 @@ impl SnapshotName {
     }
 
     pub fn path(&self, timeline: TimelineId) -> String {
-        let (folder, suffix) = (timeline.snapshots(), suffix(self.is_encrypted));
+        let folder = timeline.snapshots();
+        let suffix = suffix(self.is_encrypted);
         format!("{folder}/{:012}-{}.db{suffix}", self.revision, self.time)
     }
 }
@@ -193,7 +195,8 @@ impl SegmentName {
 impl fmt::Display for SegmentName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { sequence, after, last, time, term, digest, last_digest, .. } = self;
-        let (late, suffix) = (if self.is_late { LATE } else { "" }, suffix(self.is_encrypted));
+        let late = if self.is_late { LATE } else { "" };
+        let suffix = suffix(self.is_encrypted);
         write!(
             f,
             "{sequence:010}-{after}-{last}-{time}-{term}-{digest:08x}-{last_digest:08x}{late}{suffix}"
@@ -309,15 +312,13 @@ mod tests {
         assert_eq!(SnapshotName::parse(name), Some(snapshot));
         assert_eq!(SnapshotName::parse(&format!("{name}#1")), None);
 
-        let (folder, name) = (
-            "20261226T140500.007Z-00000000000000ff",
-            "0000000003-42-45-20261226T140500.007Z-2-0000000a-0000000b.zst",
-        );
+        let folder = "20261226T140500.007Z-00000000000000ff";
+        let name = "0000000003-42-45-20261226T140500.007Z-2-0000000a-0000000b.zst";
         let segment = SegmentName::parse(Folder::parse(folder).unwrap(), name).unwrap();
         assert_eq!((segment.sequence, segment.after, segment.last, segment.term), (3, 42, 45, 2));
         assert_eq!(segment.path(timeline), format!("{top}/changes/{folder}/{name}"));
-        let (late, name) =
-            (SegmentName { is_late: true, ..segment }, name.replace(".zst", "-late.zst"));
+        let late = SegmentName { is_late: true, ..segment };
+        let name = name.replace(".zst", "-late.zst");
         assert_eq!(SegmentName::parse(segment.folder, &name), Some(late));
         assert!(late.path(timeline).ends_with(&name));
     }

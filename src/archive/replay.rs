@@ -117,9 +117,11 @@ impl<'a> Replay<'a> {
     ) -> Result<Self, ArchiveError> {
         let count = chain.segments().position(|segment| limit.ends_in(&segment.name));
         let segments = chain.segments().take(count.map_or(usize::MAX, |count| count + 1));
-        let (base, at) = (chain.base, Revision::new(contents.compactions()?.0.max(1), 0));
+        let base = chain.base;
+        let at = Revision::new(contents.compactions()?.0.max(1), 0);
         let leases = || metadata.leases.iter().map(|lease| (lease.id.0, lease.ttl));
-        let (leases, ttls) = (leases().collect(), leases().collect());
+        let ttls = leases().collect();
+        let leases = leases().collect();
         Ok(Self {
             job,
             base,
@@ -187,7 +189,10 @@ impl<'a> Replay<'a> {
         let reached = self.at.main;
         let is_complete = self.limit.target == Target::Revision(reached);
         match records {
-            Ok(records) => (self.records, self.known) = (records.into_iter(), reached),
+            Ok(records) => {
+                self.records = records.into_iter();
+                self.known = reached;
+            }
             Err(error @ ArchiveError::Damaged { .. }) if is_complete => {
                 let lost = "leases and users may have changed before the next revision";
                 self.job.report(Step::Warning(format!("{error}; {lost}")));
@@ -217,7 +222,8 @@ impl<'a> Replay<'a> {
                     if main > self.at.main {
                         self.at = Revision::new(main, 0);
                     }
-                    (self.events, self.seen) = (revision.events.into_iter(), time);
+                    self.events = revision.events.into_iter();
+                    self.seen = time;
                     self.replayed.time = self.replayed.time.max(time);
                 }
                 return;
@@ -279,7 +285,8 @@ impl Iterator for Replay<'_> {
 
 /// The MVCC record that etcd stores for an event.
 fn stored(at: Revision, event: Event) -> (Bytes, Bytes) {
-    let (kind, kv) = (event.r#type(), event.kv.unwrap_or_default());
+    let kind = event.r#type();
+    let kv = event.kv.unwrap_or_default();
     let (key, kv) = match kind {
         EventType::Put => (Bytes::copy_from_slice(&at.to_bytes()), kv),
         EventType::Delete => {
@@ -307,13 +314,16 @@ impl Replayed {
         let metadata = &mut self.metadata;
         // An overlapping run may repeat an older state.
         if auth.revision >= metadata.auth_revision {
-            (metadata.auth_enabled, metadata.auth_revision) = (auth.enabled, auth.revision);
-            (metadata.users, metadata.roles) = (auth.users, auth.roles);
+            metadata.auth_enabled = auth.enabled;
+            metadata.auth_revision = auth.revision;
+            metadata.users = auth.users;
+            metadata.roles = auth.roles;
         }
         if let Some(all) = auth.limits
             && time >= self.limits_time
         {
-            (metadata.limits, self.limits_time) = (all.limits, time);
+            metadata.limits = all.limits;
+            self.limits_time = time;
         }
     }
 

@@ -125,7 +125,8 @@ pub(super) fn fill(
         Target::Newest if replayed.time <= chain.end.time => Target::Time(replayed.time),
         _ => target,
     };
-    let (base, changes) = (chain.base.revision, replayed.changes);
+    let base = chain.base.revision;
+    let changes = replayed.changes;
     let digest = digest(&chain, revision, &metadata);
     Ok(Filled { point, revision, base, changes, exact, origin, term, digest })
 }

@@ -88,7 +88,8 @@ pub(super) async fn plan(
     store.check().await?;
     let age = i64::try_from(retention.age.as_millis()).unwrap_or(i64::MAX);
     // Even with a count of zero, the archive keeps a snapshot.
-    let (cutoff, count) = (Time(now.0.saturating_sub(age)), retention.count.max(1));
+    let cutoff = Time(now.0.saturating_sub(age));
+    let count = retention.count.max(1);
     let active = catalog::active(store).await?.map(|(id, _)| id);
     let mut timelines = Vec::new();
     for id in catalog::timelines(store).await? {

@@ -84,7 +84,8 @@ impl Timeline {
 
     /// Explains why no chain reaches the target.
     pub(super) fn refusal(&self, target: Target) -> ArchiveError {
-        let (id, spans) = (self.id, self.spans());
+        let id = self.id;
+        let spans = self.spans();
         let is_before = |span: &&Span| match target {
             Target::Newest => true,
             Target::Revision(revision) => span.to.revision < revision,
@@ -156,7 +157,8 @@ fn name(target: Target) -> String {
 fn describe(timelines: &[&Timeline]) -> String {
     let mut lines = String::new();
     for timeline in timelines {
-        let (id, spans) = (timeline.id, timeline.spans());
+        let id = timeline.id;
+        let spans = timeline.spans();
         lines.extend(spans.is_empty().then(|| format!("\n  {id}: no snapshot")));
         lines.extend(spans.iter().map(|span| format!("\n  {id}: {span}")));
     }

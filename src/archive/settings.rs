@@ -68,7 +68,8 @@ impl Settings {
     pub async fn infer(store: &Store) -> Result<Self, ArchiveError> {
         let ids = catalog::timelines(store).await?;
         let newest = catalog::active(store).await?.map(|(id, _)| id).or(ids.last().copied());
-        let (mut times, mut encrypted) = (Vec::new(), false);
+        let mut times = Vec::new();
+        let mut encrypted = false;
         for id in ids {
             let snapshots = catalog::snapshots(store, id).await?;
             times.extend(snapshots.iter().map(|it| it.name.time));

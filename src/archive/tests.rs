@@ -59,7 +59,8 @@ impl History {
             }));
         }
         let snapshots = self.snapshots.iter().map(|tick| {
-            let (revision, time) = (self.revision_after(tick + 1), Time(self.time(*tick).0 + 1));
+            let revision = self.revision_after(tick + 1);
+            let time = Time(self.time(*tick).0 + 1);
             Listed { name: SnapshotName { revision, time, is_encrypted: false }, bytes: 1 }
         });
         let ticks = self.writes.len();
@@ -154,7 +155,8 @@ proptest! {
         let runs = vec![(0, ticks - 1), (ticks, ticks)];
         let writes = [history.writes.as_slice(), &[0]].concat();
         let history = History { runs, writes, ..history };
-        let (mut timeline, tick) = (history.timeline(), lost.index(ticks - 1));
+        let mut timeline = history.timeline();
+        let tick = lost.index(ticks - 1);
         timeline.segments.remove(tick);
         for (chain, base) in timeline.chains().zip(&history.snapshots) {
             if tick > *base {
@@ -240,7 +242,8 @@ async fn check_retention(mut before: [Timeline; 2], retention: Retention, now: T
     let times = |all: &[Timeline]| -> Vec<Time> {
         all.iter().flat_map(|it| &it.snapshots).map(|it| it.name.time).rev().collect()
     };
-    let (all, kept) = (times(&before), times(&left));
+    let all = times(&before);
+    let kept = times(&left);
     assert!(all.iter().take(retention.count).all(|time| kept.contains(time)));
     let expired = kept.iter().skip(retention.count).filter(|time| **time <= cutoff);
     assert!(expired.count() <= 2, "more than one old snapshot for each timeline stays");
@@ -292,9 +295,11 @@ async fn retention_deletes_an_old_timeline_and_the_folders_before_the_kept_snaps
 
 #[test]
 fn a_revision_in_two_timelines_needs_a_name_even_if_one_has_a_gap_there() {
-    let (old, mut new) = (steady(0, &[0]), steady(200, &[0]));
+    let old = steady(0, &[0]);
+    let mut new = steady(200, &[0]);
     new.segments.remove(4);
-    let (name, catalog) = (new.id.to_string(), catalog(vec![old, new]));
+    let name = new.id.to_string();
+    let catalog = catalog(vec![old, new]);
     assert_eq!(catalog.gap_before(&catalog.timelines[1]), Some((Time(130), Time(211))));
     let target = Target::Revision(6);
     let error = catalog.select(None, target).unwrap_err().to_string();
@@ -360,13 +365,15 @@ fn a_revision_is_restored_from_a_snapshot_before_it_if_there_is_one() {
 fn late_segments_extend_the_revisions_of_a_span_but_not_its_times() {
     let mut timeline = Timeline { written: None, ..steady(0, &[0]) };
     timeline.segments[3..].iter_mut().for_each(|segment| segment.name.is_late = true);
-    let (timely, last) = (timeline.segments[2].name, timeline.segments.last().unwrap().name);
+    let timely = timeline.segments[2].name;
+    let last = timeline.segments.last().unwrap().name;
     assert_eq!(timeline.spans()[0].to, Position { revision: last.last, time: timely.time });
 }
 
 #[test]
 fn the_newest_is_in_the_timeline_that_is_written_even_if_another_began_later() {
-    let (written, abandoned) = (steady(0, &[0]), Timeline { written: None, ..steady(5, &[0]) });
+    let written = steady(0, &[0]);
+    let abandoned = Timeline { written: None, ..steady(5, &[0]) };
     let id = written.id;
     assert_eq!(catalog(vec![written, abandoned]).select(None, Target::Newest).unwrap().id, id);
 }

@@ -139,7 +139,8 @@ impl Verifier<'_> {
     }
 
     fn chain(&mut self, chain: &Chain<'_>, limit: Limit) -> Result<(), ArchiveError> {
-        let (id, base) = (chain.timeline.id, chain.base.revision);
+        let id = chain.timeline.id;
+        let base = chain.base.revision;
         let error = match self.restore(chain, limit) {
             Ok((revision, equal)) => {
                 self.verified.snapshots += 1;

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn keys_are_refused_and_paths_are_not() {
-        let (listed, prefixed) = (format!("a.key,{BASE64}"), format!("credential:{BASE64}"));
+        let listed = format!("a.key,{BASE64}");
+        let prefixed = format!("credential:{BASE64}");
         let hex = "0f".repeat(32);
         for key in [BASE64, &BASE64[1..43], &listed, &prefixed, &hex, "-----BEGIN EC"] {
             assert!(!check("encryption-key", key).unwrap_err().contains(key));

@@ -19,7 +19,8 @@ pub(crate) fn commands<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> 
 /// The edit distance of two words: 1 per insertion, deletion or substitution, and `swap_cost` per
 /// swap of two adjacent characters. A `swap_cost` of 2 gives the Levenshtein distance.
 fn edit_distance(from: &str, to: &str, swap_cost: usize) -> usize {
-    let (from, to): (Vec<char>, Vec<char>) = (from.chars().collect(), to.chars().collect());
+    let from: Vec<char> = from.chars().collect();
+    let to: Vec<char> = to.chars().collect();
     let mut two_above: Vec<usize> = Vec::new();
     let mut above: Vec<usize> = (0..=to.len()).collect();
     for (row, letter) in from.iter().enumerate() {

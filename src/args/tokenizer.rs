@@ -159,7 +159,8 @@ impl<'a> Tokenizer<'a> {
     ) -> Result<Token<S::Flag>, SyntaxError> {
         let letters = std::mem::take(&mut self.letters);
         let mut after = letters.chars();
-        let (letter, after) = (after.next().unwrap_or_default(), after.as_str());
+        let letter = after.next().unwrap_or_default();
+        let after = after.as_str();
         let error = |kind, reason: &str| SyntaxError {
             kind,
             word: format!("-{letters}").into(),

@@ -68,7 +68,8 @@ impl Values {
         secret::check(flag.name, value)?;
         let checked = flag.check(value).map_err(|reason| {
             let short = flag.short.map(|letter| format!("-{letter}, ")).unwrap_or_default();
-            let (value, name) = (go_formats::quote(value.as_bytes()), flag.name);
+            let value = go_formats::quote(value.as_bytes());
+            let name = flag.name;
             format!("invalid argument {value} for \"{short}--{name}\" flag: {reason}")
         })?;
         match self.given.get(flag.name).filter(|_| flag.kind == Kind::List) {

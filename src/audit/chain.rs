@@ -75,7 +75,8 @@ impl Chain {
     }
 
     fn append_line(&mut self, time: Duration, members: &[u8], out: &mut Vec<u8>) {
-        let (start, seq) = (out.len(), self.last.seq.saturating_add(1));
+        let start = out.len();
+        let seq = self.last.seq.saturating_add(1);
         out.extend_from_slice(SEQ);
         json::digits(out, seq, 1);
         out.extend_from_slice(b",\"time\":\"");
@@ -153,7 +154,8 @@ pub(super) fn read_line(input: &mut dyn BufRead, line: &mut Vec<u8>) -> io::Resu
     let mut is_ended = line.ends_with(b"\n");
     let mut rest = Vec::new();
     while !is_ended && Read::take(&mut *input, limit).read_until(b'\n', &mut rest)? > 0 {
-        (length, is_ended) = (length + rest.len() as u64, rest.ends_with(b"\n"));
+        length += rest.len() as u64;
+        is_ended = rest.ends_with(b"\n");
         rest.clear();
     }
     Ok((length, is_ended))

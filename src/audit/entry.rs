@@ -135,7 +135,8 @@ impl Entry {
         method: &'static str,
         caller: Option<Identity>,
     ) -> Self {
-        let (keys, fields) = (Vec::new(), Vec::new());
+        let keys = Vec::new();
+        let fields = Vec::new();
         Self { kind, user: None, keys, scope: None, api, method, caller, fields }
     }
 

@@ -106,7 +106,8 @@ fn newest_rotated(log: &Path) -> io::Result<Option<End>> {
 }
 
 fn scan(input: &mut dyn BufRead) -> io::Result<End> {
-    let (mut end, mut line) = (End::EMPTY, Vec::new());
+    let mut end = End::EMPTY;
+    let mut line = Vec::new();
     loop {
         let (length, is_ended) = chain::read_line(input, &mut line)?;
         if length == 0 {
@@ -114,7 +115,8 @@ fn scan(input: &mut dyn BufRead) -> io::Result<End> {
         }
         end.is_torn = !is_ended;
         if let Some((last, _)) = chain::check(&line) {
-            (end.tail, end.bad_lines) = (Tail { last, torn_bytes: 0 }, 0);
+            end.tail = Tail { last, torn_bytes: 0 };
+            end.bad_lines = 0;
         } else {
             // The missing newline counts, as it is added before the next line.
             end.tail.torn_bytes += length + u64::from(end.is_torn);
@@ -139,7 +141,8 @@ impl LogFile {
             reopened.map_err(|error| {
                 io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
             })?;
-            (self.is_new, self.is_torn) = (true, false);
+            self.is_new = true;
+            self.is_torn = false;
         }
         lock(self.file.file())?;
         self.reopen = false;

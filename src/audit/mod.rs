@@ -87,7 +87,8 @@ impl AuditLog {
         writer.begin(first);
         let write = move |_| writer.run();
         supervisor.thread("audit", Stage::Storage, write).map_err(AuditError::Thread)?;
-        let (stop, closed) = (supervisor.stop_token(Stage::Storage), Arc::clone(&queue));
+        let stop = supervisor.stop_token(Stage::Storage);
+        let closed = Arc::clone(&queue);
         supervisor.spawn("audit-stop", Stage::Storage, async move {
             stop.stopped().await;
             closed.close();

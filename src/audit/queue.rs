@@ -130,7 +130,8 @@ impl Queue {
         batch.text.clear();
         batch.text.shrink_to(MAX_BYTES / 16);
         batch.entries.clear();
-        (batch.dropped, batch.reopen) = (0, false);
+        batch.dropped = 0;
+        batch.reopen = false;
         let mut state = self.state.lock();
         state.busy_since = None;
         self.failing.set(0);

@@ -89,7 +89,8 @@ struct Mark {
 
 /// The intact lines of a file. Whoever reads the file afterwards reports its errors.
 fn marks(path: &Path) -> impl Iterator<Item = Mark> {
-    let (mut input, mut line) = (open_log(path).ok(), Vec::new());
+    let mut input = open_log(path).ok();
+    let mut line = Vec::new();
     std::iter::from_fn(move || {
         while chain::read_line(input.as_mut()?, &mut line).ok()?.0 > 0 {
             let message = syslog::message(&line).unwrap_or(&line);
@@ -104,7 +105,8 @@ fn marks(path: &Path) -> impl Iterator<Item = Mark> {
 /// Orders files by their lines, as names of different rotations cannot be compared. Files without
 /// an intact line come first.
 pub fn in_order(files: Vec<PathBuf>) -> Vec<PathBuf> {
-    let (mut ordered, mut rest) = (Vec::new(), Vec::new());
+    let mut ordered = Vec::new();
+    let mut rest = Vec::new();
     for path in files {
         let first = marks(&path).next();
         match first {
@@ -121,7 +123,8 @@ pub fn in_order(files: Vec<PathBuf>) -> Vec<PathBuf> {
     let ends = |(first, path): (Mark, PathBuf)| {
         (first.prev, marks(&path).last().unwrap_or(first).link.hash, path)
     };
-    let (mut rest, mut end): (Vec<_>, _) = (rest.into_iter().map(ends).collect(), None);
+    let mut rest: Vec<_> = rest.into_iter().map(ends).collect();
+    let mut end = None;
     while !rest.is_empty() {
         let follows_none = |prev: &Digest| rest.iter().all(|(_, last, _)| last != prev);
         let next = rest.iter().position(|(prev, ..)| Some(*prev) == end);

@@ -18,15 +18,18 @@ const MONTHS: [&str; 12] =
 /// rsyslog and the journal would take a host's name for that of the program.
 pub(super) fn local_header(now: Duration) -> String {
     let now = local(now);
-    let (month, day) = (MONTHS[usize::from(u8::from(now.month())) - 1], now.day());
-    let ((hour, minute, second), pid) = (now.to_hms(), std::process::id());
+    let month = MONTHS[usize::from(u8::from(now.month())) - 1];
+    let day = now.day();
+    let (hour, minute, second) = now.to_hms();
+    let pid = std::process::id();
     format!("<{PRIORITY}>{month} {day:2} {hour:02}:{minute:02}:{second:02} {IDENTIFIER}[{pid}]: ")
 }
 
 pub(super) fn rfc5424_header(now: Duration) -> String {
     let fraction = format!(".{:06}Z", now.subsec_micros());
     let time = rfc3339(now.as_secs().cast_signed()).replace('Z', &fraction);
-    let (system, pid) = (rustix::system::uname(), std::process::id());
+    let system = rustix::system::uname();
+    let pid = std::process::id();
     let is_name = |host: &&str| !host.is_empty() && host.bytes().all(|it| it.is_ascii_graphic());
     let host = system.nodename().to_str().ok().filter(is_name).unwrap_or("-");
     format!("<{PRIORITY}>1 {time} {host} {IDENTIFIER} {pid} - - ")

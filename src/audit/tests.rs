@@ -30,7 +30,8 @@ fn put(key: &[u8]) -> Entry {
 }
 
 fn lines(entries: &[Entry]) -> Vec<String> {
-    let (mut chain, mut out) = (Chain::new(Link::ORIGIN, "m1"), Vec::new());
+    let mut chain = Chain::new(Link::ORIGIN, "m1");
+    let mut out = Vec::new();
     for entry in entries {
         chain.append(Duration::new(86_400, 42_000), &entry.render(OK), &mut out);
     }
@@ -230,7 +231,8 @@ fn a_full_queue_drops_lines_and_the_chain_says_how_many() {
 #[test]
 fn a_file_has_one_writer_and_is_followed_when_it_is_moved_or_deleted() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, moved) = (dir.path().join("audit.log"), dir.path().join("moved"));
+    let log = dir.path().join("audit.log");
+    let moved = dir.path().join("moved");
     let (mut output, _) = file::open(&log, "{}").unwrap();
     assert!(file::open(&log, "{}").err().unwrap().to_string().contains("another process"));
     assert!(file::open(dir.path(), "{}").is_err());
@@ -317,7 +319,8 @@ fn a_rule_without_effect_is_a_warning_if_no_line_is_lost() {
 #[test]
 fn rotated_files_are_ordered_by_their_hashes_if_the_clock_was_wrong() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, mut chain) = (dir.path().join("audit.log"), Chain::new(Link::ORIGIN, "m1"));
+    let log = dir.path().join("audit.log");
+    let mut chain = Chain::new(Link::ORIGIN, "m1");
     for (name, second) in [("audit.log.3", 9), ("audit.log.2", 1), ("audit.log.1", 5)] {
         let mut line = Vec::new();
         chain.append(Duration::from_secs(second), &put(b"a").render(OK), &mut line);

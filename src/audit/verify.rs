@@ -93,7 +93,9 @@ impl Verifier {
 
     /// Reads a file of the log, or one of syslog, which its first line tells.
     pub fn read(&mut self, name: &str, input: &mut dyn BufRead) -> Result<(), String> {
-        let (mut whole, mut is_syslog, lines_before) = (Vec::new(), false, self.report.lines);
+        let mut whole = Vec::new();
+        let mut is_syslog = false;
+        let lines_before = self.report.lines;
         for number in 1_u64.. {
             let position = || format!("line {number} of {name}");
             let (length, is_ended) = chain::read_line(input, &mut whole)
@@ -180,13 +182,18 @@ impl Verifier {
         line: &[u8],
         position: &dyn Fn() -> String,
     ) -> Result<(), String> {
-        let (event, member) = (LogEvent::of(line), chain::text_of(line, "member"));
+        let event = LogEvent::of(line);
+        let member = chain::text_of(line, "member");
         self.settle_damage(&event, position)?;
-        let (report, is_start) = (&mut self.report, event.method == START);
+        let report = &mut self.report;
+        let is_start = event.method == START;
         let before = Link { seq: link.seq - 1, hash: *prev };
         chain::text_of(line, "time").clone_into(&mut report.last_time);
         match self.last {
-            None => (report.first_seq, report.first_time) = (link.seq, report.last_time.clone()),
+            None => {
+                report.first_seq = link.seq;
+                report.first_time = report.last_time.clone();
+            }
             Some(last) if last == before => {}
             Some(_) if is_start && before == Link::ORIGIN => {
                 report.new_chains += 1;
@@ -236,7 +243,8 @@ impl Verifier {
         }
         let last = self.last.ok_or("there is no line of an audit log")?;
         if let Some(anchor) = self.anchors.first() {
-            let (first, last) = (self.report.first_seq, last.seq);
+            let first = self.report.first_seq;
+            let last = last.seq;
             let older = if first > 1 { "is in an older file than these, " } else { "" };
             return Err(format!(
                 "no line from seq {first} to {last} has the hash {anchor}: that line {older}was removed, \

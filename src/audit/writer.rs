@@ -84,7 +84,8 @@ impl Writer {
     /// Writes until the queue is closed.
     pub(super) fn run(mut self) {
         if self.write_batches().is_ok() {
-            let (seq, hash) = (self.chain.last.seq, self.chain.last.hash_text());
+            let seq = self.chain.last.seq;
+            let hash = self.chain.last.hash_text();
             tracing::info!(seq, hash, "closed the audit log");
         } else {
             let lines = self.batch.entries.len() as u64 + self.batch.dropped + self.queue.backlog();

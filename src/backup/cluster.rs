@@ -140,7 +140,8 @@ impl Cluster {
     /// Like [`Self::compacted`], with a single small read if it is still `known`.
     pub async fn compacted_since(&self, known: i64) -> Result<i64, BackupError> {
         let what = "get the compacted revision";
-        let (key, revision) = (UNBOUNDED.into(), known.max(1));
+        let key = UNBOUNDED.into();
+        let revision = known.max(1);
         let first = RangeRequest { key, revision, serializable: true, ..Default::default() };
         match self.client.kv().range(first).await {
             Ok(_) => return Ok(known),
@@ -168,7 +169,8 @@ impl Cluster {
 
     /// Watches all keys. With `fragment`, a large revision comes in several responses.
     pub async fn watch_all(&self, start_revision: i64, fragment: bool) -> Result<Watch, Status> {
-        let (key, range_end) = (UNBOUNDED.into(), UNBOUNDED.into());
+        let key = UNBOUNDED.into();
+        let range_end = UNBOUNDED.into();
         let create =
             WatchCreateRequest { key, range_end, start_revision, fragment, ..Default::default() };
         self.watch(create).await

@@ -221,7 +221,9 @@ fn compare_hash(
     length: u64,
     io_error: &impl Fn(std::io::Error) -> BackupError,
 ) -> Result<(), BackupError> {
-    let (mut sum, mut chunk, mut left) = (Sha256::new(), vec![0; CHUNK], length);
+    let mut sum = Sha256::new();
+    let mut chunk = vec![0; CHUNK];
+    let mut left = length;
     while left > 0 {
         let count = usize::try_from(left).unwrap_or(CHUNK).min(CHUNK);
         let target = chunk.get_mut(..count).unwrap_or_default();

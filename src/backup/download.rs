@@ -70,14 +70,16 @@ pub async fn download_to_scratch(
     progress: impl FnMut(u64, u64),
 ) -> Result<u64, DownloadError> {
     let mut chunks = Chunks { stream, progress, sum: TrailingHash::default(), bytes: 0 };
-    let (mut syncing, mut unsynced) = (None, 0);
+    let mut syncing = None;
+    let mut unsynced = 0;
     while let Some(chunk) = chunks.next().await? {
         file.append(&chunk)?;
         unsynced += chunk.len();
         if unsynced >= SYNC_BYTES {
             wait_for_sync(syncing.take()).await?;
             let file = file.clone();
-            (syncing, unsynced) = (Some(spawn_blocking(move || file.write_back())), 0);
+            syncing = Some(spawn_blocking(move || file.write_back()));
+            unsynced = 0;
         }
     }
     wait_for_sync(syncing).await?;

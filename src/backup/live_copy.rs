@@ -150,7 +150,8 @@ fn copy_log(from: &Path, to: &Path) -> Result<(), CopyError> {
 }
 
 fn list(root: &Path) -> Result<Listing, CopyError> {
-    let (mut listing, mut folders) = (Listing::new(), vec![PathBuf::new()]);
+    let mut listing = Listing::new();
+    let mut folders = vec![PathBuf::new()];
     while let Some(folder) = folders.pop() {
         let whole = root.join(&folder);
         for entry in unless_gone(fs::read_dir(&whole), &whole)?.into_iter().flatten() {
@@ -170,7 +171,8 @@ fn list(root: &Path) -> Result<Listing, CopyError> {
 fn copy_file(from: &Path, to: &Path) -> Result<(), CopyError> {
     let Some(source) = unless_gone(File::open(from), from)? else { return Ok(()) };
     let copy = || {
-        let (length, target) = (source.metadata()?.len(), File::create(to)?);
+        let length = source.metadata()?.len();
+        let target = File::create(to)?;
         target.set_len(length)?;
         let zeros = vec![0; CHUNK.min(length) as usize];
         let mut buffer = zeros.clone();

@@ -43,7 +43,8 @@ pub fn restore(
 ) -> Result<Built, BackupError> {
     let contents = if StoppedMember::locate(snapshot.path).is_some() {
         let member = StoppedMember::open(snapshot.path, None)?;
-        let (folder, mut file) = (new.scratch_folder(), new.scratch()?);
+        let folder = new.scratch_folder();
+        let mut file = new.scratch()?;
         let copy = MemberCopy::new(&member, snapshot.keys, &folder, false)?;
         copy.export(&mut file, &folder, stop)?;
         Contents::read(file, snapshot.path, true)?

@@ -46,7 +46,8 @@ impl Spool {
     /// Takes the oldest messages, stopping once `enough` bytes have been read.
     pub fn take<M: Message + Default>(&self, enough: u64) -> io::Result<Vec<M>> {
         let mut inner = self.inner.lock();
-        let (begin, mut messages) = (inner.read, Vec::new());
+        let begin = inner.read;
+        let mut messages = Vec::new();
         while inner.read < inner.written && inner.read - begin < enough {
             let mut head = [0; HEAD];
             inner.file.read_exact_at(&mut head, inner.read)?;
@@ -58,7 +59,8 @@ impl Spool {
         }
         if inner.read == inner.written && inner.written > 0 {
             inner.file.clear()?;
-            (inner.read, inner.written) = (0, 0);
+            inner.read = 0;
+            inner.written = 0;
         }
         Ok(messages)
     }

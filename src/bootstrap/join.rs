@@ -76,7 +76,8 @@ pub(super) async fn join(
     let joined = join_listed_cluster(config, credentials).await;
     joined.map_err(|cause| match foreign_url(config) {
         Some(url) => {
-            let (cause, name) = (Box::new(cause), config.member.name.clone());
+            let cause = Box::new(cause);
+            let name = config.member.name.clone();
             JoinError::SameName { cause, name, url: url.to_string() }
         }
         None => cause,
@@ -93,7 +94,8 @@ async fn join_listed_cluster(
     config: &Config,
     credentials: Option<&Credentials>,
 ) -> Result<Joined, JoinError> {
-    let (others, dialer) = (probe::sources(config, None), Dialer::for_member(config, credentials));
+    let others = probe::sources(config, None);
+    let dialer = Dialer::for_member(config, credentials);
     let expects = |cluster: &ListedCluster| cluster.expected_member(config).is_some();
     let mut survey = probe::clusters(&others, dialer, probe::JOIN_TIMEOUT, expects).await;
     survey.failures.iter().for_each(|(url, failure)| failure.log(url));
@@ -134,7 +136,8 @@ pub(super) async fn enter(
             return Err(JoinError::Version(versions.cluster));
         }
         Ok(versions) => {
-            let (server, cluster) = (versions.server, versions.cluster);
+            let server = versions.server;
+            let cluster = versions.cluster;
             tracing::info!(address = %url, server, cluster, "joining a running cluster");
         }
         Err(failure) => {
@@ -156,7 +159,8 @@ async fn find_local_member(
     if named.len() != cluster.members.len() {
         return Err(JoinError::Count { cluster: describe(cluster) });
     }
-    let (mut found, mut differing) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut differing = Vec::new();
     let mut left: Vec<&InitialMember> = named.iter().collect();
     for listed in &cluster.members {
         match left.iter().position(|(_, urls)| listed.has_urls(urls)) {
@@ -174,7 +178,8 @@ async fn find_local_member(
         let Some(index) = index else {
             let reasons = left.into_iter().filter_map(|(_, written)| written.err());
             let reason = reached.err().into_iter().chain(reasons).next();
-            let (id, urls) = (MemberId(listed.id), listed.peer_urls.join(" "));
+            let id = MemberId(listed.id);
+            let urls = listed.peer_urls.join(" ");
             let reason = reason.unwrap_or_else(|| "<nil>".to_owned());
             return Err(JoinError::NoMatch { cluster: describe(cluster), id, urls, reason });
         };
@@ -224,7 +229,8 @@ mod tests {
     use super::*;
 
     fn listed(id: u64, url: &str) -> ListedMember {
-        let (name, client_urls) = (String::new(), Vec::new());
+        let name = String::new();
+        let client_urls = Vec::new();
         ListedMember { id, peer_urls: vec![url.to_owned()], name, client_urls, is_learner: false }
     }
 

@@ -81,8 +81,11 @@ pub fn keep_member_file(config: &Config, identity: Identity, node: &Node, superv
     if config.member.member_file.is_none() {
         return;
     }
-    let ((path, data_dir), name, node) = (paths(config), config.member.name.clone(), node.clone());
-    let (mut written, mut failed) = (MemberFile::read(&path).ok().flatten(), None);
+    let (path, data_dir) = paths(config);
+    let name = config.member.name.clone();
+    let node = node.clone();
+    let mut written = MemberFile::read(&path).ok().flatten();
+    let mut failed = None;
     let mut refresh = move || {
         let members = node.members().into_iter();
         let members = members.map(|one| RecordedMember { id: one.id.0, peer_urls: one.peer_urls });
@@ -113,7 +116,8 @@ pub fn keep_member_file(config: &Config, identity: Identity, node: &Node, superv
         }
     };
     refresh();
-    let (stop, pause) = (supervisor.stop_token(Stage::Maintenance), config.member.election_timeout);
+    let stop = supervisor.stop_token(Stage::Maintenance);
+    let pause = config.member.election_timeout;
     supervisor.spawn("member-file", Stage::Maintenance, async move {
         while !stop.is_stopped() {
             let _ = tokio::time::timeout(pause / 4, stop.stopped()).await;

@@ -115,7 +115,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_changed_peer_url_yields_the_member_update_command() {
-        let (new, usual) = ("http://127.0.0.1:9", "http://localhost:2380");
+        let new = "http://127.0.0.1:9";
+        let usual = "http://localhost:2380";
         let command = format!(
             "etcdctl --endpoints=http://localhost:2379 member update abc --peer-urls={new}"
         );

@@ -146,8 +146,8 @@ async fn return_to_cluster(
     credentials: Option<&Credentials>,
 ) -> Result<Plan, PlanError> {
     member_file::check_data_dir(config, file)?;
-    let (urls, dialer) =
-        (probe::sources(config, Some(file)), Dialer::for_member(config, credentials));
+    let urls = probe::sources(config, Some(file));
+    let dialer = Dialer::for_member(config, credentials);
     let new_id = |cluster: &ListedCluster| {
         let id = cluster.expected_member(config)?.id;
         (id != file.member && cluster.has_served()).then_some(MemberId(id))
@@ -178,8 +178,8 @@ async fn first_start(
     let limit = if is_new { probe::NEW_MEMBER_TIMEOUT } else { probe::RESTART_TIMEOUT };
     if let Err(error) = config.check_initial_members() {
         // A cluster that expects this member needs no entry for it in `--initial-cluster`.
-        let (urls, dialer) =
-            (probe::sources(config, None), Dialer::for_member(config, credentials));
+        let urls = probe::sources(config, None);
+        let dialer = Dialer::for_member(config, credentials);
         let expects = |cluster: &ListedCluster| cluster.expected_member(config).is_some();
         let survey = probe::clusters(&urls, dialer, limit, expects).await;
         if !survey.views.iter().any(|(_, cluster)| expects(cluster) && cluster.has_served()) {
@@ -202,7 +202,8 @@ async fn found(
     limit: Duration,
 ) -> Result<Option<Plan>, PlanError> {
     let (identity, founders) = founders(config).await?;
-    let (urls, dialer) = (probe::sources(config, None), Dialer::for_member(config, credentials));
+    let urls = probe::sources(config, None);
+    let dialer = Dialer::for_member(config, credentials);
     let had_served = |cluster: &ListedCluster| {
         cluster.members.iter().any(|member| member.id == identity.member.0 && member.has_served())
     };

@@ -135,7 +135,8 @@ impl<T> Survey<T> {
             let response = call(url);
             calls.push(async move { (url.clone(), response.await) });
         }
-        let (mut views, mut failures) = (Vec::new(), Vec::new());
+        let mut views = Vec::new();
+        let mut failures = Vec::new();
         while !views.last().is_some_and(|(_, view)| is_enough(view)) {
             match calls.next().await {
                 Some((url, Ok(view))) => views.push((url, view)),

@@ -120,7 +120,8 @@ fn missing(
         return Ok(None);
     }
     let voters = members.iter().filter(|member| !member.is_learner);
-    let (mut missing, mut ready) = (Missing::default(), 0);
+    let mut missing = Missing::default();
+    let mut ready = 0;
     for voter in voters.clone() {
         let mut other =
             |reason: &str| missing.others.push(format!("{}: {reason}", describe(voter)));

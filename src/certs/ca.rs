@@ -73,7 +73,8 @@ impl Ca {
         let certificate = certificate.map_err(to_error)?.pem();
         let secret = key.secret();
         let issuer = Issuer::new(params, key);
-        let (name, until) = (name.to_owned(), validity.until);
+        let name = name.to_owned();
+        let until = validity.until;
         Ok(Self { name, issuer, certificate, key: secret, until })
     }
 
@@ -211,8 +212,10 @@ mod tests {
         let now = 20_000 * DAY;
         let ca = Ca::create("old", Validity::starting(now, DAY)).unwrap();
         let issue = |now| {
-            let (common_name, validity) = ("db1".to_owned(), Validity::starting(now, DAY));
-            let (hosts, purpose) = (Vec::new(), Purpose::Client);
+            let common_name = "db1".to_owned();
+            let validity = Validity::starting(now, DAY);
+            let hosts = Vec::new();
+            let purpose = Purpose::Client;
             ca.issue(&Leaf { common_name, hosts, purpose, validity })
         };
         let late = issue(now + DAY / 2).unwrap();

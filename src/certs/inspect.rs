@@ -62,8 +62,8 @@ impl CertificateInfo {
     pub fn is_signed_by(&self, ca: &Self) -> bool {
         self.names_issuer(ca)
             && x509_parser::parse_x509_certificate(&self.der).is_ok_and(|(_, parsed)| {
-                let (signed, signature) =
-                    (parsed.tbs_certificate.as_ref(), &parsed.signature_value);
+                let signed = parsed.tbs_certificate.as_ref();
+                let signature = &parsed.signature_value;
                 signed_by(&ca.public_key, signed, &signature.data)
             })
     }

@@ -138,8 +138,10 @@ mod tests {
             Key::from_pem("", &pair.serialize_pem()).unwrap()
         };
         let day = std::time::Duration::from_secs(86_400);
-        let (key, validity) = (generate(), Validity::starting(20_000 * day, day));
-        let (common_name, hosts) = ("app".to_owned(), Vec::new());
+        let key = generate();
+        let validity = Validity::starting(20_000 * day, day);
+        let common_name = "app".to_owned();
+        let hosts = Vec::new();
         let leaf = Leaf { common_name, hosts, purpose: Purpose::Client, validity };
         let request = Request::read("", &Request::make(&leaf, &key).unwrap()).unwrap();
         let ca = Ca::root("root", validity, generate()).unwrap();

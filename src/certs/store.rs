@@ -167,7 +167,8 @@ mod tests {
     #[test]
     fn of_two_files_neither_is_replaced_when_one_cannot_be() {
         let dir = tempfile::tempdir().unwrap();
-        let (first, second) = (dir.path().join("a"), dir.path().join("gone/b"));
+        let first = dir.path().join("a");
+        let second = dir.path().join("gone/b");
         fs::write(&first, "old").unwrap();
         let files = [New::public(&first, "new", None), New::public(&second, "new", None)];
         assert!(write_all(&files).unwrap_err().to_string().contains("gone/b"));

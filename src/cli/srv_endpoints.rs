@@ -35,7 +35,8 @@ fn choose(domain: &str, found: &[Vec<Service>; 2], plaintext: bool) -> Result<Di
         let url = |one: &Service| format!("{scheme}://{}:{}", one.host, one.port);
         services.iter().map(url).collect::<Vec<_>>()
     };
-    let (mut endpoints, plain) = (urls("https", secure), urls("http", plain));
+    let mut endpoints = urls("https", secure);
+    let plain = urls("http", plain);
     if plaintext {
         endpoints.extend(plain);
         return Ok(Discovered { endpoints, server_name: None });

@@ -51,7 +51,8 @@ impl Login {
 
     /// Renews the certificate if it is due, and learns the present members on the way.
     pub(in crate::cli) async fn renew_if_due(self, layout: &Layout) -> Result<(), IssuerError> {
-        let (files, now) = (self.files(layout), unix_time().as_secs().cast_signed());
+        let files = self.files(layout);
+        let now = unix_time().as_secs().cast_signed();
         if !certificates_in(&files.certificate).first().is_some_and(|info| info.is_due(now)) {
             return Ok(());
         }

@@ -91,10 +91,12 @@ fn open(dialer: &Arc<Dialer>, endpoint: usize, options: ConnectionOptions) -> En
             .keep_alive_timeout(options.keepalive_timeout)
             .keep_alive_while_idle(options.keepalive_idle);
     }
-    let (dialer, connected) = (Arc::clone(dialer), Arc::new(AtomicUsize::new(endpoint)));
+    let dialer = Arc::clone(dialer);
+    let connected = Arc::new(AtomicUsize::new(endpoint));
     let reported = Arc::clone(&connected);
     let channel = builder.connect_with_connector_lazy(service_fn(move |_: Uri| {
-        let (dialer, reported) = (Arc::clone(&dialer), Arc::clone(&reported));
+        let dialer = Arc::clone(&dialer);
+        let reported = Arc::clone(&reported);
         async move {
             let (at, connection) = dialer.connect().await?;
             reported.store(at, Ordering::Relaxed);

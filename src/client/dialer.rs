@@ -139,7 +139,8 @@ impl Dialer {
     /// Tries every endpoint once, starting with the one that worked last. The next is tried when
     /// one fails or is slow, and the first connection wins.
     pub(super) async fn one_round(&self) -> Result<(usize, Connection), Vec<Failed>> {
-        let (count, first) = (self.endpoints.len(), self.first_index());
+        let count = self.endpoints.len();
+        let first = self.first_index();
         let mut order: Vec<_> =
             self.endpoints.iter().enumerate().cycle().skip(first).take(count).collect();
         if let Some(availability) = &self.availability {
@@ -237,9 +238,10 @@ mod tests {
 
     #[tokio::test]
     async fn silent_and_closed_endpoints_are_passed_over_wherever_they_stand() {
-        let (silent, other) =
-            (listener(b"").await, listener(b"HTTP/1.1 400 Bad Request\r\n").await);
-        let (closed, live) = (closed().await, listener(SETTINGS).await);
+        let silent = listener(b"").await;
+        let other = listener(b"HTTP/1.1 400 Bad Request\r\n").await;
+        let closed = closed().await;
+        let live = listener(SETTINGS).await;
         let endpoints = [&silent, &closed, &other, &live];
         for first in 0..endpoints.len() {
             let dialer = dialer(&endpoints);
@@ -251,7 +253,8 @@ mod tests {
 
     #[tokio::test]
     async fn every_endpoint_that_failed_is_named() {
-        let (one, two) = (closed().await, listener(b"HTTP/1.1 400 Bad Request\r\n").await);
+        let one = closed().await;
+        let two = listener(b"HTTP/1.1 400 Bad Request\r\n").await;
         let dialer = dialer(&[&one, &two]);
         assert!(dialer.one_round().await.is_err());
         let failed = dialer.failed();
@@ -263,7 +266,8 @@ mod tests {
 
     #[tokio::test]
     async fn move_on_starts_with_the_next_endpoint() {
-        let (one, two) = (listener(SETTINGS).await, listener(SETTINGS).await);
+        let one = listener(SETTINGS).await;
+        let two = listener(SETTINGS).await;
         let dialer = dialer(&[&one, &two]);
         dialer.move_on();
         assert!(dialer.one_round().await.is_ok());

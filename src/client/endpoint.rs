@@ -85,7 +85,8 @@ fn dialled(address: &str) -> String {
 fn service_port<'a>(services: &'a str, name: &str) -> Option<&'a str> {
     services.lines().find_map(|line| {
         let mut fields = line.split('#').next()?.split_whitespace();
-        let (first, port) = (fields.next()?, fields.next()?.strip_suffix("/tcp")?);
+        let first = fields.next()?;
+        let port = fields.next()?.strip_suffix("/tcp")?;
         (first == name || fields.any(|alias| alias == name)).then_some(port)
     })
 }

@@ -155,7 +155,9 @@ impl Transport {
             Err(error) => return Ok(Status::from_error(error.into()).into_http()),
         };
         let endpoints = self.shared.dialer.endpoints.len();
-        let (begun, mut tries, mut logins) = (Instant::now(), 0, 0);
+        let begun = Instant::now();
+        let mut tries = 0;
+        let mut logins = 0;
         loop {
             let token = self.login.token().await;
             let body = Body::new(axum::body::Body::from(body.clone()));

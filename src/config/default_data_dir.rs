@@ -24,7 +24,8 @@ pub(super) fn choose(
     directory: &Path,
     warnings: &mut Vec<String>,
 ) -> Result<Option<String>, String> {
-    let (default, configured) = (Member::DEFAULT_DATA_DIR.get(stack), Member::DATA_DIR.get(stack));
+    let default = Member::DEFAULT_DATA_DIR.get(stack);
+    let configured = Member::DATA_DIR.get(stack);
     let layer = Member::DATA_DIR.layer(stack).filter(|_| !configured.is_empty());
     if default.is_empty() || matches!(layer, Some(Layer::Flag | Layer::Environment)) {
         return Ok(None);
@@ -45,7 +46,8 @@ pub(super) fn choose(
     if !with_data(vec![&default])?.is_empty() {
         let found = with_data(candidates).unwrap_or_default();
         if found.len() > 1 {
-            let (found, used) = (listed(&found), default.display());
+            let found = listed(&found);
+            let used = default.display();
             warnings.push(format!("{found} each hold data, and {used} is used: {REMEDY}"));
         }
         candidates = vec![&default];
@@ -72,7 +74,8 @@ pub(super) fn choose(
 
 /// The directories that hold a member's or a proxy's files, each once however it is mounted.
 fn with_data(candidates: Vec<&Path>) -> Result<Vec<PathBuf>, String> {
-    let (mut found, mut seen) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut seen = Vec::new();
     for candidate in candidates {
         for part in ["member", "proxy"].map(|part| candidate.join(part)) {
             let is_filled = match fs::read_dir(&part) {

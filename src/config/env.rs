@@ -54,7 +54,8 @@ impl Environment {
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         let flags = self.entries.iter().filter(|entry| settings::by_flag(entry.key).is_some());
         flags.map(|entry| {
-            let (variable, value) = (settings::variable(&entry.spelling), settings::display(entry));
+            let variable = settings::variable(&entry.spelling);
+            let value = settings::display(entry);
             format!("recognized and used environment {variable}={value}")
         })
     }

@@ -35,7 +35,8 @@ pub(super) fn find(file: &Stack, all: &Stack, directory: &Path) -> Vec<String> {
         if variable.origin.layer != Layer::Environment || in_file.is_empty() {
             continue;
         }
-        let (name, http_urls) = (setting.name, Member::LISTEN_CLIENT_HTTP_URLS);
+        let name = setting.name;
+        let http_urls = Member::LISTEN_CLIENT_HTTP_URLS;
         // A new plaintext HTTP client port would bypass the TLS of `--listen-client-urls`.
         let is_second_port = name == http_urls.name && !http_urls.is_set(file);
         let compared = if is_second_port { Member::LISTEN_CLIENT_URLS.name } else { name };
@@ -54,7 +55,8 @@ pub(super) fn find(file: &Stack, all: &Stack, directory: &Path) -> Vec<String> {
 
 /// Describes how changing a setting from `old` to `new` reduces security, if it does.
 fn weakens(name: &str, kind: Kind, old: &Value, new: &Value) -> Option<&'static str> {
-    let (old_items, new_items) = (items(old), items(new));
+    let old_items = items(old);
+    let new_items = items(new);
     let mut added = new_items.iter().filter(|item| !old_items.contains(item));
     let scheme = |url: &&str| Url::parse(url).ok().map(|url| url.scheme);
     let switched = old.to_bool().zip(new.to_bool());

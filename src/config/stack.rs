@@ -89,7 +89,8 @@ impl Entry {
 
 impl Provider for Entry {
     fn metadata(&self) -> Metadata {
-        let (key, spelling) = (self.key, self.spelling.clone());
+        let key = self.key;
+        let spelling = self.spelling.clone();
         // figment's metadata names a key through this closure: use the name that the user wrote.
         Metadata::from(self.origin.layer.name(), Source::Custom(self.origin.location.clone()))
             .interpolater(

@@ -122,7 +122,8 @@ fn server_arguments(program: &str, args: Vec<String>) -> Option<Vec<String>> {
     }
     let is_prefix = |word: &String| word == "exec" || word.starts_with("GOMAXPROCS=");
     let mut words = words(script).into_iter().skip_while(is_prefix);
-    let (program, args) = (words.next()?, words.collect::<Vec<_>>());
+    let program = words.next()?;
+    let args = words.collect::<Vec<_>>();
     let is_literal = |word: &String| !word.contains(['$', '`', ';', '|', '&', '<', '>']);
     (is(&program, "etcd") && args.iter().all(is_literal)).then_some(args)
 }
@@ -156,7 +157,8 @@ fn is_comment(line: &str) -> bool {
 }
 
 fn directives_of(path: &Path, text: &str) -> Vec<Directive> {
-    let (mut directives, mut in_service) = (Vec::new(), false);
+    let mut directives = Vec::new();
+    let mut in_service = false;
     let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !is_comment(line));
     while let Some((number, line)) = lines.next() {
         let mut line = line.trim().to_owned();
@@ -166,7 +168,8 @@ fn directives_of(path: &Path, text: &str) -> Vec<Directive> {
         if line.starts_with('[') {
             in_service = line == "[Service]";
         } else if let Some((key, value)) = line.split_once('=').filter(|_| in_service) {
-            let (key, value) = (key.trim().to_owned(), specifiers(value.trim()));
+            let key = key.trim().to_owned();
+            let value = specifiers(value.trim());
             directives.push(Directive {
                 key,
                 value,
@@ -193,13 +196,18 @@ fn specifiers(text: &str) -> String {
 
 /// Splits at blanks outside quotes, and removes quotes and backslashes.
 fn words(text: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
         match (quote, character) {
             (_, '\\') => word.get_or_insert_default().extend(characters.next()),
             (None, ' ' | '\t') => words.extend(word.take()),
-            (None, '"' | '\'') => (quote, word) = (Some(character), Some(word.unwrap_or_default())),
+            (None, '"' | '\'') => {
+                quote = Some(character);
+                word = Some(word.unwrap_or_default());
+            }
             _ if quote == Some(character) => quote = None,
             _ => word.get_or_insert_default().push(character),
         }
@@ -214,7 +222,8 @@ fn expand(word: &str, launch: &Launch) -> Vec<String> {
     if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with(['{', '$'])) {
         return words(value(name));
     }
-    let (mut expanded, mut rest) = (String::new(), word);
+    let mut expanded = String::new();
+    let mut rest = word;
     while let Some((head, tail)) = rest.split_once("${")
         && let Some((name, tail)) = tail.split_once('}')
     {
@@ -248,7 +257,9 @@ fn assignments(text: &str) -> Vec<(usize, String)> {
 /// Unquotes a value of an environment file; `None` if it continues on the next line. Quotes count
 /// only at the start and after other quotes, and `#` starts no comment.
 fn unquote(text: &str) -> Option<String> {
-    let (mut value, mut quote, mut is_bare) = (String::new(), None, false);
+    let mut value = String::new();
+    let mut quote = None;
+    let mut is_bare = false;
     let mut characters = text.trim_matches([' ', '\t']).chars();
     while let Some(character) = characters.next() {
         match (quote, character) {

@@ -74,7 +74,8 @@ fn flags_override_variables_which_override_the_file() {
 
 #[test]
 fn the_flag_names_the_file_before_the_variable_does() {
-    let (mine, other) = (file("name: mine"), file("name: other"));
+    let mine = file("name: mine");
+    let other = file("name: other");
     let env = [("ETCD_CONFIG_FILE", other.path().to_str().unwrap())];
     let loaded = run(&["--config-file", mine.path().to_str().unwrap()], &env).unwrap();
     assert_eq!(loaded.config.member.name, "mine");

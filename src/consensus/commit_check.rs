@@ -29,11 +29,13 @@ impl Node {
         if self.status().is_leader && self.members().len() == 1 {
             return Ok(());
         }
-        let (began, applied) = (Instant::now(), self.status().applied);
+        let began = Instant::now();
+        let applied = self.status().applied;
         let check = async {
             let mut last = self.last_commit.0.lock().await;
             if last.is_none_or(|last| last + VALID_FOR < began) {
-                let (now, proposer) = (Instant::now(), self.proposer());
+                let now = Instant::now();
+                let proposer = self.proposer();
                 tokio::select! {
                     () = self.applied(applied + 1) => {}
                     // The no-op proposal is an alarm listing, which goes through the log as in

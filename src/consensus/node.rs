@@ -64,7 +64,9 @@ impl Node {
     /// contradict each other.
     pub async fn start(mut parts: Parts) -> Result<Self, ConsensusError> {
         let (log, state, history) = open_log(&mut parts).await?;
-        let (intake, id, removal) = (parts.machine.intake(), parts.identity.member, Removal::new());
+        let intake = parts.machine.intake();
+        let id = parts.identity.member;
+        let removal = Removal::new();
         let shared = shared(&parts, &state);
 
         let apply = Apply {
@@ -79,11 +81,13 @@ impl Node {
         apply.observe_members();
         let apply_queue = ApplyThread::start(apply).map_err(ConsensusError::Thread)?;
 
-        let (identity, metrics) = (parts.identity, shared.metrics.peers.clone());
+        let identity = parts.identity;
+        let metrics = shared.metrics.peers.clone();
         let links = Links::new(identity, Some(history.clone()), metrics, parts.supervisor.clone());
         // Register the peers now, so that the first probe announces this member to them.
         links.learn(state.membership.membership());
-        let (work, reader) = (apply_queue.work(), parts.reader.clone());
+        let work = apply_queue.work();
+        let reader = parts.reader.clone();
         let network = Network::new(links.clone(), removal.clone(), work, shared.clone(), reader);
         let supervisor = parts.supervisor.clone();
         let raft = RaftCoreParts {
@@ -100,9 +104,12 @@ impl Node {
         let (core, role) = raft.start(log, apply_queue, state).await?;
         let reader = LinearReader::new(Arc::clone(&shared), &core, links.clone(), newest);
         raft.run_tasks(&core, role, &reader, parts.reader.clone());
-        let (state, rules) = (parts.reader.clone(), parts.settings.rules);
+        let state = parts.reader.clone();
+        let rules = parts.settings.rules;
         let changes = Changes::new(core.clone(), Arc::clone(&shared), links.clone(), state, rules);
-        let (state, linear, guard) = (parts.reader.clone(), reader.clone(), history.clone());
+        let state = parts.reader.clone();
+        let linear = reader.clone();
+        let guard = history.clone();
         let host = Host { links: links.clone(), reader: state, linear, intake, history: guard };
         let owner = supervisor.clone();
         let peers = PeerService::new(core.clone(), shared.clone(), changes.clone(), host, owner);
@@ -261,7 +268,8 @@ impl Node {
         let voters = members.iter().filter(|member| !member.is_learner);
         let connected = self.links.connected();
         let is_reached = |member: &&Member| member.id == self.id || connected.contains(&member.id);
-        let (reached, voters) = (voters.clone().filter(is_reached).count(), voters.count());
+        let reached = voters.clone().filter(is_reached).count();
+        let voters = voters.count();
         Reach { reached, voters, needed: voters / 2 + 1 }
     }
 

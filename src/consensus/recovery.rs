@@ -13,7 +13,8 @@ use super::settings::{Bootstrap, Parts};
 pub(super) async fn open_log(
     parts: &mut Parts,
 ) -> Result<(LogStore, Durable, HistoryGuard), ConsensusError> {
-    let (wal, id) = (parts.wal.clone(), parts.identity.member);
+    let wal = parts.wal.clone();
+    let id = parts.identity.member;
     let mut log = LogStore::new(wal, &parts.recovered, id).map_err(ConsensusError::Log)?;
     // Sync the state first: it counts as a snapshot from now on, so the log may be purged up to it.
     if parts.machine.applied().is_some() {

@@ -50,7 +50,8 @@ impl Running {
     }
 
     async fn run(parts: Parts, reader: Reader, data: DataDir) -> Self {
-        let (supervisor, registry) = (parts.supervisor.clone(), parts.registry.clone());
+        let supervisor = parts.supervisor.clone();
+        let registry = parts.registry.clone();
         let wal = parts.wal.clone();
         let node = Node::start(parts).await.unwrap();
         Self { node, reader, supervisor, registry, wal, data }
@@ -248,7 +249,8 @@ async fn requests_above_the_limit_are_refused_at_etcds_byte() {
 async fn a_stopping_member_says_so() {
     let dir = TempDir::new().unwrap();
     let running = Running::start(dir.path(), Settings::default()).await;
-    let (proposer, linear) = (running.node.proposer(), running.node.linear());
+    let proposer = running.node.proposer();
+    let linear = running.node.linear();
     running.stop().await;
     let error = proposer.propose(put("k", "v")).await.unwrap_err();
     assert_eq!(error, ProposeError::Stopped);
@@ -277,7 +279,8 @@ async fn without_a_leader_requests_end_in_time_and_ready_says_why() {
     founders.push(absent);
     let supervisor = parts.supervisor.clone();
     let node = Node::start(parts).await.unwrap();
-    let (proposer, linear) = (node.proposer(), node.linear());
+    let proposer = node.proposer();
+    let linear = node.linear();
     let (put, read) = tokio::join!(proposer.propose(put("k", "v")), linear.read_index());
     assert_eq!(put.unwrap_err(), ProposeError::Deadline);
     assert_eq!(read.unwrap_err(), ReadError::Timeout);
@@ -333,14 +336,17 @@ async fn a_lease_revocation_passes_under_overload_unless_priority_request_is_fal
         ("PriorityRequest=true", Ok(true)),
         ("LeaseCheckpoint=false", Ok(true)),
     ] {
-        let (dir, flag) = (TempDir::new().unwrap(), format!("--feature-gates={gate}"));
+        let dir = TempDir::new().unwrap();
+        let flag = format!("--feature-gates={gate}");
         let loaded = crate::config::load(&[flag.into()], []);
         let config = loaded.unwrap_or_else(|exit| panic!("{}", exit.stderr)).config;
         // A short wait for admission; the election timeout keeps the request's own timeout long.
-        let (request_timeout, election) = (Duration::from_millis(50), Duration::from_secs(4));
+        let request_timeout = Duration::from_millis(50);
+        let election = Duration::from_secs(4);
         let settings = Settings { request_timeout, election, ..Settings::new(&config) };
         let running = Running::start(dir.path(), settings).await;
-        let (proposer, term) = (running.node.proposer(), running.node.status().term);
+        let proposer = running.node.proposer();
+        let term = running.node.status().term;
         let client = async |op| {
             proposer.propose_for(&Caller::Nobody, op).await.map(|outcome| outcome.result.is_ok())
         };
@@ -366,7 +372,8 @@ async fn a_lease_revocation_passes_under_overload_unless_priority_request_is_fal
 async fn a_write_waits_until_applying_has_caught_up() {
     let dir = TempDir::new().unwrap();
     let running = Running::start(dir.path(), Settings::default()).await;
-    let (proposer, progress) = (running.node.proposer(), &running.node.shared.progress);
+    let proposer = running.node.proposer();
+    let progress = &running.node.shared.progress;
     proposer.propose(put("k", "1")).await.unwrap();
     progress.commit(0, 5_001);
     let mut write = Box::pin(proposer.propose(put("k", "2")));

@@ -102,7 +102,8 @@ fn fresh() -> Vec<Seed> {
     let der = x509_parser::pem::parse_x509_pem(list.as_bytes()).unwrap().1.contents;
     let lists = Lists { lists: vec![der.into()] };
     let seed = |name, text: &str| Seed::new("pem", name, text.as_bytes().to_vec());
-    let (common_name, hosts) = ("fuzz".to_owned(), vec!["localhost".to_owned(), "::1".to_owned()]);
+    let common_name = "fuzz".to_owned();
+    let hosts = vec!["localhost".to_owned(), "::1".to_owned()];
     let leaf = Leaf { common_name, hosts, purpose: Purpose::Peer, validity };
     let request = Request::make(&leaf, &Key::generate().unwrap()).unwrap();
     vec![

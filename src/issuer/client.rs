@@ -81,9 +81,11 @@ pub struct Enrolled {
 /// A client of one issuer, which connects on its first call. It sends nothing unless the issuer's
 /// chain leads to the pinned root. Needs a tokio runtime.
 pub(super) fn connect(url: &Url, pin: &Pin) -> Result<IssuerClient<Channel>, IssuerError> {
-    let (tls, url) = (pinned(pin)?, url.clone());
+    let tls = pinned(pin)?;
+    let url = url.clone();
     let connector = service_fn(move |_: Uri| {
-        let (tls, url) = (Arc::clone(&tls), url.clone());
+        let tls = Arc::clone(&tls);
+        let url = url.clone();
         async move {
             match tokio::time::timeout(CONNECT_TIMEOUT, dial(&url, Some(&tls))).await {
                 Ok(Ok(connection)) => Ok(TokioIo::new(connection)),
@@ -231,7 +233,8 @@ fn signed_request(
         (true, false) => Purpose::Server,
         _ => Purpose::Client,
     };
-    let (common_name, hosts) = (info.common_name.clone(), info.hosts.clone());
+    let common_name = info.common_name.clone();
+    let hosts = info.hosts.clone();
     // The issuer takes everything from the certificate; of the CSR only the key counts.
     let validity = Validity { from: Duration::ZERO, until: Duration::from_secs(1) };
     let request = Request::make(&Leaf { common_name, hosts, purpose, validity }, new)?;

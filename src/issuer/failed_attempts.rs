@@ -59,7 +59,9 @@ mod tests {
     #[test]
     fn an_address_that_fails_often_waits_and_others_do_not() {
         let attempts = Attempts::default();
-        let (now, bad, good) = (Instant::now(), "10.0.0.1".parse().ok(), "10.0.0.2".parse().ok());
+        let now = Instant::now();
+        let bad = "10.0.0.1".parse().ok();
+        let good = "10.0.0.2".parse().ok();
         for _ in 0..MAX_PER_ADDRESS {
             assert!(attempts.may_try(bad, now));
             attempts.failed(bad, now);

@@ -90,7 +90,9 @@ pub(crate) fn seeds() -> Vec<Seed> {
 #[cfg(test)]
 pub(crate) fn some_token() -> String {
     let issuers = vec![Url::parse("https://db1:2382").unwrap()];
-    let (root, secret, id) = (vec![1; 32], vec![2; 32].into(), "0011223344556677".to_owned());
+    let root = vec![1; 32];
+    let secret = vec![2; 32].into();
+    let id = "0011223344556677".to_owned();
     Token {
         issuers,
         root,

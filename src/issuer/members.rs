@@ -103,7 +103,9 @@ impl Cluster {
     async fn blocking_member(&self, members: &[Member], peer_urls: &[String]) -> Option<NotYet> {
         for member in members.iter().filter(|member| !member.client_ur_ls.is_empty()) {
             if !self.responds(member).await {
-                let (id, name, urls) = (member.id, &member.name, peer_urls.join(","));
+                let id = member.id;
+                let name = &member.name;
+                let urls = peer_urls.join(",");
                 return Some(NotYet::Never(format!(
                     "member {id:x} {name:?} does not respond, and no member can join meanwhile: start it again, or \
                      replace it by this machine: etcdctl member replace {id:x} --peer-urls={urls}; then repeat \
@@ -122,7 +124,8 @@ impl Cluster {
             key_file: Some(self.client.key.clone()),
             ..Tls::default()
         };
-        let (endpoints, tls) = (self.endpoints.clone(), Some(tls));
+        let endpoints = self.endpoints.clone();
+        let tls = Some(tls);
         Client::connect(&Options { endpoints, tls, ..Options::default() }).await
     }
 
@@ -212,14 +215,16 @@ fn find(members: &[Member], name: &str, peer_urls: &[String]) -> Result<Option<u
         return Ok(Some(member.id));
     }
     for member in members {
-        let (id, urls) = (member.id, &member.peer_ur_ls);
+        let id = member.id;
+        let urls = &member.peer_ur_ls;
         if let Some(url) = urls.iter().find(|url| wanted.contains(url)) {
             return Err(NotYet::Never(format!(
                 "{url} belongs to member {id:x} already; remove it first if it is gone: etcdctl member remove {id:x}"
             )));
         }
         if member.name == name {
-            let (urls, wanted) = (urls.join(","), wanted.join(","));
+            let urls = urls.join(",");
+            let wanted = wanted.join(",");
             return Err(NotYet::Never(format!(
                 "{name:?} is a member already, at {urls}; if it is gone, this machine takes its place \
                  with `etcd rejoin TOKEN`, or with: etcdctl member replace {id:x} --peer-urls={wanted}; then \

@@ -78,7 +78,8 @@ fn sync_text(state: &[u8]) -> Vec<u8> {
 /// The message that a member signs to report to the issuer: its ID, the version of its trust
 /// bundle, and its certificates.
 fn report_text(member: u64, generation: u64, certificates: &[&[u8]]) -> Vec<u8> {
-    let (member, generation) = (member.to_be_bytes(), generation.to_be_bytes());
+    let member = member.to_be_bytes();
+    let generation = generation.to_be_bytes();
     let parts = [&[&member[..], &generation[..]], certificates].concat();
     signed_text(b"etcd trust report 1\0", &parts)
 }

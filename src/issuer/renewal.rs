@@ -18,7 +18,8 @@ pub async fn renew_pair(
     address: &IssuerAddress,
     files: &Files,
 ) -> Result<Vec<String>, IssuerError> {
-    let ((info, old), new) = (load_pair(files)?, Key::generate()?);
+    let (info, old) = load_pair(files)?;
+    let new = Key::generate()?;
     let renewed = EnrolClient::of(address).renew(&info, &old, &new).await?;
     write(files.clone(), renewed.certificate, new).await?;
     Ok(renewed.client_urls)
@@ -33,7 +34,8 @@ pub async fn renew_client(layout: &Layout, files: &Files) -> Result<Vec<String>,
 
 /// Has an issuer sign a new administrator's certificate for this member.
 pub async fn request_admin(address: &IssuerAddress, layout: &Layout) -> Result<(), IssuerError> {
-    let ((peer, key), new) = (load_pair(&layout.pair(Purpose::Peer, ""))?, Key::generate()?);
+    let (peer, key) = load_pair(&layout.pair(Purpose::Peer, ""))?;
+    let new = Key::generate()?;
     let chain = EnrolClient::of(address).administer(&peer, &key, &new).await?;
     make_dir(&layout.clients_dir(), 0o700, Owner::of(layout.dir())?)?;
     write(layout.admin(), chain, new).await
@@ -42,7 +44,8 @@ pub async fn request_admin(address: &IssuerAddress, layout: &Layout) -> Result<(
 /// Replaces a certificate and its key, and the PEM bundle of the two if there is one.
 async fn write(files: Files, chain: String, key: Key) -> Result<(), IssuerError> {
     let written = spawn_blocking(move || {
-        let (owner, key) = (Owner::of(parent(&files.certificate))?, key.secret());
+        let owner = Owner::of(parent(&files.certificate))?;
+        let key = key.secret();
         let [old, bundled] = [&files.certificate, &files.bundle()]
             .map(|path| certificates_in(path).into_iter().next());
         files.write(&chain, &key, owner)?;
@@ -91,12 +94,14 @@ mod tests {
 
     #[test]
     fn a_foreign_ca_listed_first_does_not_trigger_renewal() {
-        let (dir, now) = (tempfile::tempdir().unwrap(), Duration::from_secs(1_800_000_000));
+        let dir = tempfile::tempdir().unwrap();
+        let now = Duration::from_secs(1_800_000_000);
         let life = Duration::from_secs(365 * 86_400);
         let pki = Pki::create(Layout::of(dir.path()), None, now).unwrap();
         pki.ensure_cas(life, false).unwrap();
         let files = pki.layout().pair(Purpose::Client, "app");
-        let (common_name, validity) = ("app".to_owned(), pki.validity(life));
+        let common_name = "app".to_owned();
+        let validity = pki.validity(life);
         let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
         pki.ensure_leaf(&files, &leaf, false).unwrap();
         let text = read(&files.certificate).unwrap().unwrap();

@@ -49,7 +49,8 @@ pub fn start_renewal(
     for files in pairs(config).into_iter().chain(admin.clone()) {
         let Some(known) = known(&files) else { continue };
         let is_admin = admin.as_ref() == Some(&files);
-        let (credentials, count) = (credentials.to_vec(), count.clone());
+        let credentials = credentials.to_vec();
+        let count = count.clone();
         let stop = supervisor.stop_token(Stage::Maintenance);
         let renewer = Renewer { files, known, is_admin };
         supervisor.spawn("renewal", Stage::Maintenance, async move {
@@ -102,7 +103,8 @@ fn complete_pair(files: &Files) -> Result<bool, CertError> {
 /// The distinct certificate and key pairs that the configuration names.
 pub(super) fn pairs(config: &Config) -> Vec<Files> {
     let pair = |certificate: &Option<PathBuf>, key: &Option<PathBuf>| {
-        let (certificate, key) = (certificate.clone()?, key.clone()?);
+        let certificate = certificate.clone()?;
+        let key = key.clone()?;
         Some(Files { certificate, key })
     };
     let both = |tls: &Tls| {
@@ -145,7 +147,8 @@ impl Renewer {
     async fn run(&self, credentials: &[Credentials], count: &IntCounterVec) {
         let file = self.files.certificate.display().to_string();
         // Renewal attempts since the certificate became due; whether "still due" was warned of.
-        let (mut tries, mut in_vain) = (0_u32, false);
+        let mut tries = 0_u32;
+        let mut in_vain = false;
         loop {
             let (due, left) = match self.due() {
                 Ok(found) => found,
@@ -160,7 +163,8 @@ impl Renewer {
                 }
             };
             if !due.is_zero() {
-                (tries, in_vain) = (0, false);
+                tries = 0;
+                in_vain = false;
                 tokio::time::sleep(due.clamp(MIN_BACKOFF, CHECK_INTERVAL)).await;
                 continue;
             }
@@ -287,8 +291,10 @@ mod tests {
         let due_when_made_at = |now: Duration| {
             let pki = Pki::create(layout.clone(), None, now).unwrap();
             pki.ensure_cas(365 * day, false).unwrap();
-            let (common_name, validity) = ("db1".to_owned(), pki.validity(90 * day));
-            let (hosts, purpose) = (Vec::new(), Purpose::Server);
+            let common_name = "db1".to_owned();
+            let validity = pki.validity(90 * day);
+            let hosts = Vec::new();
+            let purpose = Purpose::Server;
             pki.ensure_leaf(&files, &Leaf { common_name, hosts, purpose, validity }, true).unwrap();
             let known = IssuerAddress { issuers: Vec::new(), root: Vec::new(), generation: 0 };
             Renewer { files: files.clone(), known, is_admin: false }.due().unwrap().0

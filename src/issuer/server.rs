@@ -93,7 +93,8 @@ impl Issuer {
         };
         // Recheck the certificate files at every handshake: handshakes are rare, and a machine that
         // was sent a new root uses it at once.
-        let (allowed, always) = (TlsLimits::default(), Duration::ZERO);
+        let allowed = TlsLimits::default();
+        let always = Duration::ZERO;
         let credentials = Credentials::open_rechecking(tls, allowed, metrics.clone(), always)?;
         let bound = bind_all(&options.listen, BindOptions::default()).await?;
         let urls = bound.iter().flat_map(Bound::urls).collect();
@@ -150,14 +151,16 @@ fn renew_own_certificates(
     credentials: Credentials,
     supervisor: &Supervisor,
 ) {
-    let (signer, stop) = (signer.clone(), supervisor.stop_token(Stage::Maintenance));
+    let signer = signer.clone();
+    let stop = supervisor.stop_token(Stage::Maintenance);
     supervisor.spawn("issuer-certificates", Stage::Maintenance, async move {
         loop {
             tokio::select! {
                 () = stop.stopped() => return,
                 () = tokio::time::sleep(CERTIFICATE_CHECK_INTERVAL) => {}
             }
-            let (signer, hosts) = (signer.clone(), hosts.clone());
+            let signer = signer.clone();
+            let hosts = hosts.clone();
             let renewed =
                 spawn_blocking(move || certificates::ensure(&signer.open()?, &hosts, unix_time()));
             if let Ok(Err(error)) = renewed.await {

@@ -76,7 +76,8 @@ impl Service {
         from: &Caller,
         job: impl FnOnce(&CsrSigner, &str) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Status> {
-        let (signer, remote) = (self.signer.clone(), Arc::clone(&from.remote));
+        let signer = self.signer.clone();
+        let remote = Arc::clone(&from.remote);
         let done = spawn_blocking(move || job(&signer, &remote)).await;
         let done = done.map_err(|_| Status::internal("the issuer failed"))?;
         done.map_err(|refusal| self.refuse(from, refusal))
@@ -97,7 +98,8 @@ impl Service {
             }
         };
         self.quiet.log(|hidden| {
-            let (remote, error) = (&*from.remote, status.message());
+            let remote = &*from.remote;
+            let error = status.message();
             tracing::warn!(logger = "audit", "remote-addr" = remote, error, hidden, "refused");
         });
         status

@@ -72,7 +72,8 @@ impl CsrSigner {
     /// Issues the certificates that a token allows. Repeating a request with the same keys costs no
     /// use, since a response can get lost.
     pub(super) fn enrol(&self, request: &EnrolRequest, from: &str) -> Result<EnrolAnswer, Refusal> {
-        let (pki, now) = (self.open()?, unix_time());
+        let pki = self.open()?;
+        let now = unix_time();
         let mut record = self.known(request.credential.as_ref())?;
         if record.expires <= now.as_secs() {
             let hint = "make another: etcd cert token create";
@@ -101,7 +102,8 @@ impl CsrSigner {
             self.tokens().write(&pki, &record)?;
         }
         if record.can_issue {
-            let (name, right) = (&record.name, format!("token {}", record.id));
+            let name = &record.name;
+            let right = format!("token {}", record.id);
             tracing::warn!(
                 logger = "audit",
                 name,
@@ -110,7 +112,8 @@ impl CsrSigner {
                 "sent the keys of the issuing CAs"
             );
         }
-        let (trust, issuers) = (Some(trust(&pki, record.role)?), self.issuers()?);
+        let trust = Some(trust(&pki, record.role)?);
+        let issuers = self.issuers()?;
         let mut response = EnrolAnswer { trust, issuers, ca_files, ..EnrolAnswer::default() };
         for (purpose, request) in &wanted {
             let leaf = Leaf {
@@ -160,7 +163,8 @@ impl CsrSigner {
     /// Stores the membership state of the member that joined with this enrolment token, so that its
     /// promotion from learner to voter continues after a restart of the issuer.
     pub(super) fn note(&self, id: &str, member: u64, state: Membership) -> Result<(), CertError> {
-        let (pki, tokens) = (self.open()?, self.tokens());
+        let pki = self.open()?;
+        let tokens = self.tokens();
         let Some(mut record) = tokens.find(id)? else { return Ok(()) };
         record.member = Some((member, state));
         tokens.write(&pki, &record)
@@ -201,7 +205,8 @@ impl CsrSigner {
             return Err(Refusal::Denied("the certificate is not a member's".to_owned()));
         }
         let mark = info.member_mark().cloned().unwrap_or_else(|| member_mark(info.name()));
-        let (common_name, hosts) = (ADMIN.to_owned(), vec![mark]);
+        let common_name = ADMIN.to_owned();
+        let hosts = vec![mark];
         let leaf = Leaf { common_name, hosts, purpose: Purpose::Client, validity: peer.validity };
         let certificate = pki.sign_request(&wanted, &leaf, None)?;
         let right = format!("certificate {}", hex(&info.serial));
@@ -302,7 +307,9 @@ fn reported(pki: &Pki, request: &FollowRequest) -> Result<Option<Report>, Refusa
         }
         serials.push(hex(&info.serial));
     }
-    let (member, generation, at) = (request.member_id, request.generation, unix_time().as_secs());
+    let member = request.member_id;
+    let generation = request.generation;
+    let at = unix_time().as_secs();
     Ok((!serials.is_empty()).then_some(Report { member, generation, certificates: serials, at }))
 }
 

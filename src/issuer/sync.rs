@@ -83,7 +83,8 @@ impl Caller<'_> {
             let unsigned = state.clone();
             let (request, roots) = self.locked(move |pki| request(pki, unsigned)).await?;
             let response = call(url, &request, &roots).await?;
-            let (next, issuers) = (response.next_group, parse_issuers(&response.issuers));
+            let next = response.next_group;
+            let issuers = parse_issuers(&response.issuers);
             self.locked(move |pki| merge(pki, response)).await?;
             if next <= state.first_group {
                 return Ok(issuers);
@@ -94,7 +95,8 @@ impl Caller<'_> {
 }
 
 fn request(pki: &Pki, state: SyncState) -> Result<(SyncRequest, Vec<CertificateInfo>), CertError> {
-    let (record_digests, revocations_digest) = (pki.record_digests(), pki.revocations_digest()?);
+    let record_digests = pki.record_digests();
+    let revocations_digest = pki.revocations_digest()?;
     let state = SyncState { record_digests, revocations_digest, ..state }.encode_to_vec();
     let (own, key) = load_pair(&pki.layout().issuer_pair(Purpose::Server))?;
     let signature = key.sign(&sync_text(&state))?.into();
@@ -141,7 +143,8 @@ fn merge(pki: &Pki, response: SyncAnswer) -> Result<(), CertError> {
 impl CsrSigner {
     /// Serves another issuer, which proves to be one by a certificate for [`ISSUER_NAME`].
     pub(super) fn sync(&self, request: &SyncRequest) -> Result<SyncAnswer, Refusal> {
-        let (pki, now) = (self.open()?, unix_time());
+        let pki = self.open()?;
+        let now = unix_time();
         let info = CertificateInfo::from_der("the certificate", &request.certificate)
             .map_err(|error| Refusal::Request(error.to_string()))?;
         if pki.purpose(&info)?.is_none() {

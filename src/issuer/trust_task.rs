@@ -94,7 +94,8 @@ fn layout(config: &Config) -> Option<Layout> {
     let layout = Layout::of(dir);
     known(&layout)?;
     for (side, tls) in [(Side::Client, &config.client_tls), (Side::Peer, &config.peer_tls)] {
-        let (own, used) = (layout.ca(side), tls.trusted_ca_file.as_ref());
+        let own = layout.ca(side);
+        let used = tls.trusted_ca_file.as_ref();
         if used.is_some_and(|used| *used != own) {
             tracing::warn!(
                 trusted = %used.map(|path| path.display().to_string()).unwrap_or_default(),
@@ -157,7 +158,8 @@ impl Follower {
             let digest = response.revocations.as_ref().map(|lists| (url.clone(), lists.digest));
             self.updater.digests.extend(digest);
         }
-        let (layout, credentials) = (self.updater.layout.clone(), self.credentials.clone());
+        let layout = self.updater.layout.clone();
+        let credentials = self.credentials.clone();
         let generation = poll.trust().map(|trust| trust.generation);
         let installed = spawn_blocking(move || {
             take_revocations(&poll, &credentials);

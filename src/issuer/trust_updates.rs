@@ -130,7 +130,8 @@ impl Poll {
             let is_agreed = reached == self.responses.len() && trust.generation != known.generation;
             trust.generation > known.generation || is_agreed
         });
-        let (owner, mut files) = (Owner::of(layout.dir())?, Vec::new());
+        let owner = Owner::of(layout.dir())?;
+        let mut files = Vec::new();
         let mut address = IssuerAddress { issuers: self.issuers(), ..known.clone() };
         if let Some(trust) = trust {
             address = address.pinned_to(trust)?;

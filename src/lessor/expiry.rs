@@ -35,7 +35,8 @@ impl Inner {
         round.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Revocations and lease checkpoints each hold one grant fence at a time, so neither delays
         // the other.
-        let (mut revokes, mut checkpoints) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut revokes = FuturesUnordered::new();
+        let mut checkpoints = FuturesUnordered::new();
         let mut expired = Expired::default();
         let mut term = leadership.borrow().term;
         loop {

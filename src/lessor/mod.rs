@@ -292,7 +292,8 @@ impl Inner {
     /// Renews the leases in `pending` and fills in their TTLs; only those that have expired but are
     /// not revoked yet stay in it. Returns the renewed leases that have a checkpoint.
     fn renew_unexpired(&self, pending: &mut Vec<(&LeaseId, &mut i64)>) -> Vec<LeaseId> {
-        let (mut checkpointed, mut renewed) = (Vec::new(), 0);
+        let mut checkpointed = Vec::new();
+        let mut renewed = 0;
         self.with_deadlines(|deadlines| {
             pending.retain_mut(|(id, ttl)| {
                 self.refresh(deadlines, **id);

@@ -67,7 +67,8 @@ impl Expired {
         let ids = std::iter::from_fn(|| urgent.pop_first().or_else(|| self.queue.pop_front()));
         let mut ids = ids.filter(|id| seen.insert(*id));
         let next_batch = || {
-            let (mut batch, mut keys) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut keys = 0;
             while batch.len() < BATCH_LEASES && keys < BATCH_KEYS {
                 let Some(id) = ids.next() else { break };
                 keys += key_count(id);
@@ -116,7 +117,8 @@ impl Inner {
     ) -> Result<(), RevokeFailed> {
         let mut pace = tokio::time::interval(BATCH_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut waiting, mut in_flight) = (batches.iter(), FuturesUnordered::new());
+        let mut waiting = batches.iter();
+        let mut in_flight = FuturesUnordered::new();
         let mut result = Ok(());
         loop {
             let has_next = result.is_ok() && waiting.len() > 0;
@@ -211,7 +213,8 @@ mod tests {
 
     #[test]
     fn leases_that_expire_after_the_end_of_a_round_wait_for_the_next() {
-        let (mut expired, mut urgent) = (Expired::default(), BTreeSet::new());
+        let mut expired = Expired::default();
+        let mut urgent = BTreeSet::new();
         for id in [LeaseId(1), LeaseId(2)] {
             expired.refill(|_| vec![id]);
             assert!(expired.take_batches(&mut urgent, |_| 1).is_empty());

@@ -104,7 +104,8 @@ async fn a_batch_spares_renewed_leases_and_is_bound_to_its_term() {
     let dir = TempDir::new().unwrap();
     let running = Running::start(dir.path(), Settings::default()).await;
     join_all((1..=4).map(|id| grant(&running, id, 600))).await;
-    let (lessor, term) = (lessor(&running), running.node.status().term);
+    let lessor = lessor(&running);
+    let term = running.node.status().term;
     let pass_400_seconds = || {
         lessor.inner.with_deadlines(|deadlines| {
             let now = Instant::now();
@@ -180,7 +181,8 @@ async fn a_fenced_grant_waits_while_other_requests_pass() {
     let dir = TempDir::new().unwrap();
     let running = Running::start(dir.path(), Settings::default()).await;
     grant(&running, 7, 100).await;
-    let (proposer, term) = (running.node.proposer(), running.node.status().term);
+    let proposer = running.node.proposer();
+    let term = running.node.status().term;
     let fence = proposer.fence_grants(term, vec![LeaseId(7)]).await.unwrap();
     let mut again = Box::pin(grant(&running, 7, 50));
     assert!(futures::poll!(&mut again).is_pending());
@@ -202,7 +204,9 @@ async fn callers_that_share_a_renewal_get_their_own_ttls() {
     grant(&running, 7, 700).await;
     grant(&running, 8, 800).await;
     let gather = |ids: &[i64]| lessor.gather(&ids.iter().copied().map(LeaseId).collect::<Vec<_>>());
-    let (first, cancelled, last) = (gather(&[7, 9]), gather(&[7]), gather(&[8]));
+    let first = gather(&[7, 9]);
+    let cancelled = gather(&[7]);
+    let last = gather(&[8]);
     drop(cancelled);
     assert!(gather(&[7; MAX_GATHERED - 3]).is_none());
     let filling = gather(&[7; MAX_GATHERED - 4]);
@@ -219,7 +223,8 @@ async fn a_lease_that_cannot_be_revoked_holds_up_no_other_caller() {
     let running = Running::start(dir.path(), Settings::default()).await;
     grant(&running, 7, 1).await;
     grant(&running, 8, 800).await;
-    let (action, alarm) = (AlarmAction::Activate as i32, AlarmType::Corrupt as i32);
+    let action = AlarmAction::Activate as i32;
+    let alarm = AlarmType::Corrupt as i32;
     propose(&running, Op::Alarm(AlarmRequest { action, member_id: 1, alarm })).await;
     let lessor = lessor(&running);
     let has_expired = || lessor.inner.with_deadlines(|all| all.begin_revoke(LeaseId(7)));

@@ -81,7 +81,8 @@ impl Defragmenter {
             registry.gauge("etcd_disk_defrag_inflight", "1 while a defragmentation is under way.");
         let turn = Arc::default();
         let own = Self { reader, space, supervisor, turn, took, in_flight };
-        let (stop, background) = (own.supervisor.stop_token(Stage::Maintenance), own.clone());
+        let stop = own.supervisor.stop_token(Stage::Maintenance);
+        let background = own.clone();
         own.supervisor.spawn("defragment", Stage::Maintenance, async move {
             tokio::select! {
                 () = stop.stopped() => {}
@@ -108,7 +109,8 @@ impl Defragmenter {
     pub async fn run(&self) -> Result<(), DefragmentError> {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         let (done, defragmented) = oneshot::channel();
-        let (own, stop) = (self.clone(), self.supervisor.stop_token(Stage::Maintenance));
+        let own = self.clone();
+        let stop = self.supervisor.stop_token(Stage::Maintenance);
         self.supervisor.spawn("defragment now", Stage::Maintenance, async move {
             tokio::select! {
                 () = stop.stopped() => {}
@@ -142,13 +144,15 @@ impl Defragmenter {
     /// Waits for a running compaction, whose deletions would otherwise keep their space. Gives up
     /// if it stalls.
     async fn wait_for_compaction(&self) {
-        let (mut freed, mut moved) = (self.reader.sizes().freed, Instant::now());
+        let mut freed = self.reader.sizes().freed;
+        let mut moved = Instant::now();
         let records = u32::try_from(self.reader.key_counts().1).unwrap_or(u32::MAX);
         let stall = COMPACTION_STALL + STALL_PER_RECORD * records;
         while self.reader.is_compacting() {
             let now = self.reader.sizes().freed;
             if now != freed {
-                (freed, moved) = (now, Instant::now());
+                freed = now;
+                moved = Instant::now();
             } else if Instant::now().duration_since(moved) >= stall {
                 return;
             }
@@ -244,7 +248,8 @@ mod tests {
     #[tokio::test]
     async fn defragmentation_is_refused_without_enough_free_space() {
         let dir = tempfile::tempdir().unwrap();
-        let (registry, supervisor) = (Registry::new(), Supervisor::new());
+        let registry = Registry::new();
+        let supervisor = Supervisor::new();
         let engine = Engine::open(dir.path(), &engine::Options::default()).unwrap();
         let opened = Machine::open(engine.clone(), &Options::default(), &registry);
         let (_machine, reader) = opened.unwrap();

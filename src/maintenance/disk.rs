@@ -51,9 +51,11 @@ struct Slow {
 
 impl DiskWatch {
     pub fn start(parts: DiskParts) -> Self {
-        let (space, wal) = (parts.space.clone(), parts.wal.clone());
+        let space = parts.space.clone();
+        let wal = parts.wal.clone();
         let watch = Self { space, wal, slow: Arc::default() };
-        let (own, supervisor) = (watch.clone(), parts.supervisor.clone());
+        let own = watch.clone();
+        let supervisor = parts.supervisor.clone();
         let stop = supervisor.stop_token(Stage::Maintenance);
         supervisor.spawn("disk", Stage::Maintenance, async move {
             tokio::select! {
@@ -132,7 +134,8 @@ impl DiskWatch {
         self.space.log_is_short(wal.low_space());
         self.space.set_log_stalled(wal.is_stalled());
         let now = self.space.refresh();
-        let (free, low) = (self.space.free(), now < FreeSpace::Ample);
+        let free = self.space.free();
+        let low = now < FreeSpace::Ample;
         if low != (metrics.low.get() == 1) {
             if low {
                 tracing::warn!(
@@ -151,7 +154,8 @@ impl DiskWatch {
     /// Checks the latency of WAL syncs; returns true only at the start of a slow period. If all
     /// members share a disk, repeated transfers would not find a better leader.
     fn check_sync_latency(&self, parts: &DiskParts, metrics: &Metrics) -> bool {
-        let (now, took) = (Instant::now(), parts.wal.slowest_sync());
+        let now = Instant::now();
+        let took = parts.wal.slowest_sync();
         let mut slow = self.slow.lock();
         let begins = slow.is_none() && took > parts.election;
         if took > parts.election {

@@ -43,7 +43,8 @@ async fn decide(running: &Running) {
 async fn a_member_publishes_itself_and_the_cluster_version() {
     let dir = TempDir::new().unwrap();
     let running = Running::start(dir.path(), Settings::default()).await;
-    let (proposer, id) = (running.node.proposer(), running.node.id());
+    let proposer = running.node.proposer();
+    let id = running.node.id();
     let urls = ["http://localhost:2379".to_owned()];
     publish::attributes(&proposer, &running.node.linear(), &running.reader, id, "default", &urls)
         .await

@@ -19,13 +19,18 @@ pub struct Carried {
 impl Carried {
     pub(super) fn of(metadata: &StateMetadata, keys: u64) -> Self {
         let StateMetadata { leases, users, roles, .. } = metadata;
-        let (leases, users, roles) = (leases.len(), users.len(), roles.len());
+        let leases = leases.len();
+        let users = users.len();
+        let roles = roles.len();
         Self { keys, leases, users, roles, v2: V2Counts::default() }
     }
 
     pub(super) fn read(reader: &Reader) -> Self {
-        let (keys, leases, auth) = (reader.key_counts().0, reader.leases().len(), reader.auth());
-        let (users, roles) = (auth.users().count(), auth.roles().count());
+        let keys = reader.key_counts().0;
+        let leases = reader.leases().len();
+        let auth = reader.auth();
+        let users = auth.users().count();
+        let roles = auth.roles().count();
         Self { keys, leases, users, roles, v2: V2Counts::default() }
     }
 }

@@ -65,10 +65,12 @@ pub fn needed_bytes(in_use: u64) -> u64 {
 pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Inspection, BackupError> {
     let source = Source::read(data_dir, wal_dir, &Arc::default())?;
     let (identity, extent) = plan(&source, data_dir, false)?;
-    let ((state, _), later) = (state_of(&source, &extent)?, translate(&source)?);
+    let (state, _) = state_of(&source, &extent)?;
+    let later = translate(&source)?;
     if may_fail(&state, &later, &later) {
         let name = format!("etcd-rehearsal-{}-{}", std::process::id(), unix_time().as_nanos());
-        let (scratch, stop) = (std::env::temp_dir().join(name), AtomicBool::new(false));
+        let scratch = std::env::temp_dir().join(name);
+        let stop = AtomicBool::new(false);
         rehearse((&source.contents, &state), (source.origin(), &later), (&scratch, None), &stop)?;
     }
     Ok(Inspection {
@@ -95,7 +97,9 @@ pub fn convert(
     let new = dir.begin(keys)?;
     let Filled { origin, revision, carried, .. } = build(&source, (&new, identity), &extent, stop)?;
     new.finish(identity.to_text().as_bytes())?;
-    let (members, committed, is_frozen) = (origin.members, source.committed(), source.is_frozen()?);
+    let members = origin.members;
+    let committed = source.committed();
+    let is_frozen = source.is_frozen()?;
     Ok(Converted {
         identity,
         members,
@@ -114,7 +118,8 @@ fn plan(
     data_dir: &Path,
     is_alone: bool,
 ) -> Result<(Identity, Extent), BackupError> {
-    let (identity, v2) = (source.identity(None)?, v2_of(source)?);
+    let identity = source.identity(None)?;
+    let v2 = v2_of(source)?;
     check_is_exchangeable(data_dir)?;
     check_space(source, data_dir)?;
     let members = if is_alone { 1 } else { source.members.present().len() };

@@ -57,7 +57,8 @@ pub(crate) fn seeds() -> Vec<Seed> {
         (ENTRY, entry(1, 1, &change)),
         (ENTRY, entry(0, 2, &put)),
     ];
-    let (mut log, mut crc) = (Vec::new(), 0);
+    let mut log = Vec::new();
+    let mut crc = 0;
     for (kind, data) in records {
         crc = crc32c::crc32c_append(crc, &data);
         let mut record = Record { kind, crc, data: Some(data.into()) }.encode_to_vec();

@@ -89,7 +89,8 @@ pub(super) struct Filled {
 pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Imported, BackupError> {
     let source = Source::read(old.data_dir, old.wal_dir, &Arc::default())?;
     let (v2, dropped) = split_v2(old, source.v2())?;
-    let (identity, members) = (source.identity(old.member)?, source.members.present());
+    let identity = source.identity(old.member)?;
+    let members = source.members.present();
     let is_cluster = members.len() > 1;
     if old.member.is_none() && is_cluster {
         return Err(BackupError::NameRequired { members: source.names() });
@@ -104,7 +105,8 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     let Filled { origin, unapplied, revision, carried } =
         build(&source, (&new, identity), &extent, stop)?;
     new.finish(identity.to_text().as_bytes())?;
-    let (newest, source) = ((origin.term, origin.position), source.log.member);
+    let newest = (origin.term, origin.position);
+    let source = source.log.member;
     Ok(Imported {
         identity,
         source,
@@ -125,7 +127,8 @@ pub(super) fn build(
     extent: &Extent,
     stop: &AtomicBool,
 ) -> Result<Filled, BackupError> {
-    let (mut origin, contents) = (source.origin(), &source.contents);
+    let mut origin = source.origin();
+    let contents = &source.contents;
     let (metadata, limits) = state_of(source, extent)?;
     let later = translate(source)?;
     let (applied, tail) = later.split_at(match extent {

@@ -56,7 +56,10 @@ impl Translated {
         let mut checked = txn.clone();
         for op in checked.success.iter_mut().chain(&mut checked.failure) {
             match &mut op.request {
-                Some(TxnOp::RequestPut(put)) => (put.lease, put.prev_kv) = (0, false),
+                Some(TxnOp::RequestPut(put)) => {
+                    put.lease = 0;
+                    put.prev_kv = false;
+                }
                 Some(TxnOp::RequestTxn(_)) => op.request = None,
                 _ => {}
             }
@@ -96,7 +99,8 @@ pub(super) fn replay(
             return Err(BackupError::Undecided { index: first.index, why });
         }
         let ours = batch.iter().map(|entry| {
-            (origin.term, origin.position) = (entry.term, entry.index);
+            origin.term = entry.term;
+            origin.position = entry.index;
             let payload = entry.batch().map(Arc::new).map_or(Payload::Blank, Payload::Batch);
             state::Entry { log_id: origin.log_id(), index: entry.index, payload }
         });

@@ -81,11 +81,13 @@ impl Source {
         let newest = log.entries.keys().next_back().map_or(0, |index| *index).max(applied_id.1);
         let has_gap = newest != applied_id.1 + later || log.last.1 < applied;
         if has_gap || log.marks.iter().any(|(_, index)| *index > applied) {
-            let (data_dir, last) = (data_dir.to_path_buf(), log.last.1);
+            let data_dir = data_dir.to_path_buf();
+            let last = log.last.1;
             return Err(BackupError::LogGap { data_dir, applied, last });
         }
         let snapshot = GoSnapshot::newest(&member_dir.join("snap"), &log)?;
-        let (rows, removed) = (contents.members()?, contents.removed_members()?);
+        let rows = contents.members()?;
+        let removed = contents.removed_members()?;
         let members = GoMembers::replay(snapshot.as_ref(), &log, rows, &removed)?;
         Ok(Self { contents, log, members, snapshot, applied: applied_id })
     }

@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn what_is_printed_of_a_message_holds_no_secret() {
-        let (name, word) = ("alice".to_owned(), "hunter2".to_owned());
+        let name = "alice".to_owned();
+        let word = "hunter2".to_owned();
         let hashed_password = word.clone();
         let secret = bytes::Bytes::from_static(b"hunter2");
         let credential = Credential { id: "alice".to_owned(), secret: secret.clone() };

@@ -160,7 +160,8 @@ impl Cache {
                 && matches!(entry.range, KeyRange::Single(_))
                 && cache_key.1.len() + response.len() <= MAX_REFRESHED_BYTES
                 && std::mem::take(&mut entry.is_used);
-            let (number, fetched_at) = (entry.number, *fetched_at);
+            let number = entry.number;
+            let fetched_at = *fetched_at;
             is_due.then(|| Due { cache_key: cache_key.clone(), number, fetched_at, requested_at })
         };
         self.state.lock().entries.iter_mut().filter_map(due).collect()
@@ -295,7 +296,8 @@ impl Fetch {
             return;
         }
         // Copy the response: the received `Bytes` would pin a whole read buffer of the connection.
-        let (copy, now) = (Bytes::copy_from_slice(response), Instant::now());
+        let copy = Bytes::copy_from_slice(response);
+        let now = Instant::now();
         self.cache.state.lock().keep(&self.cache_key, self.number, copy, now);
         self.sender.send_replace(Some(response.clone()));
     }

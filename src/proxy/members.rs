@@ -70,7 +70,8 @@ impl Members {
 
     async fn registered(&self, prefix: &str) -> Result<Vec<Member>, Status> {
         let start = Bytes::from(format!("{prefix}/"));
-        let (mut key, mut range_end) = (start.clone(), prefix_end(&start).unwrap_or_default());
+        let mut key = start.clone();
+        let mut range_end = prefix_end(&start).unwrap_or_default();
         self.namespace.span(&mut key, &mut range_end);
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         let found = self.upstream.client().kv().range(request).await?.into_inner();
@@ -113,8 +114,8 @@ impl Members {
         let ttl = registration.ttl.cast_signed();
         let granted = client.lease().lease_grant(LeaseGrantRequest { ttl, id: 0 }).await?;
         *lease = granted.into_inner().id;
-        let (mut key, mut none) =
-            (format!("{}/{}", registration.prefix, self.advertised).into(), Bytes::new());
+        let mut key = format!("{}/{}", registration.prefix, self.advertised).into();
+        let mut none = Bytes::new();
         self.namespace.span(&mut key, &mut none);
         let put = PutRequest { key, value: self.entry(), lease: *lease, ..PutRequest::default() };
         client.kv().put(put).await?;

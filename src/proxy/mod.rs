@@ -92,8 +92,8 @@ pub fn start(
     });
     let router = |with_pprof| http::router(&upstream, &registry, with_pprof, forwarder.clone());
     // The metrics listener is seldom protected, so `etcd grpc-proxy` serves no profiles on it.
-    let (for_http, for_clients) =
-        (router(settings.pprof && settings.forwards_http), router(settings.pprof));
+    let for_http = router(settings.pprof && settings.forwards_http);
+    let for_clients = router(settings.pprof);
     let limits = serving.limits.with_reserve();
     for bound in listening.http {
         tracing::info!(address = %bound.url(), "gRPC proxy listening for metrics");

@@ -280,7 +280,8 @@ mod tests {
             ("", "b", "p/", "p/b"),
             ("", "", "", ""),
         ] {
-            let (mut key, mut range_end) = (Bytes::from(key), Bytes::from(end));
+            let mut key = Bytes::from(key);
+            let mut range_end = Bytes::from(end);
             Namespace::new("p/".into()).span(&mut key, &mut range_end);
             assert_eq!((&*key, &*range_end), (inside.as_bytes(), inside_end.as_bytes()));
         }

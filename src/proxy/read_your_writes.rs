@@ -185,7 +185,9 @@ pub(super) fn key_if_read_only(method: Method, message: &Bytes) -> Option<Bytes>
 /// response intact, with its [`FramedLength`].
 async fn peek(response: Response<Body>) -> (Option<i64>, Response<Body>) {
     let (mut parts, mut rest) = response.into_parts();
-    let (mut frames, mut head, mut revision) = (VecDeque::new(), Vec::new(), None);
+    let mut frames = VecDeque::new();
+    let mut head = Vec::new();
+    let mut revision = None;
     while revision.is_none() && head.len() < HEAD_BYTES {
         let Some(frame) = poll_fn(|context| Pin::new(&mut rest).poll_frame(context)).await else {
             break;
@@ -236,7 +238,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_revision_is_found_however_the_response_is_cut() {
-        let (id, revision) = (u64::MAX, i64::MAX);
+        let id = u64::MAX;
+        let revision = i64::MAX;
         let header = ResponseHeader { cluster_id: id, member_id: id, revision, raft_term: id };
         let response = RangeResponse { header: Some(header), count: 7, ..RangeResponse::default() };
         let bytes = framed(&response.encode_to_vec());

@@ -53,7 +53,8 @@ pub(super) async fn read_unary(
     if let Some(status) = Status::from_header_map(response.headers()) {
         return Err(status);
     }
-    let (mut body, mut sizes) = (response.into_body(), SizeLimit::new(limit));
+    let mut body = response.into_body();
+    let mut sizes = SizeLimit::new(limit);
     let mut gathered = BytesMut::new();
     let mut first = Bytes::new();
     while let Some(frame) =
@@ -166,7 +167,8 @@ where
     S: Stream<Item = Result<Bytes, Status>> + Send + Unpin + 'static,
     H: Send + Unpin + 'static,
 {
-    let (mut messages, mut uncharged) = (Some(messages), None);
+    let mut messages = Some(messages);
+    let mut uncharged = None;
     let mut memory = Reserver::new(account);
     respond(body_from_fn(move |context| {
         let _held = &held;
@@ -197,7 +199,8 @@ where
 pub(super) fn until(deadline: Deadline, response: Response<Body>) -> Response<Body> {
     response.map(|body| {
         let Body::Stream(_) = body else { return body };
-        let (mut body, mut passed) = (Some(body), Box::pin(deadline.passed()));
+        let mut body = Some(body);
+        let mut passed = Box::pin(deadline.passed());
         body_from_fn(move |context| {
             let Some(open) = &mut body else { return Poll::Ready(None) };
             let Poll::Ready(status) = passed.poll_unpin(context) else {
@@ -282,7 +285,8 @@ mod tests {
 
     #[test]
     fn a_stream_waits_while_what_was_not_written_fills_the_account() {
-        let (account, limits) = (Memory::default().account(), Purpose::Stream.limits());
+        let account = Memory::default().account();
+        let limits = Purpose::Stream.limits();
         let _taken = [limits.granted, limits.connection - 900]
             .map(|bytes| account.try_reserve(Purpose::Stream, bytes).unwrap());
         let messages = futures::stream::iter((0..10).map(|number| Ok(vec![number; 100].into())));

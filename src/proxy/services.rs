@@ -167,7 +167,8 @@ impl Call {
 
     async fn call_cluster(mut self, message: Bytes) -> Result<Response<Body>, Status> {
         while let Some(leasing) = &self.shared.leasing {
-            let (method, metadata) = (self.method, forwarded_metadata(self.headers.clone()));
+            let method = self.method;
+            let metadata = forwarded_metadata(self.headers.clone());
             let received = kv::leased(&self.shared, leasing, method, metadata, message.clone());
             let Some(received) = received.await? else { break };
             if let Some(received) =

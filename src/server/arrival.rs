@@ -36,7 +36,8 @@ impl<'a> Arrival<'a> {
         bound: &Listeners,
         reporter: &StatusReporter,
     ) -> Result<Config, ServerError> {
-        let (mut config, credentials) = (config.clone(), bound.peer_credentials());
+        let mut config = config.clone();
+        let credentials = bound.peer_credentials();
         let report = |what| reporter.set_phase(Phase::Waiting(what));
         let searching = "looking for the other members";
         report(searching);

@@ -34,11 +34,14 @@ pub(super) fn start(
     }
     issuer::start_renewal(config, &credentials, registry, supervisor);
     let issuers = issuer::start_trust_updates(config, node, &credentials, registry, supervisor);
-    let (reporter, renewed) = (reporter.clone(), issuer::renewed_certificates(config));
-    let (watched, counters) = (credentials.clone(), listeners.counters().clone());
+    let reporter = reporter.clone();
+    let renewed = issuer::renewed_certificates(config);
+    let watched = credentials.clone();
+    let counters = listeners.counters().clone();
     let stop = supervisor.stop_token(Stage::Maintenance);
     supervisor.spawn("certificates", Stage::Maintenance, async move {
-        let (mut warnings, mut was_expired) = (ExpiryWarnings::default(), false);
+        let mut warnings = ExpiryWarnings::default();
+        let mut was_expired = false;
         loop {
             counters.update_client_expiry();
             for credential in &watched {

@@ -32,7 +32,8 @@ pub(super) fn registry(config: &Config) -> Registry {
 
 /// The settings that `etcdctl doctor` compares between members.
 fn shared_settings(config: &Config) -> [(&'static str, String); 6] {
-    let (member, tls) = (&config.member, &config.client_tls);
+    let member = &config.member;
+    let tls = &config.client_tls;
     let retention = match config.compaction.retention {
         retention if !retention.is_on() => "0".to_owned(),
         Retention::Periodic(time) => go_formats::duration(time),

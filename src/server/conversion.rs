@@ -38,7 +38,8 @@ const MAX_CALLERS: usize = 64;
 /// The data directory, if it is the Go etcd's and is to be converted. Fails while that one runs.
 pub(super) fn find(config: &Config) -> Result<Option<GoDataDir>, ServerError> {
     let member = &config.member;
-    let (root, wal_dir) = (&member.data_dir, member.wal_dir.as_deref());
+    let root = &member.data_dir;
+    let wal_dir = member.wal_dir.as_deref();
     GoDataDir::clean_up(root, wal_dir)?;
     let found = member.convert_data_dir.then(|| GoDataDir::find(root, wal_dir));
     let Some(dir) = found.transpose()?.flatten() else { return Ok(None) };
@@ -63,7 +64,8 @@ pub(super) async fn run(
     if !config.cluster.force_new {
         let own = Prepared::new(converted.identity, &converted.members, converted.committed);
         prepared.send_replace(Some(own.clone()));
-        let (dialing, cluster) = ((config, bound.peer_credentials()), (&own, &*converted.members));
+        let dialing = (config, bound.peer_credentials());
+        let cluster = (&own, &*converted.members);
         let waited = wait_for_majority(dialing, cluster, &mut callers, report_missing(reporter));
         waited.await.map_err(|error| refusal(config, error))?;
     }
@@ -92,9 +94,13 @@ async fn build(
 ) -> Result<Converted, ServerError> {
     tracing::info!("data-dir" = %dir.root().display(), "converting the data directory of the Go etcd");
     reporter.set_phase(Phase::Working("converting the data directory of the Go etcd"));
-    let (began, interrupt, progress) = (Instant::now(), Interrupt::default(), Arc::default());
-    let (keys, is_alone) = (keys.clone(), config.cluster.force_new);
-    let (stop, counter) = (Arc::clone(&interrupt.0), Arc::clone(&progress));
+    let began = Instant::now();
+    let interrupt = Interrupt::default();
+    let progress = Arc::default();
+    let keys = keys.clone();
+    let is_alone = config.cluster.force_new;
+    let stop = Arc::clone(&interrupt.0);
+    let counter = Arc::clone(&progress);
     let converted = tokio::select! {
         built = blocking(move || convert(dir, (&keys, is_alone), &counter, &stop)) => built,
         never = report_progress(&progress, reporter) => match never {},
@@ -115,7 +121,8 @@ async fn report_progress(progress: &Progress, reporter: &StatusReporter) -> Infa
     loop {
         sleep(PROGRESS_INTERVAL).await;
         let (read, total) = progress.bytes();
-        let (read, total) = (read >> 20, total >> 20);
+        let read = read >> 20;
+        let total = total >> 20;
         tracing::info!("read-mib" = read, "total-mib" = total, "still converting");
         let text = format!("converting the data directory of the Go etcd: {read} of {total} MiB");
         reporter.set_phase(Phase::Converting(text));
@@ -130,7 +137,8 @@ fn report_missing(reporter: &StatusReporter) -> impl FnMut(Missing) {
         {
             return;
         }
-        let (count, go) = (missing.count, missing.go.join(", "));
+        let count = missing.count;
+        let go = missing.go.join(", ");
         tracing::warn!(
             "more-voters-needed" = count,
             "go-members" = go,
@@ -190,7 +198,8 @@ async fn report_go_peers(
     (node, peers): (&Node, &[(MemberId, Vec<String>)]),
     reporter: &StatusReporter,
 ) -> Infallible {
-    let (joining, mut logged) = (reporter.phase(), None);
+    let joining = reporter.phase();
+    let mut logged = None;
     loop {
         sleep(config.member.election_timeout * 2).await;
         let mut members = node.members();

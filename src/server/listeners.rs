@@ -248,7 +248,8 @@ impl Listeners {
         (peer, metrics): (Router, Router),
     ) -> Result<Interim, ServerError> {
         let interim = Interim(Supervisor::new());
-        let (credentials, supervisor) = (self.peer_credentials.clone(), &interim.0);
+        let credentials = self.peer_credentials.clone();
+        let supervisor = &interim.0;
         let for_peers = Serving { credentials, ..self.serving("peer", supervisor) };
         for bound in &self.peer {
             serve(bound.share()?, for_peers.clone(), Service::http_only(peer.clone()))?;
@@ -364,7 +365,8 @@ pub(super) fn limits(config: &Config) -> Limits {
         max_concurrent_streams: member.max_concurrent_streams,
         ..Limits::within_open_files()
     };
-    let (interval, timeout) = (member.grpc_keepalive_interval, member.grpc_keepalive_timeout);
+    let interval = member.grpc_keepalive_interval;
+    let timeout = member.grpc_keepalive_timeout;
     if interval.is_zero() || timeout.is_zero() {
         // As in etcd, a zero keepalive interval or timeout selects grpc-go's defaults for both.
         return limits;

@@ -58,7 +58,8 @@ async fn wait_for(
     timeout: Duration,
     reporter: &StatusReporter,
 ) -> Result<(), KeyError> {
-    let (service, begun) = (KeyService::new(socket, timeout), Instant::now());
+    let service = KeyService::new(socket, timeout);
+    let begun = Instant::now();
     let mut is_reported = false;
     while let Err(error) = service.status().await {
         if begun.elapsed() >= timeout {

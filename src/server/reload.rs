@@ -20,8 +20,10 @@ pub(super) struct Reloader<'a> {
 
 impl<'a> Reloader<'a> {
     pub(super) fn new(log: LogHandle, running: &Running, reread: &'a Reread<'a>) -> Self {
-        let (credentials, reporter) = (running.credentials.clone(), running.reporter.clone());
-        let (access, audit) = (running.access.clone(), running.audit.clone());
+        let credentials = running.credentials.clone();
+        let reporter = running.reporter.clone();
+        let access = running.access.clone();
+        let audit = running.audit.clone();
         Self { log, credentials, access, audit, reporter, reread }
     }
 

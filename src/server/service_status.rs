@@ -68,7 +68,8 @@ impl StatusReporter {
         let (phase, changes) = watch::channel(Phase::Working("opening the data directory"));
         let (problem, problems) = watch::channel(None);
         if notifier.is_connected() {
-            let (own, stop) = (Arc::clone(&notifier), supervisor.stop_token(Stage::Maintenance));
+            let own = Arc::clone(&notifier);
+            let stop = supervisor.stop_token(Stage::Maintenance);
             supervisor.spawn("status", Stage::Maintenance, async move {
                 tokio::select! {
                     () = stop.stopped() => {}
@@ -116,7 +117,8 @@ async fn report_changes(
     mut changes: watch::Receiver<Phase>,
     problems: watch::Receiver<Option<String>>,
 ) {
-    let (mut last_status, mut cpu_time) = (String::new(), Duration::ZERO);
+    let mut last_status = String::new();
+    let mut cpu_time = Duration::ZERO;
     loop {
         let phase = changes.borrow_and_update().clone();
         let text = status_line(&phase, problems.borrow().as_deref());
@@ -211,7 +213,8 @@ fn member_name(node: &Node, id: MemberId) -> String {
 impl Serving {
     fn describe(&self) -> String {
         let status = self.node.status();
-        let (term, revision) = (status.term, self.reader.revision());
+        let term = status.term;
+        let revision = self.reader.revision();
         let role = match status.leader {
             None => format!("{}; reads that may be old are served", leaderless(self.node.reach())),
             Some(_) if status.is_leader => format!("serving as leader in term {term}"),
@@ -293,7 +296,8 @@ mod tests {
 
     #[test]
     fn a_stalled_start_gets_no_timeout_extension() {
-        let (idle, busy) = (Duration::from_micros(100), Duration::from_millis(20));
+        let idle = Duration::from_micros(100);
+        let busy = Duration::from_millis(20);
         let works = Phase::Working("opening the log");
         assert!(!makes_progress(&works, idle) && makes_progress(&works, busy));
         assert!(makes_progress(&Phase::WaitingForSpace(Space::unlimited()), idle));

@@ -69,7 +69,8 @@ pub(super) async fn start(
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
     let (opened, entry) = open(config, &registry, &reporter, inherited, supervisor).await?;
     let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access, audit } = opened;
-    let (identity, served_before) = (plan.identity(), !plan.is_new());
+    let identity = plan.identity();
+    let served_before = !plan.is_new();
     let (machine, reader) = open_state(config, &data_dir, &space, &access, supervisor, &registry)?;
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
     // The identity is recorded after the WAL and state exist and before the first vote; see "First
@@ -220,7 +221,8 @@ async fn open(
         bound.counters().events.observe(move |event| log.record_certificate_event(event));
     }
     let adapted = arrival.run((config, &keys), &bound, reporter).await?;
-    let (config, peer_credentials) = (&adapted, bound.peer_credentials());
+    let config = &adapted;
+    let peer_credentials = bound.peer_credentials();
     let mut data_dir = data_dir.map_or_else(|| hardening::open_data_dir(config, &keys), Ok)?;
     let plan = match plan(config, data_dir.identity(), peer_credentials).await {
         Err(error @ PlanError::MemberFile(_)) => {
@@ -280,7 +282,8 @@ async fn initial_corruption_check(
 }
 
 fn peer_identity(config: &Config, plan: &Plan, credentials: Option<Credentials>) -> PeerIdentity {
-    let (Identity { cluster, member }, initial_peers) = (plan.identity(), plan.peers().to_vec());
+    let Identity { cluster, member } = plan.identity();
+    let initial_peers = plan.peers().to_vec();
     let timeout = config.member.election_timeout;
     let local_address = local_address(config);
     if let Some(address) = local_address {
@@ -307,7 +310,8 @@ async fn publish_self(
 ) -> Result<(), ServerError> {
     let urls: Vec<String> =
         config.member.advertise_client_urls.iter().map(ToString::to_string).collect();
-    let (proposer, linear) = (node.proposer(), node.linear());
+    let proposer = node.proposer();
+    let linear = node.linear();
     tokio::select! {
         published = publish::attributes(&proposer, &linear, reader, node.id(), &config.member.name, &urls) => {
             published?;

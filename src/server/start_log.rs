@@ -67,7 +67,8 @@ fn settings(config: &Config) {
 
 /// Logs the member and cluster IDs, and exports `etcd_server_id`.
 pub(super) fn member_ids(identity: Identity, served_before: bool, registry: &Registry) {
-    let (member, cluster) = (identity.member, identity.cluster);
+    let member = identity.member;
+    let cluster = identity.cluster;
     let which = if served_before { "restarting local member" } else { "starting local member" };
     tracing::info!("local-member-id" = %member, "cluster-id" = %cluster, "{which}");
     let id = member.to_string();
@@ -101,12 +102,14 @@ pub(super) fn next_steps(config: &Config, served_before: bool) {
         config.pki_dir.as_ref().filter(|dir| is_first && dir.join("ca").symlink_metadata().is_ok());
     let Some(dir) = dir else { return };
     let is_default_dir = dir.as_os_str() == "/etc/etcd/pki";
-    let (admin, flag) = (dir.join("clients/admin"), format!(" --pki-dir {}", dir.display()));
+    let admin = dir.join("clients/admin");
+    let flag = format!(" --pki-dir {}", dir.display());
     let flag = if is_default_dir { "" } else { flag.as_str() };
     let flags = if is_default_dir {
         String::new()
     } else {
-        let (ca, admin) = (dir.join("ca.crt"), admin.display());
+        let ca = dir.join("ca.crt");
+        let admin = admin.display();
         format!(" --cacert {} --cert {admin}.crt --key {admin}.key", ca.display())
     };
     let endpoint = config.member.advertise_client_urls.first().map(ToString::to_string);

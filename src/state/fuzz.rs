@@ -41,7 +41,8 @@ pub(crate) fn tables(bytes: &[u8]) {
     if let Ok(lease) = Lease::decode(whole) {
         assert_eq!(Lease::decode(lease.encode().into()), Ok(lease));
     }
-    let (mut members, mut alarms) = (Members::default(), Alarms::default());
+    let mut members = Members::default();
+    let mut alarms = Alarms::default();
     let mut auth = Auth::default();
     let Some((length, rest)) = bytes.split_first() else { return };
     let (key, value) = rest.split_at_checked(usize::from(*length)).unwrap_or((rest, &[]));

@@ -152,7 +152,8 @@ impl Claim {
 
     /// Creates the lock key or takes over the one last seen, keeping its value if none is given.
     pub fn write(&self, value: Option<Bytes>) -> Op {
-        let (key, lease) = (self.key.clone(), self.lease);
+        let key = self.key.clone();
+        let lease = self.lease;
         let keeps = value.is_none() && self.seen.created != 0;
         let put = if keeps {
             PutRequest { key, ignore_value: true, ignore_lease: true, ..PutRequest::default() }
@@ -182,7 +183,8 @@ impl Claim {
             Attempt::Applied { was_first } => {
                 let created = if self.seen.created == 0 { revision } else { self.seen.created };
                 self.seen = Revisions { created, modified: revision };
-                (self.owned, self.is_exclusive) = (revision, !was_first);
+                self.owned = revision;
+                self.is_exclusive = !was_first;
             }
         }
     }
@@ -190,12 +192,14 @@ impl Claim {
     /// Takes over the lock key as last seen, without writing it. Only safe if no proposal for it is
     /// under way at any member.
     pub fn adopt(&mut self) {
-        (self.owned, self.is_exclusive) = (self.seen.modified, false);
+        self.owned = self.seen.modified;
+        self.is_exclusive = false;
     }
 
     /// Returns the call's queue position in this member's newest state, and that state's revision.
     pub fn position(&mut self, reader: &Reader) -> (Position, i64) {
-        let (mut own, mut predecessor) = (None, None);
+        let mut own = None;
+        let mut predecessor = None;
         let revision = reader.created(&self.queue, |key, created, modified| {
             if created == self.seen.created && key == self.key {
                 own = Some(modified);

@@ -13,9 +13,11 @@ const MAX_AGE: Duration = Duration::from_secs(30);
 
 /// Reads the addresses now, and from then on in a task.
 pub(super) async fn start(pod: &Pod) {
-    let (mut result, follower) = (refresh(pod).await, pod.clone());
+    let mut result = refresh(pod).await;
+    let follower = pod.clone();
     pod.spawn("addresses", async move {
-        let (mut read_at, quiet) = (Instant::now(), quiet_log());
+        let mut read_at = Instant::now();
+        let quiet = quiet_log();
         loop {
             match result {
                 Ok(()) => read_at = Instant::now(),

@@ -29,7 +29,8 @@ impl Pod {
         &mut self,
         credentials: Option<&Credentials>,
     ) -> Result<Config, RejoinError> {
-        let (began, quiet) = (Instant::now(), quiet_log());
+        let began = Instant::now();
+        let quiet = quiet_log();
         let mut is_held = self.hold_file().exists();
         loop {
             let volume = Volume::read(&self.config)?;

@@ -36,8 +36,8 @@ pub(super) async fn start(pod: &Pod) {
     if pod.config.statefulset.ca_secret.is_empty() {
         return;
     }
-    let (mut issuer, quiet) =
-        (Issuer { pod: pod.clone(), cas: Texts::new(), began: Instant::now() }, quiet_log());
+    let mut issuer = Issuer { pod: pod.clone(), cas: Texts::new(), began: Instant::now() };
+    let quiet = quiet_log();
     // Pods that start together write the same Secrets, and all but one must try again.
     let mut failures = 0;
     let mut renew = async move || {
@@ -86,8 +86,10 @@ struct Issuer {
 impl Issuer {
     async fn renew(&mut self) -> Outcome<()> {
         self.read_cas().await?;
-        let (config, set) = (&self.pod.config, &self.pod.config.statefulset);
-        let (client_ca, peer_ca) = (self.signer("client")?, self.signer("peer")?);
+        let config = &self.pod.config;
+        let set = &self.pod.config.statefulset;
+        let client_ca = self.signer("client")?;
+        let peer_ca = self.signer("peer")?;
         let for_clients = self.cas.get("ca.crt").map_or(client_ca.bundle, |text| text.as_str());
         let advertised = config.member.advertise_client_urls.iter().map(|url| url.host());
         let names = advertised.chain(set.server_names.iter().map(String::as_str));
@@ -168,7 +170,8 @@ impl Issuer {
             });
             text.map(|text| (format!("{key} in the Secret {secret}"), text.as_str()))
         };
-        let ((what, bundle), (key_name, key)) = (get("crt")?, get("key")?);
+        let (what, bundle) = get("crt")?;
+        let (key_name, key) = get("key")?;
         let info = CertificateInfo::from_pem(&what, bundle)?.into_iter().next().unwrap_or_default();
         let ca = Ca::load(&what, &info.to_pem(), Key::from_pem(&key_name, key)?)?;
         Ok(Signer { ca, info, bundle })
@@ -188,7 +191,8 @@ impl Issuer {
         ca: &str,
     ) -> Outcome<()> {
         let secret = self.pod.api.get("secrets", name).await?;
-        let (old, mut new) = (decode(&secret), Texts::new());
+        let old = decode(&secret);
+        let mut new = Texts::new();
         let text = |key: &str| old.get(key).map_or("", |text| text.as_str());
         if text("ca.crt") != ca {
             new.insert("ca.crt".to_owned(), ca.to_owned().into());
@@ -240,7 +244,8 @@ impl Signer<'_> {
     }
 
     fn renew_files(&self, leaf: &Leaf, certificate: &Path, key: &Path) -> Result<(), CertError> {
-        let (chain, old) = (read(certificate)?, Zeroizing::new(read(key)?.unwrap_or_default()));
+        let chain = read(certificate)?;
+        let old = Zeroizing::new(read(key)?.unwrap_or_default());
         if let Some((chain, new)) = self.renew(leaf, &chain.unwrap_or_default(), &old)? {
             write_all(&[New::private(key, &new, None), New::public(certificate, &chain, None)])?;
             tracing::info!(certificate = %certificate.display(), "issued a certificate");

@@ -14,7 +14,9 @@ impl Pod {
     /// Returns once the member can stop without costing the quorum, or waiting would not help. The
     /// member of a surplus pod leaves the cluster first. The kubelet's grace period is the timeout.
     pub async fn depart(&self, node: &Node) {
-        let (quiet, mut rounds_without_quorum, mut replicas) = (quiet_log(), 0, None);
+        let quiet = quiet_log();
+        let mut rounds_without_quorum = 0;
+        let mut replicas = None;
         while let Err(reason) =
             self.try_to_depart(node, &mut rounds_without_quorum, &mut replicas).await
         {

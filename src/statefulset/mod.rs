@@ -48,7 +48,8 @@ impl Pod {
         let peer_url = config.member.initial_advertise_peer_urls.first().cloned();
         let Some((ordinal, peer_url)) = ordinal.zip(peer_url) else { return Ok(None) };
         let api = Arc::new(Api::open(config)?);
-        let (config, supervisor) = (Arc::new(config.clone()), supervisor.clone());
+        let config = Arc::new(config.clone());
+        let supervisor = supervisor.clone();
         let pod =
             Self { config, api, ordinal, peer_url, origin: Origin::Existing(None), supervisor };
         tokio::join!(addresses::start(&pod), certificates::start(&pod));

@@ -17,9 +17,11 @@ impl Pod {
             quiet.log(|_| tracing::warn!(error, "cannot record the history yet; trying again"));
             sleep(RETRY).await;
         }
-        let (pod, node) = (self.clone(), node.clone());
+        let pod = self.clone();
+        let node = node.clone();
         self.spawn("statefulset", async move {
-            let (advice, mut had_leader) = (quiet_log(), true);
+            let advice = quiet_log();
+            let mut had_leader = true;
             loop {
                 if let Err(error) = pod.reconcile(&node).await {
                     quiet.log(|_| tracing::warn!(error, "cannot follow the StatefulSet"));
@@ -40,7 +42,8 @@ impl Pod {
     pub async fn check_history(&self, node: &Node) -> Result<(), String> {
         let check = async {
             let Origin::Existing(Some(recorded)) = self.origin else { return Ok(()) };
-            let (own, name) = (history(node, false).await, record::name(self));
+            let own = history(node, false).await;
+            let name = record::name(self);
             if own == recorded {
                 return Ok(());
             }
@@ -80,7 +83,8 @@ impl Pod {
     }
 
     async fn reconcile(&self, node: &Node) -> Result<(), String> {
-        let (record, own) = (Record::read(self).await?, node.lineage().history);
+        let record = Record::read(self).await?;
+        let own = node.lineage().history;
         let is_superseded = record.history.is_some_and(|id| own.differs_from(History::Named(id)));
         if record.recovery().is_some() || is_superseded {
             self.hold();
@@ -135,7 +139,8 @@ async fn history(node: &Node, must_lead: bool) -> HistoryId {
 
 /// Removes the member of a pod that the StatefulSet no longer has.
 pub(super) async fn remove(node: &Node, member: &Member, replicas: u32) -> Result<(), String> {
-    let (id, urls) = (member.id, member.peer_urls.join(","));
+    let id = member.id;
+    let urls = member.peer_urls.join(",");
     let removed = node.changes().change(Change::Remove(id)).await;
     removed.map_err(|error| format!("the member at {urls} is not removed yet: {error}"))?;
     tracing::info!("removed-member-id" = %id, urls, replicas, "removed a member to scale down");

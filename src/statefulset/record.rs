@@ -131,6 +131,7 @@ pub(super) fn forget_command(pod: &Pod) -> String {
 
 /// The patch is YAML, since the quotes of JSON would be escaped in a log line.
 fn patch_command(pod: &Pod, change: &str) -> String {
-    let (namespace, name) = (&pod.api.namespace, name(pod));
+    let namespace = &pod.api.namespace;
+    let name = name(pod);
     format!("`kubectl -n {namespace} patch configmap {name} -p 'data: {{{change}}}'`")
 }

@@ -53,7 +53,8 @@ fn take_restored(config: &Config, id: &str) -> Result<(), String> {
     if id.contains('/') {
         return Err(format!("the ID of the restore, {id:?}, must not contain a slash"));
     }
-    let (root, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());
+    let root = &config.member.data_dir;
+    let wal_dir = config.member.wal_dir.as_deref();
     let [restored, kept] =
         ["restore", "before"].map(|word| parent(root).join(format!("{word}-{id}")));
     let has_store = |dir: &PathBuf| {

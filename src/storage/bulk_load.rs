@@ -102,7 +102,8 @@ impl Drop for BulkLoad {
 /// Writes the queued records. Fails, and registers no table, if the queue closes before its end.
 fn load(engine: &Engine, queue: &Receiver<Message>) -> Result<(), StorageError> {
     let tables = engine.database()?.space(Space::Records).path().join("tables");
-    let (mut chunk, mut unsynced) = (Vec::<Pair>::new().into_iter(), 0);
+    let mut chunk = Vec::<Pair>::new().into_iter();
+    let mut unsynced = 0;
     let mut next = || -> Result<Option<Pair>, StorageError> {
         while chunk.len() == 0 {
             if unsynced >= scaled(SYNC_BYTES) {
@@ -148,7 +149,8 @@ mod tests {
 
     #[test]
     fn loaded_records_stay_and_later_writes_override_them() {
-        let (dir, options) = (tempfile::tempdir().unwrap(), Options::default());
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options::default();
         let mut load = BulkLoad::start(dir.path(), &options).unwrap();
         for numbers in [0..300, 300..300, 300..500, 500..510] {
             load.add(records(numbers)).unwrap();
@@ -163,7 +165,8 @@ mod tests {
 
     #[test]
     fn an_abandoned_load_closes_the_database_without_records() {
-        let (dir, options) = (tempfile::tempdir().unwrap(), Options::default());
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options::default();
         let mut load = BulkLoad::start(dir.path(), &options).unwrap();
         load.add(records(0..10)).unwrap();
         drop(load);

@@ -155,11 +155,13 @@ impl DataDir {
         let current = Keys::generate(masters)?;
         first_start::clear(&layout)?;
         create_private(&layout.member)?;
-        let (root, wal) = (resolve(&layout.root), resolve(&layout.wal));
+        let root = resolve(&layout.root);
+        let wal = resolve(&layout.wal);
         for folder in wal.ancestors().skip(1).take_while(|folder| folder.starts_with(&root)) {
             format::sync_dir(folder)?;
         }
-        let (store, keyring) = (Some(new_store_id(&root)?), keyring_of(&current));
+        let store = Some(new_store_id(&root)?);
+        let keyring = keyring_of(&current);
         let header = Header { store, keyring, ..Phase::Starting.into() };
         headers::write(&layout, &header)?;
         failpoint::hit(Point::StartClaimed);
@@ -174,7 +176,8 @@ impl DataDir {
         keys: Keys,
         locks: Vec<Lock>,
     ) -> Result<Self, StorageError> {
-        let (states, indexes) = (layout.states(), layout.indexes());
+        let states = layout.states();
+        let indexes = layout.indexes();
         let wal = layout.wal.exists().then_some(&layout.wal);
         for folder in [&layout.member, &states, &indexes].into_iter().chain(wal) {
             create_private(folder)?;
@@ -348,7 +351,8 @@ pub fn cancel_lock_waits_on(flag: &Arc<AtomicBool>) {
 
 /// Retries a non-blocking `flock` until it succeeds or the [lock timeout](set_lock_timeout) passes.
 pub(crate) fn flock_with_timeout(file: &File, operation: FlockOperation) -> Result<(), Errno> {
-    let (start, timeout) = (Instant::now(), *LOCK_TIMEOUT.lock());
+    let start = Instant::now();
+    let timeout = *LOCK_TIMEOUT.lock();
     let is_cancelled = || LOCK_CANCEL.get().is_some_and(|flag| flag.load(Ordering::Relaxed));
     let may_wait = || timeout.is_none_or(|timeout| start.elapsed() < timeout) && !is_cancelled();
     loop {

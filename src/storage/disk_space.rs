@@ -227,14 +227,17 @@ impl Space {
         let inner = &*self.inner;
         let buffered = inner.buffered.load(Ordering::Relaxed);
         let was_ample = self.room() == FreeSpace::Ample;
-        let (mut room, mut least, mut by_quota) = (FreeSpace::Ample, u64::MAX, false);
+        let mut room = FreeSpace::Ample;
+        let mut least = u64::MAX;
+        let mut by_quota = false;
         for (volume, buffered) in inner.volumes.iter().zip([buffered, 0]) {
             for (number, Available { bytes, files }) in volume.left().enumerate() {
                 room = room.min(classify(bytes, buffered, was_ample));
                 room = room.min(classify_inodes(files, was_ample));
                 if bytes.free < least {
                     // Item 0 is the file system's free space; later items are disk quotas.
-                    (least, by_quota) = (bytes.free, number > 0);
+                    least = bytes.free;
+                    by_quota = number > 0;
                 }
             }
         }

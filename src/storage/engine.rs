@@ -259,7 +259,8 @@ impl Engine {
         let database = self.database()?;
         let mut ingestion =
             database.space(space).start_ingestion().map_err(|e| E::from(failed()(e)))?;
-        let (mut count, mut last): (u64, Option<Bytes>) = (0, None);
+        let mut count: u64 = 0;
+        let mut last: Option<Bytes> = None;
         for pair in pairs {
             let (key, value) = self.encrypt(space, pair?)?;
             // fjall panics on unsorted input, and the input comes from another machine.

@@ -136,7 +136,8 @@ pub(crate) fn write(path: &Path, header: &Header) -> Result<(), StorageError> {
 
 /// Replaces a small file so that a crash leaves either the old or the new contents.
 pub(crate) fn write_atomically(path: &Path, contents: &[u8]) -> Result<(), StorageError> {
-    let (temporary, access) = (path.with_extension("tmp"), Access::Masked(0o600));
+    let temporary = path.with_extension("tmp");
+    let access = Access::Masked(0o600);
     let reached = |progress| match progress {
         Progress::Written => failpoint::hit(Point::HeaderWritten),
         Progress::Renamed => failpoint::hit(Point::HeaderRenamed),

@@ -292,8 +292,10 @@ mod tests {
         let dir = started(root.path());
         fs::write(dir.state().join("data"), "old").unwrap();
         let generations = dir.generations();
-        let (one, other) = (generations.begin().unwrap(), generations.begin().unwrap());
-        let (dropped, crashed) = (one.path(), other.path());
+        let one = generations.begin().unwrap();
+        let other = generations.begin().unwrap();
+        let dropped = one.path();
+        let crashed = other.path();
         assert_ne!(dropped, crashed, "two that are built at once");
         fs::write(dropped.join("data"), "new").unwrap();
         drop(one);
@@ -326,7 +328,8 @@ mod tests {
     fn checkpoints_of_other_states_are_removed() {
         let root = tempfile::tempdir().unwrap();
         let dir = started(root.path());
-        let (own, folder) = (dir.generations().checkpoint(), dir.checkpoint());
+        let own = dir.generations().checkpoint();
+        let folder = dir.checkpoint();
         assert_eq!(own, folder.join("checkpoint-1"));
         let others = ["", "-2", "-12", "-2.1", "-1.tmp", "-1.1.tmp"];
         let others = others.map(|end| folder.join(format!("checkpoint{end}")));

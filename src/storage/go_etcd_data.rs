@@ -87,7 +87,8 @@ mod tests {
             ("default.etcd/old", "member/snap/db"),
         ] {
             let parent = tempfile::tempdir().unwrap();
-            let (around, root) = (parent.path(), parent.path().join("default.etcd"));
+            let around = parent.path();
+            let root = parent.path().join("default.etcd");
             fs::create_dir_all(around.join("other/member/snap")).unwrap();
             assert_eq!(beside(&root), None);
             put(around.join(store).join(file));

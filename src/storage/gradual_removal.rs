@@ -78,7 +78,8 @@ mod tests {
     #[test]
     fn a_file_that_has_another_name_keeps_what_it_holds() {
         let dir = tempfile::tempdir().unwrap();
-        let (folder, copy) = (dir.path().join("folder"), dir.path().join("copy"));
+        let folder = dir.path().join("folder");
+        let copy = dir.path().join("copy");
         fs::create_dir(&folder).unwrap();
         fs::write(folder.join("file"), "kept").unwrap();
         fs::hard_link(folder.join("file"), &copy).unwrap();
@@ -89,7 +90,8 @@ mod tests {
     #[test]
     fn a_folder_goes_with_all_that_is_in_it() {
         let dir = tempfile::tempdir().unwrap();
-        let (outside, folder) = (dir.path().join("outside"), dir.path().join("folder"));
+        let outside = dir.path().join("outside");
+        let folder = dir.path().join("folder");
         fs::write(&outside, "kept").unwrap();
         fs::create_dir_all(folder.join("inner")).unwrap();
         fs::write(folder.join("inner/file"), vec![7; STEP as usize + 1]).unwrap();

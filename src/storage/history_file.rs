@@ -26,7 +26,8 @@ pub struct HistoryRecord {
 
 impl HistoryRecord {
     pub fn new(identity: Identity, history: History) -> Self {
-        let (identity, lineage) = (identity.to_text(), Lineage::of(history));
+        let identity = identity.to_text();
+        let lineage = Lineage::of(history);
         Self { identity, lineage, previous: None, lost: false }
     }
 

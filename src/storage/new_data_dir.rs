@@ -306,7 +306,8 @@ fn check_is_vacant(target: &Path, wal: Option<&Path>) -> Result<(), StorageError
 /// the staging directory is still locked by a live run.
 fn clear_killed_run(staging: &Path, target: &Path, wal: Option<&Path>) -> Result<(), StorageError> {
     let _idle = datadir::claim(staging, "data-dir")?;
-    let (header, moved) = (staging.join(FORMAT), target.join(MEMBER));
+    let header = staging.join(FORMAT);
+    let moved = target.join(MEMBER);
     let has_member =
         moved.join(FORMAT).exists() || (moved.exists() && target.join(FORMAT).exists());
     if !has_member {
@@ -376,7 +377,8 @@ mod tests {
     #[test]
     fn a_new_data_dir_appears_atomically_at_a_new_path_and_in_an_empty_directory() {
         let parent = tempfile::tempdir().unwrap();
-        let (missing, empty) = (parent.path().join("a/b"), parent.path().join("mounted"));
+        let missing = parent.path().join("a/b");
+        let empty = parent.path().join("mounted");
         fs::create_dir_all(empty.join("lost+found")).unwrap();
         for target in [&missing, &empty] {
             let new = NewDataDir::begin(target, None).unwrap();
@@ -394,8 +396,10 @@ mod tests {
     #[test]
     fn an_unfinished_data_dir_leaves_nothing() {
         let parent = tempfile::tempdir().unwrap();
-        let (missing, empty) = (parent.path().join("a/b"), parent.path().join("mounted"));
-        let (new_log, log) = (parent.path().join("new"), parent.path().join("log"));
+        let missing = parent.path().join("a/b");
+        let empty = parent.path().join("mounted");
+        let new_log = parent.path().join("new");
+        let log = parent.path().join("log");
         for folder in [&empty, &log] {
             fs::create_dir_all(folder).unwrap();
         }
@@ -425,7 +429,8 @@ mod tests {
     #[test]
     fn folders_that_hold_something_are_refused_and_kept() {
         let parent = tempfile::tempdir().unwrap();
-        let (full, free) = (parent.path().join("full"), parent.path().join("free"));
+        let full = parent.path().join("full");
+        let free = parent.path().join("free");
         fs::create_dir_all(full.join("x")).unwrap();
         for (target, wal, flag) in [(&full, None, "data-dir"), (&free, Some(&*full), "wal-dir")] {
             let refused = NewDataDir::begin(target, wal).err().unwrap().to_string();

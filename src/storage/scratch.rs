@@ -88,7 +88,8 @@ impl ScratchFile {
         let count = limit.div_ceil(BLOCK as u64).min(end.blocks) - first;
         let mut stored = vec![0; count as usize * STORED_BLOCK];
         file.read_exact_at(&mut stored, first * STORED_BLOCK as u64)?;
-        let (mut skip, mut unfilled) = ((offset % BLOCK as u64) as usize, buffer);
+        let mut skip = (offset % BLOCK as u64) as usize;
+        let mut unfilled = buffer;
         // Writing to a slice takes what fits, and advances it.
         let mut copy = |block: &[u8]| {
             unfilled.write(block.get(std::mem::take(&mut skip)..).unwrap_or_default()).map(drop)

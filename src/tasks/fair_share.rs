@@ -135,7 +135,8 @@ struct Period {
 
 impl FairShare {
     fn new(all: ClientTime, now: Instant) -> Self {
-        let (all_before, own) = (all.totals.get(), Spent::default());
+        let all_before = all.totals.get();
+        let own = Spent::default();
         let period =
             Period { began: now, all_before, own, score: 0, others_credit: Duration::ZERO };
         Self {
@@ -227,7 +228,8 @@ impl Period {
     /// Scores the period and begins the next. `all` has the totals of all connections.
     fn end(&mut self, all: Spent, now: Instant) {
         let length = now.saturating_duration_since(self.began);
-        let (own, before) = (self.own, self.all_before);
+        let own = self.own;
+        let before = self.all_before;
         let others = all.nanos.wrapping_sub(before.nanos).saturating_sub(own.nanos);
         if Duration::from_nanos(own.nanos) >= length / MIN_BUSY && own.nanos / 2 >= others {
             self.score = (self.score + 1).min(MAX_SCORE);
@@ -239,7 +241,9 @@ impl Period {
         let calls = all.calls.wrapping_sub(before.calls).saturating_sub(own.calls);
         let earned = CALL_CREDIT.saturating_mul(u32::try_from(calls).unwrap_or(u32::MAX));
         self.others_credit = (self.others_credit + earned).saturating_sub(length).min(MAX_CREDIT);
-        (self.began, self.all_before, self.own) = (now, all, Spent::default());
+        self.began = now;
+        self.all_before = all;
+        self.own = Spent::default();
     }
 }
 

@@ -105,7 +105,8 @@ mod tests {
         times: usize,
         last_waker: &Arc<AtomicWaker>,
     ) -> Repoll<impl Future<Output = ()> + use<>> {
-        let (mut left, last_waker) = (times, Arc::clone(last_waker));
+        let mut left = times;
+        let last_waker = Arc::clone(last_waker);
         Repoll::new(poll_fn(move |context| {
             last_waker.register(context.waker());
             if left > 0 {
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_task_woken_during_its_poll_is_polled_again_without_rescheduling() {
-        let (count, last_waker) = (Arc::new(Count::default()), Arc::default());
+        let count = Arc::new(Count::default());
+        let last_waker = Arc::default();
         let waker = Waker::from(Arc::clone(&count));
         let mut task = self_waking(MAX_POLLS - 1, &last_waker);
         assert!(Pin::new(&mut task).poll(&mut Context::from_waker(&waker)).is_pending());
@@ -129,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_task_that_always_wakes_itself_yields() {
-        let (count, last_waker) = (Arc::new(Count::default()), Arc::default());
+        let count = Arc::new(Count::default());
+        let last_waker = Arc::default();
         let waker = Waker::from(Arc::clone(&count));
         let mut task = self_waking(usize::MAX, &last_waker);
         assert!(Pin::new(&mut task).poll(&mut Context::from_waker(&waker)).is_pending());

@@ -269,7 +269,8 @@ mod tests {
         let supervisor = Supervisor::new();
         let order = Arc::new(Mutex::new(Vec::new()));
         for stage in Stage::ALL.into_iter().rev() {
-            let (stop, order) = (supervisor.stop_token(stage), Arc::clone(&order));
+            let stop = supervisor.stop_token(stage);
+            let order = Arc::clone(&order);
             supervisor.spawn("step", stage, async move {
                 stop.stopped().await;
                 order.lock().push(stage);

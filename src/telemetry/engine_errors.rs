@@ -57,7 +57,9 @@ mod tests {
 
     #[test]
     fn only_a_write_that_found_no_space_counts_as_a_full_disk() {
-        let (eio, enospc, edquot) = (5, 28, 122);
+        let eio = 5;
+        let enospc = 28;
+        let edquot = 122;
         for (text, errno, expected) in [
             ("Worker #1 crashed", enospc, true),
             ("Worker #1 crashed", edquot, true),

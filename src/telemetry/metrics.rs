@@ -229,7 +229,8 @@ mod tests {
 
     #[test]
     fn registries_do_not_share() {
-        let (a, b) = (Registry::new(), Registry::new());
+        let a = Registry::new();
+        let b = Registry::new();
         a.gauge("g", "G.").set(1);
         assert_eq!(b.render(), "");
         b.gauge("g", "G.").set(5);

@@ -47,7 +47,8 @@ impl RateLimitedLog {
         let mut state = self.state.lock();
         let state = state.get_or_insert(State { since: now, logged: 0, hidden: 0 });
         if now.duration_since(state.since) >= self.window {
-            (state.since, state.logged) = (now, 0);
+            state.since = now;
+            state.logged = 0;
         }
         if state.logged == self.lines {
             state.hidden += 1;
@@ -64,7 +65,8 @@ mod tests {
 
     #[test]
     fn a_flood_is_counted_not_written() {
-        let (limited, start) = (RateLimitedLog::default(), Instant::now());
+        let limited = RateLimitedLog::default();
+        let start = Instant::now();
         let written = (0..100).filter(|_| limited.admit(start).is_some()).count();
         assert_eq!(written, 10);
         assert_eq!(limited.admit(start + WINDOW), Some(90));

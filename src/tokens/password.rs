@@ -142,7 +142,8 @@ mod tests {
     #[tokio::test]
     async fn an_address_that_floods_logins_is_refused_and_others_are_served() {
         let passwords = Passwords::new(4);
-        let (guesser, other) = (address(1), address(2));
+        let guesser = address(1);
+        let other = address(2);
         let guesses: Vec<_> = std::iter::from_fn(|| passwords.checks.slot(guesser)).collect();
         let check = |from| passwords.verify(from, "a".to_owned(), None);
         assert_eq!(check(guesser).await, Err(PasswordError::Busy));

@@ -192,7 +192,8 @@ mod tests {
 
     #[test]
     fn token_prefixes_are_random_letters() {
-        let (one, other) = (prefix().unwrap(), prefix().unwrap());
+        let one = prefix().unwrap();
+        let other = prefix().unwrap();
         assert!(one.len() == LETTERS && one.bytes().all(|byte| byte.is_ascii_alphabetic()));
         assert_ne!(one, other);
     }

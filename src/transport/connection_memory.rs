@@ -275,7 +275,9 @@ mod tests {
     #[test]
     fn connection_and_total_limits_are_enforced() {
         let memory = Memory::new(LIMITS);
-        let (first, second, third) = (memory.account(), memory.account(), memory.account());
+        let first = memory.account();
+        let second = memory.account();
+        let third = memory.account();
         let mut held = first.charge(100).unwrap();
         assert_eq!(first.charge(1).unwrap_err(), Full::Connection(100));
         // Each connection is guaranteed 10 bytes. The first uses 90 of 150 shared, leaving 60.

@@ -42,7 +42,8 @@ pub(crate) fn revocation(bytes: &[u8]) {
 pub(crate) fn http2(bytes: &[u8]) {
     let Some((size, bytes)) = bytes.split_first() else { return };
     let heads = |chunk: usize| {
-        let (mut frames, mut heads) = (Frames::after_preface(), Vec::new());
+        let mut frames = Frames::after_preface();
+        let mut heads = Vec::new();
         for part in bytes.chunks(chunk.max(1)) {
             frames.read(part, |head| heads.push(head));
         }
@@ -58,7 +59,9 @@ pub(crate) fn http2(bytes: &[u8]) {
 pub(crate) fn authority(bytes: &[u8]) {
     let Some((size, bytes)) = bytes.split_first() else { return };
     let repaired = |chunk: usize| {
-        let (mut heads, mut held, mut out) = (Heads::default(), Vec::new(), Vec::new());
+        let mut heads = Heads::default();
+        let mut held = Vec::new();
+        let mut out = Vec::new();
         for part in bytes.chunks(chunk.max(1)) {
             held.extend_from_slice(part);
             let free = heads.read(&mut held);

@@ -73,8 +73,10 @@ mod tests {
 
     #[tokio::test]
     async fn the_extension_is_limited() {
-        let (timeout, extension) = (Duration::from_millis(10), Duration::from_millis(50));
-        let (timer, began) = (HandshakeTimer::new(extension), Instant::now());
+        let timeout = Duration::from_millis(10);
+        let extension = Duration::from_millis(50);
+        let timer = HandshakeTimer::new(extension);
+        let began = Instant::now();
         *timer.last_slow_completion.lock() = began + 1000 * SLOW;
         let half_open = timer.run(timeout, pending::<Result<(), ()>>());
         assert_eq!(tokio::time::timeout(60 * SLOW, half_open).await, Ok(None));

@@ -71,7 +71,8 @@ where
         let connection = connection.with_upgrades().map(drop).boxed();
         (async move { sender.send_request(request).await }.boxed(), connection)
     };
-    let (mut response, mut connection) = (response, connection.fuse());
+    let mut response = response;
+    let mut connection = connection.fuse();
     let response = poll_fn(|context| {
         let _ = connection.poll_unpin(context);
         response.poll_unpin(context)
@@ -86,7 +87,8 @@ pub(crate) async fn read_body(
     max_bytes: usize,
 ) -> Result<Response<Vec<u8>>, String> {
     let (head, body) = response.into_parts();
-    let (mut body, mut bytes) = (pin!(body), Vec::new());
+    let mut body = pin!(body);
+    let mut bytes = Vec::new();
     while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
         if let Ok(chunk) = frame.map_err(|error| describe(&error))?.into_data() {
             bytes.extend_from_slice(&chunk);

@@ -132,7 +132,8 @@ impl Counters {
             "The total number of connections that the server closed because of a limit, by reason.",
             &["reason"],
         );
-        let (refused, closed) = (reasons(refused, Refusal::ALL), reasons(closed, Closure::ALL));
+        let refused = reasons(refused, Refusal::ALL);
+        let closed = reasons(closed, Closure::ALL);
         Arc::new(Self { refused, closed })
     }
 }

@@ -90,7 +90,8 @@ where
     if bound.is_tls() && !shows_certificate {
         return Err(BindError::NoCredentials { url: bound.url().to_string() });
     }
-    let (supervisor, stage) = (serving.supervisor.clone(), serving.stage);
+    let supervisor = serving.supervisor.clone();
+    let stage = serving.stage;
     let shared = Arc::new(Shared {
         accepts: Accepts { plain: bound.is_plain(), credentials },
         service,
@@ -233,7 +234,8 @@ impl<S> Shared<S> {
 
     /// Counts a connection in the metrics until the guards are dropped.
     fn count(&self, ready: &Ready) -> (OpenGuard, Option<ExpiryGuard>) {
-        let (listener, metrics) = (self.serving.name, &self.serving.metrics);
+        let listener = self.serving.name;
+        let metrics = &self.serving.metrics;
         let open = metrics.connections.with_label_values(&[listener]);
         open.inc();
         let certificate = ready.identity.certificate.as_ref();
@@ -358,7 +360,8 @@ where
     }
 
     async fn serve_http2(&self, ready: Ready, extensions: Extensions) -> Result<(), BoxError> {
-        let (limits, remote) = (&self.serving.limits, &ready.identity.remote);
+        let limits = &self.serving.limits;
+        let remote = &ready.identity.remote;
         let account = extensions.account.clone();
         let exempt = ready.identity.tls && limits.encrypted_ping_freely;
         let ping_interval = limits.ping_interval.filter(|_| !exempt);
@@ -399,7 +402,8 @@ where
     }
 
     async fn serve_http1(&self, ready: Ready, extensions: Extensions) -> Result<(), BoxError> {
-        let (limits, service) = (&self.serving.limits, self.service.clone());
+        let limits = &self.serving.limits;
+        let service = self.service.clone();
         // Only HTTP/1.1 needs disconnect detection and upgrades; HTTP/2 clients reset their streams
         // and never switch protocols.
         let (stream, departure) = DisconnectDetector::of(ready.stream);

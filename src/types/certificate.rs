@@ -127,14 +127,16 @@ impl CertificateInfo {
     /// Why the certificate is not valid at `now`, Unix seconds; `None` when it is.
     pub fn invalid_at(&self, now: i64) -> Option<String> {
         if now > self.not_after {
-            let (ago, end, now) =
-                (format_span(now - self.not_after), rfc3339(self.not_after), rfc3339(now));
+            let ago = format_span(now - self.not_after);
+            let end = rfc3339(self.not_after);
+            let now = rfc3339(now);
             return Some(format!(
                 "it expired {ago} ago, at {end}; this machine's clock says {now}"
             ));
         }
         (now < self.not_before).then(|| {
-            let (begin, wait) = (rfc3339(self.not_before), format_span(self.not_before - now));
+            let begin = rfc3339(self.not_before);
+            let wait = format_span(self.not_before - now);
             let now = rfc3339(now);
             format!("it becomes valid in {wait}, at {begin}; this machine's clock says {now}")
         })

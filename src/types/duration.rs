@@ -33,7 +33,8 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
 }
 
 fn sum(text: &str) -> Option<Duration> {
-    let (mut rest, mut total) = (text, 0_i128);
+    let mut rest = text;
+    let mut total = 0_i128;
     while !rest.is_empty() && text != "0" {
         let (number, after) = split_while(rest, |c| c.is_ascii_digit() || c == '.');
         let (unit, after) = split_while(after, char::is_alphabetic);
@@ -45,7 +46,8 @@ fn sum(text: &str) -> Option<Duration> {
         total = total.checked_add(scaled(whole, fraction, *scale)?)?;
         rest = after;
     }
-    let (seconds, nanos) = ((total / SECOND).try_into().ok()?, (total % SECOND).try_into().ok()?);
+    let seconds = (total / SECOND).try_into().ok()?;
+    let nanos = (total % SECOND).try_into().ok()?;
     (!text.is_empty() && total <= MAX).then(|| Duration::new(seconds, nanos))
 }
 

@@ -149,7 +149,8 @@ impl Party<'_> {
 
     /// What `witness` knows against this party.
     fn fault(self, witness: Self) -> Option<Conflict> {
-        let (own, theirs) = (self.lineage.history, witness.lineage.history);
+        let own = self.lineage.history;
+        let theirs = witness.lineage.history;
         let is_another_store = match witness.lineage.incarnations.get(&self.member) {
             Some(known) => Some(known) != self.lineage.incarnations.get(&self.member),
             None if own.id().is_some() => false,
@@ -181,7 +182,8 @@ mod tests {
             has_served: served.contains(&id),
             saw_other_serve: served.contains(&(3 - id)),
         };
-        let (one, two) = (party(1, &lineages[0], first.1), party(2, &lineages[1], second.1));
+        let one = party(1, &lineages[0], first.1);
+        let two = party(2, &lineages[1], second.1);
         assert_eq!(one.conflict_with(two), two.conflict_with(one));
         one.conflict_with(two)
     }

@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn ed25519_keys_load_in_every_encoding_that_ring_accepted() {
         let pair = KeyPair::generate_for(&PKCS_ED25519).unwrap();
-        let (generated, public) = (pair.serialize_der(), pair.public_key_raw());
+        let generated = pair.serialize_der();
+        let public = pair.public_key_raw();
         let seed = der::inner_key(&generated).unwrap();
         // PKCS#8 v1; v2 as in RFC 5958; v2 with the explicit tag that ring wrote before 0.17.
         for (version, public_tag) in

@@ -309,7 +309,8 @@ mod tests {
         ];
         let mut found = 0;
         for text in definitions {
-            let (mut package, mut service) = ("", "");
+            let mut package = "";
+            let mut service = "";
             for line in text.lines() {
                 let words: Vec<&str> =
                     line.split([' ', '(', ';']).filter(|w| !w.is_empty()).collect();

@@ -114,7 +114,8 @@ impl Minor {
     pub fn read(text: &str) -> Option<Self> {
         let numbers = text.split(['-', '+']).next()?;
         let mut parts = numbers.splitn(3, '.').map(str::parse);
-        let (major, minor) = (parts.next()?.ok()?, parts.next()?.ok()?);
+        let major = parts.next()?.ok()?;
+        let minor = parts.next()?.ok()?;
         let patch: Option<Result<u64, _>> = parts.next();
         patch.is_none_or(|patch| patch.is_ok()).then_some(Self { major, minor })
     }

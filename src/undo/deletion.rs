@@ -58,9 +58,11 @@ pub(super) struct Step {
 impl Revision {
     /// The keys that it changed, as they were before it.
     pub(super) fn into_earlier(self, newest: i64) -> Earlier {
-        let (origin, only) = (Origin::Deletion, Some(self.keys.keys().cloned().collect()));
+        let origin = Origin::Deletion;
+        let only = Some(self.keys.keys().cloned().collect());
         let keys = self.keys.into_iter().filter_map(|(key, step)| Some((key, step.before?)));
-        let (revision, keys) = (self.number - 1, keys.collect());
+        let revision = self.number - 1;
+        let keys = keys.collect();
         Earlier { origin, revision, point: None, keys, only, newest, verify: None }
     }
 }
@@ -111,7 +113,8 @@ fn has_early_progress(version: &str) -> bool {
 /// The newest revision up to `newest` that deleted a key of the range.
 async fn find(undo: &Undo, newest: i64) -> Result<i64, UndoError> {
     // Undoing a revision needs the one before it, so the compacted revision itself is of no use.
-    let (mut window, mut compacted) = (FIRST_WINDOW, 0);
+    let mut window = FIRST_WINDOW;
+    let mut compacted = 0;
     while compacted < newest {
         let start = newest.saturating_sub(window).max(compacted + 1);
         let found = undo.retry(async || search(undo, start, newest).await).await;
@@ -166,7 +169,8 @@ async fn search(undo: &Undo, start: i64, end: i64) -> Result<Found, Status> {
 async fn events_of(undo: &Undo, revision: i64, newest: i64) -> Result<Option<Vec<Event>>, Status> {
     let create =
         WatchCreateRequest { start_revision: revision, prev_kv: true, ..Default::default() };
-    let (mut watch, mut events) = (Watch::open(undo, create, newest - revision).await?, Vec::new());
+    let mut watch = Watch::open(undo, create, newest - revision).await?;
+    let mut events = Vec::new();
     loop {
         let response = watch.next().await?;
         if response.compact_revision > 0 {

@@ -18,7 +18,8 @@ pub(super) async fn plan(undo: &Undo, mut earlier: Earlier) -> Result<Plan, Undo
     let candidates = differences(undo, &mut earlier).await?;
     let ended = undo.ended_leases(candidates.iter().map(|one| one.change.lease())).await?;
     let Earlier { origin, revision, point, .. } = earlier;
-    let (changes, left) = (Vec::new(), Vec::new());
+    let changes = Vec::new();
+    let left = Vec::new();
     let mut plan = Plan { origin, revision, point, undone_by: None, changes, left };
     for Candidate { mut change, lacks_only_lease, current_lease } in candidates {
         change.is_expired = ended.contains(&change.lease());
@@ -46,7 +47,8 @@ async fn differences(undo: &Undo, earlier: &mut Earlier) -> Result<Vec<Candidate
         Some((first, last)) => KeyRange::Between(first.clone(), next_key(last)),
         None => undo.range.clone(),
     };
-    let (mut found, mut is_same_history) = (Vec::new(), true);
+    let mut found = Vec::new();
+    let mut is_same_history = true;
     let compare = |current: KeyValue| {
         if earlier.only.as_ref().is_none_or(|only| only.contains(&current.key)) {
             let before = keys.remove(&current.key);

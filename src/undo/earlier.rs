@@ -79,7 +79,8 @@ async fn check_timeline(undo: &Undo, source: &Source, point: &Point) -> Result<(
     // Read the heartbeat before the header, so that a cluster with this history cannot appear to be
     // behind it.
     let heartbeat = source.store.heartbeat().await?.unwrap_or_default();
-    let (header, timeline) = (undo.header().await?, point.timeline);
+    let header = undo.header().await?;
+    let timeline = point.timeline;
     let why = if timeline.cluster != header.cluster_id {
         "which is of another cluster"
     } else if heartbeat.timeline != timeline.to_string() {

@@ -61,7 +61,8 @@ async fn is_coming_back(undo: &Undo, mistake: &Revision, newest: i64) -> Result<
     let deleted =
         |key: &[u8]| mistake.keys.get(key).filter(|step| step.after.is_none())?.before.as_ref();
     let all = mistake.keys.keys().filter_map(|key| deleted(key));
-    let (mut missing, mut is_back) = (all.filter(|pair| pair.lease == 0).count(), false);
+    let mut missing = all.filter(|pair| pair.lease == 0).count();
+    let mut is_back = false;
     let compare = |current: KeyValue| {
         if let Some(before) = deleted(&current.key) {
             is_back |= before.value == current.value;

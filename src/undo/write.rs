@@ -61,7 +61,8 @@ impl Writer<'_> {
 
     /// Sends one transaction, and returns the changes that have to be sent again.
     async fn write(&mut self, batch: Vec<Change>) -> Result<Vec<Change>, UndoError> {
-        let (undo, request) = (self.undo, transaction(&batch, !self.undo.force));
+        let undo = self.undo;
+        let request = transaction(&batch, !self.undo.force);
         let status = match undo.call(async || undo.client.kv().txn(request.clone()).await).await {
             Ok(response) if response.succeeded => {
                 self.applied.changed += batch.len();

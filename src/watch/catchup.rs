@@ -101,7 +101,8 @@ impl WatcherTable {
                 self.cursor = number;
                 let (revisions, end) = window(batches, self.dispatched);
                 let members = self.assign_to_round(&ready, (base, i64::MAX), usize::MAX);
-                let (round, missed) = (self.round, BTreeMap::new());
+                let round = self.round;
+                let missed = BTreeMap::new();
                 return self.replay(Replay { members, round, revisions, end, missed });
             }
         }
@@ -111,7 +112,8 @@ impl WatcherTable {
     /// Splits watchers into those whose next revision is not retained and the others, paired with
     /// their next revision.
     fn part_at(&self, ready: &[u32], retained: i64) -> (Vec<u32>, Vec<(i64, u32)>) {
-        let (mut lost, mut rest) = (Vec::new(), Vec::new());
+        let mut lost = Vec::new();
+        let mut rest = Vec::new();
         for number in ready {
             match self.watchers.get(*number).map(|watcher| watcher.next) {
                 Some(next) if next >= retained => rest.push((next, *number)),
@@ -260,7 +262,8 @@ impl WatcherTable {
     /// Finds the missed events in the next revisions of a replay. After the last revision, it queues
     /// them for their watchers.
     pub(super) fn replay(&mut self, mut replay: Replay) -> Round {
-        let (round, mut parts) = (replay.round, 0);
+        let round = replay.round;
+        let mut parts = 0;
         while let Some(revision) = replay.revisions.pop_front() {
             let at = revision.batch.revision;
             let hits = self.hits(&revision.batch, |watcher| {
@@ -293,7 +296,9 @@ impl WatcherTable {
         };
         watcher.round = 0;
         let Missed { parts, stored, rest, .. } = missed;
-        let (id, options, revision) = (watcher.id, watcher.options, self.dispatched);
+        let id = watcher.id;
+        let options = watcher.options;
+        let revision = self.dispatched;
         let item = match parts.is_empty() {
             true => Item::Stored { id, options, revision, events: Box::new(stored) },
             false => Item::Replay { id, options, revision, parts },

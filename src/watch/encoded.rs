@@ -113,7 +113,8 @@ pub(super) fn take_fragments(
         let fitting = ends(events).take_while(|end| *end < room).last();
         let end = fitting.or_else(|| ends(events).next()).filter(|end| *end < events.len());
         let Some(end) = end else { return fragments };
-        let (response, events) = (head.clone(), events.split_to(end));
+        let response = head.clone();
+        let events = events.split_to(end);
         fragments.push(Output::Encoded { response, events, rest: 0 });
     }
 }
@@ -160,7 +161,8 @@ mod tests {
     /// Puts and deletions of many sizes, with and without previous values, stored and decoded.
     fn samples() -> (Vec<(Change, Option<Bytes>)>, Vec<Event>) {
         let sample = |step: usize| {
-            let (main, is_delete) = (1 << step, step.is_multiple_of(3));
+            let main = 1 << step;
+            let is_delete = step.is_multiple_of(3);
             let key = Bytes::from(vec![7; 1 + step]);
             let value = vec![8; step * step].into();
             let deleted = KeyValue { key, ..KeyValue::default() };
@@ -168,7 +170,8 @@ mod tests {
             let prev_kv = step.is_multiple_of(2).then(|| put.clone());
             let (kind, kv) =
                 if is_delete { (EventType::Delete, deleted) } else { (EventType::Put, put) };
-            let (at, record) = (Revision::new(main, 0), kv.encode_to_vec().into());
+            let at = Revision::new(main, 0);
+            let record = kv.encode_to_vec().into();
             let previous = prev_kv.as_ref().map(|kv| Bytes::from(kv.encode_to_vec()));
             let kv = Some(KeyValue { mod_revision: main, ..kv });
             let event = Event { r#type: kind as i32, kv, prev_kv };
@@ -183,7 +186,8 @@ mod tests {
         let stored = stored.iter().map(|(change, previous)| (change, previous.as_ref()));
         let all = Events::encode(stored.clone());
         for first in 0..=events.len() {
-            let (rest, events) = (all.after(stored.clone().take(first)), events[first..].to_vec());
+            let rest = all.after(stored.clone().take(first));
+            let events = events[first..].to_vec();
             let previous = events.iter().filter_map(|event| event.prev_kv.as_ref());
             assert_eq!((rest.count, rest.previous), (events.len(), previous.clone().count()));
             assert_eq!(rest.previous_bytes, previous.map(Message::encoded_len).sum::<usize>());

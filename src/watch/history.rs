@@ -137,13 +137,15 @@ struct Selection {
 
 impl Selection {
     fn new(members: &[Member]) -> Self {
-        let (mut selection, mut known) = (Self::default(), HashMap::new());
+        let mut selection = Self::default();
+        let mut known = HashMap::new();
         let Self { by_key, tallies, positions, .. } = &mut selection;
         for &Member { ref range, next, options, .. } in members {
             let wanted = [options.prev_kv, options.want_change(false), options.want_change(true)];
             let position =
                 *known.entry((range, wanted, options.compacted_start)).or_insert_with(|| {
-                    let (position, taken) = (tallies.len() as u32, Vec::new());
+                    let position = tallies.len() as u32;
+                    let taken = Vec::new();
                     by_key.insert(range, position);
                     tallies.push(Tally {
                         next,
@@ -169,7 +171,8 @@ impl Selection {
             if self.is_full() {
                 return Choice::Stop;
             }
-            (self.revision, self.revision_bytes) = (revision, 0);
+            self.revision = revision;
+            self.revision_bytes = 0;
         }
         self.scanned += 1;
         if candidate.at.sub >= SCANNED_RECORDS as i64 {
@@ -193,7 +196,8 @@ impl Selection {
     /// Adds a change to the tallies that miss it. Returns how many these are, and how many of them
     /// want the previous value.
     fn count(&mut self, Candidate { at, is_delete, key, .. }: Candidate<'_>) -> (usize, usize) {
-        let (mut copies, mut previous_copies) = (0, 0);
+        let mut copies = 0;
+        let mut previous_copies = 0;
         let index = (!self.is_large()).then_some(self.previous_copies.len());
         self.by_key.visit(key, &mut |position| {
             let Some(tally) = self.tallies.get_mut(position as usize) else { return };

@@ -63,7 +63,8 @@ impl Hub {
         // Subscribe before reading the revision, so that no commit falls between the two.
         let published = source.published();
         let totals = Arc::new(Totals::new(metrics.pending.clone()));
-        let (ranges, events) = (metrics.ranges.clone(), metrics.events.clone());
+        let ranges = metrics.ranges.clone();
+        let events = metrics.events.clone();
         let (pages, requests) = mpsc::unbounded_channel();
         let table = Mutex::new(WatcherTable::new(*published.borrow(), metrics));
         let source: Arc<dyn Source> = Arc::new(source);
@@ -74,16 +75,19 @@ impl Hub {
         let stop = supervisor.stop_token(Stage::Watching);
         let serving = supervisor.stop_token(Stage::Serving);
         supervisor.spawn("watch-fan-out", Stage::Watching, {
-            let (inner, stop) = (Arc::clone(&inner), stop.clone());
+            let inner = Arc::clone(&inner);
+            let stop = stop.clone();
             let published = inner.published.clone();
             async move { inner.follow(published, &stop, &serving).await }
         });
         supervisor.spawn("watch-large-revisions", Stage::Watching, {
-            let (inner, stop) = (Arc::clone(&inner), stop.clone());
+            let inner = Arc::clone(&inner);
+            let stop = stop.clone();
             async move { inner.run_transfers(requests, &stop).await }
         });
         supervisor.spawn("watch-held-history", Stage::Watching, {
-            let (inner, stop) = (Arc::clone(&inner), stop.clone());
+            let inner = Arc::clone(&inner);
+            let stop = stop.clone();
             let (hold, compactions) = inner.source.hold();
             async move {
                 tokio::select! {
@@ -216,7 +220,8 @@ impl Inner {
     }
 
     async fn read_history(&self, group: &Arc<CatchUpGroup>) -> Result<Scan, HistoryError> {
-        let (source, group) = (Arc::clone(&self.source), Arc::clone(group));
+        let source = Arc::clone(&self.source);
+        let group = Arc::clone(group);
         let read = spawn_blocking(move || history::read(&group, &*source));
         read.await.map_err(|error| HistoryError::Store(error.to_string()))?
     }

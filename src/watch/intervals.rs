@@ -90,7 +90,8 @@ impl Intervals {
             return self.new_node(range, member);
         }
         let node = &mut self.nodes[at as usize];
-        let (left, right) = (node.left, node.right);
+        let left = node.left;
+        let right = node.right;
         match range.cmp(&(&node.start, &node.end)) {
             Ordering::Equal => {
                 node.members.insert(member);
@@ -130,7 +131,8 @@ impl Intervals {
 
     fn remove_below(&mut self, at: u32, range: (&Bytes, &End), member: u32) -> u32 {
         let Some(node) = self.nodes.get_mut(at as usize) else { return NIL };
-        let (left, right) = (node.left, node.right);
+        let left = node.left;
+        let right = node.right;
         match range.cmp(&(&node.start, &node.end)) {
             Ordering::Equal => {
                 if !node.members.remove(member) {

@@ -139,7 +139,8 @@ impl Transfer {
         if self.next.is_some() {
             self.phase = Phase::Measuring(bytes);
         } else if before > 0 {
-            (self.phase, self.next) = (Phase::Sending(bytes), Some(self.of.subs.0));
+            self.phase = Phase::Sending(bytes);
+            self.next = Some(self.of.subs.0);
             self.counts = (0, 0);
         } else if bytes > 0 {
             return Ok(vec![self.begin(events, 0)]);
@@ -168,7 +169,9 @@ impl Transfer {
     fn read(&mut self, source: &dyn Source) -> Result<Events, HistoryError> {
         let Some(first) = self.next.take() else { return Ok(Events::default()) };
         let LargeRevision { range, revision, options, subs: (_, last), .. } = &self.of;
-        let (mut taken, mut bytes, mut scanned) = (0, 0, 0);
+        let mut taken = 0;
+        let mut bytes = 0;
+        let mut scanned = 0;
         let mut choose = |change: Candidate<'_>| {
             if change.at.sub > *last {
                 return Choice::Stop;
@@ -189,7 +192,8 @@ impl Transfer {
             source.history(Revision::new(*revision, first), *revision, &mut choose)?;
         let previous = previous::load(&changes, source, PAGE_BYTES);
         if let Some(first_left) = changes.get(previous.len()) {
-            (self.next, self.page_events) = (Some(first_left.at.sub), previous.len());
+            self.next = Some(first_left.at.sub);
+            self.page_events = previous.len();
         } else {
             self.page_events = PAGE_EVENTS.min(2 * self.page_events);
         }

@@ -19,7 +19,8 @@ pub(super) fn load(changes: &[Change], source: &dyn Source, limit: usize) -> Vec
     let fitting = |room: usize, bytes: usize, count: usize| room / (bytes / count.max(1) + 1) + 1;
     // Batches are as large as possible, so that neighbouring records are read by one scan.
     let mut count = fitting(limit, all, changes.len());
-    let (mut found, mut bytes) = (Vec::with_capacity(changes.len()), 0);
+    let mut found = Vec::with_capacity(changes.len());
+    let mut bytes = 0;
     while bytes < limit {
         let rest = changes.get(found.len()..).unwrap_or_default();
         let batch = rest.get(..count).unwrap_or(rest);

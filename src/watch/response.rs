@@ -64,7 +64,9 @@ pub(super) fn write(
         }
         Item::Replay { id, options, revision, parts } => (id, options, revision, parts),
     };
-    let (mut found, mut bytes, mut looked_up) = (Vec::new(), 0, 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
+    let mut looked_up = 0;
     let mut parts = parts.into_iter();
     while bytes < REPLAYED_BYTES
         && let Some(part) = parts.next()

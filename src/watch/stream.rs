@@ -230,7 +230,8 @@ impl WatchStream {
             Item::Large(large) => self.history.transfer = Some(Box::new(Transfer::new(*large))),
             Item::Stored { id, options, revision, events } => {
                 ranges.add(events.previous as u64);
-                let (response, mut events) = (response::progress(revision, id), events.bytes);
+                let response = response::progress(revision, id);
+                let mut events = events.bytes;
                 if options.fragment {
                     self.history.outputs.extend(take_fragments(&response, &mut events, limit));
                 }

@@ -73,7 +73,8 @@ impl State {
 
 impl Store {
     fn new(ring: usize) -> Self {
-        let (batches, compacted) = (Vec::new(), -1);
+        let batches = Vec::new();
+        let compacted = -1;
         let state = State {
             batches,
             compacted,
@@ -170,11 +171,13 @@ impl Source for Store {
         if from.main < state.compacted {
             return Err(HistoryError::Compacted { compacted: state.compacted });
         }
-        let (mut changes, batches) = (Vec::new(), state.batches.clone());
+        let mut changes = Vec::new();
+        let batches = state.batches.clone();
         for batch in batches.iter().filter(|batch| (from.main..=to).contains(&batch.revision)) {
             let first = if batch.revision == from.main { from.sub } else { 0 };
             for (sub, event) in (0..).zip(&batch.events).skip(first as usize) {
-                let (at, kv) = (Revision::new(batch.revision, sub), event.kv.as_ref().unwrap());
+                let at = Revision::new(batch.revision, sub);
+                let kv = event.kv.as_ref().unwrap();
                 let is_delete = event.r#type == EventType::Delete as i32;
                 state.scanned += 1;
                 match choose(Candidate { at, is_delete, key: &kv.key, bytes: kv.encoded_len() }) {
@@ -217,7 +220,9 @@ struct Bench {
 }
 
 fn bench(ring: usize) -> Bench {
-    let (store, supervisor, registry) = (Store::new(ring), Supervisor::new(), Registry::new());
+    let store = Store::new(ring);
+    let supervisor = Supervisor::new();
+    let registry = Registry::new();
     let hub = Hub::start(store.clone(), &supervisor, &registry);
     Bench { store, hub, supervisor, registry }
 }

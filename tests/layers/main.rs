@@ -151,7 +151,8 @@ fn modules_named<'a>(code: &'a str, root: &'a str) -> Vec<(usize, &'a str)> {
     for start in words(code, root) {
         let Some(rest) = code[start + root.len()..].strip_prefix("::") else { continue };
         let from = code.len() - rest.len();
-        let (mut depth, mut wanted) = (0, true);
+        let mut depth = 0;
+        let mut wanted = true;
         for (at, letter) in rest.bytes().enumerate() {
             match letter {
                 b'{' => depth += 1,
@@ -199,7 +200,9 @@ fn in_path(code: &str, at: usize, length: usize) -> bool {
 /// Returns the code with comments and literals blanked out, and the string literals with their
 /// offsets.
 fn split(text: &str) -> (String, Vec<(usize, &str)>) {
-    let (mut code, mut texts, mut at) = (String::with_capacity(text.len()), Vec::new(), 0);
+    let mut code = String::with_capacity(text.len());
+    let mut texts = Vec::new();
+    let mut at = 0;
     while let Some(letter) = text[at..].chars().next() {
         let rest = &text[at..];
         let length = match letter {
@@ -227,11 +230,18 @@ fn split(text: &str) -> (String, Vec<(usize, &str)>) {
 
 /// Length of a block comment; they nest.
 fn comment(rest: &str) -> usize {
-    let (mut at, mut depth) = (0, 0);
+    let mut at = 0;
+    let mut depth = 0;
     while at < rest.len() {
         match &rest.as_bytes()[at..rest.len().min(at + 2)] {
-            b"/*" => (at, depth) = (at + 2, depth + 1),
-            b"*/" => (at, depth) = (at + 2, depth - 1),
+            b"/*" => {
+                at += 2;
+                depth += 1;
+            }
+            b"*/" => {
+                at += 2;
+                depth -= 1;
+            }
             _ => at += 1,
         }
         if depth == 0 {

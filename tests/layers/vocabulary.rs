@@ -95,7 +95,8 @@ fn identifiers(code: &str) -> impl Iterator<Item = &str> {
 }
 
 fn snake_case(name: &str) -> String {
-    let (mut snake, mut after_lower) = (String::new(), false);
+    let mut snake = String::new();
+    let mut after_lower = false;
     for letter in name.chars() {
         if after_lower && letter.is_ascii_uppercase() {
             snake.push('_');

@@ -92,7 +92,8 @@ where
     P: Fn(u64, &mut Rng) -> PutRequest,
 {
     let mut rng = Rng::with_seed(filler);
-    let (mut newest, mut failure) = (0, None);
+    let mut newest = 0;
+    let mut failure = None;
     for batch in (filler..keys.div_ceil(BATCH)).step_by(FILLERS as usize) {
         let numbers = batch * BATCH..((batch + 1) * BATCH).min(keys);
         let request = txn(numbers.map(|number| put(number, &mut rng)));

@@ -27,11 +27,13 @@ pub(crate) async fn measure<C: Client>(
 ) -> Result<Sample, Error> {
     let (clients, _) = drive(clients, scale.warm_up).await?;
     let profile = server.profile(&clients.len().to_string()).await?;
-    let (server_before, own_before) = (server.usage()?, Usage::of("self")?);
+    let server_before = server.usage()?;
+    let own_before = Usage::of("self")?;
     let start = Instant::now();
     let (_clients, mut latencies) = drive(clients, scale.length).await?;
     let seconds = start.elapsed().as_secs_f64();
-    let (server_after, own_after) = (server.usage()?, Usage::of("self")?);
+    let server_after = server.usage()?;
+    let own_after = Usage::of("self")?;
     drop(profile);
     latencies.sort_unstable();
     let operations = (latencies.len() * weight) as f64;
@@ -56,7 +58,8 @@ async fn drive<C: Client>(clients: Vec<C>, length: Duration) -> Result<(Vec<C>, 
     for client in clients {
         tasks.spawn(work(client, end));
     }
-    let (mut clients, mut latencies) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut latencies = Vec::new();
     while let Some(task) = tasks.join_next().await {
         let (client, seen) = task??;
         clients.push(client);

@@ -54,7 +54,8 @@ impl Unary {
     pub(crate) async fn beside(wires: &[Wire]) -> Result<Vec<Self>, Error> {
         let mut connections = Vec::new();
         for Wire { target, .. } in wires {
-            let (socket, (sender, requests)) = (target.dial().await?, mpsc::unbounded_channel());
+            let socket = target.dial().await?;
+            let (sender, requests) = mpsc::unbounded_channel();
             #[expect(clippy::disallowed_methods, reason = "a benchmark has no supervisor")]
             drop(tokio::task::spawn(Connection::new(target.clone()).run(socket, requests)));
             connections.push(Self(sender));
@@ -68,7 +69,8 @@ impl Unary {
         Call { path, .. }: Call<Q, A>,
         request: &Q,
     ) -> Result<A, Error> {
-        let (message, (reply, response)) = (framed(request)?, oneshot::channel());
+        let message = framed(request)?;
+        let (reply, response) = oneshot::channel();
         if message.len() > MAX_FRAME_SIZE {
             return Err(format!("{path}: {} bytes are more than a frame", message.len()).into());
         }
@@ -121,7 +123,8 @@ impl Connection {
             &[&INITIAL_WINDOW_SIZE[..], &STREAM_WINDOW.to_be_bytes()].concat(),
         );
         self.write(WINDOW_UPDATE, 0, 0, &(CONNECTION_WINDOW - FIRST_WINDOW).to_be_bytes());
-        let (mut input, mut completed) = (BytesMut::new(), 0);
+        let mut input = BytesMut::new();
+        let mut completed = 0;
         loop {
             self.send_waiting();
             socket.write_all(&self.output).await?;

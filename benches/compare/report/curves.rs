@@ -28,7 +28,8 @@ pub(crate) fn draw(rows: &[&Row]) -> String {
             let step = (PANEL - 2.0 * MARGIN) / (curve.len().max(2) - 1) as f64;
             let mut points = Vec::new();
             for row in curve {
-                let (x, cpu) = (left + MARGIN + points.len() as f64 * step, row.ours(Figure::Cpu));
+                let x = left + MARGIN + points.len() as f64 * step;
+                let cpu = row.ours(Figure::Cpu);
                 let y = ZERO - (ZERO - TOP) * cpu / highest;
                 svg += &text((x, y - 8.0), &Figure::Cpu.show(cpu));
                 if operation == "put" {

@@ -42,7 +42,8 @@ fn table(load: &str, mut kinds: Vec<Kind>) -> String {
     let columns = ["threads", "CPU, µs/put", "estimated limit, puts/s"];
     let mut text = head(load, &columns.map(str::to_owned));
     for kind @ Kind { name, threads, cpu } in &kinds {
-        let (cpu, limit) = (Figure::Cpu.show(*cpu), rounded(kind.limit()));
+        let cpu = Figure::Cpu.show(*cpu);
+        let limit = rounded(kind.limit());
         text += &if *name == POOL {
             format!("| {name} | one for each core | {cpu} | {limit} for each core |\n")
         } else {
@@ -50,7 +51,8 @@ fn table(load: &str, mut kinds: Vec<Kind>) -> String {
         };
     }
     let Some(fixed) = kinds.iter().find(|kind| kind.name != POOL) else { return text };
-    let (name, limit) = (fixed.name, rounded(fixed.limit()));
+    let name = fixed.name;
+    let limit = rounded(fixed.limit());
     text + &match kinds.first().filter(|first| first.name == POOL) {
         Some(pool) => format!(
             "\nEstimate: {POOL} saturates first, at {} puts/s or more, unless its work spreads over \

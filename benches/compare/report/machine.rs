@@ -62,7 +62,8 @@ pub(crate) fn write_speed(bytes: u64) -> Result<f64, Error> {
     let mut block = vec![0; 1 << 20];
     fastrand::Rng::with_seed(0).fill(&mut block);
     let blocks = bytes.div_ceil(block.len() as u64);
-    let (mut file, start) = (tempfile::tempfile()?, Instant::now());
+    let mut file = tempfile::tempfile()?;
+    let start = Instant::now();
     for _ in 0..blocks {
         file.write_all(&block)?;
     }

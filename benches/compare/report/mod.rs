@@ -78,8 +78,8 @@ fn plots(rows: &[&Row], wire: &str, page: &Path) -> Result<String, Error> {
     let select = |wanted: fn(&Row) -> bool| -> Vec<&Row> {
         rows.iter().copied().filter(|row| wanted(row)).collect()
     };
-    let (plot, ratios) =
-        (page.with_extension("svg"), select(|row| row.subject.baseline == Baseline::Rivals));
+    let plot = page.with_extension("svg");
+    let ratios = select(|row| row.subject.baseline == Baseline::Rivals);
     std::fs::write(&plot, plot::draw(&ratios, wire))?;
     let points = select(|row| row.figures().contains(&Figure::Size));
     std::fs::write(page.with_file_name(CURVES), curves::draw(&points))?;

@@ -221,7 +221,8 @@ fn by_program(rows: &[&Row], (corner, lines): &Table) -> Option<String> {
             row.title().starts_with(title) && is_known
         };
         let Some(row) = rows.iter().find(has) else { continue };
-        let (mut columns, mut cells) = (row.subject.programs.clone(), cells(row, *figure));
+        let mut columns = row.subject.programs.clone();
+        let mut cells = cells(row, *figure);
         if columns.len() == 2 {
             let ratio =
                 row.ratios(*figure).pop().filter(|ratio| ratio.is_finite() && figure.compares());
@@ -236,7 +237,8 @@ fn by_program(rows: &[&Row], (corner, lines): &Table) -> Option<String> {
 
 /// For each store a table of our steps. A row's name is "step: store".
 fn steps(rows: &[&Row]) -> String {
-    let (mut text, mut last) = (String::new(), "");
+    let mut text = String::new();
+    let mut last = "";
     for row in rows {
         let Some((step, store)) = row.subject.name.split_once(": ") else { continue };
         if std::mem::replace(&mut last, store) != store {

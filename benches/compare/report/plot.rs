@@ -143,7 +143,8 @@ fn axis(svg: &mut String, height: f64) {
 }
 
 fn draw_bar(svg: &mut String, bar: &Bar, y: f64) {
-    let (from, to) = (x_of(1.0).min(x_of(bar.times)), x_of(1.0).max(x_of(bar.times)));
+    let from = x_of(1.0).min(x_of(bar.times));
+    let to = x_of(1.0).max(x_of(bar.times));
     let middle = y + BAR - 2.0;
     let _ = writeln!(
         svg,

@@ -12,7 +12,8 @@ const COLUMNS: [Figure; 6] =
 /// The table of a row that has a rate and latencies.
 fn requests(row: &Row) -> String {
     let names = COLUMNS.map(Figure::name).join(" | ");
-    let (rate, rule) = (Figure::Rate.name(), "--:|".repeat(COLUMNS.len() + 3));
+    let rate = Figure::Rate.name();
+    let rule = "--:|".repeat(COLUMNS.len() + 3);
     let head = format!("| workload | in flight | {rate} | ratio | {names} |\n|---|{rule}\n");
     head + &request(row)
 }
@@ -20,7 +21,8 @@ fn requests(row: &Row) -> String {
 fn request(row: &Row) -> String {
     let columns = COLUMNS.map(|figure| cell(row, figure)).join(" | ");
     let bound = if row.ours(Figure::ClientBusy) >= CLIENT_BOUND { "≥ " } else { "" };
-    let (rate, ratios) = (cell(row, Figure::Rate), ratios(row, Figure::Rate));
+    let rate = cell(row, Figure::Rate);
+    let ratios = ratios(row, Figure::Rate);
     let ratios = if ratios.is_empty() { ratios } else { format!("{bound}**{ratios}**") };
     format!(
         "| {} | {} | {rate} | {ratios} | {columns} |\n",

@@ -139,7 +139,8 @@ pub(crate) fn verdicts(rows: &[Row]) -> Vec<Verdict> {
     for row in rows.iter().filter(|row| row.subject.wire == "mutual TLS") {
         let Subject { set, name, in_flight, .. } = &row.subject;
         if row.errors().pop().flatten().is_some() {
-            let (wanted, measured) = ("succeeds".to_owned(), "failed".to_owned());
+            let wanted = "succeeds".to_owned();
+            let measured = "failed".to_owned();
             verdicts.push(Verdict { set: *set, what: row.title(), wanted, measured, kept: false });
             continue;
         }
@@ -161,7 +162,8 @@ pub(crate) fn verdicts(rows: &[Row]) -> Vec<Verdict> {
 
 /// `None` for a ratio if no rival was measured.
 fn judge(row: &Row, figure: Figure, bound: Bound, echo: Option<&Row>) -> Option<Verdict> {
-    let (ours, ratios) = (row.ours(figure), row.ratios(figure));
+    let ours = row.ours(figure);
+    let ratios = row.ratios(figure);
     let worse = if figure.more_is_better() { f64::min } else { f64::max };
     let shown = format!("{:.2}x", ratios.iter().copied().fold(f64::NAN, worse));
     let (wanted, measured, kept) = match bound {

@@ -44,13 +44,16 @@ pub(crate) async fn run(
     let mut api_server = ApiServer::start(program, &identity.api_server_flags(server.address()?))?;
     let wire = api_server.ready(identity).await?;
     let _profile = server.profile(&IN_FLIGHT.to_string()).await?;
-    let (objects, before, start) = (options.scale.objects, server.usage()?, Instant::now());
+    let objects = options.scale.objects;
+    let before = server.usage()?;
+    let start = Instant::now();
     for method in [Method::POST, Method::PUT] {
         let write = |first| write_every(first, objects, method.clone(), wire.clone());
         let clients: JoinSet<_> = (0..IN_FLIGHT).map(write).collect();
         clients.join_all().await.into_iter().collect::<Result<(), _>>()?;
     }
-    let (writes, after) = (2.0 * objects as f64, server.usage()?);
+    let writes = 2.0 * objects as f64;
+    let after = server.usage()?;
     let rate = writes / start.elapsed().as_secs_f64();
     Ok(Sample::from([
         (Figure::Rate, rate),
@@ -83,7 +86,8 @@ struct ApiServer {
 
 impl ApiServer {
     fn start(program: &Path, flags: &[String]) -> Result<Self, Error> {
-        let (address, log) = (free_addresses(1)?.remove(0), NamedTempFile::new()?);
+        let address = free_addresses(1)?.remove(0);
+        let log = NamedTempFile::new()?;
         let (_, port) = address.split_once(':').ok_or("an address without a port")?;
         let mut command = Command::new(program);
         command.env_clear().args(STANDALONE_FLAGS).args(flags).args(["--secure-port", port]);

@@ -33,7 +33,8 @@ pub(crate) struct Agent {
 impl Agent {
     /// Returns once the archive can be restored.
     pub(crate) async fn start(server: &Server, identity: &Identity) -> Result<Self, Error> {
-        let (dir, metrics) = (tempfile::tempdir()?, free_addresses(1)?.remove(0));
+        let dir = tempfile::tempdir()?;
+        let metrics = free_addresses(1)?.remove(0);
         let mut command = archive_command(server, &dir, "run");
         command.args(identity.tool_flags(server.address()?)).args(["--listen-metrics", &metrics]);
         let mut process = Etcdctl::start(&mut command)?;
@@ -75,7 +76,8 @@ pub(crate) async fn snapshot(
     let put = |number, rng: &mut Rng| keys::put_of(LARGE_VALUE_BYTES, number, rng);
     keys::fill_with(&server.connect(identity, 1).await?, count as u64, put).await?;
     server.idle().await?;
-    let (wire, timeout) = (server.wire(identity).await?, options.timeout);
+    let wire = server.wire(identity).await?;
+    let timeout = options.timeout;
     let step = Step { name: "archive", server, puts: Some(&wire), until_idle: false, timeout };
     // Kept beyond the step, because deleting the archive stalls the disk.
     let mut agent = None;
@@ -117,7 +119,8 @@ pub(crate) async fn restore(
     server.idle().await?;
 
     let mut command = archive_command(server, &dir, "restore");
-    let (start, before) = (Instant::now(), Usage::of_children()?);
+    let start = Instant::now();
+    let before = Usage::of_children()?;
     let restoring = Etcdctl::start(command.arg("--data-dir=restored"))?;
     let output = within(options.timeout, restoring.finish()).await?;
     let seconds = start.elapsed().as_secs_f64();

@@ -87,7 +87,8 @@ async fn load(
     quick: bool,
     facts: &mut Sample,
 ) -> Result<(), Error> {
-    let (before, start) = (server.usage()?, Instant::now());
+    let before = server.usage()?;
+    let start = Instant::now();
     keys::fill(wires, keys).await?;
     let rate = keys as f64 / start.elapsed().as_secs_f64();
     let cpu = (server.usage()?.cpu - before.cpu).as_secs_f64();

@@ -58,7 +58,8 @@ async fn overwrite(wire: Unary, first: u64, count: u64) -> Result<(), Error> {
 
 /// Watches `count` keys on a stream of its own, until the event of each has arrived in order.
 async fn watch(wire: Wire, first: u64, count: u64, start_revision: i64) -> Result<(), Error> {
-    let (mut next, end) = (first, first + count);
+    let mut next = first;
+    let end = first + count;
     let create = WatchCreateRequest {
         key: keys::key(first),
         range_end: keys::key(end),

@@ -57,8 +57,8 @@ pub(crate) async fn run(
         }
         _ => None,
     };
-    let (wires, scale) =
-        (Unary::beside(&server.connect(identity, 1).await?).await?, &options.scale);
+    let wires = Unary::beside(&server.connect(identity, 1).await?).await?;
+    let scale = &options.scale;
     let unlimited =
         |operation| requests::run_on(operation, in_flight, &wires, stored, server, scale);
     let mut sample = match load {
@@ -107,7 +107,8 @@ async fn offer(
     server: &Server,
     scale: &Scale,
 ) -> Result<Sample, Error> {
-    let (count, gap) = (u32::try_from(in_flight)?, Duration::from_secs(1) / rate);
+    let count = u32::try_from(in_flight)?;
+    let gap = Duration::from_secs(1) / rate;
     let start = Instant::now();
     let client = |number: u32| Paced {
         wire: wire.clone(),
@@ -132,7 +133,8 @@ impl Client for Paced {
             tokio::time::sleep_until(self.due.into()).await;
         }
         self.due += self.interval;
-        let (start, number) = (Instant::now(), self.rng.u64(..KEYS));
+        let start = Instant::now();
+        let number = self.rng.u64(..KEYS);
         self.wire.call(PUT, &keys::put(number, &mut self.rng)).await?;
         Ok(Some(start.elapsed()))
     }

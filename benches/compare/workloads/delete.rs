@@ -19,7 +19,8 @@ pub(crate) async fn run(
     identity: &Identity,
     timeout: Duration,
 ) -> Result<Outcome, Error> {
-    let (wire, puts) = (server.wire(identity).await?, server.wire(identity).await?);
+    let wire = server.wire(identity).await?;
+    let puts = server.wire(identity).await?;
     let request = DeleteRangeRequest {
         key: keys::PREFIX.into(),
         range_end: keys::END.into(),
@@ -33,7 +34,8 @@ pub(crate) async fn run(
     });
     let mut outcome = outcome.await?;
     if outcome.error.is_none() {
-        let (revision, deleted) = (response.header.unwrap_or_default().revision, response.deleted);
+        let revision = response.header.unwrap_or_default().revision;
+        let deleted = response.deleted;
         let before = keys::count(&wire, count, revision - 1).await?;
         let after = keys::count(&wire, count, revision).await?;
         if (before, deleted as u64, after) != (count, count, 0) {

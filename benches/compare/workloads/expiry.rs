@@ -36,10 +36,12 @@ pub(crate) async fn run(
     identity: &Identity,
     options: &Options,
 ) -> Result<Outcome, Error> {
-    let (wire, puts) = (server.wire(identity).await?, server.wire(identity).await?);
+    let wire = server.wire(identity).await?;
+    let puts = server.wire(identity).await?;
     let leases = options.scale.items;
     // A tenth as many leases, which stay, show how long granting will take.
-    let (staying, start) = (leases / 10, Instant::now());
+    let staying = leases / 10;
+    let start = Instant::now();
     grant(&wire, leases..leases + staying, start + Duration::from_secs(3_600)).await?;
     let deadline = Instant::now() + start.elapsed() * 15 + MIN_TTL + SPREAD + LEAD;
     let last = grant(&wire, 0..leases, deadline).await?;
@@ -47,7 +49,8 @@ pub(crate) async fn run(
     tokio::time::sleep_until((first - LEAD).into()).await;
     let timeout = options.timeout;
     let step = Step { name: "expiry", server, puts: Some(&puts), until_idle: false, timeout };
-    let (mut left, mut counted) = (leases, last);
+    let mut left = leases;
+    let mut counted = last;
     let outcome = step.measure(async {
         while left > 0 && counted < last + MAX_OVERDUE {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -84,9 +87,11 @@ async fn grant(wire: &Wire, numbers: Range<u64>, deadline: Instant) -> Result<In
 }
 
 async fn grant_part(wire: Wire, numbers: Range<u64>, deadline: Instant) -> Result<Instant, Error> {
-    let (mut rng, mut last) = (Rng::with_seed(numbers.start), Instant::now());
+    let mut rng = Rng::with_seed(numbers.start);
+    let mut last = Instant::now();
     for first in numbers.clone().step_by((GRANTERS * BATCH) as usize) {
-        let (batch, now) = (first..numbers.end.min(first + BATCH), Instant::now());
+        let batch = first..numbers.end.min(first + BATCH);
+        let now = Instant::now();
         let ttl = Duration::from_secs(deadline.saturating_duration_since(now).as_secs());
         if ttl < MIN_TTL {
             return Err("granting the leases became too slow for them to end together".into());

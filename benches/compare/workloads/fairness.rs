@@ -74,7 +74,8 @@ pub(crate) async fn run(
     sleep(scale.warm_up).await;
     let began = count();
     sleep(scale.length / 2).await;
-    let (alone, began) = (rate(began), count());
+    let alone = rate(began);
+    let began = count();
     let loaded = modest(&wire.target, scale).await?;
     let beside = rate(began);
     check(&mut flooding)?;
@@ -184,7 +185,9 @@ struct Seen {
 /// Runs the modest client with a thread and a runtime of its own, so that it never waits for the
 /// flood's senders.
 async fn modest(target: &Target, scale: &Scale) -> Result<Seen, Error> {
-    let (target, warm_up, length) = (target.clone(), scale.warm_up, scale.length);
+    let target = target.clone();
+    let warm_up = scale.warm_up;
+    let length = scale.length;
     let client = async move {
         let wire = target.connect().await?;
         let mut leases_lost = 0;
@@ -206,11 +209,14 @@ async fn modest(target: &Target, scale: &Scale) -> Result<Seen, Error> {
 
 /// Puts a key and reads it back, for `length`. Returns the p99 of both.
 async fn put_and_get(wire: &Wire, length: Duration) -> Result<[f64; 2], Error> {
-    let (mut rng, end) = (Rng::with_seed(0), Instant::now() + length);
+    let mut rng = Rng::with_seed(0);
+    let end = Instant::now() + length;
     let micros = |began: Instant| u32::try_from(began.elapsed().as_micros()).unwrap_or(u32::MAX);
-    let (mut puts, mut gets) = (Vec::new(), Vec::new());
+    let mut puts = Vec::new();
+    let mut gets = Vec::new();
     while Instant::now() < end {
-        let (put, began) = (keys::put(MODEST_KEY, &mut rng), Instant::now());
+        let put = keys::put(MODEST_KEY, &mut rng);
+        let began = Instant::now();
         wire.call(PUT, &put).await?;
         puts.push(micros(began));
         sleep(PAUSE).await;

@@ -93,9 +93,11 @@ pub(crate) async fn run(
 ) -> Result<Sample, Error> {
     let start = Instant::now();
     let mut parts = start_parts(clients, server, identity, options)?;
-    let (mut sample, mut cpu) = (Sample::new(), Duration::ZERO);
+    let mut sample = Sample::new();
+    let mut cpu = Duration::ZERO;
     record(&mut parts, server, &mut sample)?;
-    let (leader, members) = (server.leader(identity).await?, server.addresses().count());
+    let leader = server.leader(identity).await?;
+    let members = server.addresses().count();
     for member in (0..members).map(|turn| (leader + turn) % members) {
         cpu += server.usages()?[member].cpu;
         server.end(member, Signal::KILL)?;

@@ -65,7 +65,8 @@ async fn run(
     let sizes = [format!("--workers={workers}"), format!("--steps={steps}")];
     let mut client = Part::start(&[flags, &sizes].concat(), server, identity, options)?;
     client.report::<IgnoredAny>()?;
-    let (name, operations) = (workers.to_string(), workers * steps);
+    let name = workers.to_string();
+    let operations = workers * steps;
     let step = Step { name: &name, server, puts: None, until_idle: true, timeout: options.timeout };
     let mut shares = Vec::new();
     let outcome = step.measure(async {

@@ -64,7 +64,8 @@ pub(crate) async fn run(
     let written = Arc::new(AtomicU64::new(0));
     let controllers = (0..in_flight as u64).zip(wires.iter().cycle()).map(|(number, wire)| {
         let own = (0..share).map(|index| (number + index * in_flight as u64, 0)).collect();
-        let (wire, rng) = (wire.clone(), Rng::with_seed(number + 1));
+        let wire = wire.clone();
+        let rng = Rng::with_seed(number + 1);
         Controller { wire, rng, own, transient: OBJECTS + number, written: Arc::clone(&written) }
     });
     let sample = measure(server, scale, controllers.collect(), 1).await?;

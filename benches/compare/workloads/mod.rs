@@ -229,7 +229,8 @@ impl Workload {
         options: &Options,
         sink: &mut Sink<'_>,
     ) -> Result<(), Error> {
-        let (scale, clients) = (&options.scale, (self.in_flight, self.connections));
+        let scale = &options.scale;
+        let clients = (self.in_flight, self.connections);
         let all = |rows: Rows| {
             for (name, in_flight, sample) in rows {
                 sink(name, in_flight, sample.into());

@@ -116,7 +116,8 @@ struct Writer {
 impl Writer {
     /// Returns the longest gap between two acknowledgements.
     async fn run(self: Arc<Self>) -> Duration {
-        let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+        let mut last = Instant::now();
+        let mut longest = Duration::ZERO;
         for target in self.targets.iter().cycle() {
             if let Ok(Ok(wire)) = timeout(PUT_TIMEOUT, target.clone().connect()).await {
                 while self.put(&wire).await {
@@ -142,7 +143,8 @@ impl Writer {
     }
 
     async fn advance(&self, limit: Duration) -> Result<(), Error> {
-        let (wanted, start) = (self.next.load(Ordering::Relaxed) + PUTS_BETWEEN, Instant::now());
+        let wanted = self.next.load(Ordering::Relaxed) + PUTS_BETWEEN;
+        let start = Instant::now();
         while self.next.load(Ordering::Relaxed) < wanted {
             if start.elapsed() > limit {
                 return Err(format!("the writes did not go on within {limit:?}").into());

@@ -134,7 +134,8 @@ fn heavy(options: &Options) -> Vec<Workload> {
         ..Workload::new(name, in_flight, 1, kind)
     };
     let once = |name: String, kind| Workload { once: true, ..heavy(&name, 0, kind) };
-    let (items, deleted) = (grouped(options.scale.items), 3 * options.scale.items);
+    let items = grouped(options.scale.items);
+    let deleted = 3 * options.scale.items;
     vec![
         once(format!("catch-up on {items} events"), Kind::CatchUp),
         heavy(&format!("keys-only list of {items}"), 1, Kind::Operation(Operation::KeysOnly)),
@@ -242,10 +243,12 @@ fn features(options: &Options) -> Vec<Workload> {
         once: true,
         ..Workload::new(&name, 0, 0, kind)
     };
-    let (archive, encryption) =
-        ((Set::Archive, Feature::Archive), (Set::Encryption, Feature::Encryption));
-    let (put, get) = (Load::Unlimited(Operation::Put), Load::Unlimited(Operation::Get));
-    let (scale, changes) = (&options.scale, 2 * options.scale.puts);
+    let archive = (Set::Archive, Feature::Archive);
+    let encryption = (Set::Encryption, Feature::Encryption);
+    let put = Load::Unlimited(Operation::Put);
+    let get = Load::Unlimited(Operation::Get);
+    let scale = &options.scale;
+    let changes = 2 * options.scale.puts;
     vec![
         cost(archive, "20,000 puts/s offered", 500, Load::Offered(20_000)),
         cost(archive, "put 256 B", 100, put),

@@ -130,7 +130,8 @@ impl RequestLoop {
         let expected = if request.count_only { 0 } else { count };
         let response = self.wires[0].call(calls::RANGE, &request).await?;
         if response.count as u64 != count || response.kvs.len() as u64 != expected {
-            let (counted, sent) = (response.count, response.kvs.len());
+            let counted = response.count;
+            let sent = response.kvs.len();
             return Err(format!("{count} keys from {from}: {counted} counted, {sent} sent").into());
         }
         Ok(())

@@ -25,7 +25,8 @@ pub(crate) async fn by_connections(
     identity: &Identity,
     scale: &Scale,
 ) -> Result<Rows, Error> {
-    let (mut rows, mut wires) = (Rows::new(), Vec::new());
+    let mut rows = Rows::new();
+    let mut wires = Vec::new();
     let first = server.connect(identity, 1).await?;
     keys::fill(&first, KEYS).await?;
     // The server reserves some descriptors for storage and splits the rest between its two
@@ -46,7 +47,8 @@ pub(crate) async fn by_keys(
     identity: &Identity,
     options: &Options,
 ) -> Result<Rows, Error> {
-    let (mut rows, wires) = (Rows::new(), server.connect(identity, 1).await?);
+    let mut rows = Rows::new();
+    let wires = server.connect(identity, 1).await?;
     for size in tenfold(KEYS, options.scale.max_keys) {
         keys::fill(&wires, size).await?;
         server.settle(options.quick).await?;

@@ -30,7 +30,8 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     let leader = server.leader(identity).await?;
     let wires = server.connect(identity, server.addresses().count()).await?;
-    let (first, before) = (revision(&wires[0]).await?, server.threads(leader)?);
+    let first = revision(&wires[0]).await?;
+    let before = server.threads(leader)?;
     if let Some(bytes) = bytes {
         let outcome = go_client::puts(bytes, in_flight, server, identity, options).await?;
         outcome.error.map_or(Ok(()), Err)?;

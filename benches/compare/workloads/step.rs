@@ -44,7 +44,9 @@ impl Step<'_> {
         let _profile = self.server.profile(self.name).await?;
         let mut meter = Meter::new(self.server.usages()?);
         let puts = self.puts.cloned().map(Puts::start);
-        let (start, mut took, client) = (Instant::now(), None, Usage::of("self")?);
+        let start = Instant::now();
+        let mut took = None;
+        let client = Usage::of("self")?;
         let timed = async {
             let ended = within(self.timeout, work).await;
             took = Some(start.elapsed());
@@ -131,7 +133,8 @@ impl Puts {
         let mut task = JoinSet::new();
         task.spawn(async move {
             let put = PutRequest { key: "/beside".into(), ..keys::put(0, &mut Rng::with_seed(0)) };
-            let (mut longest, mut failed) = (Duration::ZERO, 0_u32);
+            let mut longest = Duration::ZERO;
+            let mut failed = 0_u32;
             loop {
                 let start = Instant::now();
                 failed += u32::from(within(PUT_TIMEOUT, wire.call(PUT, &put)).await.is_err());

@@ -39,7 +39,8 @@ pub(crate) fn run(
     // An unmeasured first run loads the program into the page cache.
     once(&mut command)?;
     let mut took = Vec::new();
-    let (start, before) = (Instant::now(), Usage::of_children()?);
+    let start = Instant::now();
+    let before = Usage::of_children()?;
     while start.elapsed() < length {
         let begun = Instant::now();
         once(&mut command)?;

@@ -20,7 +20,8 @@ fn viewed() -> (Arc<Activity>, Viewer) {
 }
 
 fn count(activity: &Activity, user: &str, keys: &[&str], traffic: Traffic) {
-    let (client, txn) = (ClientNames::new(Some(user), None), Operation::grpc(Method::Txn));
+    let client = ClientNames::new(Some(user), None);
+    let txn = Operation::grpc(Method::Txn);
     activity.count(client, txn, traffic, Some(|| keys.iter().map(|key| key.as_bytes()).collect()));
 }
 

@@ -29,7 +29,8 @@ pub struct Grouping {
 impl Grouping {
     /// The key up to the end of level `depth`, or of its last level. A leading separator ends none.
     pub(super) fn prefix<'a>(&self, key: &'a [u8]) -> &'a [u8] {
-        let (key, separator) = (start(key), self.separator.as_ref());
+        let key = start(key);
+        let separator = self.separator.as_ref();
         let mut end = if key.starts_with(separator) { separator.len() } else { 0 };
         for _ in 0..self.depth {
             // Comparing the first bytes spares a call of `memcmp` at every position.
@@ -69,8 +70,8 @@ impl View {
         prefixes.sort_unstable();
         for equal in prefixes.chunk_by(|a, b| a == b) {
             let number = equal.len() as u64;
-            let (received_bytes, sent_bytes) =
-                (share.received_bytes * number, share.sent_bytes * number);
+            let received_bytes = share.received_bytes * number;
+            let sent_bytes = share.sent_bytes * number;
             self.prefixes.add(equal[0], Traffic { received_bytes, sent_bytes, ..share });
         }
     }

@@ -7,7 +7,8 @@ use tonic::Status;
 use super::{Refusal, refused};
 
 pub fn activity_out_of_range(field: &str, value: usize, allowed: &RangeInclusive<usize>) -> Status {
-    let (min, max) = (allowed.start(), allowed.end());
+    let min = allowed.start();
+    let max = allowed.end();
     Status::invalid_argument(format!(
         "etcdserver: {field} of an activity request is {value}; use {min} to {max}"
     ))

@@ -197,7 +197,8 @@ impl CallContext {
     }
 
     fn waiting_caller(&mut self) -> WaitingCaller {
-        let (shared, account) = (Arc::clone(&self.shared), self.account.clone());
+        let shared = Arc::clone(&self.shared);
+        let account = self.account.clone();
         WaitingCaller { shared, credentials: self.credentials(), account }
     }
 

@@ -79,7 +79,8 @@ impl CallCredentials {
         request: Option<&[u8]>,
     ) {
         if let Some(record) = self.record.as_ref().filter(|_| requests > 0) {
-            let (requests, received_bytes) = (requests as u64, bytes as u64);
+            let requests = requests as u64;
+            let received_bytes = bytes as u64;
             record.count(
                 backend,
                 Traffic { requests, received_bytes, ..Traffic::default() },

@@ -143,7 +143,8 @@ pub(super) async fn read<M: WithHeader>(
     effort: Effort,
     read: impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static,
 ) -> Result<Encoded, Status> {
-    let (shared, began) = (&caller.shared, Instant::now());
+    let shared = &caller.shared;
+    let began = Instant::now();
     let (connection, wanted) = if effort.keys > SMALL_KEYS {
         (FairShare::current(), effort.bytes)
     } else if effort.walks || shared.read_latency.is_slow(began) {
@@ -202,7 +203,8 @@ async fn read_blocking<M: WithHeader>(
     read: Arc<impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static>,
 ) -> Result<Encoded, Status> {
     loop {
-        let (backend, read) = (Arc::clone(&caller.shared.backend), Arc::clone(&read));
+        let backend = Arc::clone(&caller.shared.backend);
+        let read = Arc::clone(&read);
         let build = move |reserved: &Reservation| {
             let max_bytes = if reserved.is_max() { MAX_RESPONSE_BYTES } else { wanted };
             match read(&backend.reader, max_bytes) {
@@ -294,7 +296,8 @@ pub(super) fn effort_of_txn(reader: &Reader, request: &TxnRequest) -> Effort {
             walks: all.walks || one.walks,
         })
     };
-    let (success, failure) = (branch(&request.success), branch(&request.failure));
+    let success = branch(&request.success);
+    let failure = branch(&request.failure);
     Effort {
         keys: success.keys.max(failure.keys),
         bytes: success.bytes.max(failure.bytes),

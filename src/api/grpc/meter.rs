@@ -113,7 +113,8 @@ impl Meter {
     /// Counts a unary call, or a stream that has ended before its first request.
     fn count_call(&self, record: &CallRecord, code: Code) {
         let backend = &self.shared.backend;
-        let (received_bytes, sent_bytes) = (self.request as u64, self.uncounted as u64);
+        let received_bytes = self.request as u64;
+        let sent_bytes = self.uncounted as u64;
         let traffic = Traffic { requests: 1, received_bytes, sent_bytes, limited: 0 };
         record.count(backend, traffic, self.message.as_deref());
         if self.method == Method::LeaseGrant && code == Code::Ok {

@@ -98,7 +98,8 @@ impl Grpc {
         let (lost, leaderless) = channel::channel(false);
         let (corruption, corrupt) = channel::channel(false);
         supervisor.spawn("stream-watch", Stage::Serving, {
-            let (backend, stop) = (Arc::clone(&backend), supervisor.stop_token(Stage::Serving));
+            let backend = Arc::clone(&backend);
+            let stop = supervisor.stop_token(Stage::Serving);
             async move { monitor_member(&backend, &lost, &corruption, &stop).await }
         });
         let is_extensive = backend.settings.metrics == MetricsMode::Extensive;

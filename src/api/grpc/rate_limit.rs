@@ -54,12 +54,14 @@ impl CallContext {
     }
 
     async fn wait_for_rate(&mut self) -> Result<(), Status> {
-        let (backend, credentials) = (&self.shared.backend, &self.credentials);
+        let backend = &self.shared.backend;
+        let credentials = &self.credentials;
         // A client with an invalid token has to learn that, so that it logs in again.
         let Ok(caller) = credentials.resolve(backend).await else { return Ok(()) };
         let client = || credentials.client_named(caller.name().cloned());
         let Some(limited) = backend.rates.of(client) else { return Ok(()) };
-        let (method, message) = (self.meter.method, self.meter.message.clone());
+        let method = self.meter.method;
+        let message = self.meter.message.clone();
         if message.is_some_and(|message| is_health_check(backend, method, message)) {
             return Ok(());
         }
@@ -84,7 +86,9 @@ pub(super) fn stream_request(
     if !shared.backend.reader.has_rates() {
         return None;
     }
-    let (shared, credentials, message) = (Arc::clone(shared), credentials.clone(), message.clone());
+    let shared = Arc::clone(shared);
+    let credentials = credentials.clone();
+    let message = message.clone();
     Some(Box::pin(async move {
         let backend = &shared.backend;
         if credentials.identified().is_none() {
@@ -114,7 +118,8 @@ impl StreamPace {
     }
 
     fn limited(&self) -> Option<Limited> {
-        let (backend, credentials) = (&self.shared.backend, self.credentials.as_ref()?);
+        let backend = &self.shared.backend;
+        let credentials = self.credentials.as_ref()?;
         backend.rates.of(|| credentials.client(backend))
     }
 

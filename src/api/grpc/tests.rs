@@ -135,7 +135,8 @@ fn crl_exchange(running: &Running) -> CrlExchange {
 }
 
 fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
-    let (node, reader) = (running.node.clone(), running.reader.clone());
+    let node = running.node.clone();
+    let reader = running.reader.clone();
     let lessor = Lessor::start(LessorParts {
         reader: reader.clone(),
         proposer: node.proposer(),
@@ -343,7 +344,8 @@ async fn range_stream_returns_the_same_keys_as_range() {
     while let Some(chunk) = chunks.message().await.unwrap() {
         let chunk = chunk.range_response.unwrap();
         merged.kvs.extend(chunk.kvs);
-        (merged.header, merged.count) = (chunk.header, chunk.count);
+        merged.header = chunk.header;
+        merged.count = chunk.count;
         count += 1;
     }
     assert_eq!(merged, whole);

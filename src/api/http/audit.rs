@@ -66,7 +66,8 @@ fn is_write(method: &Method) -> bool {
 }
 
 fn describe(request: &Request, first: &str) -> Entry {
-    let (path, is_write) = (request.uri().path(), is_write(request.method()));
+    let path = request.uri().path();
+    let is_write = is_write(request.method());
     let kind = match first {
         "debug" => Kind::Admin,
         "v2" if is_write && path.starts_with("/v2/members") => Kind::Admin,

@@ -172,15 +172,18 @@ impl Checks {
 
     /// Runs `checks`. Returns one line for each, and whether all passed.
     async fn run(&self, kind: Kind, checks: &[Check]) -> (String, bool) {
-        let (mut lines, mut good) = (String::new(), true);
+        let mut lines = String::new();
+        let mut good = true;
         for check in checks {
-            let (name, result) = (check.name(), self.result(*check).await);
+            let name = check.name();
+            let result = self.result(*check).await;
             let _ = match &result {
                 Ok(()) => writeln!(lines, "[+]{name} ok"),
                 Err(reason) => writeln!(lines, "[-]{name} failed: {reason}"),
             };
             let status = if result.is_ok() { "success" } else { "error" };
-            let (kind, value) = (kind.name(), i64::from(result.is_ok()));
+            let kind = kind.name();
+            let value = i64::from(result.is_ok());
             self.last.with_label_values(&[name, kind]).set(value);
             self.count.with_label_values(&[name, status, kind]).inc();
             good &= result.is_ok();

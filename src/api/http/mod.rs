@@ -83,7 +83,8 @@ fn shared(backend: &Arc<Backend>) -> Router {
     let health = health::Health::new(Arc::clone(backend));
     let checks = checks::Checks::new(Arc::clone(backend));
     let scrapes = metrics::Scrapes::new(&backend.registry);
-    let (scraped, backend) = (checks.clone(), Arc::clone(backend));
+    let scraped = checks.clone();
+    let backend = Arc::clone(backend);
     let scrape = move |state: State<metrics::Scrapes>, headers: HeaderMap| {
         scraped.refresh_gauges();
         backend.refresh_cluster_version();

@@ -36,7 +36,8 @@ pub fn refuse(status: &Status) -> Response {
 
 /// Like [`refuse`], with an HTTP status that no gRPC code maps to.
 pub(super) fn refuse_with(http: StatusCode, status: &Status) -> Response {
-    let (code, message) = (status.code() as i32, status.message());
+    let code = status.code() as i32;
+    let message = status.message();
     // Serializing a struct of strings and numbers cannot fail.
     let body =
         serde_json::to_string(&Refusal { error: message, code, message }).unwrap_or_default();
@@ -52,7 +53,8 @@ pub(super) fn refuse_with(http: StatusCode, status: &Status) -> Response {
 
 /// The last line of a stream that ends with an error.
 pub(super) fn last_line(status: &Status) -> Vec<u8> {
-    let (http, code) = (http_status(status.code()), status.code() as i32);
+    let http = http_status(status.code());
+    let code = status.code() as i32;
     let error = End {
         grpc_code: code,
         http_code: http.as_u16(),

@@ -66,7 +66,8 @@ impl<'de> Visitor<'de> for Object<'_> {
                 continue;
             }
             if let Some(other) = chosen.filter(|other| other.choice == field.choice) {
-                let (first, second) = (other.name, field.name);
+                let first = other.name;
+                let second = field.name;
                 return Err(Error::custom(format!("{first} and {second} exclude each other")));
             }
             chosen = Some(field);

@@ -71,7 +71,8 @@ impl RequestStream {
         account: &Account,
     ) -> Result<Self, Status> {
         let charge = account.charge(0).map_err(errors::memory_full)?;
-        let (buffer, scan) = (BytesMut::new(), Scan::default());
+        let buffer = BytesMut::new();
+        let scan = Scan::default();
         Ok(Self {
             body,
             method,
@@ -158,7 +159,8 @@ impl RequestStream {
     fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
             if let Some(length) = self.scan.end(&self.buffer) {
-                (self.scan, self.deadline) = (Scan::default(), None);
+                self.scan = Scan::default();
+                self.deadline = None;
                 return Poll::Ready(Some(self.message(length)));
             }
             if self.ended {

@@ -44,7 +44,8 @@ impl JsonBody {
         request_error: RequestError,
         held: (OwnedSemaphorePermit, Option<DisconnectGuard>),
     ) -> Self {
-        let (writer, is_stream) = (Writer::new(method), method.gives_many);
+        let writer = Writer::new(method);
+        let is_stream = method.gives_many;
         Self {
             source,
             writer,

@@ -246,7 +246,8 @@ mod tests {
         let texts: Vec<_> = [1, 2, 3, 7, 64, bytes.len()]
             .into_iter()
             .map(|size| {
-                let (mut writer, mut out) = (Writer::new(paths::method(path).unwrap()), Vec::new());
+                let mut writer = Writer::new(paths::method(path).unwrap());
+                let mut out = Vec::new();
                 bytes.chunks(size).for_each(|chunk| writer.write(chunk, &mut out).unwrap());
                 assert!(writer.is_between());
                 String::from_utf8(out).unwrap()

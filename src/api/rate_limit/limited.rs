@@ -31,7 +31,8 @@ impl Limited {
         exceeded: impl FnOnce(),
     ) -> Result<(), Status> {
         let now = Instant::now();
-        let (mut reserved, mut is_over) = (Vec::new(), false);
+        let mut reserved = Vec::new();
+        let mut is_over = false;
         for subject in self.subjects.iter().flatten() {
             let log_only = subject.limit.log_only;
             let max_wait = if log_only { max_wait.or(Some(MAX_WAIT)) } else { max_wait };

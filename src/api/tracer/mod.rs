@@ -152,7 +152,9 @@ struct Export {
 impl Export {
     /// Exports batches until the member stops and the queue is empty.
     async fn run(&mut self, stop: &Stop) {
-        let (mut was_failing, mut was_partial, listener) = (false, false, Listener::default());
+        let mut was_failing = false;
+        let mut was_partial = false;
+        let listener = Listener::default();
         let log = Dispatch::new(listener.clone());
         loop {
             let mut batch = Vec::new();
@@ -167,7 +169,8 @@ impl Export {
                 Ok(result) => result.err().map(|error| error.to_string()),
                 Err(elapsed) => Some(elapsed.to_string()),
             };
-            let (partial, all) = (listener.take(), count as u64);
+            let partial = listener.take();
+            let all = count as u64;
             let rejected = partial.as_ref().map_or(0, |it| it.rejected_spans.min(all));
             let lost = if error.is_some() { all } else { rejected };
             self.dropped.inc_by(lost);

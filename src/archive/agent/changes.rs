@@ -67,7 +67,8 @@ pub(super) struct Changes<'a> {
 impl Changes<'_> {
     /// Records until the cluster's history no longer continues the timeline.
     pub(super) async fn record(mut self) -> Divergence {
-        let (monitor, uploads) = (&self.timeline.agent.monitor, self.timeline.uploads);
+        let monitor = &self.timeline.agent.monitor;
+        let uploads = self.timeline.uploads;
         loop {
             let confirmed = self.timeline.progress.borrow().confirmed;
             let Err(end) = self.connect().await;
@@ -174,7 +175,8 @@ impl Changes<'_> {
             return if is_due { Err(End::Stalled) } else { Ok(()) };
         };
         let response = received?;
-        let (time, late) = (self.timeline.now(), self.timeline.is_late());
+        let time = self.timeline.now();
+        let late = self.timeline.is_late();
         let used = self.metadata.inspect(&response.events);
         let mut revisions = Vec::new();
         for revision in watcher.assembler.push(response, time, late)? {
@@ -206,10 +208,12 @@ async fn probe(
     cluster: &Cluster,
     newest: &Cell<i64>,
 ) -> Result<Infallible, End> {
-    let (timeline, mut probe) = (metadata.timeline, Probe::new(cluster.clone()));
+    let timeline = metadata.timeline;
+    let mut probe = Probe::new(cluster.clone());
     loop {
         timeline.check_clock()?;
-        let (sent, revision) = (timeline.now(), timeline.revision());
+        let sent = timeline.now();
+        let revision = timeline.revision();
         let probed = probe.next().await?;
         let header = probed.header;
         timeline.check(&header, revision)?;

@@ -105,7 +105,8 @@ impl Tail {
         if store.get(&timeline.end()).await?.is_some() {
             return Ok(None);
         }
-        let (mut names, mut tail) = (Vec::new(), None);
+        let mut names = Vec::new();
+        let mut tail = None;
         let newest_first = catalog::folders(store, timeline).await?.into_iter().rev();
         for (listed, folder) in newest_first.take(MAX_FOLDERS).enumerate() {
             let segments = Listing::read(store, timeline, folder).await?.segments();
@@ -156,7 +157,8 @@ impl Tail {
 
     /// Checks the header of a linearizable read that was sent when the timeline was at `revision`.
     pub(super) fn check(&self, header: &ResponseHeader, revision: i64) -> Result<(), Divergence> {
-        let (from, to) = (self.term, header.raft_term);
+        let from = self.term;
+        let to = header.raft_term;
         if header.cluster_id != self.timeline.cluster {
             Err(Divergence::OtherCluster(header.cluster_id))
         } else if to < from || to - from >= TERM_JUMP {
@@ -248,7 +250,8 @@ mod tests {
     const ARCHIVED: [(i64, &str); 4] = [(2, "a"), (3, "b"), (4, "c"), (5, "d")];
 
     fn name(puts: &[(i64, &str)]) -> SegmentName {
-        let (all, empty) = (revisions(puts), salt().empty());
+        let all = revisions(puts);
+        let empty = salt().empty();
         SegmentName {
             folder: Folder { began: Time(1), run: 1 },
             sequence: 0,
@@ -270,7 +273,8 @@ mod tests {
         let revision = history[history.len() - 1].0;
         let header = ResponseHeader { cluster_id: 7, raft_term: 4, revision, member_id: 1 };
         let mut overlap = tail.overlap(&header, compacted, &salt())?;
-        let (first, mut new) = (overlap.next, Vec::new());
+        let first = overlap.next;
+        let mut new = Vec::new();
         for revision in revisions(history).iter().filter(|revision| revision.number >= first) {
             if overlap.accept(revision)? {
                 new.push(revision.number);

@@ -51,7 +51,9 @@ impl<'a> Election<'a> {
         released: bool,
     ) -> Result<(), ArchiveError> {
         let last = &mut self.last;
-        (last.process, last.count, last.released) = (self.process, last.count + 1, released);
+        last.process = self.process;
+        last.count += 1;
+        last.released = released;
         last.pid = std::process::id();
         last.agent.clone_from(&self.agent.settings.name);
         last.cluster = self.agent.last_seen().1;
@@ -60,8 +62,9 @@ impl<'a> Election<'a> {
         if let Some(stored) = uploads.and_then(|uploads| *uploads.stored.borrow()) {
             let timeline = stored.timeline.to_string();
             if timeline != last.timeline || stored.revision >= last.revision {
-                (last.timeline, last.revision, last.time) =
-                    (timeline, stored.revision, stored.time);
+                last.timeline = timeline;
+                last.revision = stored.revision;
+                last.time = stored.time;
             }
         }
         let text = serde_json::to_vec(last).unwrap_or_default();
@@ -70,8 +73,10 @@ impl<'a> Election<'a> {
 
     /// Stands by until no other agent is active, and this one can reach the cluster.
     pub(super) async fn win(&mut self) {
-        let (monitor, limit) = (&self.agent.monitor, self.agent.settings.takeover_timeout);
-        let (mut unchanged_since, mut standby) = (Instant::now(), Standby::new(self.agent));
+        let monitor = &self.agent.monitor;
+        let limit = self.agent.settings.takeover_timeout;
+        let mut unchanged_since = Instant::now();
+        let mut standby = Standby::new(self.agent);
         loop {
             let header = standby.header().await;
             match self.read().await {
@@ -86,7 +91,8 @@ impl<'a> Election<'a> {
                         !self.is_rival(other) || self.is_dead_predecessor(other)
                     });
                     if let Some(read) = read.filter(|read| *read != self.last) {
-                        (self.last, unchanged_since) = (read, Instant::now());
+                        self.last = read;
+                        unchanged_since = Instant::now();
                     }
                     match header {
                         Some(header) if is_free || unchanged_since.elapsed() >= limit => {

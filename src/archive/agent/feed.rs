@@ -80,7 +80,8 @@ impl Feed {
         while let Some(ahead) = &mut self.ahead {
             if !self.is_in_fragments && self.first.is_some_and(|first| first <= next) {
                 std::mem::swap(&mut self.current, ahead);
-                (self.ahead, self.has_switched) = (None, true);
+                self.ahead = None;
+                self.has_switched = true;
                 break;
             }
             tokio::select! {
@@ -90,7 +91,8 @@ impl Feed {
                     return Ok(response);
                 }
                 response = receive(ahead) => if !self.keep(&response?) {
-                    (self.ahead, self.spool) = (None, None);
+                    self.ahead = None;
+                    self.spool = None;
                 },
             }
         }

@@ -37,7 +37,8 @@ impl Agent {
     ) -> Result<Settings, ArchiveError> {
         let mut settings = self.admitted().await?;
         settings.check_cluster(header)?;
-        let (before, text) = (settings.retention(), settings.to_string());
+        let before = settings.retention();
+        let text = settings.to_string();
         settings.set_retention(self.settings.keep);
         let after = settings.retention();
         if settings.cluster.is_some() && (after.age < before.age || after.count < before.count) {
@@ -127,7 +128,8 @@ impl<'a> Merges<'a> {
     }
 
     async fn round(&mut self) -> Result<(), ArchiveError> {
-        let (store, run) = (&self.timeline.agent.store, self.timeline.run());
+        let store = &self.timeline.agent.store;
+        let run = self.timeline.run();
         let mut closed = Vec::new();
         for id in catalog::timelines(store).await? {
             let folders = catalog::folders(store, id).await?;

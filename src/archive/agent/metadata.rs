@@ -87,8 +87,8 @@ pub(super) struct Metadata<'a> {
 }
 
 pub(super) fn auth_of(contents: &Contents) -> Result<Auth, BackupError> {
-    let ((users, roles), (enabled, revision)) =
-        (contents.users_and_roles()?, contents.auth_state()?);
+    let (users, roles) = contents.users_and_roles()?;
+    let (enabled, revision) = contents.auth_state()?;
     Ok(Auth { enabled, revision, users, roles, limits: None })
 }
 
@@ -97,7 +97,8 @@ impl<'a> Metadata<'a> {
         let known =
             Mutex::new(Known { compacted: -1, polled_at: [timeline.start; 4], ..Known::default() });
         let probed = watch::Sender::default();
-        let (round, hashed) = (watch::Sender::new(1), watch::Sender::new(0));
+        let round = watch::Sender::new(1);
+        let hashed = watch::Sender::new(0);
         Self { timeline, probed, known, round, hashed, downloading: tokio::sync::Mutex::new(()) }
     }
 
@@ -175,11 +176,13 @@ impl<'a> Metadata<'a> {
         number: usize,
         poll: impl AsyncFn() -> Result<Duration, ArchiveError>,
     ) -> ! {
-        let (mut round, mut probed) = (self.round.subscribe(), self.probed.subscribe());
+        let mut round = self.round.subscribe();
+        let mut probed = self.probed.subscribe();
         let monitor = &self.timeline.agent.monitor;
         let operation = if number == HASH { Operation::Hash } else { Operation::Poll(number) };
         loop {
-            let (began, Probed { header, mut applied }) = (Instant::now(), *probed.borrow());
+            let began = Instant::now();
+            let Probed { header, mut applied } = *probed.borrow();
             let revision = self.timeline.revision().max(header.revision);
             let took = match poll().await {
                 Ok(took) => {
@@ -253,7 +256,8 @@ impl<'a> Metadata<'a> {
         let round = *self.round.borrow();
         let status = within(cluster.auth_state()).await?;
         let is_known = || self.known.lock().auth.as_ref().is_some_and(|(at, _)| *at == status);
-        let (is_changed, mut took) = (!is_known(), Duration::ZERO);
+        let is_changed = !is_known();
+        let mut took = Duration::ZERO;
         let mut found = None;
         if is_changed && matches!(status, (false, ..=1)) {
             found = Some((status, Auth { revision: status.1, ..Auth::default() }));
@@ -281,7 +285,8 @@ impl<'a> Metadata<'a> {
             self.timeline.add(Kind::Auth(auth), known.polled_at[AUTH]);
             self.timeline.flush_soon();
         }
-        (known.limits, known.rounds[AUTH]) = (limits, round);
+        known.limits = limits;
+        known.rounds[AUTH] = round;
         Ok(took)
     }
 
@@ -307,19 +312,22 @@ impl<'a> Metadata<'a> {
     }
 
     async fn poll_compaction(&self, cluster: &Cluster) -> Result<Duration, ArchiveError> {
-        let (round, before) = (*self.round.borrow(), self.known.lock().compacted);
+        let round = *self.round.borrow();
+        let before = self.known.lock().compacted;
         let compacted = within(cluster.compacted_since(before)).await?;
         self.timeline.reached(compacted).await;
         let mut known = self.known.lock();
         if compacted > before || (compacted > 0 && known.rounds[COMPACTION] < round) {
             self.timeline.add(Kind::Compacted(compacted), known.polled_at[COMPACTION]);
         }
-        (known.compacted, known.rounds[COMPACTION]) = (compacted, round);
+        known.compacted = compacted;
+        known.rounds[COMPACTION] = round;
         Ok(Duration::ZERO)
     }
 
     async fn poll_hash(&self, cluster: &Cluster) -> Result<Duration, ArchiveError> {
-        let (round, began) = (self.known.lock().hash_round, Instant::now());
+        let round = self.known.lock().hash_round;
+        let began = Instant::now();
         let (last, pause, is_v2_used) = {
             let known = self.known.lock();
             (known.last_hash, known.hash_pause, known.is_v2_used)
@@ -337,16 +345,19 @@ impl<'a> Metadata<'a> {
         };
         let v2_trimmed = trim().await?;
         let hash = limited(LONG_TIMEOUT, cluster.newest_hash()).await?;
-        let (took, is_same_trim) = (began.elapsed(), trim().await? == v2_trimmed);
+        let took = began.elapsed();
+        let is_same_trim = trim().await? == v2_trimmed;
         if !is_same_trim {
             return Ok(took);
         }
         let revision = hash.header.map_or(0, |header| header.revision);
         self.timeline.reached(revision).await;
-        let (compacted, hash) = (hash.compact_revision, hash.hash);
+        let compacted = hash.compact_revision;
+        let hash = hash.hash;
         self.timeline.add(Kind::Hash(Hash { revision, compacted, hash, v2_trimmed }), revision);
         let mut known = self.known.lock();
-        (known.last_hash, known.hash_pause) = (Some((began, revision)), took * HASH_PAUSE_FACTOR);
+        known.last_hash = Some((began, revision));
+        known.hash_pause = took * HASH_PAUSE_FACTOR;
         self.hashed.send_replace(round);
         Ok(Duration::ZERO)
     }

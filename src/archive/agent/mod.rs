@@ -108,8 +108,10 @@ async fn limited<T>(
 
 impl Agent {
     pub fn new(settings: Settings, store: Store, monitor: Arc<Monitor>) -> Self {
-        let (salt, seen) = (Salt::new(&settings.recipients), Mutex::new((Instant::now(), 0)));
-        let (revision, stall_timeout) = (AtomicI64::new(0), Mutex::new(REQUEST_TIMEOUT));
+        let salt = Salt::new(&settings.recipients);
+        let seen = Mutex::new((Instant::now(), 0));
+        let revision = AtomicI64::new(0);
+        let stall_timeout = Mutex::new(REQUEST_TIMEOUT);
         Self { settings, store, monitor, salt, seen, revision, stall_timeout }
     }
 
@@ -120,7 +122,8 @@ impl Agent {
             stored = self.start() => stored?,
             () = stop.stopped() => return Ok(()),
         };
-        let (uploads, ending) = (Uploads::new(self)?, Stop::new());
+        let uploads = Uploads::new(self)?;
+        let ending = Stop::new();
         let deciding = async {
             let result = tokio::select! {
                 () = stop.stopped() => Ok(()),
@@ -275,7 +278,8 @@ impl Agent {
                 never = Merges::run(&timeline) => never,
                 divergence = changes.record() => divergence,
             };
-            let (id, revision) = (timeline.id, timeline.revision());
+            let id = timeline.id;
+            let revision = timeline.revision();
             self.monitor.warn(&format!("timeline {id} ends at revision {revision}: {divergence}"));
             self.monitor.timelines.inc();
             self.monitor.reset();
@@ -325,7 +329,8 @@ impl Agent {
         }
         self.saw(&header);
         let compacted = within(cluster.compacted()).await?;
-        let (began, nonce) = (Time::now(), fastrand::u16(..));
+        let began = Time::now();
+        let nonce = fastrand::u16(..);
         let timeline = TimelineId { began, cluster: header.cluster_id, nonce };
         self.monitor.info(&format!("begins timeline {timeline} at revision {}", header.revision));
         Ok(Tail::new(timeline, (header.revision - past).max(compacted).max(1), header.raft_term))

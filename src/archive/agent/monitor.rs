@@ -285,7 +285,8 @@ impl Monitor {
 
     pub(super) fn failed(&self, operation: Operation, error: impl Into<ArchiveError>) {
         self.failures.with_label_values(&[operation.label()]).inc();
-        let (error, mut state) = (error.into().of_agent(), self.state.lock());
+        let error = error.into().of_agent();
+        let mut state = self.state.lock();
         // While an earlier snapshot leads to the present, the agent is of use without a new one.
         let is_needed = match operation {
             Operation::Snapshot => state.obstacle.is_some(),

@@ -53,7 +53,8 @@ pub(super) struct Snapshots<'a> {
 
 impl Snapshots<'_> {
     pub(super) async fn run(&self, is_new: bool) -> ! {
-        let (agent, mut found) = (self.timeline.agent, None);
+        let agent = self.timeline.agent;
+        let mut found = None;
         if !is_new {
             self.wait_until_stored().await;
             found = self.retry(async || self.inspect().await).await;
@@ -128,14 +129,16 @@ impl Snapshots<'_> {
     /// Waits until `newest` no longer leads to the present. Returns an older snapshot that does.
     async fn until_broken(&self, newest: Position) -> Option<Position> {
         let Agent { monitor, settings, .. } = self.timeline.agent;
-        let (min, mut took) = (settings.takeover_timeout, Duration::ZERO);
+        let min = settings.takeover_timeout;
+        let mut took = Duration::ZERO;
         loop {
             sleep((took * INSPECTION_PAUSE_FACTOR).clamp(min, min * MAX_INSPECTION_PAUSE)).await;
             let began = Instant::now();
             match self.inspect().await {
                 Ok(Some(found)) if found.time >= newest.time => took = began.elapsed(),
                 Ok(Some(older)) => {
-                    let (id, revision) = (self.timeline.id, newest.revision);
+                    let id = self.timeline.id;
+                    let revision = newest.revision;
                     monitor.warn(&format!(
                         "timeline {id} has lost its snapshot of revision {revision}; takes a new one"
                     ));
@@ -149,7 +152,8 @@ impl Snapshots<'_> {
 
     /// The newest snapshot, if the store has every segment from it to the last one uploaded.
     async fn inspect(&self) -> Result<Option<Position>, ArchiveError> {
-        let (Agent { store, monitor, .. }, id) = (self.timeline.agent, self.timeline.id);
+        let Agent { store, monitor, .. } = self.timeline.agent;
+        let id = self.timeline.id;
         let stored = *self.timeline.uploads.stored.borrow();
         let written = stored.map(|it| Position { revision: it.revision, time: it.time });
         let obstacle = match catalog::recent(store, id, written).await?.spans().pop() {
@@ -192,7 +196,8 @@ impl Snapshots<'_> {
 
     /// Waits until the store has every change and record so far.
     async fn wait_until_stored(&self) {
-        let (now, mut stored) = (self.timeline.now(), self.timeline.uploads.stored.subscribe());
+        let now = self.timeline.now();
+        let mut stored = self.timeline.uploads.stored.subscribe();
         let is_past =
             |stored: uploads::Position| stored.timeline == self.timeline.id && stored.time > now;
         let _ = stored.wait_for(|stored| stored.is_some_and(is_past)).await;
@@ -200,7 +205,8 @@ impl Snapshots<'_> {
 
     /// Returns the new snapshot and its size before compression.
     async fn take(&self) -> Result<(Position, u64), ArchiveError> {
-        let (timeline, agent) = (self.timeline, self.timeline.agent);
+        let timeline = self.timeline;
+        let agent = self.timeline.agent;
         let turn = self.metadata.downloading.lock().await;
         // While the store or the cluster is unreachable, a snapshot would only be wasted work.
         self.wait_until_stored().await;
@@ -209,7 +215,8 @@ impl Snapshots<'_> {
         let (cluster, _) = agent.connect().await?;
         let file = scratch_file(&agent.settings.scratch_dir)?;
         let time = self.download(&cluster, &file).await?;
-        let (sent, copy) = (timeline.revision(), file.clone());
+        let sent = timeline.revision();
+        let copy = file.clone();
         let header = within(cluster.header()).await?;
         let (revision, auth, v2_trimmed) = blocking(move || {
             let contents = Contents::read(copy, Path::new("the snapshot"), false)?;
@@ -231,11 +238,13 @@ impl Snapshots<'_> {
 
         let recipients = &agent.settings.recipients;
         let name = SnapshotName { revision, time, is_encrypted: !recipients.is_empty() };
-        let (size, monitor) = (file.len(), Arc::clone(&agent.monitor));
+        let size = file.len();
+        let monitor = Arc::clone(&agent.monitor);
         let progress = move |bytes, all| monitor.report(Event::Uploads { bytes, all });
         let stored =
             agent.store.upload(&name.path(timeline.id), file, recipients, progress).await?;
-        let (plain, stored) = (byte_size(size), byte_size(stored));
+        let plain = byte_size(size);
+        let stored = byte_size(stored);
         agent
             .monitor
             .info(&format!("saved a snapshot of revision {revision}: {plain} as {stored}"));
@@ -251,7 +260,8 @@ impl Snapshots<'_> {
 
     /// Returns the time at which the first chunk arrived.
     async fn download(&self, cluster: &Cluster, file: &ScratchFile) -> Result<Time, ArchiveError> {
-        let (mut first, last) = (None, Mutex::new(Instant::now()));
+        let mut first = None;
+        let last = Mutex::new(Instant::now());
         let progress = |bytes, all| {
             first.get_or_insert_with(|| self.timeline.now());
             *last.lock() = Instant::now();

@@ -65,7 +65,9 @@ impl<'a> Standby<'a> {
             if previous.process != active.process {
                 monitor.info(&format!("stands by: the agent {:?} is active", active.agent));
             }
-            (self.expected, self.is_ahead, self.compared) = (None, false, None);
+            self.expected = None;
+            self.is_ahead = false;
+            self.compared = None;
         }
         let why = if active.cluster != header.cluster_id {
             Some(format!("its ID is {:x}, not {:x}", active.cluster, header.cluster_id))
@@ -120,7 +122,8 @@ impl<'a> Standby<'a> {
     async fn compare(&self, cluster: &Cluster) -> Result<Result<(), Divergence>, ArchiveError> {
         let Agent { store, salt, settings, .. } = self.agent;
         let Some(tail) = Tail::load(store, salt).await? else { return Ok(Ok(())) };
-        let (header, compacted) = (cluster.header().await?, cluster.compacted().await?);
+        let header = cluster.header().await?;
+        let compacted = cluster.compacted().await?;
         let mut overlap = match tail.overlap(&header, compacted, salt) {
             Ok(overlap) if !overlap.is_done() => overlap,
             done => return Ok(done.map(drop)),

@@ -64,7 +64,9 @@ pub(super) struct Timeline<'a> {
 
 impl<'a> Timeline<'a> {
     pub(super) fn new(agent: &'a Agent, uploads: &'a Uploads<'a>, tail: Tail) -> Self {
-        let (id, start, empty) = (tail.timeline, tail.revision, agent.salt.empty());
+        let id = tail.timeline;
+        let start = tail.revision;
+        let empty = agent.salt.empty();
         // Restores order the records of a timeline by their times, so those must never fall.
         let now = Time::now().max(Time(tail.time.0 + 1));
         let open = Open {
@@ -101,7 +103,8 @@ impl<'a> Timeline<'a> {
         let Progress { revision, confirmed } = *self.progress.borrow();
         let earlier = self.open.lock().tail.written.map(|it| (it.revision, it.time));
         let (revision, time) = earlier.unwrap_or_default().max((revision, confirmed));
-        let (abandoned, reason) = (divergence.is_other_history(), divergence.to_string());
+        let abandoned = divergence.is_other_history();
+        let reason = divergence.to_string();
         self.uploads.push_end(self.id, &End { revision, time, abandoned, reason });
     }
 
@@ -229,9 +232,11 @@ impl<'a> Timeline<'a> {
     }
 
     fn seal(&self, open: &mut Open, body: Body) {
-        let (time, sequence, after, last) =
-            (open.now(), open.sequence, open.tail.revision, open.last);
-        if sequence % Folder::MAX_SEGMENTS == 0 {
+        let time = open.now();
+        let sequence = open.sequence;
+        let after = open.tail.revision;
+        let last = open.last;
+        if sequence.is_multiple_of(Folder::MAX_SEGMENTS) {
             open.folder.began = time;
         }
         let name = SegmentName {
@@ -247,10 +252,13 @@ impl<'a> Timeline<'a> {
             is_encrypted: !self.agent.settings.recipients.is_empty(),
         };
         open.tail.extend(&name);
-        (open.digest, open.last_digest) = (self.agent.salt.empty(), self.agent.salt.empty());
-        (open.sequence, open.sealed) = (sequence + 1, Instant::now());
+        open.digest = self.agent.salt.empty();
+        open.last_digest = self.agent.salt.empty();
+        open.sequence = sequence + 1;
+        open.sealed = Instant::now();
         open.written += body.len();
-        let (timeline, run) = (self.id.to_string(), open.folder.run);
+        let timeline = self.id.to_string();
+        let run = open.folder.run;
         let header = Segment { timeline, run, sequence, after, last, records: Vec::new() };
         let time = self.progress.borrow().confirmed;
         let position = Position { timeline: self.id, revision: last, time };
@@ -264,7 +272,8 @@ impl Open {
     fn now(&mut self) -> Time {
         let (last, taken) = self.clock;
         let passed = i64::try_from(taken.elapsed().as_millis() / 2).unwrap_or(0);
-        let (system, slowed) = (Time::now(), Time(last.0 + passed));
+        let system = Time::now();
+        let slowed = Time(last.0 + passed);
         if system >= slowed {
             self.clock = (system, Instant::now());
         }

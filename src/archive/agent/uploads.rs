@@ -73,7 +73,8 @@ pub(super) struct Uploads<'a> {
 impl<'a> Uploads<'a> {
     pub(super) fn new(agent: &'a Agent) -> Result<Self, ArchiveError> {
         let spool = Spool::new(scratch_file(&agent.settings.scratch_dir)?);
-        let (is_empty, stored) = (watch::Sender::new(true), watch::Sender::new(None));
+        let is_empty = watch::Sender::new(true);
+        let stored = watch::Sender::new(None);
         Ok(Self { agent, queue: Mutex::default(), spool, is_empty, stored })
     }
 
@@ -179,7 +180,8 @@ impl<'a> Uploads<'a> {
     }
 
     async fn upload(&self, next: &mut Pending) -> Result<(), ArchiveError> {
-        let (store, recipients) = (&self.agent.store, &self.agent.settings.recipients);
+        let store = &self.agent.store;
+        let recipients = &self.agent.settings.recipients;
         let sealed = match &mut next.payload {
             Payload::File { file, header } => {
                 let failed = |source| ArchiveError::Io { what: "write a scratch file", source };

@@ -155,7 +155,8 @@ fn endpoint<'a>(variables: &Variables<'a>) -> Result<Option<&'a str>, String> {
     let Some((name, text)) = named else { return Ok(None) };
     let uri = text.parse::<http::Uri>().ok();
     let is_valid = uri.as_ref().and_then(http::Uri::authority).is_some_and(|authority| {
-        let (host, has_port) = (authority.host(), authority.as_str() != authority.host());
+        let host = authority.host();
+        let has_port = authority.as_str() != authority.host();
         !host.is_empty() && (!has_port || authority.port_u16().is_some())
     });
     let has_scheme = text.starts_with("http://") || text.starts_with("https://");

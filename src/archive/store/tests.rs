@@ -122,9 +122,12 @@ async fn only_our_abandoned_files_are_leftovers() {
 #[tokio::test]
 async fn a_snapshot_of_several_parts_comes_back_or_is_called_damaged() {
     let (dir, store) = archive().await;
-    let ((file, bytes), name) = (noise(&dir), "t/a.db.zst");
-    let (mut sent, mut received) = (Vec::new(), Vec::new());
-    let (nobody, no_keys) = (Recipients::default(), Identities::default());
+    let (file, bytes) = noise(&dir);
+    let name = "t/a.db.zst";
+    let mut sent = Vec::new();
+    let mut received = Vec::new();
+    let nobody = Recipients::default();
+    let no_keys = Identities::default();
     let size = store.upload(name, file.clone(), &nobody, |done, all| sent.push((done, all)));
     let size = size.await.unwrap();
     store.download(name, &file, &no_keys, |done, all| received.push((done, all))).await.unwrap();
@@ -148,7 +151,8 @@ async fn a_snapshot_of_several_parts_comes_back_or_is_called_damaged() {
 async fn an_encrypted_snapshot_needs_its_identity() {
     let (dir, store) = archive().await;
     let (recipients, identities) = crate::backup::encryption::tests::keys(false);
-    let (file, name) = (scratch_file(dir.path()).unwrap(), "t/a.db.zst.age");
+    let file = scratch_file(dir.path()).unwrap();
+    let name = "t/a.db.zst.age";
     file.append(b"secret").unwrap();
     store.upload(name, file.clone(), &recipients, |_, _| {}).await.unwrap();
     let result = store.download(name, &file, &Identities::default(), |_, _| {}).await;
@@ -183,7 +187,8 @@ async fn serve_in_fragments(listener: &TcpListener, object: &[u8], end: usize) {
         let mut head = String::new();
         while socket.read_line(&mut head).await.unwrap() > 2 {}
         let range = head.split_once("range: bytes=").and_then(|(_, rest)| rest.split_once('-'));
-        let (start, size) = (range.map_or(0, |(start, _)| start.parse().unwrap()), object.len());
+        let start = range.map_or(0, |(start, _)| start.parse().unwrap());
+        let size = object.len();
         let status = match range {
             Some(_) => format!("206 Partial\r\ncontent-range: bytes {start}-{}/{size}", size - 1),
             None => "200 OK".to_owned(),
@@ -213,7 +218,8 @@ async fn a_broken_download_resumes_while_it_advances_and_is_never_damage() {
         ];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let store = Store::open_with("s3://bucket", &variables.into()).unwrap();
-        let (dir, no_keys) = (tempfile::tempdir().unwrap(), Identities::default());
+        let dir = tempfile::tempdir().unwrap();
+        let no_keys = Identities::default();
         let file = scratch_file(dir.path()).unwrap();
         let result = tokio::select! {
             result = store.download("a.db.zst", &file, &no_keys, |_, _| {}) => result,

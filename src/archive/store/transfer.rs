@@ -39,9 +39,11 @@ impl Store {
         recipients: &Recipients,
         mut progress: impl FnMut(u64, u64) + Send,
     ) -> Result<u64, ArchiveError> {
-        let (length, done) = (file.len(), Arc::new(AtomicU64::new(0)));
+        let length = file.len();
+        let done = Arc::new(AtomicU64::new(0));
         let (sender, parts) = mpsc::channel(1);
-        let (recipients, count) = (recipients.clone(), Arc::clone(&done));
+        let recipients = recipients.clone();
+        let count = Arc::clone(&done);
         let sealing = async {
             let sealed = spawn_blocking(move || {
                 let plain = io::BufReader::with_capacity(COPY_BYTES, Counted(file.reader(), count));
@@ -71,7 +73,8 @@ impl Store {
                 let why = "it has changed during a merge".to_owned();
                 found.ok_or_else(|| ArchiveError::Damaged { object: source.clone(), why })
             });
-            let (mut read, mut pending) = (read.buffered(CONCURRENT_READS), BytesMut::from(&*head));
+            let mut read = read.buffered(CONCURRENT_READS);
+            let mut pending = BytesMut::from(&*head);
             // Sending fails only after the upload has, whose error is returned.
             while let Some(source) = read.try_next().await? {
                 pending.extend_from_slice(&source);
@@ -131,7 +134,9 @@ impl Store {
         progress: impl FnMut(u64, u64) + Send,
     ) -> Result<(), ArchiveError> {
         let (sender, receiver) = mpsc::channel(1);
-        let (object, file, identities) = (name.to_owned(), file.clone(), identities.clone());
+        let object = name.to_owned();
+        let file = file.clone();
+        let identities = identities.clone();
         let unsealing = spawn_blocking(move || {
             unseal_into(&object, Received { receiver, part: Bytes::new() }, &file, &identities)
         });
@@ -170,7 +175,8 @@ impl Store {
         mut progress: impl FnMut(u64, u64) + Send,
     ) -> Result<(), ArchiveError> {
         let (size, mut stream) = self.request("read", name, self.read_from(name, 0)).await?;
-        let (mut start, mut done) = (0, 0);
+        let mut start = 0;
+        let mut done = 0;
         while done < size {
             match self.request("read", name, async { Ok(stream.try_next().await?) }).await {
                 Ok(Some(part)) => {
@@ -194,7 +200,8 @@ impl Store {
 
     /// An object's size, and its bytes from `start` on.
     async fn read_from(&self, name: &str, start: u64) -> Result<(u64, Chunks), Cause> {
-        let (client, path) = (self.client(name).await?, Path::parse(name)?);
+        let client = self.client(name).await?;
+        let path = Path::parse(name)?;
         // Not every compatible server responds to a range as object_store demands.
         let range = (start > 0).then_some(GetRange::Offset(start));
         let found = client.get_opts(&path, GetOptions { range, ..GetOptions::default() }).await?;
@@ -205,7 +212,8 @@ impl Store {
         // object_store's stream of a file switches threads every 8 KiB.
         let starts = futures::stream::iter((start..size).step_by(PART_BYTES as usize));
         let chunks = starts.then(move |start| {
-            let (client, path) = (Arc::clone(&client), path.clone());
+            let client = Arc::clone(&client);
+            let path = path.clone();
             async move { client.get_range(&path, start..size.min(start + PART_BYTES)).await }
         });
         Ok((size, chunks.boxed()))
@@ -214,7 +222,8 @@ impl Store {
 
 /// Reads an object from its start until it has all of `ranges`.
 async fn pick(mut chunks: Chunks, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, Cause> {
-    let (mut parts, mut at) = (vec![Vec::new(); ranges.len()], 0);
+    let mut parts = vec![Vec::new(); ranges.len()];
+    let mut at = 0;
     while ranges.iter().any(|range| range.end > at) {
         let chunk = chunks.try_next().await?.ok_or("it is cut off")?;
         let position = |offset: u64| offset.saturating_sub(at).min(chunk.len() as u64) as usize;

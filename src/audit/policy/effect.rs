@@ -40,7 +40,8 @@ impl Rule {
     /// An earlier rule that decides in place of this one, for one of its kinds, users or prefixes.
     fn hidden_by<'a>(&self, earlier: &'a [Self]) -> Option<&'a Self> {
         let kinds = if self.kinds.is_empty() { &Kind::ALL[..] } else { &self.kinds };
-        let (users, prefixes) = (&self.users[..], &self.prefixes[..]);
+        let users = &self.users[..];
+        let prefixes = &self.prefixes[..];
         let parts = [(kinds, users, prefixes)]
             .into_iter()
             .chain(self.kinds.iter().map(|kind| (from_ref(kind), users, prefixes)))

@@ -51,7 +51,8 @@ impl MemberCopy {
         let wal = if skip_wal { None } else { Some(member.wal()?) };
         DirBuilder::new().mode(0o700).create(folder).map_err(StorageError::io("create", folder))?;
         let folder = WorkFolder(folder.to_path_buf());
-        let (state_copy, wal_copy) = (folder.0.join("state"), folder.0.join("wal"));
+        let state_copy = folder.0.join("state");
+        let wal_copy = folder.0.join("wal");
         copy_folder(&member.state()?, &state_copy)?;
         let options = engine::Options { cipher: cipher.clone(), ..engine::Options::default() };
         let engine = Engine::open(&state_copy, &options)?;

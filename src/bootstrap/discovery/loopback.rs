@@ -30,7 +30,8 @@ pub(super) async fn check_reachable(
             });
         }
         if !local && is_other_local && !is_listening(&urls).await {
-            let (other, removal) = (other.value.clone(), backend.removal_command(&other.id));
+            let removal = backend.removal_command(&other.id);
+            let other = other.value.clone();
             return Err(DiscoveryError::OtherUnreachable { other, removal });
         }
     }

@@ -146,11 +146,13 @@ impl Registered {
         }
         let other = at.and_then(|at| self.members.get(at)).filter(|other| !other.is(own));
         if let Some(Registrant { id, value }) = other {
-            let (value, removal) = (value.clone(), backend.removal_command(id));
+            let value = value.clone();
+            let removal = backend.removal_command(id);
             return Err(DiscoveryError::DuplicateId { value, removal });
         }
         for other in before {
-            let (value, removal) = (other.value.clone(), backend.removal_command(&other.id));
+            let value = other.value.clone();
+            let removal = backend.removal_command(&other.id);
             if other.name() == own.name {
                 return Err(DiscoveryError::DuplicateName { value, removal });
             }

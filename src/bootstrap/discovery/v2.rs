@@ -127,8 +127,8 @@ impl RegistryBackend for Directory<'_> {
     async fn register(&self, own: &LocalMember) -> Result<(), DiscoveryError> {
         let mut backoff = Backoff::default();
         loop {
-            let (below, form) =
-                (format!("/{}?prevExist=false", own.id), format!("value={}", encoded(&own.value)));
+            let below = format!("/{}?prevExist=false", own.id);
+            let form = format!("value={}", encoded(&own.value));
             let response = self.service.request(Method::PUT, &below, Some(form), Some(LIMIT)).await;
             let failure = match response {
                 Ok(response) if response.status.is_success() => return Ok(()),

@@ -82,7 +82,8 @@ impl Keys<'_> {
 
 /// A transaction that runs `then` if a field of `key` equals a value.
 fn only_if(key: Bytes, (target, value): (CompareTarget, TargetUnion), then: Request) -> TxnRequest {
-    let (result, target) = (CompareResult::Equal.into(), target.into());
+    let result = CompareResult::Equal.into();
+    let target = target.into();
     let compare = Compare { key, result, target, target_union: Some(value), ..Compare::default() };
     let success = vec![RequestOp { request: Some(then) }];
     TxnRequest { compare: vec![compare], success, failure: Vec::new() }

@@ -40,7 +40,8 @@ pub(super) fn decide(
     let Some((url, standing)) = views.first() else {
         return without_others(config, local, reasons).map(Verdict::Repair);
     };
-    let (cluster, history) = (standing.cluster, standing.lineage.history.id());
+    let cluster = standing.cluster;
+    let history = standing.lineage.history.id();
     let contact = Contact { url: url.clone(), cluster, history };
     let Some(cause) = cause(local, standing) else {
         let own = local.store.as_ref().and_then(|store| standing.get(store.identity.member));
@@ -100,7 +101,8 @@ fn of_one_history(
     if let Some(own) = local.cluster() {
         views.retain(|(_, standing)| standing.cluster == own.0);
         if views.is_empty() {
-            let (url, found) = (url.to_string(), ClusterId(first.cluster));
+            let url = url.to_string();
+            let found = ClusterId(first.cluster);
             return Err(RejoinError::OtherCluster { url, found, own });
         }
     }
@@ -153,7 +155,8 @@ fn without_others(
 /// Why the cluster does not accept this machine's store, if it does not.
 fn cause(local: &Local, standing: &Standing) -> Option<Cause> {
     let Some(store) = &local.store else { return Some(Cause::NoStore) };
-    let (id, has_data) = (store.identity.member, local.data().is_some());
+    let id = store.identity.member;
+    let has_data = local.data().is_some();
     // The state is not opened, so a store with data is taken to have served.
     let own =
         Party { member: id, lineage: &store.lineage, has_served: has_data, saw_other_serve: false };
@@ -163,7 +166,8 @@ fn cause(local: &Local, standing: &Standing) -> Option<Cause> {
         has_served: false,
         saw_other_serve: standing.has_served(id),
     };
-    let (conflict, is_removed) = (own.conflict_with(peer), standing.removed.contains(&id.0));
+    let conflict = own.conflict_with(peer);
+    let is_removed = standing.removed.contains(&id.0);
     let is_foreign = store.identity.cluster.0 != standing.cluster
         || store.lineage.history.differs_from(standing.lineage.history)
         || conflict == Some(Conflict::OtherHistory) && !is_removed;

@@ -53,7 +53,8 @@ impl Volume {
 
 impl Local {
     pub(super) fn read(config: &Config) -> Result<Self, RejoinError> {
-        let (root, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());
+        let root = &config.member.data_dir;
+        let wal_dir = config.member.wal_dir.as_deref();
         let identity = datadir::stored_identity(root)?;
         let identity = identity.map(|text| Identity::from_text(&text)).transpose()?;
         let record = HistoryFile::of(root).read()?;

@@ -84,7 +84,8 @@ impl Pki {
         force: bool,
         steps: &mut Vec<Step>,
     ) -> Result<Option<Ca>, CertError> {
-        let (certificate, key) = (self.cas.ca(side), self.cas.ca_key(side));
+        let certificate = self.cas.ca(side);
+        let key = self.cas.ca_key(side);
         let what = match side {
             Side::Client => {
                 "signs servers and clients; what client ports trust (--trusted-ca-file)"

@@ -29,7 +29,8 @@ pub(super) fn is_issued_by_any(
 impl CaHierarchy {
     /// Loads the client CA or peer CA that signs, with its key.
     pub(super) fn ca(&self, side: Side) -> Result<Ca, CertError> {
-        let (certificate, key) = (self.certificates.ca(side), self.keys.ca_key(side));
+        let certificate = self.certificates.ca(side);
+        let key = self.keys.ca_key(side);
         let absent = |path: &Path| no_ca(&self.certificates, path.to_owned());
         let text = read(&certificate)?.ok_or_else(|| absent(&certificate))?;
         let key = Key::read(&key)?.ok_or_else(|| absent(&key))?;

@@ -268,7 +268,8 @@ impl Layout {
         let is_guarded = self.is_separated() && path.starts_with(&self.dir);
         let owner = if is_guarded { Owner::of(&self.dir)? } else { None };
         let Some(owner) = owner else { return Key::read(path) };
-        let (what, mut text) = (path.display().to_string(), Zeroizing::new(String::new()));
+        let what = path.display().to_string();
+        let mut text = Zeroizing::new(String::new());
         let to_error = |source| CertError::Read { path: path.to_owned(), source };
         let mut file = match File::open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

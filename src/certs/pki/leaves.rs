@@ -169,7 +169,8 @@ impl Pki {
     /// Adds the mark of the member `name` to those of this machine's certificates that have another
     /// name, so that revoking the member covers them. Revoked and foreign ones stay as they are.
     pub fn mark_as_member(&self, name: &str) -> Result<Vec<Step>, CertError> {
-        let (mark, mut steps) = ([member_mark(name)], Vec::new());
+        let mark = [member_mark(name)];
+        let mut steps = Vec::new();
         for purpose in [Purpose::Server, Purpose::Peer, Purpose::Client] {
             let files = self.layout.pair(purpose, ADMIN);
             let Some(info) = certificates_in(&files.certificate).into_iter().next() else {
@@ -190,7 +191,8 @@ impl Pki {
         let cut_short = self.expires_with_ca(info)?;
         let life = if cut_short { Lifetimes::default().leaf } else { info.life() };
         let validity = self.validity(life);
-        let (common_name, hosts) = (info.common_name.clone(), info.hosts.clone());
+        let common_name = info.common_name.clone();
+        let hosts = info.hosts.clone();
         Ok(Some(Leaf { common_name, hosts, purpose, validity }))
     }
 

@@ -106,7 +106,8 @@ impl Pki {
         let ca = layout.ca_dir();
         let to_error = |source| CertError::Read { path: ca.clone(), source };
         if fs::metadata(&ca).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
-            let (what, detail) = (ca.display().to_string(), "only root may use the CAs".to_owned());
+            let what = ca.display().to_string();
+            let detail = "only root may use the CAs".to_owned();
             return Err(CertError::Content { what, detail });
         }
         if !ca.is_dir() {
@@ -134,7 +135,8 @@ impl Pki {
             _ => to_error(source),
         })?;
         lock.lock().map_err(to_error)?;
-        let (owner, ca_owner) = (Owner::of(layout.dir())?, Owner::of(&ca)?);
+        let owner = Owner::of(layout.dir())?;
+        let ca_owner = Owner::of(&ca)?;
         let cas = layout.of_issuer();
         let cas_owner = Owner::of(cas.dir())?;
         Ok(Self { layout, cas, cas_owner, owner, ca_owner, now, _lock: lock })

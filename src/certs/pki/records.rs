@@ -77,9 +77,11 @@ impl Pki {
     /// Client certificates that directly replaced one from a CA which has since been retired. Their
     /// holders may not have received the new root.
     pub(super) fn renewed_across_rotation(&self) -> Result<Vec<CertificateInfo>, CertError> {
-        let (hierarchies, now) = (self.hierarchies()?, self.now.as_secs().cast_signed());
-        let (mut orphaned, mut predecessors, mut valid) =
-            (HashSet::new(), HashSet::new(), Vec::new());
+        let hierarchies = self.hierarchies()?;
+        let now = self.now.as_secs().cast_signed();
+        let mut orphaned = HashSet::new();
+        let mut predecessors = HashSet::new();
+        let mut valid = Vec::new();
         for info in self.issued()? {
             let predecessor = read(&self.layout.issued(&info.serial).with_extension(REPLACED))?;
             predecessors.extend(predecessor.clone());
@@ -106,14 +108,18 @@ impl Pki {
     /// certificate without a recorded predecessor retires all older ones of the same name and
     /// purpose.
     pub fn outstanding(&self) -> Result<Vec<CertificateInfo>, CertError> {
-        let (hierarchies, now) = (self.hierarchies()?, self.now.as_secs().cast_signed());
+        let hierarchies = self.hierarchies()?;
+        let now = self.now.as_secs().cast_signed();
         let kind = |info: &CertificateInfo| {
             (info.name().to_owned(), info.member_mark().cloned(), info.serves, info.connects)
         };
-        let (mut left, mut made) = (Vec::new(), HashMap::new());
-        let (mut renewed, mut last) = (HashSet::<String>::new(), HashMap::new());
+        let mut left = Vec::new();
+        let mut made = HashMap::new();
+        let mut renewed = HashSet::<String>::new();
+        let mut last = HashMap::new();
         let issued = self.issued()?;
-        let (mut recorded, mut predecessors) = (HashSet::new(), Vec::with_capacity(issued.len()));
+        let mut recorded = HashSet::new();
+        let mut predecessors = Vec::with_capacity(issued.len());
         for info in &issued {
             let predecessor = read(&self.layout.issued(&info.serial).with_extension(REPLACED))?;
             recorded.extend(predecessor.is_some().then(|| hex(&info.serial)));

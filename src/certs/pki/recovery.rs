@@ -21,7 +21,8 @@ fn roots(
     key: Key,
     now: Duration,
 ) -> Result<(Ca, Vec<CertificateInfo>), CertError> {
-    let (what, mut roots) = (layout.root().display().to_string(), certificates_in(&layout.root()));
+    let what = layout.root().display().to_string();
+    let mut roots = certificates_in(&layout.root());
     if roots.is_empty() {
         let root =
             Ca::root(&root_name(&key), Validity::starting(now, Lifetimes::default().ca), key)?;
@@ -50,7 +51,9 @@ impl Pki {
     ) -> Result<(Self, Vec<Step>), CertError> {
         let (root, roots) = roots(&layout, key, now)?;
         let pki = Self::create(layout, None, now)?;
-        let (own, cas, mut steps) = (&pki.layout, &pki.cas, Vec::new());
+        let own = &pki.layout;
+        let cas = &pki.cas;
+        let mut steps = Vec::new();
         let mut files = vec![New::public(&cas.root(), &to_pem(&roots), pki.cas_owner)];
         files.extend(pki.succession_from_chain());
         let mut keys = Vec::new();

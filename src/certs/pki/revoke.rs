@@ -50,7 +50,8 @@ impl Pki {
     ) -> Result<Vec<Step>, CertError> {
         let path = self.layout.revocations(side);
         let what = format!("revoked certificates of the {} CA", side.as_str());
-        let (mut changed, all) = (false, self.hierarchies()?);
+        let mut changed = false;
+        let all = self.hierarchies()?;
         for (index, hierarchy) in all.iter().enumerate() {
             let mut own = Vec::new();
             for info in certificates {
@@ -90,7 +91,8 @@ impl Pki {
             let known = hierarchy.revocations(side)?.serials();
             missing.retain(|one| !known.contains(&one.serial));
         }
-        let (own, theirs) = (signing.revocations(side)?, other.serials());
+        let own = signing.revocations(side)?;
+        let theirs = other.serials();
         let hides_own = other.issuer == own.issuer
             && other.number >= own.number
             && own.revoked.iter().any(|one| !theirs.contains(&one.serial));
@@ -184,7 +186,8 @@ mod tests {
     /// Issues a certificate, revokes it, and returns the number of the revocation list.
     fn issue_and_revoke(pki: &Pki, name: &str) -> u64 {
         let files = pki.layout().pair(Purpose::Client, name);
-        let (common_name, validity) = (name.to_owned(), pki.validity(Duration::from_secs(3600)));
+        let common_name = name.to_owned();
+        let validity = pki.validity(Duration::from_secs(3600));
         let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
         pki.ensure_leaf(&files, &leaf, false).unwrap();
         let text = read(&files.certificate).unwrap().unwrap();

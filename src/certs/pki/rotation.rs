@@ -182,7 +182,8 @@ impl Pki {
         // new CAs.
         self.clear_rotation()?;
         let own = &self.cas;
-        let (old, new) = (own.rotation("old"), own.rotation("new"));
+        let old = own.rotation("old");
+        let new = own.rotation("new");
         let old_root = self.load(&own.root(), &own.root_key())?;
         self.check_succession()?;
         for (layout, dir) in [(&old, old.ca_dir()), (&new, new.ca_dir())] {
@@ -211,7 +212,8 @@ impl Pki {
         let crossed = self.cross(&old_root, &new, Side::Client)? + &former_roots;
         write_all(&[New::private(&new.cross(), &crossed, self.ca_owner)])?;
         if self.may_have_successors()? {
-            let (key, until) = (key_in(&new.root_key())?, new_root.until());
+            let key = key_in(&new.root_key())?;
+            let until = new_root.until();
             let next = old_root.successor(new_root.name(), self.until(until), key)?;
             let succession = next.certificate().to_owned() + &former_roots;
             write_all(&[New::private(&new.succession(), &succession, self.ca_owner)])?;
@@ -309,7 +311,8 @@ impl Pki {
 
     /// Replaces the current CAs' files with those of the new CAs.
     fn promote_new_cas(&self) -> Result<(), CertError> {
-        let (own, new) = (&self.cas, self.cas.rotation("new"));
+        let own = &self.cas;
+        let new = self.cas.rotation("new");
         let mut keys = vec![(new.root_key(), own.root_key())];
         keys.extend(Side::ALL.map(|side| (new.ca_key(side), own.ca_key(side))));
         for (from, to) in keys {

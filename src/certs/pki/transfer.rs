@@ -63,7 +63,8 @@ impl Pki {
             let file = files.iter().find(|file| cas.dir().join(&file.name) == path);
             file.map(|file| file.text.as_str())
         };
-        let (cas, what) = (layout.of_issuer(), "keys of the issuing CAs: this machine can issue");
+        let cas = layout.of_issuer();
+        let what = "keys of the issuing CAs: this machine can issue";
         let key = cas.ca_key(Side::Client);
         if read(&key)?
             .map(Zeroizing::new)
@@ -97,7 +98,8 @@ pub fn set_cas_aside(layout: &Layout, now: Duration) -> Result<Option<Step>, Cer
     if !layout.has_ca() {
         return Ok(None);
     }
-    let (from, cas) = (layout.ca_dir(), layout.of_issuer());
+    let from = layout.ca_dir();
+    let cas = layout.of_issuer();
     let to = from.with_file_name(format!("ca.replaced-{}", now.as_secs()));
     let to_error = |source| CertError::Write { path: to.clone(), source };
     fs::rename(&from, &to).and_then(|()| sync_dir(cas.dir())).map_err(to_error)?;
@@ -115,7 +117,8 @@ pub fn set_cas_aside(layout: &Layout, now: Duration) -> Result<Option<Step>, Cer
 pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
     let old = Layout::of(dir).in_dir(dir);
     let Some(new) = old.separated() else { return Ok(None) };
-    let (from, to) = (old.ca_dir(), new.ca_dir());
+    let from = old.ca_dir();
+    let to = new.ca_dir();
     if from.is_symlink() || !from.is_dir() {
         return Ok(None);
     }
@@ -124,7 +127,8 @@ pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
         if !old.has_ca() {
             return Ok(None);
         }
-        let (cas, staged) = (new.of_issuer(), to.with_extension("new"));
+        let cas = new.of_issuer();
+        let staged = to.with_extension("new");
         let owner = Owner::of(cas.dir())?;
         if !has_own_keys(&old) {
             let aside = to.with_extension("replaced");
@@ -186,7 +190,8 @@ fn copy_tree(from: &Path, to: &Path, owner: Option<Owner>) -> Result<(), CertErr
     let mut files = Vec::new();
     for entry in fs::read_dir(from).map_err(to_error)? {
         let entry = entry.map_err(to_error)?;
-        let (path, target) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let target = to.join(entry.file_name());
         if entry.file_type().map_err(to_error)?.is_dir() {
             copy_tree(&path, &target, owner)?;
         } else if path.extension().is_none_or(|end| end != "tmp") {

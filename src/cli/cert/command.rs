@@ -90,7 +90,8 @@ pub(super) fn warn_of_variables(command: &Command, values: &Values, env: &Enviro
     // `--data-dir` defaults to the server's setting.
     let is_read = |flag: &Spec| [PKI_DIR.name, "data-dir"].contains(&flag.name);
     for flag in command.flags.iter().chain(command.inherited).filter(|flag| !is_read(flag)) {
-        let (name, long) = (variables::name("etcd", flag.name), flag.name);
+        let name = variables::name("etcd", flag.name);
+        let long = flag.name;
         if !values.is_given(flag) && env.get(&name).is_some_and(|text| !text.is_empty()) {
             eprintln!("warning: {name} has no effect on `etcd {}`; give --{long}", command.path);
         }
@@ -134,7 +135,8 @@ pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, Str
             }
             Err(error) if command.takes_server_flags => parsed.arguments.push(error.word),
             Err(error) => {
-                let (word, path) = (error.word.to_string_lossy(), command.path);
+                let word = error.word.to_string_lossy();
+                let path = command.path;
                 return Err(format!("unknown flag {word}; `etcd {path} --help` has all"));
             }
         }

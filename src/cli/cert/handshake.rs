@@ -99,7 +99,8 @@ impl Prober {
 
 /// Loads a certificate and its key as the server would, with the same errors.
 pub(super) fn load_pair(certificate: &Path, key: &Path) -> Result<Material, TlsError> {
-    let (cert_file, key_file) = (Some(certificate.to_owned()), Some(key.to_owned()));
+    let cert_file = Some(certificate.to_owned());
+    let key_file = Some(key.to_owned());
     Material::load(&Tls { cert_file, key_file, ..Tls::default() }, &TlsLimits::default())
 }
 

@@ -47,10 +47,8 @@ impl Machine {
         given: Option<&str>,
         context: &Context,
     ) -> Result<Self, CommandError> {
-        let (beside, file) = (
-            server_config::config_path(None, &layout)?,
-            server_config::config_path(given, &layout)?,
-        );
+        let beside = server_config::config_path(None, &layout)?;
+        let file = server_config::config_path(given, &layout)?;
         // A user who may not read the service's files is not setting up the service.
         let service = service_launch(context).ok().flatten();
         let service = service
@@ -177,7 +175,8 @@ impl Machine {
         command: &str,
         force: bool,
     ) -> Result<Vec<(PathBuf, String)>, CommandError> {
-        let (changed, config) = (self.changed(settings)?, self.config()?);
+        let changed = self.changed(settings)?;
+        let config = self.config()?;
         if self.is_service && self.launch.file().is_none() && config.pki_dir.is_none() {
             let keys = changed.join(", ");
             return Err(CommandError::Failed(format!(
@@ -223,7 +222,8 @@ impl Machine {
             let variable = format!("ETCD_{}", setting.name.to_uppercase().replace('-', "_"));
             let value = settings.get(setting.name).unwrap_or_default();
             let refused = || {
-                let (name, origin) = (setting.name, &setting.origin);
+                let name = setting.name;
+                let origin = &setting.origin;
                 CommandError::Failed(format!(
                     "{name} has to become {value}, but etcd.service sets it ({origin}); remove that \
                      (systemctl edit etcd), and repeat the command"

@@ -74,7 +74,8 @@ impl Report {
         let widest = steps.iter().map(|step| step.path.display().to_string().len()).max();
         let widest = widest.unwrap_or_default();
         for step in steps {
-            let (path, action) = (step.path.display().to_string(), step.action.as_str());
+            let path = step.path.display().to_string();
+            let action = step.action.as_str();
             self.say(format!("{action:8}  {path:widest$}  {}", step.what));
         }
         let of = |step: &Step| {

@@ -212,7 +212,8 @@ impl Settings {
             ("client-transport-security", "ClientTLSInfo", Purpose::Server),
             ("peer-transport-security", "PeerTLSInfo", Purpose::Peer),
         ] {
-            let (pair, side) = (layout.pair(purpose, ""), purpose.side());
+            let pair = layout.pair(purpose, "");
+            let side = purpose.side();
             if text.contains(&pair.certificate.display().to_string())
                 || !tls(side, file.find(section).is_some())
             {

@@ -56,7 +56,8 @@ pub(super) fn restart_issuer() -> Result<(), CommandError> {
 /// The member's status line: `Ok` once it serves as a voting member, `Err` if it does not within
 /// `timeout`. Fails if the member exits.
 pub(super) fn wait_until_voter(timeout: Duration) -> Result<Result<String, String>, CommandError> {
-    let (deadline, mut has_run) = (Instant::now() + timeout, false);
+    let deadline = Instant::now() + timeout;
+    let mut has_run = false;
     loop {
         let shown = run(
             "systemctl",
@@ -64,7 +65,8 @@ pub(super) fn wait_until_voter(timeout: Duration) -> Result<Result<String, Strin
         )?;
         let value =
             |name: &str| shown.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-        let (state, status) = (value("ActiveState="), value("StatusText="));
+        let state = value("ActiveState=");
+        let status = value("StatusText=");
         if state == "active"
             && status.starts_with("serving")
             && !status.starts_with("serving as learner")

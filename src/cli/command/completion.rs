@@ -287,13 +287,15 @@ function __{program}_at
         let path = if node.path.is_empty() { String::new() } else { format!(" {}", node.path) };
         let at = quoted(&format!("__{program}_at {}", quoted(&path)));
         for command in &node.next {
-            let (name, about) = (command.name(), about(command.about));
+            let name = command.name();
+            let about = about(command.about);
             let _ = writeln!(out, "complete -c {program} -f -n {at} -a {name}{about}");
         }
         for flag in &node.flags {
             let value = if flag.kind == Kind::Bool { "" } else { " -r" };
             let short = flag.short.map(|letter| format!(" -s {letter}")).unwrap_or_default();
-            let (name, help) = (flag.name, about(flag.help));
+            let name = flag.name;
+            let help = about(flag.help);
             let _ = writeln!(out, "complete -c {program} -n {at}{short} -l {name}{value}{help}");
         }
     }

@@ -17,8 +17,9 @@ pub(in crate::cli) fn render(command: &Command) -> String {
 
 /// The usage line, examples, subcommands and flags. Also printed after a command-line error.
 pub(in crate::cli) fn usage(command: &Command) -> String {
-    let (tool, is_root, is_group) =
-        (command.tool.name, command.path.is_empty(), command.run.is_none());
+    let tool = command.tool.name;
+    let is_root = command.path.is_empty();
+    let is_group = command.run.is_none();
     let full_name = format!("{tool} {}", command.path);
     let full_name = full_name.trim_end();
     let mut sections =

@@ -59,7 +59,8 @@ pub(in crate::cli) fn warn(command: &Command, typed: &Values, environment: &Envi
     let given = Given { command, typed, environment };
     let line = format!("`{} {}`", command.tool.name, command.path);
     for flag in command.all_flags().into_iter().filter(|flag| given.is_set(flag)) {
-        let (long, is_typed) = (flag.name, typed.is_given(&flag));
+        let long = flag.name;
+        let is_typed = typed.is_given(&flag);
         let unused = (is_typed && is_unused_connection_flag(command, long)).then(String::new);
         let Some(when) = given.ignored(long).or(unused) else { continue };
         if is_typed {

@@ -117,14 +117,18 @@ impl Command {
         match (self.arguments, parsed.arguments.as_slice()) {
             (Arguments::Any, _) | (Arguments::None, []) | (Arguments::One, [_]) => Ok(()),
             (Arguments::Subcommand, [word, ..]) => {
-                let (word, tool, path) = (word.to_string_lossy(), self.tool.name, self.path);
+                let word = word.to_string_lossy();
+                let tool = self.tool.name;
+                let path = self.path;
                 Err(format!("invalid argument \"{word}\" for \"{tool} {path}\""))
             }
             (Arguments::One | Arguments::Subcommand, given) => {
                 Err(format!("accepts 1 arg(s), received {}", given.len()))
             }
             (Arguments::None, [word, ..]) => {
-                let (word, tool, path) = (word.to_string_lossy(), self.tool.name, self.path);
+                let word = word.to_string_lossy();
+                let tool = self.tool.name;
+                let path = self.path;
                 Err(format!("unknown command \"{word}\" for \"{tool} {path}\""))
             }
         }

@@ -58,7 +58,8 @@ pub(super) fn usage(command: &Command) -> String {
         return COMPLETION_USAGE.to_owned();
     }
     let full_name = format!("etcdctl {}", command.path);
-    let (full_name, is_group) = (full_name.trim_end(), command.run.is_none());
+    let full_name = full_name.trim_end();
+    let is_group = command.run.is_none();
     let arguments = if is_group { "[command]" } else { command.usage };
     let mut sections = vec![format!("Usage:\n  {full_name} {arguments}\n")];
     if !command.example.is_empty() {

@@ -103,7 +103,8 @@ fn level_flag(arguments: &[OsString]) -> Option<String> {
         Found::Command(command, _) => command.all_flags(),
         Found::Unknown(_) => ETCDCTL.global.to_vec(),
     };
-    let (mut tokens, mut last) = (Tokenizer::new(Dialect::Pflag, arguments), None);
+    let mut tokens = Tokenizer::new(Dialect::Pflag, arguments);
+    let mut last = None;
     while let Some(token) = tokens.next_token(flags.as_slice()) {
         match token {
             Ok(Token::Flag { flag, value, .. }) if flag.name == EMULATED_VERSION.name => {

@@ -60,7 +60,8 @@ pub fn run(words: &[OsString]) -> Result<Signal, Exit> {
             ),
         });
     };
-    let (before, after) = (words.iter().take(start), words.iter().skip(start + 1));
+    let before = words.iter().take(start);
+    let after = words.iter().skip(start + 1);
     if words.iter().take(start).any(|word| word == "--help" || word == "-h") {
         return Err(help_exit(GROUP_HELP.to_owned()));
     }
@@ -85,7 +86,8 @@ fn failed(error: String) -> Exit {
 /// Rejects a `--max-concurrent-streams` that does not fit in 32 bits, with pflag's message.
 fn check(values: &Values) -> Result<(), String> {
     let flag = &flags::MAX_CONCURRENT_STREAMS;
-    let (name, text) = (flag.name, values.text(flag));
+    let name = flag.name;
+    let text = values.text(flag);
     match text.parse::<u32>() {
         Ok(_) => Ok(()),
         Err(_) => Err(format!(
@@ -142,8 +144,8 @@ async fn listening(values: &Values, is_encrypted: bool) -> Result<Listening, Str
         let bound = bind(url, BindOptions::default()).await;
         bound.map(|bound| vec![bound]).map_err(|error| error.to_string())
     };
-    let (scheme, address) =
-        (if is_encrypted { "https" } else { "http" }, values.text(&flags::LISTEN_ADDR));
+    let scheme = if is_encrypted { "https" } else { "http" };
+    let address = values.text(&flags::LISTEN_ADDR);
     let clients = Url::parse(&format!("{scheme}://{address}"))
         .map_err(|error| format!("listen address {address:?}: {error}"))?;
     let clients = open(&clients).await?;
@@ -222,7 +224,8 @@ fn client_tls(values: &Values) -> Result<Option<Tls>, String> {
 
 /// Reads a size limit, which is a signed flag in etcd; `None` for zero.
 fn bytes(values: &Values, flag: &Flag<i64>) -> Result<Option<usize>, String> {
-    let (name, given) = (flag.name, values.get(flag));
+    let name = flag.name;
+    let given = values.get(flag);
     let bytes = usize::try_from(given);
     let bytes = bytes.map_err(|_| format!("invalid {name} {given}: it must not be negative"))?;
     Ok(Some(bytes).filter(|bytes| *bytes > 0))
@@ -230,7 +233,8 @@ fn bytes(values: &Values, flag: &Flag<i64>) -> Result<Option<usize>, String> {
 
 /// Validates `--resolver-prefix` and `--resolver-ttl`, with etcd's error messages.
 fn registration(values: &Values) -> Result<Option<Registration>, String> {
-    let (prefix, ttl) = (values.text(&flags::RESOLVER_PREFIX), values.get(&flags::RESOLVER_TTL));
+    let prefix = values.text(&flags::RESOLVER_PREFIX);
+    let ttl = values.get(&flags::RESOLVER_TTL);
     match (prefix, u64::try_from(ttl)) {
         ("", Ok(0)) => Ok(None),
         ("", _) => Err("invalid resolver-prefix \"\"".to_owned()),
@@ -243,8 +247,8 @@ fn registration(values: &Values) -> Result<Option<Registration>, String> {
 }
 
 async fn cluster(values: &Values) -> Result<Options, String> {
-    let (domain, service) =
-        (values.text(&flags::DISCOVERY_SRV), values.text(&flags::DISCOVERY_SRV_NAME));
+    let domain = values.text(&flags::DISCOVERY_SRV);
+    let service = values.text(&flags::DISCOVERY_SRV_NAME);
     let found = discover(domain, service, values.get(&flags::INSECURE_DISCOVERY)).await;
     let found = found?.unwrap_or_default();
     let discovered = !found.endpoints.is_empty();
@@ -357,7 +361,8 @@ mod tests {
 
     #[tokio::test]
     async fn idle_pings_need_permit_without_stream_and_a_keepalive_time() {
-        let (permit, time) = ("--permit-without-stream", "--dial-keepalive-time=10s");
+        let permit = "--permit-without-stream";
+        let time = "--dial-keepalive-time=10s";
         for (flags, is_pinged) in
             [(&[permit, time][..], true), (&[permit], false), (&[time], false)]
         {

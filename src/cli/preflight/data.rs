@@ -68,8 +68,10 @@ pub(super) fn check(config: &Config, access: &Access, report: &mut Report) {
 }
 
 fn of_stopped(inspection: &Inspection, file_bytes: u64, report: &mut Report) -> Findings {
-    let (identity, members) = (inspection.identity, inspection.members.len());
-    let (member, cluster) = (identity.member, identity.cluster);
+    let identity = inspection.identity;
+    let members = inspection.members.len();
+    let member = identity.member;
+    let cluster = identity.cluster;
     report.fact("Member", format!("{member} of cluster {cluster} is stopped; members: {members}"));
     Findings {
         members: Some(members),
@@ -83,7 +85,8 @@ fn of_stopped(inspection: &Inspection, file_bytes: u64, report: &mut Report) -> 
 }
 
 fn cost(findings: &Findings, report: &mut Report) {
-    let (needed, free) = (byte_size(findings.needed_bytes), byte_size(findings.free_bytes));
+    let needed = byte_size(findings.needed_bytes);
+    let free = byte_size(findings.free_bytes);
     report.fact("Space", format!("{needed} beside the old files, which stay; {free} free"));
     let seconds = findings.data_bytes.div_ceil(BYTES_PER_SECOND).max(1);
     let speed = byte_size(BYTES_PER_SECOND);

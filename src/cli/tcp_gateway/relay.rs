@@ -19,7 +19,8 @@ pub(super) async fn between(mut client: TcpStream, mut member: TcpStream, linger
         keep_alive(socket);
         let _ = socket.set_nodelay(true);
     }
-    let ((from_client, to_client), (from_member, to_member)) = (client.split(), member.split());
+    let (from_client, to_client) = client.split();
+    let (from_member, to_member) = member.split();
     let requests = pin!(forward(from_client, to_member));
     let responses = pin!(forward(from_member, to_client));
     // After an error in either direction both sockets are dropped at once.
@@ -48,7 +49,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_half_closed_client_still_gets_the_response() {
-        let ((mut client, near), (far, mut member)) = (connection().await, connection().await);
+        let (mut client, near) = connection().await;
+        let (far, mut member) = connection().await;
         let talk = async move {
             client.shutdown().await.unwrap();
             assert_eq!(member.read(&mut [0]).await.unwrap(), 0);
@@ -60,7 +62,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_member_that_hangs_keeps_no_connection_of_a_client_that_has_left() {
-        let ((mut client, near), (far, _member)) = (connection().await, connection().await);
+        let (mut client, near) = connection().await;
+        let (far, _member) = connection().await;
         client.shutdown().await.unwrap();
         between(near, far, Duration::from_millis(1)).await;
         assert_eq!(client.read(&mut [0]).await.unwrap(), 0);

@@ -30,7 +30,8 @@ pub(in crate::cli) fn failed(error: &StorageError) -> Failure {
 
 /// Opens and locks the data directory of a stopped member.
 pub(in crate::cli) fn open(parsed: &Parsed) -> Result<DataDir, Failure> {
-    let ((data_dir, wal_dir), keys) = (directory(parsed), master_keys(&parsed.values)?);
+    let (data_dir, wal_dir) = directory(parsed);
+    let keys = master_keys(&parsed.values)?;
     DataDir::open_existing_with(&data_dir, wal_dir.as_deref(), &keys)
         .map_err(|error| failed(&error))
 }

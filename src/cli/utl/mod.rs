@@ -43,7 +43,8 @@ fn execute(arguments: &[OsString], environment: &Environment) -> Result<(), Fail
     let Some((command, run, mut parsed)) = resolve(&ETCDUTL, Level::V3_5, arguments)? else {
         return Ok(());
     };
-    let (typed, is_own) = (parsed.values.clone(), variables::is_own(command));
+    let typed = parsed.values.clone();
+    let is_own = variables::is_own(command);
     let has_variable = |flag: &Spec| {
         variables::is_key(flag) || is_own && flag.name != global_flags::EMULATED_VERSION.name
     };

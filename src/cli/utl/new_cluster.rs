@@ -76,7 +76,9 @@ pub(in crate::cli) async fn new_cluster(
 /// Formats an "added member" line with name, ID and peer URLs for each member of a new cluster.
 pub(in crate::cli) fn added(members: &[Member]) -> String {
     let added = members.iter().map(|member| {
-        let (name, id, urls) = (&member.name, member.id, member.peer_urls.join(","));
+        let name = &member.name;
+        let id = member.id;
+        let urls = member.peer_urls.join(",");
         format!("added member {name}: ID {id}, peer URLs {urls}\n")
     });
     added.collect()

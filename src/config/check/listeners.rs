@@ -146,7 +146,8 @@ fn key_pairs(tls: &Tls, found: &mut Diagnostics) {
     let show = |path: &Option<PathBuf>| {
         path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
     };
-    let (cert, key) = (&tls.cert_file, &tls.key_file);
+    let cert = &tls.cert_file;
+    let key = &tls.key_file;
     if cert.is_some() != key.is_some() {
         found.error(format!(
             "KeyFile and CertFile must both be present[key: {}, cert: {}]",
@@ -154,7 +155,8 @@ fn key_pairs(tls: &Tls, found: &mut Diagnostics) {
             show(cert)
         ));
     }
-    let (cert, key) = (&tls.client_cert_file, &tls.client_key_file);
+    let cert = &tls.client_cert_file;
+    let key = &tls.client_key_file;
     if cert.is_some() != key.is_some() {
         found.error(format!(
             "ClientKeyFile and ClientCertFile must both be present or both absent: key: {}, cert: {}",

@@ -71,10 +71,12 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
 
 /// As in etcd, the tracing settings are validated only if tracing is enabled.
 fn tracing(stack: &Stack, config: &Config, found: &mut Diagnostics) {
-    let (key, tracing) = (Tracing::SAMPLING_RATE, &config.tracing);
+    let key = Tracing::SAMPLING_RATE;
+    let tracing = &config.tracing;
     let rate = key.get(stack);
     if tracing.enabled && rate != i64::from(tracing.sampling_rate) {
-        let (name, origin) = (key.spelling(stack), stack.describe(key.name));
+        let name = key.spelling(stack);
+        let origin = stack.describe(key.name);
         found.error(format!("{name} ({origin}) is {rate}; it must be between 0 and 1000000"));
     }
     if !tracing.enabled && (*tracing != Tracing::default() || rate != 0) {
@@ -113,8 +115,11 @@ pub(super) fn alias_conflicts(entries: &[Entry]) -> Vec<String> {
                 && new.origin.layer == old.origin.layer
                 && (!is_alias(new) || *at > position)
         })?;
-        let (old_name, new_name, key) = (&old.spelling, &new.spelling, old.key);
-        let (old_value, new_value) = (settings::display(old), settings::display(new));
+        let old_name = &old.spelling;
+        let new_name = &new.spelling;
+        let key = old.key;
+        let old_value = settings::display(old);
+        let new_value = settings::display(new);
         Some(if settings::named(key)?.is_gate() {
             format!(
                 "cannot specify both flags: --{old_name}={old_value} and \

@@ -8,7 +8,8 @@ use crate::config::settings::statefulset::StatefulSet;
 use crate::config::stack::Stack;
 
 pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
-    let (set, name) = (&config.statefulset, &config.member.name);
+    let set = &config.statefulset;
+    let name = &config.member.name;
     if !set.is_on() {
         if *set != StatefulSet::default() {
             found.error("the settings --statefulset-... need --statefulset");

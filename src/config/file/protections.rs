@@ -63,7 +63,8 @@ pub(super) struct Intent {
 
 /// The security setting that `key` in `section` stands for, if any.
 pub(super) fn intent(section: &str, key: &str) -> Option<Intent> {
-    let (outer, squeezed) = (normalize(section), normalize(key));
+    let outer = normalize(section);
+    let squeezed = normalize(key);
     let stem = squeezed.strip_prefix("peer").unwrap_or(&squeezed);
     let keys = || PROTECTIONS.iter().flat_map(|protection| protection.keys.iter().copied());
     let is_exact = keys().any(|known| known == stem);

@@ -134,7 +134,8 @@ pub(in crate::config) fn cost(configured: u64) -> (u32, Option<String>) {
     if let Some(cost) = valid(configured) {
         return (cost, None);
     }
-    let (min, max) = (BCRYPT_COSTS.start(), BCRYPT_COSTS.end());
+    let min = BCRYPT_COSTS.start();
+    let max = BCRYPT_COSTS.end();
     let default = valid(Auth::BCRYPT_COST.default_value()).unwrap_or(*min);
     let warning =
         format!("--bcrypt-cost={configured} is not between {min} and {max}; using {default}");

@@ -56,7 +56,8 @@ fn names_of(stage: Stage) -> impl Iterator<Item = &'static str> {
 }
 
 pub(super) fn gates(stack: &Stack) -> Vec<Gate> {
-    let (values, list) = (stack.values(), words(&General::FEATURE_GATES.get(stack)));
+    let values = stack.values();
+    let list = words(&General::FEATURE_GATES.get(stack));
     let mut gates = Vec::new();
     for (stage, all, label) in STAGES {
         let mut listed = list.iter().filter_map(|item| item.split_once('='));
@@ -74,11 +75,13 @@ pub(super) fn gates(stack: &Stack) -> Vec<Gate> {
 /// Parses `Name=true,Other=false`. Gates that are set through `AllAlpha` or `AllBeta` come first,
 /// so that a gate which is named overrides its stage. The error texts are etcd's.
 pub(in crate::config) fn parse_gates(text: &str) -> Result<Vec<(&'static str, bool)>, String> {
-    let (mut by_stage, mut by_name) = (Vec::new(), Vec::new());
+    let mut by_stage = Vec::new();
+    let mut by_name = Vec::new();
     for item in words(text) {
         let (name, value) =
             item.split_once('=').ok_or_else(|| format!("missing bool value for {item}"))?;
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         let stage = STAGES.into_iter().find(|(_, all, _)| *all == name);
         let gate = super::named(name).filter(|setting| setting.is_gate());
         if stage.is_none() && gate.is_none() {

@@ -71,7 +71,8 @@ impl Config {
         let name = &self.member.name;
         let own = self.own_initial_urls()?;
         let advertised = &self.member.initial_advertise_peer_urls;
-        let (unadvertised, unnamed) = (missing(own, advertised), missing(advertised, own));
+        let unadvertised = missing(own, advertised);
+        let unnamed = missing(advertised, own);
         let hint = match resolved {
             Some((advertised, named)) if advertised == named => return Ok(()),
             Some((advertised, named)) => {
@@ -178,7 +179,8 @@ mod tests {
     #[test]
     fn urls_that_resolve_to_the_same_address_match() {
         let config = config("a", "a=http://localhost:1", "http://127.0.0.1:1");
-        let (one, other) = (["http://127.0.0.1:1".to_owned()], ["http://127.0.0.2:1".to_owned()]);
+        let one = ["http://127.0.0.1:1".to_owned()];
+        let other = ["http://127.0.0.2:1".to_owned()];
         assert_eq!(config.check_advertised(Some((&one, &one))), Ok(()));
         assert_eq!(
             config.check_advertised(Some((&one, &other))).unwrap_err(),

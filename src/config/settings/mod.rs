@@ -244,7 +244,8 @@ mod tests {
 
     #[test]
     fn no_two_settings_share_a_flag_or_a_path() {
-        let (mut flags, mut paths) = (HashSet::new(), HashSet::new());
+        let mut flags = HashSet::new();
+        let mut paths = HashSet::new();
         for setting in all() {
             for flag in setting.flags() {
                 assert!(flags.insert(flag), "flag {flag}");

@@ -27,7 +27,8 @@ pub(in crate::config) fn normalize(text: &str) -> String {
 
 /// Rewrites the construct that caused saphyr's `error`, if go-yaml accepts that construct.
 pub(super) fn repair(text: &str, error: &ScanError) -> Option<String> {
-    let (line, column) = (error.marker().line(), error.marker().col());
+    let line = error.marker().line();
+    let column = error.marker().col();
     let start: usize = text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum();
     let (offset, _) = text.get(start..)?.char_indices().nth(column)?;
     let (before, after) = text.split_at_checked(start + offset)?;

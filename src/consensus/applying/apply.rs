@@ -111,7 +111,8 @@ impl Apply {
 
     /// Whether applying `entries` takes at most about a millisecond; see [`Machine::is_quick`].
     pub(crate) fn is_quick(&self, entries: &[LogEntry]) -> bool {
-        let (mut bytes, mut requests) = (0, 0);
+        let mut bytes = 0;
+        let mut requests = 0;
         entries.iter().all(|entry| {
             let EntryPayload::Normal(proposal) = &entry.payload else { return false };
             bytes += proposal.len();

@@ -86,7 +86,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
     {
         let mut entries = Vec::new();
         let mut responders = Vec::new();
-        let (mut requests, mut bytes) = (0, 0);
+        let mut requests = 0;
+        let mut bytes = 0;
         while let Some((entry, responder)) = committed.try_next().await? {
             match &entry.payload {
                 EntryPayload::Blank => {}

@@ -255,8 +255,8 @@ impl Inner {
             };
             if let Some(next) = held {
                 let has = |id: &u64| self.durable(*id) > next.index;
-                let (all, have) =
-                    (before.voter_ids().count(), before.voter_ids().filter(has).count());
+                let all = before.voter_ids().count();
+                let have = before.voter_ids().filter(has).count();
                 if have > all / 2 {
                     return next;
                 }

@@ -11,7 +11,8 @@ pub(crate) fn log_changes(
     after: &Membership,
 ) {
     for (id, peer) in after.nodes() {
-        let (member, is_learner) = (MemberId(*id), !has_vote(after, *id));
+        let member = MemberId(*id);
+        let is_learner = !has_vote(after, *id);
         let Some(known) = before.get_node(id) else {
             tracing::info!(
                 "cluster-id" = %cluster,

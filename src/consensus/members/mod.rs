@@ -116,7 +116,8 @@ impl Changes {
             Ok(encode_result) => Some(change::decode_result(encode_result.into_inner())),
             Err(status) if never_sent(&status) => Some(Err(ChangeError::NotLeader)),
             Err(status) => {
-                let (code, error) = (status.code(), status.message());
+                let code = status.code();
+                let error = status.message();
                 tracing::warn!(?code, error, "the leader did not respond to a membership change");
                 None
             }

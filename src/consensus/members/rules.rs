@@ -27,7 +27,8 @@ pub(super) struct Voters {
 impl Voters {
     /// Whether a member may be added. As in etcd, adding a learner also requires a healthy cluster.
     pub(super) fn may_add(&self, is_learner: bool) -> Result<(), ChangeError> {
-        let (started, after) = (self.started.len(), self.all.len() + 1);
+        let started = self.started.len();
+        let after = self.all.len() + 1;
         // Adding the second member always costs the quorum until that member starts, so it is
         // allowed.
         let is_second = after == 2;

@@ -100,7 +100,8 @@ impl Admission {
             )));
         };
         let protocol = metadata.get(PROTOCOL).and_then(|value| value.to_str().ok());
-        let (ours, local) = (self.links.identity().cluster.0, self.links.identity().member);
+        let ours = self.links.identity().cluster.0;
+        let local = self.links.identity().member;
         let refusal = if cluster != ours {
             format!("{MISMATCH}: caller has {cluster:x}, this member has {ours:x}")
         } else if protocol != Some(VERSION) {

@@ -76,7 +76,8 @@ impl Links {
     ) -> Self {
         let members = identity.initial_peers.clone();
         let (new_links, receiver) = mpsc::unbounded_channel();
-        let (links, new_links_receiver) = (Mutex::default(), Mutex::new(Some(receiver)));
+        let links = Mutex::default();
+        let new_links_receiver = Mutex::new(Some(receiver));
         let inner =
             Inner { identity, history, metrics, supervisor, links, new_links, new_links_receiver };
         let links = Self { inner: Arc::new(inner) };
@@ -250,7 +251,8 @@ impl PeerHeaders {
         // Hexadecimal digits are always a valid header value, so the fallback is never used.
         let hex =
             |id: u64| format!("{id:x}").parse().unwrap_or_else(|_| MetadataValue::from_static("0"));
-        let (cluster, from) = (hex(identity.cluster.0), hex(identity.member.0));
+        let cluster = hex(identity.cluster.0);
+        let from = hex(identity.member.0);
         Self { cluster, from, to: hex(to), recipient: MemberId(to), history }
     }
 }

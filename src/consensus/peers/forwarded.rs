@@ -40,7 +40,8 @@ impl ForwardedBatches {
         request: ForwardRequest,
     ) -> Result<ProposeAnswer, Status> {
         let ForwardRequest { record, term, session, sequence, oldest } = request;
-        let (proposal, key) = (read(record)?, BatchKey { term, from, session, sequence });
+        let proposal = read(record)?;
+        let key = BatchKey { term, from, session, sequence };
         // Refuse a batch that grants a temporarily blocked lease ID. The follower resends it after a
         // pause, so the grant is only delayed.
         let admitted = self.shared.fenced.admit(&proposal.batch().requests).await;

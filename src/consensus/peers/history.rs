@@ -118,7 +118,8 @@ impl HistoryGuard {
 
     /// Like [`Self::lose`], because `witness` knows this member with another store.
     pub(super) fn lose_by(&self, witness: MemberId) {
-        let (member, advice) = (self.0.member, self.0.member.replacement_advice());
+        let member = self.0.member;
+        let advice = self.0.member.replacement_advice();
         self.lose(format!(
             "member {member} has lost data: member {witness} knows it with another store. If \
              --data-dir is wrong, correct it. {advice}"
@@ -162,7 +163,8 @@ impl HistoryGuard {
     /// Refuses a caller that conflicts with this member, and learns from any other.
     pub(super) fn admit(&self, from: MemberId, metadata: &MetadataMap) -> Result<(), Status> {
         let Some(theirs) = lineage_in(metadata) else { return Ok(()) };
-        let (served, members) = (text(metadata, SERVED).unwrap_or(""), self.0.reader.members());
+        let served = text(metadata, SERVED).unwrap_or("");
+        let members = self.0.reader.members();
         let caller = Party {
             member: from,
             lineage: &theirs,
@@ -199,7 +201,8 @@ impl HistoryGuard {
     /// Counts and logs the refusal of a caller, and returns the error to send back.
     pub(super) fn refuse(&self, from: MemberId, theirs: History, conflict: Conflict) -> Status {
         self.0.refusals.inc();
-        let (member, own) = (self.0.member, self.history());
+        let member = self.0.member;
+        let own = self.history();
         match conflict {
             Conflict::LostData(lost) if lost == member => {
                 self.lose_by(from);

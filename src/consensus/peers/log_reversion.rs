@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn acknowledgements_count_within_their_term_only() {
-        let (acknowledged, member) = (Acknowledged::default(), MemberId(7));
+        let acknowledged = Acknowledged::default();
+        let member = MemberId(7);
         acknowledged.record(2, member, 10);
         acknowledged.record(2, member, 9);
         assert_eq!([2, 3].map(|term| acknowledged.get(term, member)), [10, 0]);

@@ -308,7 +308,8 @@ mod tests {
         let presence = PeerMetrics::new(&registry).presence(ONE, TWO);
         let active =
             |now: u32| format!("etcd_network_active_peers{{Local=\"a\",Remote=\"b\"}} {now}");
-        let (first, second) = (presence.connected(), presence.connected());
+        let first = presence.connected();
+        let second = presence.connected();
         drop(first);
         assert!(has_line(&registry, &active(1)));
         assert!(!registry.render().contains("disconnected"));

@@ -238,11 +238,13 @@ impl PeerClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let mut client = self.client()?;
-        let (shared, target) = (Arc::clone(&self.network.shared), self.target());
+        let shared = Arc::clone(&self.network.shared);
+        let target = self.target();
         // The leader's term, and the log index that the follower had acknowledged in that term
         // before this replication stream began.
         let began = Arc::new(OnceLock::new());
-        let (first, all) = (Arc::clone(&began), Arc::clone(&self.network.acknowledged));
+        let first = Arc::clone(&began);
+        let all = Arc::clone(&self.network.acknowledged);
         let requests = input.map(move |request| {
             let term = request.vote.leader_id.term;
             let (_, acknowledged) = *first.get_or_init(|| (term, all.get(term, target)));

@@ -100,7 +100,8 @@ impl SnapshotReceiver {
     }
 
     fn incoming(&self, from: MemberId, chunks: Streaming<SnapshotPiece>) -> Incoming {
-        let (number, traffic) = (self.slot.begin(), self.metrics.traffic(from));
+        let number = self.slot.begin();
+        let traffic = self.metrics.traffic(from);
         Incoming { chunks, traffic, number, begun: self.slot.begun.subscribe() }
     }
 

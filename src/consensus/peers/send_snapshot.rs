@@ -65,7 +65,8 @@ impl PeerClient {
     }
 
     async fn send_with_retries(&self, vote: Vote, promised: Option<u64>) -> Sent {
-        let (to, began) = (self.target(), Instant::now());
+        let to = self.target();
+        let began = Instant::now();
         let sending = self.network.links.metrics().sending.begin(to);
         let number = self.network.next_transfer();
         let attempts = Attempts::default();

@@ -118,7 +118,8 @@ impl PeerService {
     /// Opens a tunnel to every peer and serves `services` in it, for peers that cannot dial this
     /// member. `services` must hold every service that members call on each other.
     pub fn serve_tunnels(&self, services: Routes) {
-        let (links, supervisor) = (self.links.clone(), self.supervisor.clone());
+        let links = self.links.clone();
+        let supervisor = self.supervisor.clone();
         let stop = supervisor.stop_token(Stage::Consensus);
         let opening = open_tunnels(links, services, supervisor.clone(), stop);
         supervisor.spawn("tunnels", Stage::Consensus, opening);
@@ -155,7 +156,8 @@ impl Raft for PeerService {
             let message = message.inspect(|message| inbound.received(message.encoded_len()));
             ready(message.and_then(|message| readable(message, &metrics, from)))
         });
-        let (history, id) = (self.history.clone(), self.links.identity().member);
+        let history = self.history.clone();
+        let id = self.links.identity().member;
         let responses = self.core.stream_append(requests).map(move |response| {
             let response = response.map_err(|error| gone(&error))?;
             history.check_intact()?;
@@ -259,7 +261,8 @@ impl Raft for PeerService {
         request: Request<Streaming<TermQuestion>>,
     ) -> Result<Response<Self::TermsStream>, Status> {
         let from = self.admit(&request)?;
-        let (traffic, linear) = (self.shared.metrics.peers.traffic(from), self.linear.clone());
+        let traffic = self.shared.metrics.peers.traffic(from);
+        let linear = self.linear.clone();
         let stop = self.supervisor.stop_token(Stage::Consensus);
         let questions = request.into_inner().take_until(async move { stop.stopped().await });
         let history = self.history.clone();

@@ -134,7 +134,8 @@ pub(super) async fn open_tunnels(
     stop: Stop,
 ) {
     let Some(mut new_links) = links.new_links() else { return };
-    let (local, ping_timeout) = (links.identity().member, links.identity().ping_timeout);
+    let local = links.identity().member;
+    let ping_timeout = links.identity().ping_timeout;
     drop(links);
     loop {
         let link = tokio::select! {
@@ -142,7 +143,9 @@ pub(super) async fn open_tunnels(
             link = new_links.recv() => link,
         };
         let Some(NewLink { to, channel, end }) = link else { return };
-        let (services, owner, stop) = (services.clone(), supervisor.clone(), stop.clone());
+        let services = services.clone();
+        let owner = supervisor.clone();
+        let stop = stop.clone();
         supervisor.spawn("tunnels", Stage::Consensus, async move {
             tokio::select! {
                 () = stop.stopped() => {}
@@ -165,7 +168,8 @@ async fn keep_open(
     loop {
         match open(members, channel.clone(), ping_timeout).await {
             Ok(tunnel) => {
-                let (services, stop) = (services.clone(), supervisor.stop_token(Stage::Consensus));
+                let services = services.clone();
+                let stop = supervisor.stop_token(Stage::Consensus);
                 supervisor.spawn("tunnel", Stage::Consensus, async move {
                     tokio::select! {
                         () = stop.stopped() => {}

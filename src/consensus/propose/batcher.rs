@@ -211,7 +211,8 @@ async fn forward(
     proposal: Proposal,
     slot: Slot,
 ) {
-    let (shared, id) = (Arc::clone(&slot.shared), proposal.batch().id);
+    let shared = Arc::clone(&slot.shared);
+    let id = proposal.batch().id;
     let mut leadership = shared.leadership.subscribe();
     let replaced = async {
         // The leadership channel closes only when the member stops.

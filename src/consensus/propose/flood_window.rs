@@ -60,7 +60,8 @@ impl FloodWindow {
         let mut in_flight = self.in_flight.lock();
         in_flight.batches += 1;
         in_flight.cost += cost;
-        let (in_flight, freed) = (Arc::clone(&self.in_flight), Arc::clone(freed));
+        let in_flight = Arc::clone(&self.in_flight);
+        let freed = Arc::clone(freed);
         WindowShare { in_flight, freed, cost, began: Instant::now() }
     }
 
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_flood_leaves_a_slot_to_others() {
-        let (window, freed) = (FloodWindow::default(), Arc::default());
+        let window = FloodWindow::default();
+        let freed = Arc::default();
         let small = || (window.free() > 0).then(|| window.take(1, &freed));
         let taken: Vec<WindowShare> = std::iter::from_fn(small).collect();
         assert_eq!(taken.len(), SLOTS - 1);

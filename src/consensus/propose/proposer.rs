@@ -216,7 +216,8 @@ impl Proposer {
         term: Option<u64>,
     ) -> Result<Outcome, ProposeError> {
         let shared = &*self.shared;
-        let (privileged, kind) = (shared.limits.has_priority(caller, &op), kind(&op));
+        let privileged = shared.limits.has_priority(caller, &op);
+        let kind = kind(&op);
         let mut request = Request { op: Some(op), ..Request::default() };
         caller.sign(&mut request);
         let size = request.encoded_len() + ETCD_ENVELOPE_BYTES;

@@ -259,12 +259,15 @@ mod tests {
 
     #[test]
     fn a_batch_whose_clients_have_all_given_up_is_forgotten() {
-        let (budget, waiters, start) = (Budget::default(), Waiters::default(), Instant::now());
+        let budget = Budget::default();
+        let waiters = Waiters::default();
+        let start = Instant::now();
         let waiter = |after: u64| {
             let since = start + Duration::from_secs(after);
             Waiter::new(since, budget.try_admit(1).unwrap(), None)
         };
-        let ((first, mut early), (second, mut late)) = (waiter(0), waiter(2));
+        let (first, mut early) = waiter(0);
+        let (second, mut late) = waiter(2);
         waiters.insert(1, vec![first, second], None);
         let expire =
             |after| waiters.expire(start + Duration::from_secs(after), |_| ProposeError::Timeout);
@@ -276,7 +279,8 @@ mod tests {
 
     #[test]
     fn a_proposal_covered_by_a_snapshot_fails_at_once_with_an_unknown_outcome() {
-        let (budget, waiters) = (Budget::default(), Waiters::default());
+        let budget = Budget::default();
+        let waiters = Waiters::default();
         let mut responses = Vec::new();
         for batch in 1..=4 {
             let permit = budget.try_admit(1).unwrap();

@@ -69,7 +69,8 @@ pub(crate) async fn watch_leader(core: Core, network: Network, election: Duratio
 async fn campaign_if_lost(core: &Core, network: &Network, election: Duration) {
     let own = leader_loss(core, &network.links, election).await;
     let Some(own) = own.filter(|own| own.vote_granted) else { return };
-    let (id, leader) = (*core.node_id(), own.vote.leader_id.voted_for);
+    let id = *core.node_id();
+    let leader = own.vote.leader_id.voted_for;
     let members = Arc::clone(&core.server_metrics().borrow_watched().membership_config);
     let others: Vec<u64> = members.voter_ids().filter(|one| ![id, leader].contains(one)).collect();
     let calls = others.iter().map(|voter| network.leader_loss(*voter, election / SILENCE));

@@ -33,7 +33,9 @@ pub(crate) async fn run_election_timer(
 /// The election timer's loop; returns only when openraft has stopped.
 async fn campaign_on_silence(core: &Core, network: &Network, settings: Settings) -> Option<()> {
     let election = settings.election;
-    let (mut last_campaign, mut failed, mut jitter) = (Instant::now(), 0, random_fraction());
+    let mut last_campaign = Instant::now();
+    let mut failed = 0;
+    let mut jitter = random_fraction();
     loop {
         let state = core.with_raft_state(|state| {
             let silence = state.vote_last_modified().map(|heard| heard.elapsed());
@@ -41,7 +43,8 @@ async fn campaign_on_silence(core: &Core, network: &Network, settings: Settings)
         });
         let (leads, has_leader, silence) = state.await.ok()?;
         if leads {
-            (last_campaign, failed) = (Instant::now(), 0);
+            last_campaign = Instant::now();
+            failed = 0;
         }
         let since_campaign = last_campaign.elapsed();
         let silence = silence.filter(|silence| *silence < since_campaign);
@@ -60,7 +63,8 @@ async fn campaign_on_silence(core: &Core, network: &Network, settings: Settings)
             network.forget_longer_log();
             // openraft ignores the election trigger on a learner.
             core.trigger().elect(settings.pre_vote).await.ok()?;
-            (last_campaign, jitter) = (Instant::now(), random_fraction());
+            last_campaign = Instant::now();
+            jitter = random_fraction();
             failed = failed.saturating_add(1);
         } else {
             // Wake early: granting a vote during the sleep can shorten the wait before campaigning,

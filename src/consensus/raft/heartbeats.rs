@@ -26,7 +26,8 @@ pub(crate) async fn run_heartbeats(
     let mut next = tokio::time::interval(every);
     next.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last = Instant::now();
-    let (mut heard_at, mut acked) = (last, None);
+    let mut heard_at = last;
+    let mut acked = None;
     loop {
         tokio::select! {
             () = stop.stopped() => return,
@@ -34,13 +35,15 @@ pub(crate) async fn run_heartbeats(
         }
         let leads = shared.leadership.borrow().is_leader;
         let unacknowledged = {
-            let (now, metrics) = (Instant::now(), core.metrics());
+            let now = Instant::now();
+            let metrics = core.metrics();
             let metrics = metrics.borrow_watched();
             let is_alone = metrics.membership_config.voter_ids().eq([metrics.id]);
             // Record when a new quorum acknowledgement is seen: openraft dates it by the request
             // that it answers, a round trip too early.
             if !metrics.state.is_leader() || is_alone || metrics.last_quorum_acked != acked {
-                (heard_at, acked) = (now, metrics.last_quorum_acked);
+                heard_at = now;
+                acked = metrics.last_quorum_acked;
             }
             now.duration_since(heard_at)
         };
@@ -48,7 +51,8 @@ pub(crate) async fn run_heartbeats(
             // The leadership task reports why openraft has stopped.
             return;
         }
-        let (now, allowed) = (Instant::now(), 2 * every);
+        let now = Instant::now();
+        let allowed = 2 * every;
         let over = now.duration_since(last).saturating_sub(allowed);
         last = now;
         // Without peers there are no heartbeats, so none can be late.
@@ -89,7 +93,8 @@ mod tests {
         let election = Duration::from_secs(1);
         let sent: Vec<bool> =
             (0..=11).map(|half| should_send(half * election / 2, election)).collect();
-        let (yes, no) = (true, false);
+        let yes = true;
+        let no = false;
         assert_eq!(sent, [yes, yes, no, no, no, yes, yes, yes, no, no, no, yes]);
     }
 }

@@ -60,7 +60,8 @@ pub(crate) async fn hand_over(core: &Core, shared: &Shared, own: MemberId) -> bo
 
 /// Transfers leadership to `to` and waits until it leads.
 async fn transfer(core: &Core, shared: &Shared, to: MemberId) -> Result<(), MoveError> {
-    let (own, began) = (MemberId(*core.node_id()), Instant::now());
+    let own = MemberId(*core.node_id());
+    let began = Instant::now();
     tracing::info!(
         "local-member-id" = %own,
         "current-leader-member-id" = %own,

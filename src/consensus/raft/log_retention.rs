@@ -109,7 +109,8 @@ impl State {
             let index = matched(*member);
             let lags = index < Some(target);
             if lags && index > *before {
-                (*before, self.released) = (index, Some(now));
+                *before = index;
+                self.released = Some(now);
             }
             lags
         });
@@ -232,7 +233,8 @@ mod tests {
         let entry = |index| LogId::new_term_index(1, index);
         retention.committed(entry(0), MARK_BYTES);
         assert_eq!(retention.cut(20, 10), Some(10));
-        let (one, two) = (retention.hold(Some(10)).unwrap(), retention.hold(Some(11)).unwrap());
+        let one = retention.hold(Some(10)).unwrap();
+        let two = retention.hold(Some(11)).unwrap();
         drop(one);
         assert_eq!(retention.cut(30, 10), None);
         drop(two);
@@ -265,7 +267,8 @@ mod tests {
         ] {
             let retention = Retention::new();
             retention.hold(None).unwrap().until_caught_up(7);
-            let (mut state, mut now) = (retention.state.lock(), Instant::now());
+            let mut state = retention.state.lock();
+            let mut now = Instant::now();
             for (index, is_held) in checks {
                 now += HOLD_AFTER_SEND;
                 state.follow_receivers(now, 100, |_| *index);

@@ -152,7 +152,8 @@ impl LogStore {
                 tail.push(entry);
             }
         }
-        let (on_disk, end) = (self.on_disk.clone(), frames.last().map(|frame| frame.index + 1));
+        let on_disk = self.on_disk.clone();
+        let end = frames.last().map(|frame| frame.index + 1);
         let written = move |result| {
             if let Some(end) = end {
                 on_disk.written(end, &result);

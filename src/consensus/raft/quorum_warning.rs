@@ -38,11 +38,13 @@ impl QuorumWarning {
     }
 
     async fn watch(&self) {
-        let (mut lost_at, mut warned_at) = (None, None);
+        let mut lost_at = None;
+        let mut warned_at = None;
         loop {
             sleep(CHECK_EVERY * self.shared.limits.election).await;
             let Some(unreachable) = self.missing_quorum().await else {
-                (lost_at, warned_at) = (None, None);
+                lost_at = None;
+                warned_at = None;
                 continue;
             };
             let now = Instant::now();

@@ -105,7 +105,8 @@ impl RaftCoreParts {
         let beating =
             run_heartbeats(core.clone(), shared(), links.clone(), self.settings.heartbeat, stop());
         self.spawn("heartbeats", beating);
-        let (network, settings) = (|| self.network.clone(), self.settings);
+        let network = || self.network.clone();
+        let settings = self.settings;
         self.spawn("election-timer", run_election_timer(core.clone(), network(), settings, stop()));
         if settings.early_election {
             let watch = watch_leader(core.clone(), network(), settings.election, stop());
@@ -125,8 +126,10 @@ impl RaftCoreParts {
             "leadership",
             track_leadership(shared(), core.clone(), role, links, self.supervisor.clone(), stop()),
         );
-        let (keeper, core_to_trim) = (shared(), core.clone());
-        let (entries, stop_keeping) = (self.config.max_in_snapshot_log_to_keep, stop());
+        let keeper = shared();
+        let core_to_trim = core.clone();
+        let entries = self.config.max_in_snapshot_log_to_keep;
+        let stop_keeping = stop();
         self.spawn("log-retention", async move {
             keeper.retention.run(core_to_trim, entries, stop_keeping).await;
         });
@@ -160,7 +163,8 @@ async fn shut_down(core: Core, shared: Arc<Shared>, stop: Stop) {
 
 /// A member's ID and its record in the Raft membership.
 pub(crate) fn founder(member: &Member) -> (u64, Peer) {
-    let (name, peer_urls) = (member.name.clone(), member.peer_urls.clone());
+    let name = member.name.clone();
+    let peer_urls = member.peer_urls.clone();
     (member.id.0, Peer { name, peer_urls, replaces: 0 })
 }
 
@@ -169,7 +173,8 @@ pub(crate) fn core_config(settings: &Settings) -> Result<Config, ConsensusError>
     // heartbeat interval and min and max election timeouts only set the timeouts of heartbeats and
     // votes, and the leader lease. Each should be the election timeout, but they must be ascending.
     let election = millis(settings.election);
-    let (count, catchup) = (settings.snapshot_count, settings.snapshot_catchup_entries);
+    let count = settings.snapshot_count;
+    let catchup = settings.snapshot_catchup_entries;
     let config = Config {
         cluster_name: "etcd".into(),
         heartbeat_interval: election.saturating_sub(2),

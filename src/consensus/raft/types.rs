@@ -199,7 +199,8 @@ pub(crate) fn decode_log_id(bytes: &[u8]) -> io::Result<LogId> {
         )
     })?;
     let words = u128::from_be_bytes(words);
-    let (term, index) = ((words >> 64) as u64, (words & u128::from(u64::MAX)) as u64);
+    let term = (words >> 64) as u64;
+    let index = (words & u128::from(u64::MAX)) as u64;
     Ok(LogId::new_term_index(term, index))
 }
 
@@ -221,7 +222,8 @@ pub(crate) fn decode_vote(bytes: &[u8]) -> io::Result<Vote> {
         _ => return Err(damaged()),
     };
     let id = decode_log_id(words).map_err(|_| damaged())?;
-    let (term, candidate) = (id.leader_id.term, id.index);
+    let term = id.leader_id.term;
+    let candidate = id.index;
     Ok(if committed { Vote::new_committed(term, candidate) } else { Vote::new(term, candidate) })
 }
 
@@ -361,7 +363,8 @@ mod tests {
     #[test]
     fn only_a_batch_that_sets_a_limit_has_a_kind_that_earlier_releases_refuse() {
         let request = |op| Request { op: Some(op), ..Request::default() };
-        let (set, put) = (Op::LimitSet(Default::default()), Op::Put(Default::default()));
+        let set = Op::LimitSet(Default::default());
+        let put = Op::Put(Default::default());
         for (op, kind) in [(set, 3), (put, 1)] {
             let batch = ProposalBatch { origin: 7, id: 8, requests: vec![request(op)] };
             let record = Proposal::new(batch.clone()).record().clone();

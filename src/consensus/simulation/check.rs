@@ -101,7 +101,8 @@ fn is_there(written: &Acknowledged, history: &[Event]) -> Result<(), String> {
 /// Every event on the clients' keys, read from a member's MVCC history.
 fn history(member: &Running) -> Vec<Event> {
     let reader = &member.reader;
-    let (mut events, mut next) = (Vec::new(), 2);
+    let mut events = Vec::new();
+    let mut next = 2;
     while next <= reader.revision() {
         let range = KeyRange::prefix(Bytes::from_static(b"key"));
         let page = reader.history(&range, next, reader.revision(), Limits::default()).unwrap();

@@ -272,7 +272,9 @@ impl DiskFile for SimFile {
     }
 
     fn write(&self, data: &[u8], offset: u64) -> io::Result<()> {
-        let (member, name, hash) = (self.disk.member, &self.name, crc32c::crc32c(data));
+        let member = self.disk.member;
+        let name = &self.name;
+        let hash = crc32c::crc32c(data);
         self.disk.world.note(format_args!("{member} writes {name} {offset} {hash:x}"));
         self.change(Change::Bytes(usize::try_from(offset).unwrap(), data.to_vec()))
     }

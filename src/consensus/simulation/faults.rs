@@ -92,7 +92,8 @@ impl Cluster {
 
     async fn begin(&mut self, fault: Fault) {
         let indexes = self.indexes();
-        let (count, first) = (indexes.len(), self.world.below(indexes.len()));
+        let count = indexes.len();
+        let first = self.world.below(indexes.len());
         let chosen = indexes[first];
         let leader = self.leader().unwrap_or(chosen);
         match fault {

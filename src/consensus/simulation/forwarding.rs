@@ -108,7 +108,8 @@ impl Cluster {
     async fn call_is_repeated(&self) {
         let Roles { leader, follower, .. } = self.roles().await;
         let member = self.running(follower).unwrap();
-        let (channel, term) = (member.node.peer(self.slots[&leader].id), member.node.status().term);
+        let channel = member.node.peer(self.slots[&leader].id);
+        let term = member.node.status().term;
         let call = |key: &'static str, term, sequence| {
             let mut request = Request { op: Some(put(key, "1")), ..Request::default() };
             Caller::Member.sign(&mut request);
@@ -131,7 +132,8 @@ impl Cluster {
     /// Resets the connections of a follower that writes. Returns the result, and how often the write
     /// was applied.
     async fn connection_breaks(&self, step: Step, name: &str) -> (Result<(), ProposeError>, i64) {
-        let (roles, key) = (self.roles().await, format!("{name}/{step:?}"));
+        let roles = self.roles().await;
+        let key = format!("{name}/{step:?}");
         let member = self.running(roles.follower).unwrap();
         self.hold_at(step, roles);
         let fault = async {
@@ -146,7 +148,8 @@ impl Cluster {
     }
 
     async fn leader_restarts(&mut self, step: Step) {
-        let (roles, key) = (self.roles().await, format!("restart/{step:?}"));
+        let roles = self.roles().await;
+        let key = format!("restart/{step:?}");
         let member = self.running(roles.follower).unwrap();
         self.hold_at(step, roles);
         let fault = async {
@@ -202,10 +205,12 @@ impl Cluster {
     /// be reset.
     async fn partition_ends(&self, after: Duration) {
         let Roles { leader, follower, other } = self.roles().await;
-        let (member, key) = (self.running(follower).unwrap(), format!("partition/{after:?}"));
+        let member = self.running(follower).unwrap();
+        let key = format!("partition/{after:?}");
         self.partition(follower, leader);
         self.partition(follower, other);
-        let (leading, end) = (self.running(leader).unwrap(), self.world.now() + after);
+        let leading = self.running(leader).unwrap();
+        let end = self.world.now() + after;
         let missed = async || {
             while self.world.now() < end {
                 write(&leading, "missed").await.unwrap();

@@ -99,7 +99,8 @@ impl Cluster {
         if self.world.chance(300) {
             self.crash_random_member().await;
         }
-        let (leaves, takes) = (self.slots[&old].id, self.slots[&new].id);
+        let leaves = self.slots[&old].id;
+        let takes = self.slots[&new].id;
         // The leader promotes the learner and removes the old member by itself.
         let done = |running: &Running| {
             let members = running.node.members();

@@ -54,13 +54,15 @@ async fn propose(member: Arc<Running>, op: Op) -> Option<(i64, Attempt)> {
 
 impl Lock {
     pub(super) fn new(clients: &Arc<Clients>, owner: &Supervisor) -> Arc<Self> {
-        let (clients, owner) = (Arc::clone(clients), owner.clone());
+        let clients = Arc::clone(clients);
+        let owner = owner.clone();
         Arc::new(Self { clients, owner, holder: Mutex::new(None) })
     }
 
     /// Runs one lock client with random timing until the simulation stops it.
     pub(super) async fn work(self: Arc<Self>, lease: i64) {
-        let (clients, world) = (&self.clients, &self.clients.world);
+        let clients = &self.clients;
+        let world = &self.clients.world;
         while !clients.stop.load(Ordering::Relaxed) {
             sleep(world.millis(5, 60)).await;
             let Some(member) = clients.member() else { continue };

@@ -88,7 +88,8 @@ impl Cluster {
 
     async fn wiped_while_all_are_down(&mut self) {
         self.stop_all().await;
-        let (victim, terms) = (self.world.below(3), self.terms.count());
+        let victim = self.world.below(3);
+        let terms = self.terms.count();
         let wiped = self.wipe(victim, 3).await;
         self.pause(0, 1000).await;
         let others = self.others(victim);

@@ -137,7 +137,8 @@ impl Slot {
         let (machine, reader) = open_state(&data, &registry);
         let first_state = data.state();
         let safe = Arc::new(Mutex::new(state_dir::safe(&first_state)));
-        let (states, watched) = (data.generations(), Arc::clone(&safe));
+        let states = data.generations();
+        let watched = Arc::clone(&safe);
         durable::watch(self.id, move || {
             *watched.lock() = state_dir::safe(&states.state());
         });
@@ -170,7 +171,8 @@ impl Slot {
 
     /// Performs the WAL's queued writes, with simulated latency.
     fn run_disk(&self, supervisor: &Supervisor, wal: Wal, stepper: Arc<Mutex<Stepper>>) {
-        let (world, pace) = (Arc::clone(&self.world), Arc::clone(&self.pace));
+        let world = Arc::clone(&self.world);
+        let pace = Arc::clone(&self.pace);
         supervisor.spawn("disk", Stage::Storage, async move {
             loop {
                 if tokio::time::timeout(IDLE, wal.queued()).await.is_err() {
@@ -182,7 +184,8 @@ impl Slot {
                     let stalls = world.chance(pace.stalls);
                     let (mut from, mut to) = if stalls { pace.stall } else { pace.usual };
                     if world.is_broken("early-acks") {
-                        (from, to) = (from + 20, to + 80);
+                        from += 20;
+                        to += 80;
                         stepper.lock().acknowledge_early();
                     }
                     tokio::time::sleep(world.millis(from, to)).await;
@@ -194,7 +197,8 @@ impl Slot {
 
     /// Reports every term in which this member leads, to check that no term has two leaders.
     fn watch_terms(&self, supervisor: &Supervisor, node: &Node) {
-        let (terms, id) = (Arc::clone(&self.terms), self.id);
+        let terms = Arc::clone(&self.terms);
+        let id = self.id;
         let mut server = node.core.server_metrics();
         supervisor.spawn("terms", Stage::Maintenance, async move {
             loop {
@@ -256,7 +260,8 @@ impl Slot {
             let state = self.dir.join(state.strip_prefix(running.data.root()).unwrap());
             state_dir::cut(&self.world, &state, &running.safe.lock());
         }
-        let (supervisor, core) = (running.supervisor.clone(), running.node.core.clone());
+        let supervisor = running.supervisor.clone();
+        let core = running.node.core.clone();
         Supervisor::new().spawn("burial", Stage::Storage, async move {
             supervisor.shutdown(Duration::ZERO).await;
             // The result of shutting down a crashed member does not matter.

@@ -257,7 +257,8 @@ impl Network {
             };
             Arc::new(Mutex::new(pipe))
         };
-        let (there, back) = (pipe(from, to), pipe(to, from));
+        let there = pipe(from, to);
+        let back = pipe(to, from);
         self.state.lock().pipes.extend([Arc::downgrade(&there), Arc::downgrade(&back)]);
         let end = |incoming: &Arc<Mutex<Pipe>>, outgoing: &Arc<Mutex<Pipe>>| End {
             network: Arc::clone(self),
@@ -311,7 +312,8 @@ impl AsyncRead for End {
             this.timer.as_mut().reset(*arrives);
             ready!(this.timer.as_mut().poll(context));
         }
-        let (from, to) = (pipe.from, pipe.to);
+        let from = pipe.from;
+        let to = pipe.to;
         let Some((_, bytes)) = pipe.packets.front_mut() else { return Poll::Pending };
         let taken = bytes.split_to(bytes.len().min(buffer.remaining()));
         buffer.put_slice(&taken);
@@ -321,7 +323,8 @@ impl AsyncRead for End {
         }
         pipe.waiting -= taken.len();
         pipe.writer.take().into_iter().for_each(Waker::wake);
-        let (len, hash) = (taken.len(), crc32c::crc32c(&taken));
+        let len = taken.len();
+        let hash = crc32c::crc32c(&taken);
         this.network.world.note(format_args!("{to} hears {from} {len} {hash:x}"));
         Poll::Ready(Ok(()))
     }

@@ -71,7 +71,8 @@ fn networks(count: usize) -> Vec<Edges> {
         let renamed = orders.iter().map(|order| {
             let name = |index: usize| if index == 0 { 0 } else { order[index - 1] };
             let pair = |(one, other): &(usize, usize)| {
-                let (one, other) = (name(*one), name(*other));
+                let one = name(*one);
+                let other = name(*other);
                 (one.min(other), one.max(other))
             };
             edges.iter().map(pair).collect::<Edges>()

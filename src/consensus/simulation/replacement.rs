@@ -26,7 +26,8 @@ impl Cluster {
         }
         self.pending_removals.insert(index);
         let Some(via) = self.other_member(index) else { return };
-        let (id, world) = (self.slots[&index].id, Arc::clone(&self.world));
+        let id = self.slots[&index].id;
+        let world = Arc::clone(&self.world);
         self.owner.spawn("operator", Stage::Serving, async move {
             tokio::select! {
                 biased;

@@ -130,7 +130,8 @@ pub(super) fn cut(world: &World, state: &Path, safe: &Safe) {
 #[test]
 fn a_copy_that_a_compaction_overtakes_is_made_again() {
     let home = tempfile::tempdir().unwrap();
-    let (from, to) = (home.path().join("from"), home.path().join("to"));
+    let from = home.path().join("from");
+    let to = home.path().join("to");
     let tables = from.join("tables");
     fs::create_dir_all(&tables).unwrap();
     fs::write(tables.join("1"), "a").unwrap();

@@ -52,7 +52,8 @@ fn whatever_fails_no_promise_is_broken() {
     let seeds = variable("SIMULATION_SEEDS").unwrap_or(SEEDS);
     let first = variable("SIMULATION_FIRST").unwrap_or(1);
     let began = Instant::now();
-    let (next, failed) = (AtomicU64::new(first), AtomicUsize::new(0));
+    let next = AtomicU64::new(first);
+    let failed = AtomicUsize::new(0);
     let lane = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -73,7 +74,8 @@ fn whatever_fails_no_promise_is_broken() {
             scope.spawn(lane);
         });
     });
-    let (failed, took) = (failed.into_inner(), Instant::now() - began);
+    let failed = failed.into_inner();
+    let took = Instant::now() - began;
     println!("{seeds} seeds from {first} on took {took:?}, {failed} failed");
     assert_eq!(failed, 0, "seeds failed; what they said stands above");
 }
@@ -197,8 +199,8 @@ fn a_connected_quorum_makes_progress_in_every_topology() {
 #[ignore = "is started by another one, in a process prepared for it"]
 fn cuts_in_this_process() {
     in_this_process(async |seed, dir| {
-        let (count, lane) =
-            (usize::try_from(seed).unwrap() / 100, usize::try_from(seed).unwrap() % 100);
+        let count = usize::try_from(seed).unwrap() / 100;
+        let lane = usize::try_from(seed).unwrap() % 100;
         let lanes = CUT.iter().find(|(members, _)| *members == count).unwrap().1;
         partitions::play(seed, dir, count, (lane, lanes)).await
     });

@@ -90,7 +90,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 #[test]
 fn a_certificate_is_renewed_for_its_owner_and_says_the_same() {
     let fixture = Fixture::new();
-    let (pair, new) = (fixture.pair("db1", &["db1", "::1"], HOUR), Key::generate().unwrap());
+    let pair = fixture.pair("db1", &["db1", "::1"], HOUR);
+    let new = Key::generate().unwrap();
     let response = fixture.signer.renew(&pair.request(&new), "here").unwrap();
     let info = CertificateInfo::from_pem("", &response.certificate).unwrap().remove(0);
     assert_eq!(info.public_key, new.public());
@@ -103,7 +104,8 @@ fn a_certificate_is_renewed_for_its_owner_and_says_the_same() {
 
 #[test]
 fn renewal_needs_a_valid_certificate_and_its_key() {
-    let (fixture, new) = (Fixture::new(), Key::generate().unwrap());
+    let fixture = Fixture::new();
+    let new = Key::generate().unwrap();
     let pair = fixture.pair("db1", &["db1"], HOUR);
     let good = || pair.request(&new);
     let renew = |request: &RenewRequest| refused(fixture.signer.renew(request, "there"));
@@ -169,7 +171,8 @@ fn a_token_with_sans_overrides_the_requested_names() {
         Request::make(&leaf, &Key::generate().unwrap()).unwrap()
     };
     let requested = ["db1", "10.0.0.5"];
-    let (server, peer) = (request(Purpose::Server, &requested), request(Purpose::Peer, &requested));
+    let server = request(Purpose::Server, &requested);
+    let peer = request(Purpose::Peer, &requested);
     let request =
         EnrolRequest { credential: Some(credential), server, peer, ..EnrolRequest::default() };
     let response = fixture.signer.enrol(&request, "there").unwrap();
@@ -243,7 +246,8 @@ fn a_key_whose_certificate_was_revoked_gets_no_other() {
     let fixture = Fixture::new();
     let credential = fixture.token(Role::Client, &[]);
     let validity = fixture.signer.open().unwrap().validity(HOUR);
-    let (common_name, purpose) = ("db2".to_owned(), Purpose::Client);
+    let common_name = "db2".to_owned();
+    let purpose = Purpose::Client;
     let leaf = Leaf { common_name, hosts: Vec::new(), purpose, validity };
     let client = Request::make(&leaf, &Key::generate().unwrap()).unwrap();
     let request = EnrolRequest { credential: Some(credential), client, ..EnrolRequest::default() };

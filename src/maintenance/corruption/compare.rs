@@ -152,10 +152,12 @@ impl HashPeers {
     /// Compares the revisions of members that are idle at the same log index. Hashes are taken at a
     /// common revision, so they miss a member whose history is merely shorter or longer.
     pub(super) async fn revisions(&self) -> Round {
-        let (index, revision) = (self.reader.applied_hash().applied, self.reader.revision());
+        let index = self.reader.applied_hash().applied;
+        let revision = self.reader.revision();
         // Ask twice: a member reads its applied index before its revision, so a write may
         // intervene.
-        let (first, second) = (self.applied_hashes(0).await, self.applied_hashes(0).await);
+        let first = self.applied_hashes(0).await;
+        let second = self.applied_hashes(0).await;
         let what = Compared::Revisions(index);
         let mut round = Round { what, held: Vec::new(), skipped: Vec::new() };
         let moving = || "it does not rest at this entry".to_owned();
@@ -175,8 +177,8 @@ impl HashPeers {
     /// The other members that have applied as much as this one. Waits briefly for those that lag,
     /// since without them there may be no quorum to identify a diverged member.
     pub(super) async fn caught_up(&self) -> Vec<MemberId> {
-        let (index, deadline) =
-            (self.reader.applied_hash().applied, Instant::now() + CACHED_HASH_TIMEOUT);
+        let index = self.reader.applied_hash().applied;
+        let deadline = Instant::now() + CACHED_HASH_TIMEOUT;
         loop {
             let responses = self.applied_hashes(0).await.into_iter();
             let indexes = responses.filter_map(|(id, response)| Some((id, response.ok()?.index)));
@@ -240,11 +242,13 @@ fn common_position<T, P: Ord + Copy>(
 
 fn comparable(ours: &AppliedHash, response: &AppliedHashAnswer) -> Result<u64, String> {
     if response.unknown || response.index != ours.applied {
-        let (wanted, has) = (ours.applied, response.index);
+        let wanted = ours.applied;
+        let has = response.index;
         return Err(format!("it is at entry {has} and does not know its hash at entry {wanted}"));
     }
     if response.since != ours.since {
-        let (theirs, ours) = (response.since, ours.since);
+        let theirs = response.since;
+        let ours = ours.since;
         return Err(format!("its hash begins after entry {theirs}, this member's after {ours}"));
     }
     Ok(response.hash)
@@ -256,11 +260,13 @@ fn comparable_keys(ours: &Hash, response: &KvHashAnswer) -> Result<u64, String> 
         return Err(format!("it has revision {revision} not yet, or not any more"));
     }
     if response.compacted != ours.compacted {
-        let (theirs, ours) = (response.compacted, ours.compacted);
+        let theirs = response.compacted;
+        let ours = ours.compacted;
         return Err(format!("it is compacted at revision {theirs}, this member at {ours}"));
     }
     if response.v2_trimmed != ours.v2_trimmed {
-        let (theirs, ours) = (response.v2_trimmed, ours.v2_trimmed);
+        let theirs = response.v2_trimmed;
+        let ours = ours.v2_trimmed;
         return Err(format!("its v2 history begins at revision {theirs}, this member's at {ours}"));
     }
     Ok(u64::from(response.hash))

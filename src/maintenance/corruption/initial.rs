@@ -84,7 +84,8 @@ impl CorruptionChecker {
         // Compare revisions only once: busy members are never idle at the same index.
         let revisions = peers.revisions().await;
         if Standing::of(&revisions, id) == Standing::Diverged {
-            let (what, held) = (revisions.what, revisions.to_string());
+            let what = revisions.what;
+            let held = revisions.to_string();
             return Err(HashMismatch {
                 member: id,
                 what,
@@ -118,7 +119,8 @@ impl CorruptionChecker {
                 Ok((standing @ (Standing::Diverged | Standing::Unclear), round))
                     if is_last || standing == Standing::Diverged =>
                 {
-                    let (what, held) = (round.what, round.to_string());
+                    let what = round.what;
+                    let held = round.to_string();
                     return Err(HashMismatch { member, what, held, advice: standing.advice() });
                 }
                 Ok((_, round)) if is_last => {
@@ -151,7 +153,8 @@ mod tests {
             .map(|(hash, id)| MemberHash { member: MemberId(id), hash: *hash });
         let skipped =
             (0..skipped).map(|position| (MemberId(90 + position as u64), "away".to_owned()));
-        let (held, skipped) = (held.collect(), skipped.collect());
+        let held = held.collect();
+        let skipped = skipped.collect();
         Standing::of(&Round { what: Compared::Keys(1), held, skipped }, MemberId(1))
     }
 

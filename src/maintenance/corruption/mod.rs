@@ -186,7 +186,8 @@ impl CorruptionChecker {
         let what = round.what;
         let corrupt = match round.verdict() {
             Verdict::Same => {
-                let (compared, members) = (round.held.len(), round.members());
+                let compared = round.held.len();
+                let members = round.members();
                 tracing::info!(%what, compared, members, "{check}; no difference");
                 return;
             }

@@ -52,7 +52,8 @@ impl checks_server::Checks for CheckService {
     ) -> Result<Response<KvHashAnswer>, Status> {
         self.peers.admit(&request)?;
         let turn = Arc::clone(&self.turn).acquire_owned().await;
-        let (reader, revision) = (self.reader.clone(), request.get_ref().revision);
+        let reader = self.reader.clone();
+        let revision = request.get_ref().revision;
         let hashed = spawn_blocking(move || {
             // Hold the permit until the hash is done, even if the caller has timed out.
             let _turn = turn;

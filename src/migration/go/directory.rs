@@ -41,7 +41,8 @@ pub fn rank<'a>(
         let GoLog { member, cluster, last: (term, index), .. } = GoLog::read(&wal, u64::MAX)?;
         if let Some(other) = ends.first().filter(|other| other.cluster != cluster) {
             let name = |path: &Path, cluster| format!("{} (cluster {cluster})", path.display());
-            let (one, other) = (name(other.data_dir, other.cluster), name(data_dir, cluster));
+            let one = name(other.data_dir, other.cluster);
+            let other = name(data_dir, cluster);
             return Err(BackupError::DifferentClusters { one, other });
         }
         ends.push(LogEnd { data_dir, wal_dir, member, term, index, cluster });
@@ -70,7 +71,8 @@ fn holder(inode: u64) -> String {
     let process = locks.lines().find_map(|line| {
         // A line is: NUMBER: FLOCK ADVISORY WRITE PROCESS MAJOR:MINOR:INODE START END
         let mut words = line.split_whitespace().skip(4);
-        let (process, file) = (words.next()?, words.next()?);
+        let process = words.next()?;
+        let file = words.next()?;
         let same = file.rsplit(':').next()? == inode.to_string();
         same.then(|| process.parse::<u32>().ok()).flatten()
     });

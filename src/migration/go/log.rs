@@ -112,10 +112,12 @@ impl GoLog {
         let mut log = Self::default();
         let segments = segments(folder)?;
         if segments.is_empty() {
-            let (path, source) = (folder.to_path_buf(), std::io::ErrorKind::NotFound.into());
+            let path = folder.to_path_buf();
+            let source = std::io::ErrorKind::NotFound.into();
             return Err(BackupError::Open { what: "find a log in", path, source });
         }
-        let (mut crc, newest) = (0, segments.len() - 1);
+        let mut crc = 0;
+        let newest = segments.len() - 1;
         for (number, path) in segments.iter().enumerate() {
             let failed = BackupError::io("read", path);
             let file = File::open(path).map_err(failed)?;
@@ -171,7 +173,8 @@ impl GoLog {
         match kind {
             METADATA => {
                 let Metadata { node, cluster } = Metadata::decode(data).map_err(failed)?;
-                (self.member, self.cluster) = (MemberId(node), ClusterId(cluster));
+                self.member = MemberId(node);
+                self.cluster = ClusterId(cluster);
             }
             ENTRY => {
                 let entry = Entry::decode(data).map_err(failed)?;

@@ -182,9 +182,12 @@ pub(in crate::migration) fn members_in(tree: &Value) -> Result<GoMembers, String
             };
             serde_json::from_str(value).map_err(|error| error.to_string())
         };
-        let (raft, own) = (value("raftAttributes")?, value("attributes")?);
-        let (id, is_learner) = (id(&text)?, raft.is_learner);
-        let (name, peer_urls) = (own.name, raft.peer_urls);
+        let raft = value("raftAttributes")?;
+        let own = value("attributes")?;
+        let id = id(&text)?;
+        let is_learner = raft.is_learner;
+        let name = own.name;
+        let peer_urls = raft.peer_urls;
         members.present.insert(id, Member { id: MemberId(id), name, peer_urls, is_learner });
     }
     for text in below("removed_members").keys() {

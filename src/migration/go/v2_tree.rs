@@ -72,7 +72,8 @@ impl V2Tree {
     /// Extracts the keys, users and roles that clients have stored.
     pub(in crate::migration) fn into_content(self) -> V2Content {
         let enabled = self.value("/2/enabled").is_some_and(|value| value == b"true");
-        let (users, roles) = (self.below("/2/users").count(), self.below("/2/roles").count());
+        let users = self.below("/2/users").count();
+        let roles = self.below("/2/roles").count();
         let nodes = self.nodes.into_iter().filter(|(path, _)| is_key(path));
         let nodes: BTreeMap<_, _> =
             nodes.map(|(mut path, node)| (path.split_off(KEYS.len()), node)).collect();
@@ -100,7 +101,8 @@ impl V2Tree {
         let Some(request) = v2_request(entry) else { return };
         let path = clean(&request.path);
         let is_read_only = ["", CLUSTER, KEYS].contains(&&*path);
-        let (index, is_of_keys) = (self.index, path == KEYS || is_key(&path));
+        let index = self.index;
+        let is_of_keys = path == KEYS || is_key(&path);
         match request.method.as_str() {
             "POST" => {
                 let path = format!("{path}/{:020}", self.index + 1);

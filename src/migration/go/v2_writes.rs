@@ -43,7 +43,8 @@ pub(in crate::migration) fn write(
     }
     let mut numbers = 0..u32::MAX;
     for nodes in content.nodes.iter().collect::<Vec<_>>().chunks(NODES_PER_REVISION) {
-        let (mut ops, mut success) = (Vec::new(), Vec::new());
+        let mut ops = Vec::new();
+        let mut success = Vec::new();
         for (path, node) in nodes {
             // Each expiring node gets its own lease, which the v2 API revokes when the node is
             // replaced.
@@ -79,7 +80,8 @@ pub(in crate::migration) fn write(
 }
 
 fn put(key: Bytes, value: &impl Message, lease: Option<Lease>) -> PutRequest {
-    let (value, lease) = (value.encode_to_vec().into(), lease.map_or(0, |lease| lease.id.0));
+    let value = value.encode_to_vec().into();
+    let lease = lease.map_or(0, |lease| lease.id.0);
     PutRequest { key, value, lease, ..PutRequest::default() }
 }
 

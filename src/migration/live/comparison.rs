@@ -31,7 +31,8 @@ impl Comparison {
         retry: &Retry<'_>,
         mut replay: Replay,
     ) -> Result<(Replay, bool), BackupError> {
-        let (revision, compacted) = (replay.revision(), replay.compacted());
+        let revision = replay.revision();
+        let compacted = replay.compacted();
         let is_stable;
         (replay, is_stable) =
             blocking(move || replay.has_stable_hash().map(|is| (replay, is))).await?;
@@ -45,7 +46,8 @@ impl Comparison {
             tokio::time::sleep(POLL_INTERVAL).await;
             return Ok((replay, false));
         };
-        let (compacted, expected) = (expected.compact_revision, expected.hash);
+        let compacted = expected.compact_revision;
+        let expected = expected.hash;
         let (replay, got) =
             blocking(move || replay.hash(compacted).map(|hash| (replay, hash))).await?;
         if got == expected {
@@ -74,7 +76,8 @@ mod tests {
 
     #[test]
     fn an_unstable_hash_is_a_mismatch_once_it_has_stopped_changing() {
-        let (mut comparison, start) = (Comparison::default(), Instant::now());
+        let mut comparison = Comparison::default();
+        let start = Instant::now();
         for (hash, second, expected) in
             [(1, 0, false), (1, 59, false), (2, 61, false), (2, 120, false), (2, 121, true)]
         {

@@ -143,8 +143,10 @@ pub async fn follow(
     let announcement = &Announcement::new(identity, &members);
     let without_v2 = V2Options::default();
     let v2 = V2Reader::new(if may_serve_v2 { v2 } else { &without_v2 });
-    let (spool, failed) = (Spool::new(new.scratch()?), Mutex::new(None));
-    let (new, stop) = (Arc::new(new), Arc::clone(stop));
+    let spool = Spool::new(new.scratch()?);
+    let failed = Mutex::new(None);
+    let new = Arc::new(new);
+    let stop = Arc::clone(stop);
     let mut follower = Follower {
         old: &old,
         retry,
@@ -210,7 +212,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         }
         let (contents, users) = retry.run(async || self.receive().await).await?;
         (self.progress)(Step::Builds);
-        let (new, stop) = (Arc::clone(&self.new), Arc::clone(&self.stop));
+        let new = Arc::clone(&self.new);
+        let stop = Arc::clone(&self.stop);
         let replay = blocking(move || {
             let (compacted, swept) = contents.compactions()?;
             let leases = contents.leases()?;
@@ -221,7 +224,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         .await?;
         // A lagging member's snapshot may end before the watch starts; the missing revisions would
         // otherwise show only at the next write, if ever.
-        let (expected, got) = (replay.revision() + 1, self.begun + 1);
+        let expected = replay.revision() + 1;
+        let got = self.begun + 1;
         if expected < got {
             return Err(BackupError::Gap { expected, got });
         }
@@ -232,7 +236,9 @@ impl<T: FnMut(Step)> Follower<'_, T> {
     async fn follow_until_frozen(&mut self) -> Result<(Replay, Users, Remainder), BackupError> {
         let retry = self.retry;
         let (mut replay, mut users) = self.build().await?;
-        let (mut comparison, mut is_compared, mut polls) = (Comparison::default(), false, 0);
+        let mut comparison = Comparison::default();
+        let mut is_compared = false;
+        let mut polls = 0;
         loop {
             if self.stop.load(Ordering::Relaxed) {
                 return Err(BackupError::Interrupted);
@@ -254,7 +260,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
                 continue;
             }
             let status = retry.run(async || self.old.status().await).await?;
-            let (revision, newest) = (replay.revision(), status.revision);
+            let revision = replay.revision();
+            let newest = status.revision;
             (self.progress)(Step::Follows { revision, newest });
             if status.is_frozen
                 && newest <= revision
@@ -278,7 +285,8 @@ impl<T: FnMut(Step)> Follower<'_, T> {
     /// Reads the rest of the frozen cluster, and renews `users`; `None` if its v2 store still
     /// changes.
     async fn remainder(&mut self, users: &mut Users) -> Result<Option<Remainder>, BackupError> {
-        let (old, retry) = (self.old, self.retry);
+        let old = self.old;
+        let retry = self.retry;
         let Some(v2) = retry.run(async || self.v2.read_if_quiet().await).await? else {
             (self.progress)(Step::WaitsForV2);
             return Ok(None);

@@ -32,7 +32,8 @@ pub(super) struct ClusterStatus {
 /// The Go etcd's only means for this is the `CORRUPT` alarm, under which it still serves reads and
 /// watches, and expires no leases.
 pub async fn freeze(client: &Client) -> Result<i64, BackupError> {
-    let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
+    let action = AlarmAction::Activate.into();
+    let alarm = AlarmType::Corrupt.into();
     let request = AlarmRequest { action, member_id: TAKEOVER, alarm };
     into_body("stop the writes", client.maintenance().alarm(request).await)?;
     Ok(Cluster { client: client.clone() }.header().await?.revision)
@@ -158,7 +159,8 @@ mod tests {
     #[test]
     fn damage_is_no_sign_of_a_takeover_and_is_not_hidden_by_one() {
         let sign = format!("memberID:{TAKEOVER} alarm:CORRUPT ");
-        let (full, damaged) = ("memberID:7 alarm:NOSPACE ", "memberID:7 alarm:CORRUPT ");
+        let full = "memberID:7 alarm:NOSPACE ";
+        let damaged = "memberID:7 alarm:CORRUPT ";
         for (alarms, expected) in [
             (&[full][..], Some(false)),
             (&[], Some(false)),

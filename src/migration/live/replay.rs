@@ -175,7 +175,9 @@ fn change(event: &Event) -> RequestOp {
     let kv = event.kv.clone().unwrap_or_default();
     let request = match event.r#type() {
         EventType::Put => {
-            let (key, value, lease) = (kv.key, kv.value, kv.lease);
+            let key = kv.key;
+            let value = kv.value;
+            let lease = kv.lease;
             Inner::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
         }
         EventType::Delete => Inner::RequestDeleteRange(DeleteRangeRequest {

@@ -124,7 +124,8 @@ impl<'a> V2Reader<'a> {
     }
 
     async fn read(&mut self, api: &V2Api<'_>) -> Result<V2Content, BackupError> {
-        let (users, roles) = (api.json("/v2/auth/users").await?, api.json("/v2/auth/roles").await?);
+        let users = api.json("/v2/auth/users").await?;
+        let roles = api.json("/v2/auth/roles").await?;
         let roles = roles["roles"].as_array().into_iter().flatten();
         let auth = V2Auth {
             users: users["users"].as_array().map_or(0, Vec::len),
@@ -164,7 +165,8 @@ impl<'a> V2Reader<'a> {
             let node = node.map_err(|error| failed(&target, &error.to_string()))?;
             self.hidden.extend(hidden_prefixes(&node.key));
             // An event after `index` happened during the search, so all past v2 events were seen.
-            (self.searched, self.is_used) = (node.modified_index.clamp(next, index), true);
+            self.searched = node.modified_index.clamp(next, index);
+            self.is_used = true;
         }
         Ok(())
     }
@@ -204,7 +206,8 @@ async fn list(
 
 /// The prefixes of a path that end in a hidden name: `/a/_b` and `/a/_b/_c` for `/a/_b/_c/d`.
 fn hidden_prefixes(path: &str) -> Vec<String> {
-    let (mut prefix, mut hidden) = (String::new(), Vec::new());
+    let mut prefix = String::new();
+    let mut hidden = Vec::new();
     for name in path.split('/').filter(|name| !name.is_empty()) {
         prefix.extend(["/", name]);
         if name.starts_with('_') {

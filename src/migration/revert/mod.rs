@@ -63,7 +63,8 @@ fn write(
     let identity = Identity::from_text(&store.identity)?;
     let mut copy = StoreCopy::open(store, keys, &staging.scratch())?;
     copy.apply_committed(identity.member, stop)?;
-    let (configuration, base) = (copy.configuration()?, copy.position()?);
+    let configuration = copy.configuration()?;
+    let base = copy.position()?;
     check_members(identity, &configuration, &copy.reader)?;
     let bytes = write_database(&copy.reader, base, &staging.snap(), stop)?;
     go_files::write_snapshot(&staging.snap(), base, &configuration, &copy.reader.members())?;
@@ -79,7 +80,8 @@ fn write(
     }
     wal.finish(copy.vote)?;
 
-    let (Identity { member, cluster }, Position { term, index }) = (identity, base);
+    let Identity { member, cluster } = identity;
+    let Position { term, index } = base;
     let mut report = vec![format!(
         "reverted member {member} of cluster {cluster}: revision {revision} at entry {index} of \
          term {term}, in a database of {}",
@@ -131,7 +133,8 @@ fn write_database(
     // Pinning the state waits only for a running compaction, and none runs here.
     let guard = reader.keep().now_or_never().ok_or(BackupError::Interrupted)?;
     let export = Export::of_go_member(guard, base.index, is_wanted)?;
-    let (bytes, path) = (export.bytes(), folder.join("db"));
+    let bytes = export.bytes();
+    let path = folder.join("db");
     require_space(folder, bytes)?;
     let failed = BackupError::io("write", &path);
     let mut file = BufWriter::with_capacity(1 << 20, File::create(&path).map_err(failed)?);

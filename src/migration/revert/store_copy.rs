@@ -44,7 +44,8 @@ impl StoreCopy {
         let log_bytes = segments(&store.wal)?.into_iter().map(|it| size(&it));
         let bytes = size(&store.state)? + log_bytes.sum::<Result<u64, _>>()?;
         require_space(files::parent(folder), bytes)?;
-        let (state, wal) = (folder.join("state"), folder.join("wal"));
+        let state = folder.join("state");
+        let wal = folder.join("wal");
         copy_folder(&store.state, &state)?;
         copy_log(&store.wal, &wal)?;
         let options = engine::Options { cipher: cipher.clone(), ..engine::Options::default() };
@@ -129,7 +130,8 @@ impl StoreCopy {
 pub(super) fn require_space(folder: &Path, bytes: u64) -> Result<(), RevertError> {
     let space = Space::new(&folder.join("state"), folder);
     space.refresh();
-    let (free, needed) = (space.free(), bytes.saturating_add(RESERVE));
+    let free = space.free();
+    let needed = bytes.saturating_add(RESERVE);
     if free < needed {
         return Err(RevertError::NoSpace { folder: folder.to_path_buf(), free, needed });
     }

@@ -17,7 +17,9 @@ fn a_response_is_cached_per_token_until_its_range_is_written() {
     let one = KeyRange::Single("b".into());
     let span = KeyRange::prefix("b".into());
     let rest = KeyRange::From("a".into());
-    let (first, second, third) = (cache_key("x", "1"), cache_key("x", "2"), cache_key("x", "3"));
+    let first = cache_key("x", "1");
+    let second = cache_key("x", "2");
+    let third = cache_key("x", "3");
     for (cache_key, range) in [(&first, &one), (&second, &span), (&third, &rest)] {
         miss(&cache, cache_key, range).complete(&"value".into());
         assert_eq!(cache.fresh(cache_key), Some("value".into()));
@@ -36,7 +38,8 @@ fn a_response_is_cached_per_token_until_its_range_is_written() {
 #[test]
 fn a_response_from_before_a_write_reaches_only_earlier_waiters() {
     let cache = Cache::new(&Registry::new());
-    let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
+    let cache_key = cache_key("x", "1");
+    let range = KeyRange::Single("a".into());
     let fetch = miss(&cache, &cache_key, &range);
     let Lookup::Wait(early) = cache.look_up(&cache_key, range.clone()) else {
         panic!("no fetch is in flight")
@@ -55,7 +58,8 @@ fn a_response_from_before_a_write_reaches_only_earlier_waiters() {
 #[test]
 fn waiters_share_the_stale_response_while_no_member_responds() {
     let cache = Cache::new(&Registry::new());
-    let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
+    let cache_key = cache_key("x", "1");
+    let range = KeyRange::Single("a".into());
     let fetch = miss(&cache, &cache_key, &range);
     let Lookup::Wait(receiver) = cache.look_up(&cache_key, range.clone()) else {
         panic!("no fetch is in flight")
@@ -69,7 +73,8 @@ fn waiters_share_the_stale_response_while_no_member_responds() {
 #[test]
 fn a_stale_response_is_dropped_after_a_refusal_or_an_oversized_one() {
     let cache = Cache::new(&Registry::new());
-    let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
+    let cache_key = cache_key("x", "1");
+    let range = KeyRange::Single("a".into());
     let large = Bytes::from(vec![0; MAX_RESPONSE_BYTES + 1]);
     for is_refused in [true, false] {
         miss(&cache, &cache_key, &range).complete(&"old".into());
@@ -106,7 +111,8 @@ fn the_oldest_entry_is_evicted_first() {
 #[test]
 fn only_small_reused_single_key_responses_are_refreshed() {
     let cache = Cache::new(&Registry::new());
-    let (one, span) = (KeyRange::Single("a".into()), KeyRange::prefix("a".into()));
+    let one = KeyRange::Single("a".into());
+    let span = KeyRange::prefix("a".into());
     let copy = [
         ("used", &one, 1),
         ("unused", &one, 1),
@@ -128,7 +134,8 @@ fn only_small_reused_single_key_responses_are_refreshed() {
 #[test]
 fn a_refresh_from_before_a_write_is_dropped() {
     let cache = Cache::new(&Registry::new());
-    let (cache_key, range) = (cache_key("x", "1"), KeyRange::Single("a".into()));
+    let cache_key = cache_key("x", "1");
+    let range = KeyRange::Single("a".into());
     miss(&cache, &cache_key, &range).complete(&"old".into());
     assert!(cache.fresh(&cache_key).is_some());
     let due = cache.take_due(Duration::ZERO);

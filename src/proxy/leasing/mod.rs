@@ -52,7 +52,8 @@ impl Leasing {
         prefix: Bytes,
         max_response_bytes: usize,
     ) -> Arc<Self> {
-        let (upstream, owned_keys) = (Arc::clone(upstream), Mutex::default());
+        let upstream = Arc::clone(upstream);
+        let owned_keys = Mutex::default();
         Arc::new(Self { upstream, namespace, prefix, max_response_bytes, owned_keys })
     }
 

@@ -94,13 +94,14 @@ impl Leasing {
 
     /// Releases keys that other clients revoke, and forgets those whose leasing keys are deleted.
     async fn watch_revocations(&self, lease: i64, next: i64) -> Result<(), Status> {
-        let (mut key, mut range_end) =
-            (self.leasing_key(b""), prefix_end(&self.prefix).unwrap_or_default());
+        let mut key = self.leasing_key(b"");
+        let mut range_end = prefix_end(&self.prefix).unwrap_or_default();
         self.namespace.span(&mut key, &mut range_end);
         let (responses, _guard) = changes(&self.upstream, key, range_end, next);
         let mut batches = responses.ready_chunks(MAX_IN_FLIGHT);
         while let Some(batch) = batches.next().await {
-            let (mut events, mut revoked) = (Vec::new(), Vec::new());
+            let mut events = Vec::new();
+            let mut revoked = Vec::new();
             for response in batch {
                 events.append(&mut response?.events);
             }

@@ -37,7 +37,8 @@ impl Leasing {
     ) -> Result<(Option<ResponseHeader>, Option<Response>), Status> {
         let mut pause = MIN_BACKOFF;
         loop {
-            let (mut writes, mut compare) = (Vec::new(), Vec::new());
+            let mut writes = Vec::new();
+            let mut compare = Vec::new();
             for range in touched {
                 if let KeyRange::Single(key) = range {
                     let own = self.begin_write(key);
@@ -56,7 +57,8 @@ impl Leasing {
                 let range = RangeRequest { key, range_end, ..RangeRequest::default() };
                 operation(Request::RequestRange(range))
             });
-            let (success, failure) = (vec![operation(request.clone())], leasing_keys.collect());
+            let success = vec![operation(request.clone())];
+            let failure = leasing_keys.collect();
             let received = self.txn(&TxnRequest { compare, success, failure }, metadata).await?;
             writes.into_iter().for_each(OwnedWrite::end);
             if received.succeeded {

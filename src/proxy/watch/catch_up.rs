@@ -56,8 +56,10 @@ pub(super) fn watch_from(
     spec: &WatchSpec,
     next: i64,
 ) -> (impl Stream<Item = Result<WatchResponse, Status>> + Send + use<>, AbortOnDrop) {
-    let (upstream, slots) = (Arc::clone(upstream), Arc::clone(slots));
-    let (caller, spec) = (caller.clone(), spec.clone());
+    let upstream = Arc::clone(upstream);
+    let slots = Arc::clone(slots);
+    let caller = caller.clone();
+    let spec = spec.clone();
     let catch_up = CatchUp { upstream, slots, caller, spec, next, slot: None };
     let received = unfold(Some(catch_up), |catch_up| async {
         let mut catch_up = catch_up?;

@@ -157,7 +157,8 @@ impl ClientStream {
             Err(status) => return Err(status),
         };
         self.shared.hub.update_header(&present);
-        let (key, end) = (&request.key, &request.range_end);
+        let key = &request.key;
+        let end = &request.range_end;
         if !end.is_empty() && end != UNBOUNDED && key >= end {
             self.refuse(EMPTY_RANGE.to_owned());
             return Ok(());
@@ -236,7 +237,8 @@ impl ClientStream {
     /// Gives a watcher a watch of its own at the cluster.
     fn start_catch_up(&mut self, id: i64) {
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
-        let (upstream, slots) = (&self.shared.upstream, &self.shared.hub.catch_ups);
+        let upstream = &self.shared.upstream;
+        let slots = &self.shared.hub.catch_ups;
         let (received, guard) =
             watch_from(upstream, slots, &self.caller, &watcher.spec, watcher.next);
         self.catching_up.push(received.map(move |received| (id, received)).boxed());

@@ -77,7 +77,9 @@ impl Entry {
         let [head, .., end] = &*self.starts else {
             return vec![[self.encoded.clone(), Bytes::new()]];
         };
-        let (header, mut from, mut fragments) = (self.encoded.slice(..*head), *head, Vec::new());
+        let header = self.encoded.slice(..*head);
+        let mut from = *head;
+        let mut fragments = Vec::new();
         for pair in self.starts.windows(2) {
             if let [start, next] = pair
                 && head + next - from > limit

@@ -118,7 +118,8 @@ impl Hub {
                 // can join it even if its first watcher wants a future revision.
                 let since = next.min(present + 1);
                 state.last_group += 1;
-                let (id, total_bytes) = (state.last_group, Arc::clone(&self.total_bytes));
+                let id = state.last_group;
+                let total_bytes = Arc::clone(&self.total_bytes);
                 let group = Group::new(id, spec.clone(), since, total_bytes);
                 let group = Arc::new(group);
                 self.watch(&mut state, &subscriber.caller, &group);

@@ -60,7 +60,8 @@ pub(super) struct PermissionChecker {
 
 impl PermissionChecker {
     pub(super) fn new(upstream: Arc<Upstream>, supervisor: Supervisor) -> Arc<Self> {
-        let (permits, waiting) = (Mutex::default(), Mutex::default());
+        let permits = Mutex::default();
+        let waiting = Mutex::default();
         Arc::new(Self { upstream, supervisor, permits, waiting })
     }
 
@@ -88,7 +89,8 @@ impl PermissionChecker {
         if let Some(check) = waiting.get(&check_key).and_then(WeakShared::upgrade) {
             return check;
         }
-        let (checker, own_key) = (Arc::clone(self), check_key.clone());
+        let checker = Arc::clone(self);
+        let own_key = check_key.clone();
         let permits = self.permits_of(caller);
         let check = async move {
             // Acquiring a permit cannot fail, since the semaphore is never closed.
@@ -127,11 +129,13 @@ impl PermissionChecker {
     /// checks permissions for both branches, but reads nothing.
     async fn send(&self, (caller, key, range_end): &CheckKey) -> Result<Permitted, Status> {
         let key = if key.is_empty() { Bytes::from_static(UNBOUNDED) } else { key.clone() };
-        let (range_end, serializable) = (range_end.clone(), true);
+        let range_end = range_end.clone();
+        let serializable = true;
         let range = RangeRequest { key, range_end, serializable, ..RangeRequest::default() };
         let never = RequestOp { request: Some(Request::RequestRange(range)) };
         let txn = TxnRequest { failure: vec![never], ..TxnRequest::default() };
-        let (client, mut metadata) = (self.upstream.client(), caller.metadata());
+        let client = self.upstream.client();
+        let mut metadata = caller.metadata();
         metadata.insert(USER_HEADER, HeaderValue::from_static("true"));
         let received = send_message(&client, Method::Txn, metadata, &txn.encode_to_vec()).await?;
         // A copy, because the received value would pin a read buffer of the connection.

@@ -46,7 +46,8 @@ impl<T> Slots<T> {
             *over.remove().lock() = None;
         }
         state.next += 1;
-        let (key, content) = ((now + length, state.next), Content::default());
+        let key = (now + length, state.next);
+        let content = Content::default();
         state.taken.insert(key, Arc::clone(&content));
         Some(Slot { slots: Arc::clone(self), key, content })
     }
@@ -77,7 +78,8 @@ mod tests {
 
     #[test]
     fn a_slot_is_free_after_a_release_or_when_the_oldest_time_slice_ends() {
-        let (slots, begun) = (Slots::new(2), Instant::now());
+        let slots = Slots::new(2);
+        let begun = Instant::now();
         let take = |after: Duration, name: char| {
             slots.take(begun + after, TIME_SLICE).inspect(|slot| slot.fill(name))
         };

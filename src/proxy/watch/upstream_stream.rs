@@ -137,7 +137,8 @@ pub(super) fn is_final(status: &Status, caller: &Caller) -> bool {
 
 impl UpstreamStream {
     pub(super) fn new(hub: Weak<Hub>, upstream: Arc<Upstream>, caller: Caller) -> Self {
-        let (watches, unconfirmed) = (HashMap::new(), VecDeque::new());
+        let watches = HashMap::new();
+        let unconfirmed = VecDeque::new();
         let progress = Progress::default();
         Self { hub, upstream, caller, watches, unconfirmed, progress }
     }
@@ -189,7 +190,8 @@ impl UpstreamStream {
             let group = &watch.group;
             stream.create(group.spec.request(*id, group.next_revision()));
             self.unconfirmed.push_back(*id);
-            (watch.requests_before, watch.created_at) = (0, i64::MAX);
+            watch.requests_before = 0;
+            watch.created_at = i64::MAX;
         }
         loop {
             let again = self.progress.again;

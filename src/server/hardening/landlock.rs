@@ -18,7 +18,8 @@ use crate::config::{Config, Tls};
 /// since ABI 1 forbids the renames between directories that the WAL and fjall need.
 pub(super) fn restrict(config: &Config) -> Result<String, String> {
     create_directories(config)?;
-    let (directories, sockets) = (writable(config), socket_directories(config));
+    let directories = writable(config);
+    let sockets = socket_directories(config);
     let everything = AccessFs::from_write(ABI::V3);
     let socket = AccessFs::MakeSock | AccessFs::RemoveFile;
     // Log outputs may be devices, so the Landlock rules must allow writing to those.
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn data_linked_to_another_disk_is_writable() {
-        let (home, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let home = tempfile::tempdir().unwrap();
+        let disk = tempfile::tempdir().unwrap();
         let disk = fs::canonicalize(disk.path()).unwrap();
         for dir in ["member", "wal"] {
             fs::create_dir(disk.join(dir)).unwrap();

@@ -26,7 +26,8 @@ impl Apply<'_> {
     pub(super) fn change_auth(&mut self, op: &Op) -> Result<Response, ApplyError> {
         // Change a copy of the auth store, so that a rejected request leaves it unchanged.
         let mut auth = Auth::clone(&self.tables.auth);
-        let (auth_of, changes) = (&mut auth, &mut *self.changes);
+        let auth_of = &mut auth;
+        let changes = &mut *self.changes;
         let ended = match op {
             Op::AuthEnable(_) => auth_of.enable(changes).map(|()| None)?,
             Op::AuthDisable(_) => auth_of.disable(changes).then_some(TokenEvent::All),

@@ -132,7 +132,8 @@ impl Apply<'_> {
         let root = self.tables.writer.view().root;
         // Charge for all keys first, so that no value is read if their number alone is too large.
         self.early.take((root.count(range) as usize).saturating_mul(size_of::<KeyValue>()))?;
-        let (mut early, mut read) = (Vec::new(), Ok(()));
+        let mut early = Vec::new();
+        let mut read = Ok(());
         root.for_each(range, |_, meta| {
             let kv = self.record(meta).map_err(ReadError::from);
             read = kv.and_then(|kv| self.early.take_kv(kv)).map(|kv| early.push(kv));

@@ -92,7 +92,9 @@ pub(super) fn apply(
     (index, request): (u64, &Request),
     early: &ByteBudget,
 ) -> Result<Outcome, StateError> {
-    let (late, op_path, exceeded) = (Vec::new(), Vec::new(), Vec::new());
+    let late = Vec::new();
+    let op_path = Vec::new();
+    let exceeded = Vec::new();
     let mut apply = Apply { tables, changes, index, request, early, late, op_path, exceeded };
     let mut physical = None;
     let result = match apply.run(&mut physical) {
@@ -100,7 +102,8 @@ pub(super) fn apply(
         Err(Failure::Refused(error)) => Err(error),
         Err(Failure::Fatal(error)) => return Err(error),
     };
-    let (late, exceeded) = (apply.late, apply.exceeded);
+    let late = apply.late;
+    let exceeded = apply.exceeded;
     let revision = tables.writer.end();
     Ok(Outcome { revision, result, physical, late, exceeded })
 }

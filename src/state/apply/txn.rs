@@ -274,7 +274,8 @@ impl Apply<'_> {
                 response => return response,
             }
         }
-        let (root, revision) = (writer.root(), writer.visible());
+        let root = writer.root();
+        let revision = writer.visible();
         self.defer(DeferredPart::Range { request: request.clone(), root, revision });
         Ok(RangeResponse::default())
     }

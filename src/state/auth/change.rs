@@ -209,7 +209,8 @@ fn password(hashed: &str) -> Result<Bytes, ApplyError> {
 }
 
 fn is_range(granted: &Permission) -> bool {
-    let (key, end) = (&granted.key, &granted.range_end);
+    let key = &granted.key;
+    let end = &granted.range_end;
     !key.is_empty() && (end.is_empty() || end == UNBOUNDED || key < end)
 }
 

@@ -116,7 +116,9 @@ mod tests {
     #[test]
     fn every_copy_equals_a_btree_map_while_the_map_grows_and_shrinks() {
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut map, mut model, mut copies) = (NameMap::default(), BTreeMap::new(), Vec::new());
+        let mut map = NameMap::default();
+        let mut model = BTreeMap::new();
+        let mut copies = Vec::new();
         for step in 0..40_000 {
             let name = random.u32(..2_000).to_string();
             if step % 20_000 < 4_000 {
@@ -138,7 +140,8 @@ mod tests {
 
     #[test]
     fn a_change_copies_one_leaf_however_large_the_map_is() {
-        let (mut map, value) = (NameMap::default(), Arc::new(()));
+        let mut map = NameMap::default();
+        let value = Arc::new(());
         (0..5_000).for_each(|number| map.insert(&number.to_string().into(), Arc::clone(&value)));
         let mut copy = map.clone();
         copy.remove("77");

@@ -188,7 +188,8 @@ impl Auth {
     /// Inserts or replaces a user and stages it for storage. Fails if a size limit is exceeded.
     pub(super) fn put_user(&mut self, user: User, changes: &mut Changes) -> Result<(), ApplyError> {
         let name = name(&user.name);
-        let (key, value) = (format!("{USER}{name}"), user.encode_to_vec());
+        let key = format!("{USER}{name}");
+        let value = user.encode_to_vec();
         if name.len() > MAX_NAME_BYTES {
             return Err(ApplyError::NameTooLong);
         }
@@ -201,7 +202,8 @@ impl Auth {
 
     /// Adds or replaces a user, without cached permissions.
     fn insert_user(&mut self, name: &str, user: User) {
-        let (before, name) = (self.users.get(name).cloned(), Arc::<str>::from(name));
+        let before = self.users.get(name).cloned();
+        let name = Arc::<str>::from(name);
         let held = before.as_ref().map_or(&[][..], |entry| &entry.user.roles);
         for role in held.iter().filter(|role| !holds(&user, role)) {
             self.remove_holder(role, &name);
@@ -241,7 +243,8 @@ impl Auth {
     /// Inserts or replaces a role and stages it for storage. Fails if a size limit is exceeded.
     pub(super) fn put_role(&mut self, role: Role, changes: &mut Changes) -> Result<(), ApplyError> {
         let name = name(&role.name);
-        let (key, value) = (format!("{ROLE}{name}"), role.encode_to_vec());
+        let key = format!("{ROLE}{name}");
+        let value = role.encode_to_vec();
         if name.len() > MAX_NAME_BYTES {
             return Err(ApplyError::NameTooLong);
         }

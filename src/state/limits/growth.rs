@@ -48,7 +48,8 @@ pub(in crate::state) fn exceeded(
         let used = root.live_bytes(&quota.range);
         let freed = replaced + deleted.live_bytes(root, &quota.range);
         let needed_bytes = (used + added).saturating_sub(freed);
-        let (quota_bytes, log_only) = (quota.limit.quota_bytes, quota.limit.log_only);
+        let quota_bytes = quota.limit.quota_bytes;
+        let log_only = quota.limit.log_only;
         (needed_bytes > used.max(quota_bytes)).then(|| {
             let prefix = quota.prefix().clone();
             Exceeded { prefix, quota_bytes, needed_bytes, log_only }
@@ -147,7 +148,8 @@ impl Deleted {
 
     /// The live bytes of the deleted keys of `range`.
     fn live_bytes(&self, root: &Root, range: &KeyRange) -> u64 {
-        let (first, last) = (range.start(), End::of(range));
+        let first = range.start();
+        let last = End::of(range);
         let overlapping = self.above(first).iter().take_while(|(start, _)| last.is_above(start));
         let parts = overlapping.map(|(start, end)| match end {
             End::Before(end) => range.clip(start, Some(end)),

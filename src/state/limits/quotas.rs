@@ -51,7 +51,8 @@ impl Quotas {
         self.remove(&prefix);
         let (Ok(position) | Err(position)) = self.position(&prefix);
         let subject = Some(Subject { kind: Some(Kind::Prefix(prefix.clone())) });
-        let (limit, range) = (Limit { subject, ..*limit }, KeyRange::prefix(prefix));
+        let limit = Limit { subject, ..*limit };
+        let range = KeyRange::prefix(prefix);
         self.0.insert(position, Quota { limit, range, outer: None });
         self.link();
     }

@@ -107,10 +107,12 @@ impl Machine {
             "from-checkpoint" = loaded.origin.chain.is_some(),
             "kvstore restored"
         );
-        let (origin, quota) = (loaded.origin, quota::bytes(options.quota));
+        let origin = loaded.origin;
+        let quota = quota::bytes(options.quota);
         let (log_state, tables) =
             loaded.into_tables(&engine, Arc::default(), options.cache_bytes, quota);
-        let (revision, compacted) = (log_state.progress.revision, tables.compactions.scheduled);
+        let revision = log_state.progress.revision;
+        let compacted = tables.compactions.scheduled;
         let shared = Arc::new(Shared {
             published: ArcSwap::from_pointee(snapshot(&tables, &log_state)),
             recent_hashes: RecentHashes::new(log_state.rolling.at(log_state.progress.applied)),
@@ -317,7 +319,8 @@ impl Machine {
     }
 
     fn due_sweep(&self, now: Instant) -> Option<Sweep> {
-        let (compactions, trim) = (self.tables.compactions, self.tables.v2_trim);
+        let compactions = self.tables.compactions;
+        let trim = self.tables.v2_trim;
         if compactions.finished < compactions.scheduled {
             return Some(Sweep::new(Scope::All, compactions.scheduled, now, self.pace));
         }

@@ -133,7 +133,8 @@ impl Metrics {
 
     /// Counts the puts, bytes and other operations of a committed batch.
     pub(super) fn events(&self, batches: &[Arc<RevisionEvents>], op_totals: &OpTotals) {
-        let (mut puts, mut bytes) = (0, 0);
+        let mut puts = 0;
+        let mut bytes = 0;
         for event in batches.iter().flat_map(|batch| &batch.events) {
             if event.r#type != EventType::Delete as i32 {
                 puts += 1;

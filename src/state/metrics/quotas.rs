@@ -50,7 +50,8 @@ impl QuotaMetrics {
     /// Sets the gauges, and removes the series of deleted quotas.
     pub(in crate::state) fn refresh(&self, state: &Published) {
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        let (mut labels, mut current) = (self.labels.lock(), BTreeSet::new());
+        let mut labels = self.labels.lock();
+        let mut current = BTreeSet::new();
         for quota in state.limits.quotas().iter() {
             let label = escape(quota.prefix());
             let prefix = label.as_str();

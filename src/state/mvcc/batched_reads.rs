@@ -103,7 +103,8 @@ pub(in crate::state) fn delete_each(
 }
 
 fn are_near(one: Revision, next: Revision) -> bool {
-    let (main, sub) = (next.main - one.main, next.sub - one.sub);
+    let main = next.main - one.main;
+    let sub = next.sub - one.sub;
     if main == 0 { sub <= MAX_GAP } else { main <= MAX_GAP }
 }
 
@@ -122,7 +123,8 @@ fn scan<W, E: From<StateError>>(
     if run.len() < MIN_SCAN_RUN {
         return Ok(0);
     }
-    let (from, to) = (Bound::Included(first.as_bytes()), Bound::Included(last.as_bytes()));
+    let from = Bound::Included(first.as_bytes());
+    let to = Bound::Included(last.as_bytes());
     let mut pairs = records.engine.scan(Space::Records, from, to);
     let mut next = || pairs.next().transpose().map_err(StateError::from);
     let mut pair = next()?;
@@ -253,7 +255,8 @@ mod tests {
             batch.commit().unwrap();
             freed
         };
-        let (some, all_named) = (named(&stored[100..400]), named(&stored));
+        let some = named(&stored[100..400]);
+        let all_named = named(&stored);
         assert!(some.iter().any(|(_, tombstone)| *tombstone));
         assert_eq!(delete(&some), bytes(&stored[100..400]));
         assert_eq!(delete(&some), 0);

@@ -196,7 +196,8 @@ mod tests {
     #[test]
     fn cached_records_stay_until_removed() {
         let cache = ValueCache::new(1 << 20);
-        let (first, second) = (Revision::new(5, 0), Revision::new(5, 1));
+        let first = Revision::new(5, 0);
+        let second = Revision::new(5, 1);
         cache.insert(first, &record(3));
         cache.insert(second, &record(4));
         assert_eq!(cache.get(first), Some(record(3)));

@@ -168,7 +168,8 @@ impl Sweep {
     /// Queues the records that a bounded part of the key index drops. Returns `false` if the whole
     /// index has been searched before.
     fn search(&mut self, writer: &mut Writer) -> bool {
-        let (mut leaves, mut queued) = (0, 0);
+        let mut leaves = 0;
+        let mut queued = 0;
         while queued < RECORDS {
             if let Some(records) = self.found.next() {
                 queued += records.len();
@@ -178,8 +179,9 @@ impl Sweep {
             } else {
                 let step = writer.sweep(&self.scope.range(), self.at, self.from.take(), 1);
                 self.dropped += step.dropped.len() as u64;
-                (self.found, self.swept, self.from) =
-                    (step.dropped, step.next.is_none(), step.next);
+                self.found = step.dropped;
+                self.swept = step.next.is_none();
+                self.from = step.next;
                 leaves += 1;
             }
         }

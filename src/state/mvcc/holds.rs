@@ -83,7 +83,8 @@ impl Delay {
         if holds.was_read.swap(false, Ordering::Relaxed) {
             self.last_read = now;
         }
-        let (waited, limit) = (now - self.begun, if is_urgent { URGENT_DELAY } else { MAX_DELAY });
+        let waited = now - self.begun;
+        let limit = if is_urgent { URGENT_DELAY } else { MAX_DELAY };
         let is_over = waited >= limit || now - self.last_read >= IDLE_TIMEOUT;
         if is_over {
             tracing::warn!(
@@ -103,8 +104,11 @@ mod tests {
 
     #[test]
     fn a_compaction_waits_for_every_hold_below_it() {
-        let (holds, now) = (Holds::default(), Instant::now());
-        let (first, second, mut delay) = (holds.hold(3), holds.hold(4), Delay::new(5, now));
+        let holds = Holds::default();
+        let now = Instant::now();
+        let first = holds.hold(3);
+        let second = holds.hold(4);
+        let mut delay = Delay::new(5, now);
         first.advance(5);
         assert!(!delay.is_over(&holds, now, false));
         drop(second);
@@ -113,7 +117,8 @@ mod tests {
 
     #[test]
     fn no_reader_delays_a_compaction_for_ever() {
-        let (holds, begun) = (Holds::default(), Instant::now());
+        let holds = Holds::default();
+        let begun = Instant::now();
         let _hold = holds.hold(3);
         let waited = |reads: bool, is_urgent: bool| {
             let mut delay = Delay::new(5, begun);

@@ -109,7 +109,8 @@ pub(in crate::state) fn range_stored(
 ) -> Result<RangeResult, ReadError> {
     let plan = Plan { counts, ..Plan::new(request, budget)? };
     let rev = view.resolve(request.revision)?;
-    let (is_current, by_key) = (rev == view.revision, plan.target == SortTarget::Key);
+    let is_current = rev == view.revision;
+    let by_key = plan.target == SortTarget::Key;
     let mut result = RangeResult::default();
     let response = &mut result.response;
     response.header = header(view.revision);
@@ -232,7 +233,8 @@ impl<'a> Plan<'a> {
         root: &Root,
         response: &mut RangeResponse,
     ) -> Result<EncodedKvs, ReadError> {
-        let (mut encoded, mut left) = (EncodedKvs::default(), self.limit.unwrap_or(usize::MAX));
+        let mut encoded = EncodedKvs::default();
+        let mut left = self.limit.unwrap_or(usize::MAX);
         response.count = self.scan(root, |key, meta| {
             if left == 0 {
                 response.more = true;
@@ -275,7 +277,8 @@ impl<'a> Plan<'a> {
     /// Selects and sorts the keys at the current revision and sets `count` and `more`. Sorting by
     /// value is left to the caller.
     fn choose(&self, root: &Root, response: &mut RangeResponse) -> Result<Vec<Found>, ReadError> {
-        let (mut found, with_keys) = (Vec::new(), self.is_from_index());
+        let mut found = Vec::new();
+        let with_keys = self.is_from_index();
         response.count = self.scan(root, |key, meta| {
             let key = if with_keys { Bytes::copy_from_slice(key) } else { Bytes::new() };
             self.budget.take(KEY_BYTES + key.len())?;
@@ -311,7 +314,8 @@ impl<'a> Plan<'a> {
         root: &Root,
         mut take: impl FnMut(&[u8], KeyMeta) -> Result<(), ReadError>,
     ) -> Result<i64, ReadError> {
-        let (mut seen, mut found) = (0, 0);
+        let mut seen = 0;
+        let mut found = 0;
         let mut stopped = false;
         let mut fits = Ok(());
         let visit = |key: &[u8], meta: KeyMeta| {

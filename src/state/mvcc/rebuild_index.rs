@@ -60,7 +60,8 @@ pub(in crate::state) fn reopen(
     let loaded =
         checkpoint.filter(|(_, chain)| fits(chain.stamp, progress, compactions, complete_from));
     let (index, chain) = loaded.unzip();
-    let (mut index, stamp) = (index.unwrap_or_default(), chain.map(|chain| chain.stamp));
+    let mut index = index.unwrap_or_default();
+    let stamp = chain.map(|chain| chain.stamp);
     let from = Revision::new(stamp.map_or(0, |stamp| stamp.revision + 1), 0).to_bytes();
     let dense_from = compactions.scheduled.max(v2_trim.revision).max(1);
     let kept_from = stamp.map_or(dense_from, |stamp| stamp.revision.max(dense_from));

@@ -81,7 +81,9 @@ impl Run for Tombstones {
 
     fn chunk(&self, positions: Range<u64>) -> Vec<(Bytes, Bytes)> {
         // All pairs share one allocation, since fjall frees them together with its memtable.
-        let (mut buffer, mut lengths, mut record) = (Vec::new(), Vec::new(), Vec::new());
+        let mut buffer = Vec::new();
+        let mut lengths = Vec::new();
+        let mut record = Vec::new();
         self.for_each(positions, |at, key| {
             encode(key, &mut record);
             buffer.extend_from_slice(&at.to_tombstone_bytes());

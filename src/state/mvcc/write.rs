@@ -177,7 +177,9 @@ impl Writer {
             keys.into_iter().for_each(|key| self.delete_key(key));
             return count;
         }
-        let (before, first, mut bytes) = (self.index.root(), self.next(), 0);
+        let before = self.index.root();
+        let first = self.next();
+        let mut bytes = 0;
         before.for_each_length(range, |length, meta| {
             visit(meta);
             bytes += tombstones::weight(length);
@@ -193,7 +195,8 @@ impl Writer {
             keys.into_iter().for_each(|key| self.delete_key(key));
             return;
         }
-        let (before, first) = (self.index.root(), self.next());
+        let before = self.index.root();
+        let first = self.next();
         let count = self.index.delete_keys(&keys, first);
         if count != keys.len() as u64 {
             keys.retain(|key| before.get(key).is_some());
@@ -269,7 +272,8 @@ impl Writer {
             rolling.add(Change::Put(Space::Records), key.as_bytes(), &one.record);
         }
         large.for_each(|deletion| deletion.fold(rolling));
-        (self.folded, self.large_folded) = (self.staged.len(), self.large.len());
+        self.folded = self.staged.len();
+        self.large_folded = self.large.len();
     }
 
     /// Adds all staged MVCC records to the fjall write batch.
@@ -301,7 +305,8 @@ impl Writer {
         for at in replaced {
             self.records.cache.remove(at);
         }
-        (self.folded, self.large_folded) = (0, 0);
+        self.folded = 0;
+        self.large_folded = 0;
         self.large.clear();
         for one in self.staged.drain(..) {
             if !one.tombstone {

@@ -117,8 +117,10 @@ impl Checkpoints {
     /// progress still goes to the old file.
     pub(in crate::state) fn move_to(&mut self, path: PathBuf) {
         self.path = self.path.is_some().then_some(path);
-        (self.newest, self.dropped) = (Newest::NONE, 0);
-        (self.phase, self.status) = (Phase::Unswept, Arc::default());
+        self.newest = Newest::NONE;
+        self.dropped = 0;
+        self.phase = Phase::Unswept;
+        self.status = Arc::default();
     }
 
     /// Starts an index checkpoint if one is due. Only for when no compaction is pending.
@@ -243,25 +245,32 @@ impl Checkpoints {
         is_full: bool,
     ) -> Result<(), StateError> {
         let Some(path) = self.path.clone() else { return Ok(()) };
-        let (revision, unlisted) = (writer.visible(), self.unlisted(writer));
+        let revision = writer.visible();
+        let unlisted = self.unlisted(writer);
         let newest = &mut self.newest;
         let part = match newest.increments.filter(|_| !is_full) {
             Some(count) => {
-                let (number, above) = (count + 1, newest.stamp.revision);
-                (newest.increments, newest.stamp.revision) = (Some(number), revision);
+                let number = count + 1;
+                let above = newest.stamp.revision;
+                newest.increments = Some(number);
+                newest.stamp.revision = revision;
                 newest.outdated += unlisted;
                 Part::Increment(Increment { number, above, revision })
             }
             None => {
                 newest.stamp = Stamp { revision, compacted: compactions.finished };
-                (newest.increments, newest.outdated) = (Some(0), 0);
+                newest.increments = Some(0);
+                newest.outdated = 0;
                 Part::Full(newest.stamp)
             }
         };
-        (newest.records, newest.bytes) = (records(writer) + self.dropped, writer.written());
+        newest.records = records(writer) + self.dropped;
+        newest.bytes = writer.written();
         self.status = Arc::new(Status { is_busy: true.into(), ..Status::default() });
-        let (root, status) = (writer.root(), Arc::clone(&self.status));
-        let (engine, space) = (engine.clone(), self.space.clone());
+        let root = writer.root();
+        let status = Arc::clone(&self.status);
+        let engine = engine.clone();
+        let space = self.space.clone();
         let job = move || {
             let replaced = save(&engine, &root, part, &path, &space)?;
             drop((root, engine));

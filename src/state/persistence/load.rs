@@ -216,7 +216,8 @@ pub(in crate::state) fn members(view: &View) -> Result<Members, StateError> {
 }
 
 pub(in crate::state) fn auth_and_limits(view: &View) -> Result<(Auth, Limits), StateError> {
-    let (mut auth, mut limits) = (Auth::default(), Limits::default());
+    let mut auth = Auth::default();
+    let mut limits = Limits::default();
     for pair in view.scan(Space::Auth, Bound::Unbounded, Bound::Unbounded) {
         let (key, value) = pair?;
         if key.starts_with(limits::KEY_PREFIX) {

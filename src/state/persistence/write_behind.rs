@@ -142,7 +142,8 @@ impl Committer {
         queue: &Receiver<Job>,
         commit_scheduled: &AtomicBool,
     ) -> Result<(), StateError> {
-        let (mut since, mut due) = (Instant::now(), None);
+        let mut since = Instant::now();
+        let mut due = None;
         loop {
             let job = match due {
                 None => queue.recv().map_err(|_| RecvTimeoutError::Disconnected),
@@ -151,7 +152,10 @@ impl Committer {
                 }
             };
             match job {
-                Ok(Job::Commit(staged)) => (since, due) = (staged, Some(staged + COMMIT_DELAY)),
+                Ok(Job::Commit(staged)) => {
+                    since = staged;
+                    due = Some(staged + COMMIT_DELAY);
+                }
                 Ok(Job::Delete(deletion)) => self.delete(deletion)?,
                 Err(RecvTimeoutError::Timeout)
                     if self.records.engine.gathers(Instant::now() - since) =>

@@ -23,7 +23,8 @@ const PREFIX: &[u8] = b"key";
 pub(in crate::state) fn hash_kv(shared: &Shared, requested: i64) -> Result<Hash, ReadError> {
     loop {
         let before = shared.published.load_full();
-        let (current, view) = (before.revision, before.records.engine.view());
+        let current = before.revision;
+        let view = before.records.engine.view();
         // Load the published state after taking the fjall view, so that it reflects every
         // compaction whose deletions the view shows.
         let state = shared.published.load_full();
@@ -41,7 +42,9 @@ pub(in crate::state) fn hash_kv(shared: &Shared, requested: i64) -> Result<Hash,
             }
             return Err(ReadError::Compacted);
         }
-        let (root, compacted, v2_trimmed) = (&state.root, state.compacted, state.v2_trim.revision);
+        let root = &state.root;
+        let compacted = state.compacted;
+        let v2_trimmed = state.v2_trim.revision;
         let deleted = rewritten_keys(&view, root, revision)?;
         let end = first_key(revision.saturating_add(1));
         let mut hasher = Hasher::new(root, compacted, v2_trimmed, revision, deleted);
@@ -74,7 +77,8 @@ fn first_key(revision: i64) -> [u8; REVISION_BYTES] {
 
 /// The keys that `revision` deleted and wrote again. It may have deleted millions of others.
 fn rewritten_keys(view: &View, root: &Root, revision: i64) -> Result<Vec<Bytes>, StateError> {
-    let (from, end) = (first_key(revision), first_key(revision.saturating_add(1)));
+    let from = first_key(revision);
+    let end = first_key(revision.saturating_add(1));
     let mut rewritten = Vec::new();
     for pair in view.scan(Space::Records, Bound::Included(&from), Bound::Excluded(&end)) {
         let (key, value) = pair?;
@@ -92,7 +96,9 @@ pub fn hash_history<E: From<ReadError>, I: Iterator<Item = Result<(Bytes, Bytes)
     requested: i64,
 ) -> Result<Hash, E> {
     let failed = |error: StateError| E::from(ReadError::State(error));
-    let (mut index, mut current, mut deleted) = (Index::new(), 1.max(compacted), Vec::new());
+    let mut index = Index::new();
+    let mut current = 1.max(compacted);
+    let mut deleted = Vec::new();
     for pair in records()? {
         let (key, value) = pair?;
         let main = rebuild_index::replay(&mut index, &key, value.clone()).map_err(failed)?;

@@ -95,7 +95,8 @@ pub type Choose<'a> = dyn FnMut(Candidate<'_>) -> Choice + 'a;
 
 /// Chooses the changes to `range`, and stops between two revisions at `limits`.
 pub(super) fn within(range: &KeyRange, limits: Limits) -> impl FnMut(Candidate<'_>) -> Choice + '_ {
-    let (mut current, mut is_taken) = (None, false);
+    let mut current = None;
+    let mut is_taken = false;
     let mut used = Limits { revisions: 0, bytes: 0, records: 0 };
     move |Candidate { at, key, bytes, .. }: Candidate<'_>| {
         if current.replace(at.main) != Some(at.main) {
@@ -132,7 +133,8 @@ pub(super) fn scan(
         shared.holds.note_read();
     }
     let mut next = to.min(state.revision).saturating_add(1).max(from.main);
-    let (low, high) = (from.to_bytes(), Revision::new(next, 0).to_bytes());
+    let low = from.to_bytes();
+    let high = Revision::new(next, 0).to_bytes();
     let records =
         state.records.engine.scan(Space::Records, Bound::Included(&low), Bound::Excluded(&high));
     let mut changes = Vec::new();
@@ -202,7 +204,8 @@ pub(super) fn decode(scanned: Changes) -> Result<Page, StateError> {
                 open.prev.push(prev);
             }
             None => {
-                let (events, prev) = (vec![event], vec![prev]);
+                let events = vec![event];
+                let prev = vec![prev];
                 revisions.push(RevisionEvents { revision: at.main, events, prev });
             }
         }

@@ -28,11 +28,12 @@ impl Reader {
     ) -> Result<ListResponse, ReadError> {
         let state = self.shared.published.load_full();
         let revision = state.view().resolve(request.revision)?;
-        let (mut page, end) = (Page::new(request), prefix_end(&request.prefix));
+        let mut page = Page::new(request);
+        let end = prefix_end(&request.prefix);
         for permitted in permitted {
             while let Some(from) = &page.from {
-                let (range, mut flow) =
-                    (permitted.clip(from, end.as_ref()), ControlFlow::Continue(()));
+                let range = permitted.clip(from, end.as_ref());
+                let mut flow = ControlFlow::Continue(());
                 let mut visit = |key: &[u8]| {
                     flow = page.add(key);
                     flow
@@ -83,11 +84,13 @@ impl Page {
     /// Adds the entry of a key. Breaks if the walk must continue at `from`.
     fn add(&mut self, key: &[u8]) -> ControlFlow<()> {
         if self.response.entries.len() >= self.limit || self.bytes >= MAX_BYTES {
-            (self.response.more, self.from) = (true, None);
+            self.response.more = true;
+            self.from = None;
             return ControlFlow::Break(());
         }
         let level = self.separator.level_end(key, self.prefix_len);
-        let (name, is_prefix) = (&key[..level.unwrap_or(key.len())], level.is_some());
+        let name = &key[..level.unwrap_or(key.len())];
+        let is_prefix = level.is_some();
         self.bytes += name.len();
         self.response.entries.push(ListEntry { name: Bytes::copy_from_slice(name), is_prefix });
         if is_prefix {

@@ -126,7 +126,8 @@ impl Reader {
             self.read(|state| {
                 // Trimming the v2 API's history changes the counts of the revisions that it covers.
                 let is_final = !(1..state.v2_trim.revision).contains(&request.revision);
-                let (counts, budget) = (is_final.then_some(&*self.counts), ByteBudget::new(limit));
+                let counts = is_final.then_some(&*self.counts);
+                let budget = ByteBudget::new(limit);
                 read::range_stored(state.view(), &state.records, counts, request, &budget)
             })
         })

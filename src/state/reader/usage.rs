@@ -21,8 +21,10 @@ impl Reader {
         is_cancelled: impl Fn() -> bool,
     ) -> Option<UsageResponse> {
         let state = self.shared.published.load_full();
-        let (mut aggregator, end) = (Aggregator::new(request), prefix_end(&request.prefix));
-        let (mut visited, mut cancelled) = (0_u64, false);
+        let mut aggregator = Aggregator::new(request);
+        let end = prefix_end(&request.prefix);
+        let mut visited = 0_u64;
+        let mut cancelled = false;
         for range in permitted {
             state.root.for_each_space(&range.clip(&request.prefix, end.as_ref()), |key, space| {
                 if visited.is_multiple_of(CHECK_INTERVAL) && is_cancelled() {

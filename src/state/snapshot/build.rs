@@ -94,7 +94,8 @@ pub fn load_records<E: From<StateError> + From<StorageError>>(
     compacted: i64,
     bump: i64,
 ) -> Result<LoadedRecords, E> {
-    let (written, revision) = (Cell::new(0), Cell::new(1.max(compacted)));
+    let written = Cell::new(0);
+    let revision = Cell::new(1.max(compacted));
     let checked = records.map(|pair| {
         let (key, value) = pair?;
         let (at, _) = record::read_key(&key)?;
@@ -122,8 +123,10 @@ impl LoadedRecords {
         metadata: &StateMetadata,
         lost_ttl: impl Fn(LeaseId) -> i64,
     ) -> Result<Built, StateError> {
-        let (revision, written) = (self.built.revision, self.written);
-        let (applied, log_id) = (metadata.applied, metadata.log_id.clone());
+        let revision = self.built.revision;
+        let written = self.written;
+        let applied = metadata.applied;
+        let log_id = metadata.log_id.clone();
         let progress = Progress { applied, revision, written, log_id };
         let scheduled = if metadata.bump > 0 { revision } else { metadata.compacted };
         let compactions = Compactions { scheduled, finished: metadata.swept };
@@ -173,8 +176,8 @@ pub(super) fn stage_metadata(
     let mut members = Members::default();
     members.configure(&metadata.removed, &mut changes);
     members.configure(&metadata.members, &mut changes);
-    let (known, state) =
-        ((&*metadata.users, &*metadata.roles), (metadata.auth_enabled, metadata.auth_revision));
+    let known = (&*metadata.users, &*metadata.roles);
+    let state = (metadata.auth_enabled, metadata.auth_revision);
     let taken = Auth::default().import(known, state, &mut changes);
     taken.map_err(|error| StateError::Damaged {
         what: "a user or a role".into(),

@@ -76,9 +76,11 @@ impl Machine {
             let (key, value) = pair?;
             id = xxh3_64_with_seed(&value, xxh3_64_with_seed(&key, id));
         }
-        let (applied, membership) = (self.applied(), self.membership());
+        let applied = self.applied();
+        let membership = self.membership();
         let begins = Mutex::new(vec![Cursor::default()]);
-        let (taken, disk) = (Instant::now(), self.shared.metrics.disk.clone());
+        let taken = Instant::now();
+        let disk = self.shared.metrics.disk.clone();
         let source = RwLock::new(Source::View(view));
         let records = Arc::downgrade(&self.tables.records);
         let free_disk_bytes = self.intake().map_or(0, |intake| intake.engine.space.free());
@@ -144,7 +146,8 @@ impl Image {
                 return Ok(Some(chunk));
             }
             let Some(next) = next else { return Ok(None) };
-            (at, cursor) = (at + 1, next);
+            at += 1;
+            cursor = next;
         }
     }
 }

@@ -163,7 +163,8 @@ impl Chunk {
         if expected != got {
             return Err(ChunkError::Checksum { expected, got });
         }
-        let (image, number) = (u64::from_le_bytes(*image), u64::from_le_bytes(*number));
+        let image = u64::from_le_bytes(*image);
+        let number = u64::from_le_bytes(*number);
         bytes.advance(HEADER_BYTES);
         let body = match kind {
             PAIRS => Body::Pairs(bytes),

@@ -151,7 +151,8 @@ impl History<'_> {
     /// Reads the next chunk of records. No fjall snapshot is held afterwards, because the consumer
     /// may be slow.
     fn read(&mut self) -> Result<(), StateError> {
-        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
         for pair in self.guard.scan(self.last.as_deref(), self.revision) {
             let (key, value) = pair?;
             bytes += key.len() + value.len();

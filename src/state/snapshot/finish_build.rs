@@ -33,7 +33,8 @@ impl Machine {
         }
         let mut batch = stage_metadata(metadata, changes)?;
         let progress = &mut self.log_state.progress;
-        (progress.applied, progress.log_id) = (metadata.applied, metadata.log_id.clone());
+        progress.applied = metadata.applied;
+        progress.log_id = metadata.log_id.clone();
         progress.store(&mut batch);
         // Restart the rolling hash, because the other members did not apply the entries of the
         // migration.

@@ -37,8 +37,11 @@ impl Machine {
         let (log_state, mut tables) =
             loaded.into_tables(&engine, leases, self.cache_bytes, self.tables.quota);
         tables.waiters = std::mem::take(&mut self.tables.waiters);
-        (self.log_state, self.tables, self.sweep) = (log_state, tables, None);
-        let (records, disk) = (&self.tables.records, &self.shared.metrics.disk);
+        self.log_state = log_state;
+        self.tables = tables;
+        self.sweep = None;
+        let records = &self.tables.records;
+        let disk = &self.shared.metrics.disk;
         self.write_behind = WriteBehind::new(records, disk, self.supervisor.as_ref());
         self.replaced_states.add(std::mem::replace(&mut self.engine, engine));
         self.checkpoints.move_to(checkpoint);

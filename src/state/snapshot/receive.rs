@@ -119,7 +119,8 @@ impl Receiver {
         let wanted = self.wanted;
         let chunk =
             Chunk::decode(chunk).map_err(|cause| ReceiveError::Damaged { wanted, cause })?;
-        let (image, number) = (chunk.image, chunk.number);
+        let image = chunk.image;
+        let number = chunk.number;
         if let Some(expected) = self.image.filter(|expected| *expected != image) {
             return Err(ReceiveError::OtherImage { expected, got: image });
         }
@@ -155,7 +156,9 @@ impl Receiver {
             return Err(ReceiveError::NoSpace { free: self.space.free() });
         }
         let sum = chunk::chain(self.sum, &body);
-        let (mut records, mut others, mut newest) = (Vec::new(), Vec::new(), self.newest.clone());
+        let mut records = Vec::new();
+        let mut others = Vec::new();
+        let mut newest = self.newest.clone();
         for pair in chunk::pairs(body) {
             let (space, key, value) =
                 pair.map_err(|cause| ReceiveError::Damaged { wanted: number, cause })?;
@@ -178,7 +181,8 @@ impl Receiver {
         if !others.is_empty() {
             self.others.push(others);
         }
-        (self.pairs, self.sum) = (self.pairs + pairs, sum);
+        self.pairs += pairs;
+        self.sum = sum;
         // Copy the key, because it is a slice that keeps the whole chunk alive.
         self.newest = newest.map(|(space, key)| (space, Bytes::copy_from_slice(&key)));
         Ok(())
@@ -216,7 +220,8 @@ impl Receiver {
         let synced = Instant::now();
         engine.persist()?;
         let ended = Instant::now();
-        let (took, sync) = (ended - self.begun, ended - synced);
+        let took = ended - self.begun;
+        let sync = ended - synced;
         Ok(Received { loaded, engine, fresh: self.fresh, took, sync })
     }
 }

@@ -46,7 +46,8 @@ impl ReceivedIndex {
     /// records, or if a record is newer than the state.
     pub(super) fn into_state(mut self, engine: &Engine) -> Result<Loaded, StateError> {
         let view = engine.view();
-        let (newest, end) = (self.newest, Progress::load(&view)?.unwrap_or_default().revision);
+        let newest = self.newest;
+        let end = Progress::load(&view)?.unwrap_or_default().revision;
         if newest > end {
             return Err(StateError::Incomplete(format!(
                 "there is a record of revision {newest}, but the newest applied entry led to {end}"

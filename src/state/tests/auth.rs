@@ -86,7 +86,8 @@ fn dump(store: &Store) -> String {
     let users: Vec<_> = auth.users().map(|name| auth.user(name).unwrap().clone()).collect();
     let hashes: Vec<_> = users.iter().map(|user| user.password.clone()).collect();
     let roles: Vec<_> = auth.roles().map(|name| auth.role(name).unwrap().clone()).collect();
-    let (enabled, revision) = (auth.is_enabled(), auth.revision());
+    let enabled = auth.is_enabled();
+    let revision = auth.revision();
     format!("{enabled} {revision} {users:?} {hashes:?} {roles:?} {:?}", store.reader.applied_hash())
 }
 
@@ -133,7 +134,8 @@ fn the_hash_over_everything_sees_each_change_and_not_how_they_were_batched() {
             Entry { payload: Payload::Batch(batch.into()), ..entry(index, vec![]) }
         })
         .collect();
-    let (mut single, mut whole) = (Store::new(), Store::new());
+    let mut single = Store::new();
+    let mut whole = Store::new();
     let mut hashes = vec![single.reader.applied_hash().hash];
     for one in &entries {
         single.machine.apply(vec![one.clone()]).unwrap();

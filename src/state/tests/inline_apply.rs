@@ -80,7 +80,8 @@ fn a_transaction_is_quick_if_what_it_would_do_now_is() {
     let nested = op_txn(then(vec![]));
     let mut span = get("k");
     span.range_end = "l".into();
-    let (reads, deletes) = (op_range(span), op_delete(delete("k", "l")));
+    let reads = op_range(span);
+    let deletes = op_delete(delete("k", "l"));
     for other in [vec![leased], vec![nested], vec![reads], vec![deletes], vec![put_k(); 9]] {
         let txn = TxnRequest { failure: other, ..txn(at(created), vec![put_k()]) };
         assert!(!is_quick(txn), "the other branch is looked at, too");

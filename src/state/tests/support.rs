@@ -101,7 +101,8 @@ impl Store {
     /// Opens a copy of the files, as a process killed at this moment would leave them. fjall must
     /// be idle.
     pub(super) fn killed_copy(&self) -> Self {
-        let (dir, options) = (tempfile::tempdir().unwrap(), Options::default());
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options::default();
         copy_tree(self.dir.path(), dir.path());
         let registry = Registry::new();
         let (machine, reader) = open(&dir.path().join("state"), &options, &registry);

@@ -14,8 +14,10 @@ use crate::state::{CompactionGuard, Image, ReceiveError, Received, Receiver};
 
 /// A text dump of everything that can differ between two states.
 pub(super) fn dump(store: &Store) -> Vec<String> {
-    let (reader, machine) = (&store.reader, &store.machine);
-    let (revision, compacted) = (reader.revision(), reader.compacted());
+    let reader = &store.reader;
+    let machine = &store.machine;
+    let revision = reader.revision();
+    let compacted = reader.compacted();
     let mut seen = vec![
         format!("{revision} {compacted} {:?} {:?}", reader.key_counts(), reader.sizes().in_use),
         format!("{:?} {:?}", machine.applied(), machine.membership()),
@@ -41,7 +43,8 @@ pub(super) const LARGE: usize = 2 << 20;
 pub(super) fn fill(store: &mut Store) {
     store.configure(&[1, 2, 3]);
     for id in [1, 2, 3] {
-        let (name, client_urls) = (format!("m{id}"), vec![format!("http://m{id}:2379")]);
+        let name = format!("m{id}");
+        let client_urls = vec![format!("http://m{id}:2379")];
         let attributes = MemberAttributes { member_id: id, name, client_urls, level: 1 };
         store.run(Op::MemberAttributes(attributes));
     }

@@ -37,7 +37,8 @@ impl Aggregator {
     /// Depth and limit are cut to [`MAX_DEPTH`] and [`MAX_LIMIT`].
     pub fn new(request: &UsageRequest) -> Self {
         let limit = if request.limit == 0 { DEFAULT_LIMIT } else { request.limit };
-        let (depth, limit) = (request.depth.min(MAX_DEPTH) as usize, limit.min(MAX_LIMIT) as usize);
+        let depth = request.depth.min(MAX_DEPTH) as usize;
+        let limit = limit.min(MAX_LIMIT) as usize;
         Self {
             tree: Tree::new(&request.prefix, Separator::new(&request.separator), depth, limit),
             largest: TopKeys::new(limit),
@@ -89,7 +90,8 @@ impl Separator {
 
     /// The position behind the first separator that begins at or after `start`.
     pub(super) fn level_end(&self, key: &[u8], start: usize) -> Option<usize> {
-        let (rest, separator) = (key.get(start..)?, self.0.as_slice());
+        let rest = key.get(start..)?;
+        let separator = self.0.as_slice();
         let found = match separator {
             [only] => rest.iter().position(|byte| byte == only),
             _ => rest.windows(separator.len()).position(|window| window == separator),

@@ -78,7 +78,8 @@ impl Header {
     /// Returns `None` if the page type is unknown.
     pub fn decode(bytes: &[u8; HEADER_BYTES]) -> Option<Self> {
         let mut take = Take(bytes);
-        let (id, flag) = (u64::from_le_bytes(take.array()?), u16::from_le_bytes(take.array()?));
+        let id = u64::from_le_bytes(take.array()?);
+        let flag = u16::from_le_bytes(take.array()?);
         Some(Self {
             id,
             kind: Kind::of_flag(flag)?,
@@ -250,7 +251,8 @@ impl Meta {
             high_water: take.u64().ok_or(short)?,
             transaction: take.u64().ok_or(short)?,
         };
-        let (expected, got) = (take.u64().ok_or(short)?, fnv1a(summed));
+        let expected = take.u64().ok_or(short)?;
+        let got = fnv1a(summed);
         if expected != got {
             return Err(MetaError::Checksum { expected, got });
         }

@@ -58,7 +58,8 @@ fn meta(id: u64) -> Vec<u8> {
 }
 
 fn leaf(id: u64, pairs: &[(u32, Vec<u8>, Vec<u8>)]) -> Vec<u8> {
-    let (mut table, mut data) = (Vec::new(), Vec::new());
+    let mut table = Vec::new();
+    let mut data = Vec::new();
     for (index, (flags, key, value)) in pairs.iter().enumerate() {
         let position = (pairs.len() - index) * ELEMENT_BYTES + data.len();
         let element = LeafElement {
@@ -76,7 +77,8 @@ fn leaf(id: u64, pairs: &[(u32, Vec<u8>, Vec<u8>)]) -> Vec<u8> {
 type Pairs = [(Vec<u8>, Vec<u8>)];
 
 fn branch(id: u64, below: &[(&Pairs, u64)]) -> Vec<u8> {
-    let (mut table, mut data) = (Vec::new(), Vec::new());
+    let mut table = Vec::new();
+    let mut data = Vec::new();
     for (index, (pairs, page)) in below.iter().enumerate() {
         let key = pairs.first().map(|(key, _)| key.clone()).unwrap_or_default();
         let position = (below.len() - index) * ELEMENT_BYTES + data.len();

@@ -197,7 +197,8 @@ impl Tree {
         }
         loop {
             let Some(step) = self.steps.last_mut() else { return Ok(None) };
-            let (index, id) = (step.next, step.id);
+            let index = step.next;
+            let id = step.id;
             step.next += 1;
             if step.page.is_leaf
                 && let Some((flags, key, value)) = step.page.leaf(index)

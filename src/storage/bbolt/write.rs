@@ -137,7 +137,8 @@ impl Element {
     }
 
     fn encode(&self, position: usize) -> [u8; ELEMENT_BYTES] {
-        let (position, key_bytes) = (word(position), word(self.key.len()));
+        let position = word(position);
+        let key_bytes = word(self.key.len());
         let leaf = |flags, value: &Bytes| {
             LeafElement { flags, position, key_bytes, value_bytes: word(value.len()) }.encode()
         };
@@ -246,7 +247,8 @@ where
 {
     /// Writes a bbolt page, and returns the branch element that points to it.
     fn write(&mut self, node: &Node) -> Result<Element, E> {
-        let (id, count) = (self.next, node.elements.len());
+        let id = self.next;
+        let count = node.elements.len();
         let header = Header {
             id,
             kind: node.kind,

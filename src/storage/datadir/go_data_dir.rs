@@ -87,7 +87,8 @@ impl GoDataDir {
     }
 
     fn move_files(&self, number: u64) -> Result<(), StorageError> {
-        let (Layout { member, wal, .. }, kept) = (&self.layout, self.kept(number));
+        let Layout { member, wal, .. } = &self.layout;
+        let kept = self.kept(number);
         let built = Layout::new(&self.root().join(BUILT[0]), None);
         failpoint::hit(Point::Exchange);
         format::write_atomically(&member.join(MARKER), self.marker(number).as_bytes())?;
@@ -112,7 +113,8 @@ impl GoDataDir {
 
     /// Completes the exchange if it is committed, and otherwise undoes it.
     fn recover(&self) -> Result<(), StorageError> {
-        let (member, marker) = (&self.layout.member, self.layout.member.join(MARKER));
+        let member = &self.layout.member;
+        let marker = self.layout.member.join(MARKER);
         if marker.exists() {
             let header = format::read(&self.layout.header())?;
             if header.is_none_or(|header| header.identity().is_none()) {

@@ -67,7 +67,8 @@ pub(super) fn write(layout: &Layout, header: &Header) -> Result<(), StorageError
         format::write(&layout.header(), header)?;
     }
     log_owner::write(layout, header)?;
-    let (outer, copy) = (layout.outer_header(), Header { confirmed: false, ..header.clone() });
+    let outer = layout.outer_header();
+    let copy = Header { confirmed: false, ..header.clone() };
     if holds(&outer, &copy) {
         return Ok(());
     }

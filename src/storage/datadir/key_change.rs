@@ -86,7 +86,8 @@ impl DataDir {
     /// Steps 4 and 5.
     fn finish_key_change(&mut self) -> Result<(), KeyChangeError> {
         let Some(previous) = self.keys.previous.take() else { return Ok(()) };
-        let (states, indexes) = (self.layout.states(), self.layout.indexes());
+        let states = self.layout.states();
+        let indexes = self.layout.indexes();
         self.generations = Generations::open(&states, &indexes, true)?;
         wal::change_key(&self.layout.wal, cipher(&previous), cipher(&self.keys.current))?;
         // An interrupted run may have removed or replaced files without syncing that.

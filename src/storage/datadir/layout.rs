@@ -49,7 +49,8 @@ impl Layout {
 
     /// Refuses a `--wal-dir` at or below the lock, `format` or `CURRENT` file or a state database.
     pub(in crate::storage) fn check_wal_dir(&self) -> Result<(), StorageError> {
-        let (wal, states) = (resolve(&self.wal), self.states());
+        let wal = resolve(&self.wal);
+        let states = self.states();
         let in_states = wal.strip_prefix(resolve(&states)).ok().and_then(|path| path.iter().next());
         let is_number = |name: &&str| name.parse::<u64>().is_ok();
         let generation = in_states.and_then(|name| name.to_str()).filter(is_number);

@@ -35,7 +35,8 @@ impl StoreFiles {
         let header = headers::find(&layout)?.ok_or_else(|| no_member(&layout))?;
         log_owner::check(&layout, header.store)?;
         let identity = header.identity().unwrap_or_default().to_vec();
-        let (state, wal) = (valid_state(&layout.states())?, layout.wal.clone());
+        let state = valid_state(&layout.states())?;
+        let wal = layout.wal.clone();
         Ok(Self { state, wal, identity, layout, keyring: header.keyring, has_copy_under_other_key })
     }
 

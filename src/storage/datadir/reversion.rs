@@ -94,7 +94,8 @@ impl Reversion {
     /// Sets the store aside and moves the Go etcd's files into its place. Completes an interrupted
     /// call, and returns `None` if there was nothing left to do.
     pub fn finish(&self) -> Result<Option<Reverted>, StorageError> {
-        let (layout, staging) = (&self.layout, self.staging());
+        let layout = &self.layout;
+        let staging = self.staging();
         let pending = layout.wal.join(PENDING);
         let read = |name| {
             let path = staging.join(name);
@@ -208,7 +209,8 @@ impl Staging<'_> {
 
     /// Makes the staged files durable, and takes the store out of use.
     pub fn commit(self, report: &str) -> Result<(), StorageError> {
-        let (Reversion { layout, .. }, staging) = (self.reversion, self.reversion.staging());
+        let Reversion { layout, .. } = self.reversion;
+        let staging = self.reversion.staging();
         remove_folder(&self.scratch())?;
         let is_taken = |number: &u64| {
             let folders = [&layout.root, &layout.member, &layout.wal];

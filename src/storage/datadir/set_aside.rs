@@ -30,7 +30,8 @@ pub fn has_used_log(root: &Path, wal_dir: Option<&Path>) -> Result<bool, Storage
 /// `set-aside/<n>` of its own directory. Returns the first of these that was needed. Fails while a
 /// process holds the data directory, and completes an interrupted call.
 pub fn set_aside(root: &Path, wal_dir: Option<&Path>) -> Result<Option<PathBuf>, StorageError> {
-    let (layout, _lock) = (Layout::new(root, wal_dir), lock_if_used(root)?);
+    let layout = Layout::new(root, wal_dir);
+    let _lock = lock_if_used(root)?;
     let number = unused_number(&layout);
     let mut log = Vec::new();
     if !is_within(&layout.wal, &layout.member) {
@@ -143,7 +144,8 @@ mod tests {
     #[test]
     fn a_store_and_its_log_are_set_aside_whole_unless_they_are_in_use() {
         let home = tempfile::tempdir().unwrap();
-        let (root, log) = (home.path().join("data"), home.path().join("log"));
+        let root = home.path().join("data");
+        let log = home.path().join("log");
         assert_eq!(set_aside(&root, Some(&log)).unwrap(), None);
         let mut dir = DataDir::open(&root, Some(&log)).unwrap();
         Wal::open(&log, WalOptions::default()).unwrap().0.close().unwrap();

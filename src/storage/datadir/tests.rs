@@ -34,7 +34,8 @@ fn a_new_directory_is_private_and_remembers_its_member() {
 #[test]
 fn the_data_directory_is_locked_against_a_second_process() {
     let parent = tempfile::tempdir().unwrap();
-    let (root, log) = (parent.path().join("a"), parent.path().join("log"));
+    let root = parent.path().join("a");
+    let log = parent.path().join("log");
     let first = DataDir::open(&root, Some(&log)).unwrap();
     assert!(refusal(&root).contains("is locked by another process"));
     let error = DataDir::open(&parent.path().join("b"), Some(&log)).unwrap_err();
@@ -94,7 +95,8 @@ fn what_the_go_etcd_wrote_after_a_first_start_of_ours_failed_is_refused_and_kept
         ("log/0000000000000000-0000000000000000.wal", true),
     ] {
         let parent = tempfile::tempdir().unwrap();
-        let (root, log) = (parent.path().join("data"), parent.path().join("log"));
+        let root = parent.path().join("data");
+        let log = parent.path().join("log");
         let log = elsewhere.then_some(log.as_path());
         drop(DataDir::open(&root, None).unwrap());
         let file = parent.path().join(path);

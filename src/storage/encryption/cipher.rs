@@ -89,7 +89,8 @@ impl Cipher {
         secret.expand(&[b"id"], hkdf::HKDF_SHA256)?.fill(&mut digest)?;
         let id = u64::from_be_bytes(*digest.first_chunk().ok_or(CipherError::Library)?);
         let names = hmac::Key::from(secret.expand(&[b"names"], hmac::HMAC_SHA256)?);
-        let (encrypting, decrypting) = (Mutex::default(), RwLock::default());
+        let encrypting = Mutex::default();
+        let decrypting = RwLock::default();
         Ok(Self(Arc::new(Inner { secret, id, names, encrypting, decrypting })))
     }
 
@@ -121,7 +122,8 @@ impl Cipher {
     pub fn decrypt(&self, context: &[u8], encrypted: &[u8]) -> Result<Vec<u8>, CipherError> {
         let (salt, rest) = encrypted.split_first_chunk().ok_or(CipherError::Unauthentic)?;
         let (counter, body) = rest.split_first_chunk().ok_or(CipherError::Unauthentic)?;
-        let (key, mut out) = (self.cached(salt)?, body.to_vec());
+        let key = self.cached(salt)?;
+        let mut out = body.to_vec();
         let plain = key.open_in_place(nonce(*counter), Aad::from(context), &mut out);
         let length = plain.map_err(|_| CipherError::Unauthentic)?.len();
         out.truncate(length);

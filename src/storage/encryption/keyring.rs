@@ -134,7 +134,8 @@ impl DataKey {
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
-        let (dir, master_id) = (dir.to_path_buf(), wrapped.master_id.escape_debug().to_string());
+        let dir = dir.to_path_buf();
+        let master_id = wrapped.master_id.escape_debug().to_string();
         let given: Vec<String> = masters.all().map(ToString::to_string).collect();
         Err(match failure {
             Some(error) => {

@@ -52,7 +52,8 @@ impl Bypass {
         let last = records.first()?.0.clone();
         let (first, value) = records.pop()?;
         records.reverse();
-        let (mut opening, mut rest) = (Changes::default(), Changes::default());
+        let mut opening = Changes::default();
+        let mut rest = Changes::default();
         opening.set(Space::Meta, undo_key(&first), Some(last));
         opening.set(Space::Records, first.clone(), Some(value));
         for (space, keys) in changes.spaces() {

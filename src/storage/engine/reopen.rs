@@ -83,7 +83,8 @@ impl Engine {
     /// Whether a full disk is the only error so far, and this database should wait for space. Tools
     /// report the error instead, and a snapshot being received is sent again.
     pub(super) fn can_reopen(&self, database: &Database, error: &StorageError) -> bool {
-        let (before, now) = (database.errors_before, EngineErrors::now());
+        let before = database.errors_before;
+        let now = EngineErrors::now();
         let is_poisoned =
             matches!(error, StorageError::Engine { source: fjall::Error::Poisoned, .. });
         (error.is_no_space() || (is_poisoned && now.no_space > before.no_space))
@@ -109,7 +110,8 @@ impl Engine {
         }
         let mut slot = self.lock_with_space();
         let closing = slot.take().ok_or_else(|| self.closed())?;
-        let (newest, before) = (closing.newest(), closing.errors_before);
+        let newest = closing.newest();
+        let before = closing.errors_before;
         drop(closing);
         // Closing syncs the journal, and a failed sync is fatal.
         if EngineErrors::now().other != before.other {

@@ -56,7 +56,8 @@ pub(super) struct BoundedRun {
 impl BoundedRun {
     /// Number of pairs whose keys are less than `key`.
     fn below(&self, key: &[u8]) -> u64 {
-        let (mut low, mut high) = (0, self.run.count());
+        let mut low = 0;
+        let mut high = self.run.count();
         if *key <= self.first[..] {
             return low;
         }
@@ -211,7 +212,8 @@ impl RunQueue {
             queue.position = 0;
         }
         if queue.runs.0.is_empty() {
-            (queue.queued, queue.written) = (0, 0);
+            queue.queued = 0;
+            queue.written = 0;
         }
     }
 }
@@ -219,7 +221,8 @@ impl RunQueue {
 impl Batch {
     /// Adds the pairs of a run without holding them in memory.
     pub fn put_run(&mut self, run: Arc<dyn Run>) {
-        let (first, last) = (run.key(0), run.key(run.count().saturating_sub(1)));
+        let first = run.key(0);
+        let last = run.key(run.count().saturating_sub(1));
         let run = BoundedRun { run, first, last };
         self.delete(Space::Meta, &undo_key(&run.first));
         self.runs.push(run);

@@ -196,7 +196,8 @@ fn a_bulk_load_is_there_at_once_and_after_reopening() {
 /// fjall recovers memtables from its journal when it opens; the engine must accept writes at once.
 #[test]
 fn a_killed_database_is_whole_and_writable() {
-    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     for round in 0..50_u32 {
         let mut batch = engine.batch();
@@ -242,9 +243,12 @@ fn staged_changes_read_like_committed_ones() {
     type Model = std::collections::BTreeMap<Vec<u8>, Vec<u8>>;
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
-    let (mut rng, mut model, mut views) = (Rng::with_seed(7), Model::new(), Vec::new());
+    let mut rng = Rng::with_seed(7);
+    let mut model = Model::new();
+    let mut views = Vec::new();
     let check = |view: &View, model: &Model, rng: &mut Rng| {
-        let (from, to) = (random_key(rng), random_key(rng));
+        let from = random_key(rng);
+        let to = random_key(rng);
         let range = (Bound::Excluded(&from[..]), Bound::Included(&to[..]));
         let found = view.scan(Space::Auth, range.0, range.1).map(Result::unwrap);
         let found: Vec<_> = found.map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
@@ -327,7 +331,8 @@ fn too_many_staged_bytes_are_committed_at_once() {
     let of_large_records = MAX_STAGED_BYTES + MAX_GATHERED_BYTES;
     for (bytes, limit) in [(2000, MAX_STAGED_BYTES), (1 << 20, of_large_records)] {
         let dir = tempfile::tempdir().unwrap();
-        let (engine, value) = (open(dir.path()), Bytes::from(vec![7; bytes]));
+        let engine = open(dir.path());
+        let value = Bytes::from(vec![7; bytes]);
         let committed = || engine.database().unwrap().space(Space::Records).approximate_len();
         let mut records: usize = 0;
         while committed() == 0 {

@@ -76,13 +76,17 @@ impl View {
                 pairs.retain(|key, _| RangeBounds::<[u8]>::contains(&(from, to), &key[..]));
                 scan.pending = pairs.into_iter().peekable();
             }
-            Err(error) => (scan.stored, scan.failure) = (None, Some(Box::new(error))),
+            Err(error) => {
+                scan.stored = None;
+                scan.failure = Some(Box::new(error));
+            }
         }
         scan
     }
 
     fn scan_as_stored(&self, space: Space, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
-        let (mut stored, mut pending) = (None, btree_map::BTreeMap::new());
+        let mut stored = None;
+        let mut pending = btree_map::BTreeMap::new();
         if let Some((snapshot, database)) = &self.stored
             && !is_empty_range(from, to)
         {

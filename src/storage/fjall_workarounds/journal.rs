@@ -219,7 +219,8 @@ impl Journal {
                         end.disorder = Some((number, end.last.unwrap_or_default()));
                         return Ok(end);
                     }
-                    (end.offset, end.last) = (self.offset, seqno);
+                    end.offset = self.offset;
+                    end.last = seqno;
                     continue;
                 }
                 Ok(false) => return Ok(end),

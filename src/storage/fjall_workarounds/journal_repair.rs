@@ -69,7 +69,8 @@ fn read_cut(dir: &Path) -> Result<Option<Cut>, StorageError> {
 /// stay unallocated.
 fn write_again(path: &Path) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
-    let (mut chunk, mut offset) = (vec![0; STEP], 0);
+    let mut chunk = vec![0; STEP];
+    let mut offset = 0;
     loop {
         let read = match file.read_at(&mut chunk, offset) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,

@@ -124,7 +124,8 @@ pub(crate) fn is_damage(error: &fjall::Error) -> bool {
 
 fn checksum(path: &Path) -> io::Result<u128> {
     let mut file = File::open(path)?;
-    let (mut sum, mut chunk) = (Xxh3::new(), vec![0; 256 << 10]);
+    let mut sum = Xxh3::new();
+    let mut chunk = vec![0; 256 << 10];
     loop {
         match file.read(&mut chunk) {
             Ok(0) => return Ok(sum.digest128()),

@@ -75,7 +75,8 @@ fn wait(
     excused: impl Fn() -> bool,
 ) -> Result<(), StorageError> {
     let behind = || {
-        let (sealed, runs) = (keyspace.sealed_memtable_count(), keyspace.tree.l0_run_count());
+        let sealed = keyspace.sealed_memtable_count();
+        let runs = keyspace.tree.l0_run_count();
         (sealed >= sealed_limit || runs >= RUNS_LIMIT).then_some((sealed, runs))
     };
     if behind().is_none() {

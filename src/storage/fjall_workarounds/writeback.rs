@@ -114,7 +114,8 @@ fn existing_files(folders: &HashMap<i32, PathBuf>) -> Files {
         let large = entries.filter(|entry| entry.metadata().is_ok_and(is_large));
         files.extend(large.filter_map(|entry| {
             let file = OpenOptions::new().write(true).open(entry.path()).ok()?;
-            let (begun, folder) = (written(&file)?, folder.clone());
+            let begun = written(&file)?;
+            let folder = folder.clone();
             let name = CString::new(entry.file_name().into_encoded_bytes()).ok()?;
             Some((name, Growing { folder, file, begun }))
         }));

@@ -108,7 +108,8 @@ const LEAST: u64 = 64 << 10;
 /// interrupts, so the step is halved after each `EINTR`. Otherwise the frequent signals of CPU
 /// profiling could prevent completion.
 fn reserve(size: u64, mut part: impl FnMut(u64, u64) -> Result<(), Errno>) -> Result<(), Errno> {
-    let (mut done, mut step) = (0, size);
+    let mut done = 0;
+    let mut step = size;
     while done < size {
         let bytes = step.min(size - done);
         match part(done, bytes) {
@@ -126,7 +127,8 @@ mod tests {
 
     #[test]
     fn space_is_reserved_however_often_a_signal_breaks_that_off() {
-        let (mut end, mut interrupted) = (0, 0);
+        let mut end = 0;
+        let mut interrupted = 0;
         let part = |from, bytes| {
             if bytes > 1 << 20 || interrupted % 3 == 0 {
                 interrupted += 1;
@@ -145,7 +147,8 @@ mod tests {
     #[test]
     fn a_removed_file_that_has_another_name_keeps_what_it_holds() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, copy) = (dir.path().join("segment"), dir.path().join("copy"));
+        let path = dir.path().join("segment");
+        let copy = dir.path().join("copy");
         let file = RealDisk.create(&path).unwrap();
         file.allocate(8192).unwrap();
         fs::hard_link(&path, &copy).unwrap();

@@ -83,7 +83,9 @@ fn rewrite_frames(
     from: Option<&Cipher>,
     to: Option<&Cipher>,
 ) -> Result<Vec<u8>, WalError> {
-    let (mut window, mut offset, mut out) = (Window::new(segment), BLOCK as u64, Vec::new());
+    let mut window = Window::new(segment);
+    let mut offset = BLOCK as u64;
+    let mut out = Vec::new();
     while let Some(head) = Head::decode(window.bytes(offset, HEAD as u64)?) {
         let Head { kind, index, seq, durable, .. } = head;
         let damaged =
@@ -95,7 +97,8 @@ fn rewrite_frames(
         let failed = |error: CipherError| damaged(format!("entry {index}: {error}"));
         let plain = decrypt(from, (index, id), stored).map_err(failed)?;
         let payload = encrypt(to, (index, id), &plain).map_err(failed)?;
-        let (at, stamp) = ((BLOCK + out.len()) as u64, Stamp { segment: segment.id, seq, durable });
+        let at = (BLOCK + out.len()) as u64;
+        let stamp = Stamp { segment: segment.id, seq, durable };
         frame::encode(&mut out, at, stamp, Content { kind, index, id, payload: &payload });
         offset += head.size();
     }

@@ -78,7 +78,8 @@ impl Content<'_> {
     fn blank_parts(&self, offset: u64) -> usize {
         let Self { id, payload, .. } = self;
         let body = offset + HEAD as u64;
-        let (first, sector) = ((body.next_multiple_of(SECTOR) - body) as usize, SECTOR as usize);
+        let first = (body.next_multiple_of(SECTOR) - body) as usize;
+        let sector = SECTOR as usize;
         let is_blank = |start: &usize| {
             let end = (start + sector).saturating_sub(id.len());
             is_zero(id.get(*start..).unwrap_or_default())
@@ -113,7 +114,8 @@ impl Head {
         if u32_at(head, 0)? != MAGIC || crc32c::crc32c(head.get(..44)?) != u32_at(head, 44)? {
             return None;
         }
-        let (id_len, body_len) = (usize::from(*head.get(5)?), u32_at(head, 8)? as usize);
+        let id_len = usize::from(*head.get(5)?);
+        let body_len = u32_at(head, 8)? as usize;
         if id_len > body_len || body_len > MAX_PAYLOAD + Cipher::OVERHEAD + id_len {
             return None;
         }
@@ -246,7 +248,8 @@ mod tests {
             body[nonzero] = random.u8(..2);
             let (id, payload) = body.split_at(random.usize(..body.len().min(256)));
             let content = Content { kind: Kind::Entry, index: 1, id, payload };
-            let (mut frame, offset) = (Vec::new(), ALIGN * random.u64(..128));
+            let mut frame = Vec::new();
+            let offset = ALIGN * random.u64(..128);
             encode(&mut frame, offset, Stamp { segment: 1, seq: 2, durable: 1 }, content);
             let head = Head::decode(&frame).unwrap();
             assert_eq!(frame.len() as u64, content.size());

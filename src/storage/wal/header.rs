@@ -141,12 +141,14 @@ fn decode_body(mut body: &[u8]) -> Result<Header, TryGetError> {
     let body = &mut body;
     let flags = body.try_get_u32_le()?;
     let has = |bit: u32| flags & bit != 0;
-    let (id, size, first_seq) =
-        (body.try_get_u64_le()?, body.try_get_u64_le()?, body.try_get_u64_le()?);
+    let id = body.try_get_u64_le()?;
+    let size = body.try_get_u64_le()?;
+    let first_seq = body.try_get_u64_le()?;
     let bounds = (body.try_get_u64_le()?, body.try_get_u64_le()?);
     let purged_index = body.try_get_u64_le()?;
     let purged_id = take_bytes(body)?;
-    let (vote, committed) = (take_bytes(body)?, take_bytes(body)?);
+    let vote = take_bytes(body)?;
+    let committed = take_bytes(body)?;
     let purged = has(PURGED).then_some(LogPos { index: purged_index, id: purged_id });
     let extent = Extent { purged, bounds: has(BOUNDS).then_some(bounds) };
     let marks = Marks {

@@ -39,8 +39,8 @@ impl Inspection {
             Ok(None) => return Ok(Self::default()),
             Ok(Some(opened)) => {
                 encrypted::check_keys(&opened, &[cipher.as_ref()])?;
-                let (entries, torn) =
-                    (opened.marks.extent.live(), opened.torn.or(opened.torn_header));
+                let entries = opened.marks.extent.live();
+                let torn = opened.torn.or(opened.torn_header);
                 return Ok(Self { entries, torn, damage: None, map: opened.map, cipher });
             }
             Err(error) => error,

@@ -80,7 +80,8 @@ impl Log {
     /// Splits a range of WAL indexes, clamped to the log, into the part on disk and that in memory.
     pub(crate) fn range(&self, range: &Range<u64>) -> (Range<u64>, Vec<Frame>) {
         let live = self.extent.live();
-        let (start, end) = (range.start.max(live.start), range.end.min(live.end));
+        let start = range.start.max(live.start);
+        let end = range.end.min(live.end);
         let border = self
             .unwritten
             .front()

@@ -199,7 +199,8 @@ impl Wal {
     ) {
         let too_long = |f: &Frame| f.id.len() > MAX_ID || f.payload.len() > MAX_PAYLOAD;
         if let Some(frame) = frames.iter().find(|frame| too_long(frame)) {
-            let (id, payload) = (frame.id.len(), frame.payload.len());
+            let id = frame.id.len();
+            let payload = frame.payload.len();
             return done(invalid(format!(
                 "entry {} is too long: id of {id} bytes, payload of {payload}",
                 frame.index

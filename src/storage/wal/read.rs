@@ -80,7 +80,8 @@ impl Run {
                 .map_err(|error| damaged(format!("entry {index}: {error}")))?;
             if let Cow::Owned(payload) = payload {
                 // The ID is copied, because it alone would keep the encrypted bytes in memory.
-                (frame.id, frame.payload) = (Bytes::copy_from_slice(&frame.id), payload.into());
+                frame.id = Bytes::copy_from_slice(&frame.id);
+                frame.payload = payload.into();
             }
             out.push(frame);
         }

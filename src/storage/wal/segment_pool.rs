@@ -192,7 +192,8 @@ impl SegmentPool {
                 state.ready.push_front(spare);
                 return Err(error);
             }
-            let (path, file) = (spare.path.clone(), Arc::clone(&spare.file));
+            let path = spare.path.clone();
+            let file = Arc::clone(&spare.file);
             return Ok((Arc::new(Segment { id: spare.id, path, size: min, file }), false));
         }
         // Create the WAL segment under the lock, so that segment names become durable in ID order.

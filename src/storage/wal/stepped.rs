@@ -26,7 +26,8 @@ impl Wal {
         options: WalOptions,
     ) -> Result<(Self, Recovered, Stepper), WalError> {
         let (wal, writer, recovered) = Self::assemble(disk, dir, options)?;
-        let (shared, spares) = (Arc::clone(&wal.inner.shared), Arc::clone(&wal.inner.spares));
+        let shared = Arc::clone(&wal.inner.shared);
+        let spares = Arc::clone(&wal.inner.spares);
         Ok((wal, recovered, Stepper { writer, shared, spares, taken: None }))
     }
 

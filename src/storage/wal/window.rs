@@ -38,7 +38,8 @@ impl<'a> Window<'a> {
 
     /// The offset just past the last nonzero byte at or after `from`; `from` if there is none.
     pub(crate) fn used_end(&mut self, from: u64) -> Result<u64, WalError> {
-        let (mut offset, mut used) = (from, from);
+        let mut offset = from;
+        let mut used = from;
         while offset < self.segment.size {
             let chunk = self.bytes(offset, STEP)?;
             if !super::frame::is_zero(chunk) {

@@ -180,7 +180,8 @@ impl Writer {
             match call {
                 Call::Append(frames) => {
                     for entry in frames {
-                        let (index, id) = (entry.index, &entry.id[..]);
+                        let index = entry.index;
+                        let id = &entry.id[..];
                         let stored = encrypt(self.cipher.as_ref(), (index, id), &entry.payload);
                         let payload = match stored.map_err(io::Error::other)? {
                             Cow::Borrowed(_) => entry.payload.clone(),
@@ -283,7 +284,8 @@ impl Writer {
 
     /// Writes the buffer and the payloads that belong into it, in the order of the file.
     fn write_buffer(&self) -> io::Result<()> {
-        let (mut offset, mut from) = (self.offset, 0);
+        let mut offset = self.offset;
+        let mut from = 0;
         for (to, payload) in &self.uncopied {
             for part in [self.buffer.get(from..*to).unwrap_or_default(), payload] {
                 self.active.file.write(part, offset)?;
@@ -367,7 +369,8 @@ impl Writer {
     }
 
     fn request_spares(&mut self) {
-        let (used, size) = (self.offset, self.active.size);
+        let used = self.offset;
+        let size = self.active.size;
         let spares = if self.writes_are_large() { 0 } else { wanted(self.unzeroed, used, size) };
         let wanted = (spares, used >= size / 4 * 3);
         if wanted != self.wanted {

@@ -14,7 +14,8 @@ struct Server {
 
 impl Server {
     fn new(connections: usize) -> Self {
-        let (all, now) = (ClientTime::new(drop), Instant::now());
+        let all = ClientTime::new(drop);
+        let now = Instant::now();
         let shares = (0..connections).map(|_| FairShare::new(all.clone(), now)).collect();
         Self { shares, now, calls: 1 }
     }

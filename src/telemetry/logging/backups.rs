@@ -132,8 +132,13 @@ impl Backups {
     /// The timestamp in a backup name, which sorts chronologically.
     fn stamp(&self, now: Duration) -> String {
         let t = if self.rotation.localtime { local(now) } else { utc(now) };
-        let (year, month, day) = (t.year(), u8::from(t.month()), t.day());
-        let (hour, minute, second, milli) = (t.hour(), t.minute(), t.second(), t.millisecond());
+        let year = t.year();
+        let month = u8::from(t.month());
+        let day = t.day();
+        let hour = t.hour();
+        let minute = t.minute();
+        let second = t.second();
+        let milli = t.millisecond();
         format!("{year:04}-{month:02}-{day:02}T{hour:02}-{minute:02}-{second:02}.{milli:03}")
     }
 }

@@ -100,7 +100,8 @@ pub(super) fn render(
     caller: &str,
     content: &Content,
 ) -> String {
-    let (ts, level) = (timestamp(now), severity.name());
+    let ts = timestamp(now);
+    let level = severity.name();
     let Content { message, logger, fields, stacktrace, .. } = content;
     let mut out = String::with_capacity(128 + message.len() + fields.len());
     let _ = match format {
@@ -138,7 +139,8 @@ pub(super) fn render(
 /// Adds a space after each comma and colon, as zap's console encoder does.
 fn spaced(json: &str) -> String {
     let mut out = String::with_capacity(json.len() + json.len() / 8);
-    let (mut in_text, mut escaped) = (false, false);
+    let mut in_text = false;
+    let mut escaped = false;
     for c in json.chars() {
         out.push(c);
         match c {
@@ -154,8 +156,13 @@ fn spaced(json: &str) -> String {
 /// A timestamp with microseconds and the local UTC offset, or `Z` for UTC.
 fn timestamp(now: Duration) -> String {
     let t = local(now);
-    let (year, month, day) = (t.year(), u8::from(t.month()), t.day());
-    let (hour, minute, second, micro) = (t.hour(), t.minute(), t.second(), t.microsecond());
+    let year = t.year();
+    let month = u8::from(t.month());
+    let day = t.day();
+    let hour = t.hour();
+    let minute = t.minute();
+    let second = t.second();
+    let micro = t.microsecond();
     let mut text =
         format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micro:06}");
     let offset = t.offset();

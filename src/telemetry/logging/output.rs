@@ -115,7 +115,8 @@ fn journal(path: &Path) -> io::Result<Output> {
 }
 
 fn journal_entry(line: &Line, identifier: &str) -> Vec<u8> {
-    let (priority, package) = (line.severity.priority(), line.package.as_str());
+    let priority = line.severity.priority();
+    let package = line.package.as_str();
     let fields =
         format!("PRIORITY={priority}\nPACKAGE={package}\nSYSLOG_IDENTIFIER={identifier}\n");
     journal_message(line.text.trim_end_matches('\n').as_bytes(), &fields)

@@ -102,8 +102,11 @@ impl Queue {
     fn take(&self) -> (VecDeque<Line>, u64, bool) {
         let mut state = self.state.lock();
         self.filled.wait_while(&mut state, |state| state.lines.is_empty() && !state.reopen);
-        let (dropped, reopen) = (state.dropped, state.reopen);
-        (state.bytes, state.dropped, state.reopen) = (0, 0, false);
+        let dropped = state.dropped;
+        let reopen = state.reopen;
+        state.bytes = 0;
+        state.dropped = 0;
+        state.reopen = false;
         (std::mem::take(&mut state.lines), dropped, reopen)
     }
 

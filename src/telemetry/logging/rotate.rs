@@ -83,7 +83,10 @@ impl Rotating {
         while *written < text.len() {
             match self.file.write(&text[*written..]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(bytes) => (*written, self.size) = (*written + bytes, self.size + bytes as u64),
+                Ok(bytes) => {
+                    *written += bytes;
+                    self.size += bytes as u64;
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
@@ -110,7 +113,8 @@ impl Rotating {
         let (file, size) = open(&self.path)?;
         // Logging continues even if the owner or mode cannot be copied.
         let _ = copy_ownership(&file, &self.file);
-        (self.file, self.size) = (file, size);
+        self.file = file;
+        self.size = size;
         self.cleanup.wake();
         Ok(())
     }

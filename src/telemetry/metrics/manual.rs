@@ -29,8 +29,10 @@ fn names(text: &str, mark: char) -> Vec<&str> {
 #[test]
 fn the_manual_lists_every_metric_and_no_other() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (code, manual) = (texts(&root.join("src"), "rs"), texts(&root.join("docs"), "md"));
-    let (declared, explained) = (names(&code, '"'), names(&manual, '`'));
+    let code = texts(&root.join("src"), "rs");
+    let manual = texts(&root.join("docs"), "md");
+    let declared = names(&code, '"');
+    let explained = names(&manual, '`');
     for name in declared.iter().filter(|name| name.starts_with(OWN) && **name != OWN) {
         assert!(explained.contains(name), "{name} needs a row in docs/monitoring.md");
     }

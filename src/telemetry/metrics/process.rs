@@ -78,7 +78,8 @@ fn ticks_per_second() -> f64 {
 fn network_bytes() -> (f64, f64) {
     let table = read("/proc/self/net/netstat");
     let mut lines = table.lines().filter_map(|line| line.strip_prefix("IpExt: "));
-    let (names, values) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let names = lines.next().unwrap_or_default();
+    let values = lines.next().unwrap_or_default();
     let value = |wanted: &str| {
         let mut pairs = names.split(' ').zip(values.split(' '));
         let found = pairs.find(|(name, _)| *name == wanted);

@@ -10,7 +10,8 @@ use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 pub(super) fn render(families: &[MetricFamily]) -> String {
     let mut out = String::new();
     for family in families {
-        let (name, kind) = (family.name(), family.get_field_type());
+        let name = family.name();
+        let kind = family.get_field_type();
         let word = match kind {
             MetricType::COUNTER => "counter",
             MetricType::GAUGE => "gauge",

@@ -18,7 +18,8 @@ fn write(path: &Path, content: impl AsRef<[u8]>) {
 
 fn pair(dir: &Path, name: &str, kind: &'static SignatureAlgorithm) -> Jwt {
     let pair = KeyPair::generate_for(kind).unwrap();
-    let (private, public) = (dir.join(format!("{name}.key")), dir.join(format!("{name}.pub")));
+    let private = dir.join(format!("{name}.key"));
+    let public = dir.join(format!("{name}.pub"));
     write(&private, pair.serialize_pem());
     write(&public, pair.public_key_pem());
     Jwt {

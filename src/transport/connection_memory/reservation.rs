@@ -148,7 +148,8 @@ impl Account {
     /// Reserves `bytes` if that needs no waiting.
     pub fn try_reserve(&self, purpose: Purpose, bytes: usize) -> Result<Reservation, Full> {
         let (allowance, budget) = self.budget(purpose);
-        let (permits, limits) = (permits(purpose, bytes), purpose.limits());
+        let permits = permits(purpose, bytes);
+        let limits = purpose.limits();
         if let Ok(own) = allowance.own.try_acquire_many(permits) {
             return Ok(self.reservation(purpose, own, None));
         }
@@ -168,7 +169,8 @@ impl Account {
     }
 
     async fn wait_for(&self, purpose: Purpose, bytes: usize) -> Reservation {
-        let ((allowance, budget), permits) = (self.budget(purpose), permits(purpose, bytes));
+        let (allowance, budget) = self.budget(purpose);
+        let permits = permits(purpose, bytes);
         let _waiting = Waiting::new(&allowance.waiting);
         let shared = async {
             let shared = acquire(&allowance.shared, permits).await;
@@ -258,7 +260,8 @@ impl Reservation {
     pub fn split(&mut self, bytes: usize) -> Self {
         let shared = bytes.min(self.shared);
         let own = (bytes - shared).min(self.own);
-        (self.own, self.shared) = (self.own - own, self.shared - shared);
+        self.own -= own;
+        self.shared -= shared;
         Self { account: self.account.clone(), own, shared, ..*self }
     }
 
@@ -314,8 +317,9 @@ mod tests {
     #[tokio::test]
     async fn connections_take_turns_and_small_requests_pass() {
         let memory = Memory::default();
-        let (busy, other, mut held) =
-            (memory.account(), memory.account(), exhaust(&memory, Request));
+        let busy = memory.account();
+        let other = memory.account();
+        let mut held = exhaust(&memory, Request);
         let mut first = pin!(busy.reserve(Request, usize::MAX));
         let mut second = pin!(busy.reserve(Request, usize::MAX));
         let mut later = pin!(other.reserve(Request, MIB));
@@ -338,7 +342,8 @@ mod tests {
         whole.shrink(50);
         assert_eq!((whole.bytes(), account.reserved(Request)), (50, MIB + 60));
         drop((whole, part));
-        let ((allowance, budget), limits) = (account.budget(Request), Request.limits());
+        let (allowance, budget) = account.budget(Request);
+        let limits = Request.limits();
         let free = [&allowance.own, &allowance.shared, &budget.free];
         let all = [limits.granted, limits.connection, limits.total];
         assert_eq!(free.map(Semaphore::available_permits), all);
@@ -348,7 +353,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_connection_without_an_admitted_request_is_paused() {
         let memory = Memory::default();
-        let (account, requests) = (memory.account(), exhaust(&memory, Request));
+        let account = memory.account();
+        let requests = exhaust(&memory, Request);
         let mut waiting = pin!(account.reserve(Request, MIB));
         assert!(poll!(&mut waiting).is_pending() && !account.should_pause());
         let _unread = exhaust(&memory, Unread);

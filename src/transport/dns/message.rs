@@ -103,8 +103,11 @@ pub(super) fn response(question: &[u8], bytes: &[u8]) -> Result<Response, DnsErr
         return Err(DnsError::Unrelated);
     }
     let mut reader = Reader { bytes, at: 2 };
-    let (flags, questions, answers) = (reader.word()?, reader.word()?, reader.word()?);
-    let (_authorities, additionals) = (reader.word()?, reader.word()?);
+    let flags = reader.word()?;
+    let questions = reader.word()?;
+    let answers = reader.word()?;
+    let _authorities = reader.word()?;
+    let additionals = reader.word()?;
     // Error responses may omit the question section.
     if flags & IS_RESPONSE == 0 || (questions > 0 && !repeats(question, bytes)) {
         return Err(DnsError::Unrelated);
@@ -206,7 +209,8 @@ impl Reader<'_> {
                     if target >= lowest {
                         return Err(DnsError::Malformed);
                     }
-                    (lowest, self.at) = (target, target);
+                    lowest = target;
+                    self.at = target;
                 }
                 _ => return Err(DnsError::Malformed),
             }

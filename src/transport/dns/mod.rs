@@ -58,7 +58,9 @@ impl Resolver {
     /// queried.
     pub fn read(path: &Path) -> Self {
         let bytes = std::fs::read(path).unwrap_or_default();
-        let (mut resolver, mut servers, mut search) = (Self::default(), Vec::new(), Vec::new());
+        let mut resolver = Self::default();
+        let mut servers = Vec::new();
+        let mut search = Vec::new();
         for line in String::from_utf8_lossy(&bytes).lines() {
             let mut words = line.split_whitespace();
             match words.next() {

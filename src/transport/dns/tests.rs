@@ -47,7 +47,8 @@ fn services(question: &[u8], bytes: &[u8]) -> Result<Vec<String>, DnsError> {
 #[test]
 fn responses_with_compressed_names_are_parsed() {
     let question = message::question(7, NAME).unwrap();
-    let (one, two) = (record(2, 2379, "a"), record(1, 2380, "b"));
+    let one = record(2, 2379, "a");
+    let two = record(1, 2380, "b");
     let bytes = reply(&question, 0x8180, &[(5, b"\x01x\xc0\x0c"), (33, &one), (33, &two)]);
     let expected = ["2 a.example.org:2379", "1 b.example.org:2380"];
     assert_eq!(services(&question, &bytes).unwrap(), expected);
@@ -130,7 +131,8 @@ async fn server(response: fn(&[u8], bool) -> Vec<u8>) -> SocketAddr {
 }
 
 fn long(question: &[u8], whole: bool) -> Vec<u8> {
-    let (far, near) = (record(9, 2379, "far"), record(1, 2379, "near"));
+    let far = record(9, 2379, "far");
+    let near = record(1, 2379, "near");
     if whole {
         reply(question, 0x8180, &[(33, &far), (33, &near)])
     } else {

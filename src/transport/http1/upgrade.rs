@@ -36,7 +36,8 @@ impl Takeover {
     ) where
         F: Future<Output = ()> + Send,
     {
-        let (upgrade, stop) = (hyper::upgrade::on(request), self.stop.clone());
+        let upgrade = hyper::upgrade::on(request);
+        let stop = self.stop.clone();
         *self.next.lock() = Some(Box::pin(async move {
             if let Ok(stream) = upgrade.await {
                 talk(Box::new(TokioIo::new(stream)), stop).await;

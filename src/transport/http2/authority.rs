@@ -111,7 +111,8 @@ impl Heads {
         let mut at = 0;
         loop {
             let skipped = self.skip.min(bytes.len() - at);
-            (self.skip, at) = (self.skip - skipped, at + skipped);
+            self.skip -= skipped;
+            at += skipped;
             let Some((head, length)) = frame(bytes, at) else { return at };
             if head.kind == HEADERS {
                 let rest = bytes.get_mut(at..).unwrap_or_default();
@@ -161,7 +162,8 @@ fn repair(bytes: &mut [u8]) {
         block::repair(bytes.get_mut(first).unwrap_or_default());
         return;
     }
-    let (mut parts, mut end) = (vec![first], HEAD + length);
+    let mut parts = vec![first];
+    let mut end = HEAD + length;
     while let Some((_, length)) = frame(bytes, end) {
         parts.push(end + HEAD..end + HEAD + length);
         end += HEAD + length;
@@ -179,7 +181,8 @@ fn repair(bytes: &mut [u8]) {
 
 /// The range of the field block fragment in a HEADERS frame (RFC 9113, section 6.2).
 fn fields(bytes: &[u8], head: Head, length: usize) -> Option<Range<usize>> {
-    let (mut begin, mut end) = (HEAD, HEAD + length);
+    let mut begin = HEAD;
+    let mut end = HEAD + length;
     if head.flags & PADDED != 0 {
         end = end.checked_sub(usize::from(*bytes.get(begin)?))?;
         begin += 1;

@@ -90,7 +90,8 @@ impl Http2Connection {
             outbox.send(context);
             opened
         });
-        let (protocol, running) = (protocol.await?, FuturesUnordered::new());
+        let protocol = protocol.await?;
+        let running = FuturesUnordered::new();
         let early_resets = EarlyResets::new(limits.max_pending_resets, Instant::now());
         Ok(Self {
             protocol,
@@ -111,8 +112,10 @@ impl Http2Connection {
     /// Resolves when the client fails a keepalive ping. Only the first call's future does; h2 hands
     /// out its ping handle once.
     pub(crate) fn until_dead(&mut self, limits: &Limits) -> impl Future<Output = ()> + use<> {
-        let (pings, last_read) = (self.protocol.ping_pong(), self.last_read.clone());
-        let (interval, timeout) = (limits.keepalive_interval, limits.keepalive_timeout);
+        let pings = self.protocol.ping_pong();
+        let last_read = self.last_read.clone();
+        let interval = limits.keepalive_interval;
+        let timeout = limits.keepalive_timeout;
         async move {
             match pings {
                 Some(pings) => last_read.until_dead(pings, interval, timeout).await,
@@ -205,7 +208,8 @@ impl Http2Connection {
         }));
         let began = Instant::now();
         let is_early = move |sent: Option<()>| sent.is_none() && Instant::now() - began < EARLY;
-        let (revocation, account) = (self.revocation.clone(), self.account.clone());
+        let revocation = self.revocation.clone();
+        let account = self.account.clone();
         let sending = response::send(call, stream, revocation, self.pacer.clone(), account);
         self.running.push(sending.map(is_early).boxed());
     }

@@ -52,7 +52,8 @@ impl Frames {
                 && let Some((head, rest)) = bytes.split_first_chunk()
             {
                 let (head, length) = Head::read(head);
-                (self.skip, bytes) = (length, rest);
+                self.skip = length;
+                bytes = rest;
                 see(head);
                 continue;
             }
@@ -65,7 +66,8 @@ impl Frames {
             }
             if self.have == self.head.len() {
                 let (head, length) = Head::read(&self.head);
-                (self.skip, self.have) = (length, 0);
+                self.skip = length;
+                self.have = 0;
                 see(head);
             }
         }
@@ -101,7 +103,8 @@ mod tests {
         ]
         .concat();
         for chunk in 1..=bytes.len() {
-            let (mut frames, mut seen) = (Frames::after_preface(), Vec::new());
+            let mut frames = Frames::after_preface();
+            let mut seen = Vec::new();
             for part in bytes.chunks(chunk) {
                 frames.read(part, |frame| seen.push(frame));
             }

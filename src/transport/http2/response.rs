@@ -135,7 +135,8 @@ where
         if !data.is_empty() {
             wait_for_capacity(&mut stream, account).await?;
         }
-        let (is_last, length) = (body.is_end_stream(), data.len());
+        let is_last = body.is_end_stream();
+        let length = data.len();
         stream.send_data(data, is_last).ok()?;
         if is_last {
             return Some(());

@@ -81,7 +81,8 @@ impl<S: AsyncWrite + Unpin> Flow<S> {
     }
 
     fn reserve(&mut self, bytes: usize) {
-        let (there, needed) = (self.waiting.len(), self.waiting.len() + bytes);
+        let there = self.waiting.len();
+        let needed = self.waiting.len() + bytes;
         if needed > self.waiting.capacity() {
             let room = if needed <= IDLE_CAPACITY { IDLE_CAPACITY } else { MAX_BUFFERED };
             self.waiting.reserve_exact(room - there);
@@ -92,7 +93,8 @@ impl<S: AsyncWrite + Unpin> Flow<S> {
     fn pass(&mut self, context: &mut Context<'_>, behind: &[u8]) -> Poll<io::Result<usize>> {
         let Self { stream, waiting, sent, .. } = self;
         let left = waiting.get(*sent..).unwrap_or_default();
-        let (all, whole) = ([left, behind].map(IoSlice::new), left.len());
+        let all = [left, behind].map(IoSlice::new);
+        let whole = left.len();
         let count = ready!(Pin::new(stream).poll_write_vectored(context, &all))?;
         self.flushed = false;
         self.sent += count.min(whole);

@@ -90,7 +90,9 @@ impl Inherited {
     /// Fails if a socket is left unclaimed, because its clients would wait for ever.
     pub fn finish(&self) -> Result<(), BindError> {
         let Some(Passed { number, name, socket }) = self.sockets.first() else { return Ok(()) };
-        let (number, name, address) = (*number, name.clone(), socket.address());
+        let number = *number;
+        let name = name.clone();
+        let address = socket.address();
         Err(BindError::Unclaimed { number, name, address })
     }
 }

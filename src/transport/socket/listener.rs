@@ -81,7 +81,8 @@ impl Drop for SocketFile {
 /// Opens the socket of one URL. With port 0 the kernel chooses a port, which [`Bound::url`]
 /// reports.
 pub async fn bind(url: &Url, options: BindOptions) -> Result<Bound, BindError> {
-    let (tls, plain) = (url.scheme.is_tls(), !url.scheme.is_tls());
+    let tls = url.scheme.is_tls();
+    let plain = !url.scheme.is_tls();
     if url.scheme.is_unix() {
         let path = PathBuf::from(&url.authority);
         let listener = bind_unix(&path).await?;
@@ -136,7 +137,8 @@ pub async fn bind_or_take(
 /// Wraps an inherited socket. The result reports the socket's real address, which may be wider than
 /// the URL's.
 fn taken(url: &Url, open: Open) -> Result<Bound, BindError> {
-    let (tls, plain) = (url.scheme.is_tls(), !url.scheme.is_tls());
+    let tls = url.scheme.is_tls();
+    let plain = !url.scheme.is_tls();
     let to_error = |network| {
         let address = url.authority.clone();
         move |source| BindError::Bind { network, address, source }

@@ -141,7 +141,8 @@ impl TrustedCa {
             let seconds = std::time::Duration::from_secs(seconds.max(0).cast_unsigned());
             UnixTime::since_unix_epoch(seconds)
         };
-        let (not_before, not_after) = (moment(self.not_before), moment(self.not_after));
+        let not_before = moment(self.not_before);
+        let not_after = moment(self.not_after);
         if time < not_before {
             return Err(webpki::Error::CertNotValidYet { time, not_before });
         }

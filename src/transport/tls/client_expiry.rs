@@ -79,7 +79,8 @@ impl ClientExpiries {
         let shown = (listener, not_after, serial.to_owned());
         let mut known = self.known.lock();
         let usage = known.entry(shown.clone()).or_insert(Usage { open: 0, at: now });
-        (usage.open, usage.at) = (usage.open + 1, now);
+        usage.open += 1;
+        usage.at = now;
         self.publish(listener, &known);
         drop(known);
         ExpiryGuard { expiries: self.clone(), shown }
@@ -88,7 +89,8 @@ impl ClientExpiries {
     fn leave(&self, shown: &CertificateKey, now: Instant) {
         let mut known = self.known.lock();
         if let Some(usage) = known.get_mut(shown) {
-            (usage.open, usage.at) = (usage.open - 1, now);
+            usage.open -= 1;
+            usage.at = now;
             if usage.open == 0 && known.len() > MAX_REMEMBERED {
                 known.remove(shown);
             }
@@ -149,7 +151,8 @@ mod tests {
 
     #[test]
     fn the_earliest_expiry_is_reported_until_its_client_was_away_for_a_day() {
-        let (expiries, now) = (ClientExpiries::new(&Registry::new()), Instant::now());
+        let expiries = ClientExpiries::new(&Registry::new());
+        let now = Instant::now();
         let shown = |listener: &str| expiries.first.with_label_values(&[listener]).get();
         let left = |listener: &str| expiries.left.with_label_values(&[listener]).get();
         let late = expiries.enter("client", (300, "a"), now);
@@ -181,7 +184,8 @@ mod tests {
 
     #[test]
     fn remembered_certificates_are_bounded() {
-        let (expiries, now) = (ClientExpiries::new(&Registry::new()), Instant::now());
+        let expiries = ClientExpiries::new(&Registry::new());
+        let now = Instant::now();
         for serial in 0..2 * MAX_REMEMBERED {
             drop(expiries.enter("client", (100, &serial.to_string()), now));
         }

@@ -105,7 +105,8 @@ impl Credentials {
         let material = Material::load(&tls, &limits)?;
         let live = publishable(&material, &tls, 1)?;
         announce(&material, &metrics);
-        let (at, unwritten) = (Instant::now(), Vec::new());
+        let at = Instant::now();
+        let unwritten = Vec::new();
         let state = Mutex::new(FileState { at, stamp, material, fault: None, unwritten });
         let live = watch::Sender::new(live);
         let inner = Inner { tls, limits, metrics, recheck, verifies_source, live, state };
@@ -220,7 +221,8 @@ impl Credentials {
         let generation = inner.live.borrow().generation + 1;
         match self.load_checked(generation, &state.unwritten) {
             Ok((material, live)) => {
-                (state.material, state.fault) = (material, None);
+                state.material = material;
+                state.fault = None;
                 self.publish(live);
                 inner.metrics.reloads.with_label_values(&["success"]).inc();
                 tracing::info!(generation, "TLS credentials reloaded");
@@ -314,7 +316,8 @@ fn publishable(material: &Material, tls: &Tls, generation: u64) -> Result<Live, 
     let skip_verify = tls.auto && tls.trusted_ca_file.is_none();
     let client = material.client_config(skip_verify).ok().map(Arc::new);
     let expiries = material.expiries().into();
-    let (revoked, lists) = (material.revoked(), material.lists());
+    let revoked = material.revoked();
+    let lists = material.lists();
     Ok(Live { server, client, revoked, lists, expiries, generation })
 }
 

@@ -126,7 +126,8 @@ impl RevocationList {
 /// x509-parser lacks some algorithms, but accepts SHA-1, as Go does for CRLs. The FIPS build does
 /// not.
 fn is_signature_of(list: &CertificateRevocationList<'_>, ca: &X509Certificate<'_>) -> bool {
-    let (key, signature) = (ca.public_key(), &list.signature_value.data);
+    let key = ca.public_key();
+    let signature = &list.signature_value.data;
     (!FIPS && list.verify_signature(key).is_ok())
         || signed_by(&key.subject_public_key.data, list.tbs_cert_list.as_ref(), signature)
 }
@@ -333,7 +334,8 @@ fn to_pem(der: &[u8]) -> String {
 /// Replaces a file atomically and durably, and creates its directory if necessary.
 fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
     fs::create_dir_all(files::parent(path))?;
-    let (temporary, access) = (path.with_extension("tmp"), Access::Masked(0o666));
+    let temporary = path.with_extension("tmp");
+    let access = Access::Masked(0o666);
     files::replace(&[Replacement { path, temporary, contents, access }], |_| {})
         .map_err(|error| error.source)
 }

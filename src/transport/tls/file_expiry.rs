@@ -53,7 +53,9 @@ impl Expiry {
 
     /// The warning to log at `now`, in Unix seconds, if one is due.
     pub fn warning(&self, now: i64) -> Option<String> {
-        let (kind, file, name) = (self.kind, self.file.display(), &self.name);
+        let kind = self.kind;
+        let file = self.file.display();
+        let name = &self.name;
         let left = self.not_after - now;
         if kind == LISTS {
             let late =
@@ -67,7 +69,8 @@ impl Expiry {
             ));
         }
         if now < self.not_before {
-            let (wait, begin) = (format_span(self.not_before - now), rfc3339(self.not_before));
+            let wait = format_span(self.not_before - now);
+            let begin = rfc3339(self.not_before);
             let now = rfc3339(now);
             return Some(format!(
                 "{kind} {file} ({name}): it becomes valid in {wait}, at {begin}; this machine's clock says \
@@ -97,7 +100,9 @@ pub(crate) fn of_cas(tls: &Tls) -> Result<Vec<Expiry>, TlsError> {
 /// The expiry of the CRLs, given their earliest `nextUpdate`.
 pub(crate) fn of_lists(tls: &Tls, next_update: Option<i64>) -> Option<Expiry> {
     let file = tls.crl_file.as_ref().or(tls.passed_crl_file.as_ref())?.clone();
-    let (kind, name, not_after) = (LISTS, String::new(), next_update?);
+    let kind = LISTS;
+    let name = String::new();
+    let not_after = next_update?;
     Some(Expiry { file, kind, name, not_before: 0, not_after })
 }
 
@@ -108,7 +113,8 @@ mod tests {
     fn ending(life: i64, left: i64) -> (Expiry, i64) {
         let now = 1_800_000_000;
         let not_after = now + left;
-        let (file, name) = (PathBuf::from("/pki/server.crt"), "db1".to_owned());
+        let file = PathBuf::from("/pki/server.crt");
+        let name = "db1".to_owned();
         let not_before = not_after - life - BACKDATED;
         (Expiry { file, kind: "certificate", name, not_before, not_after }, now)
     }

@@ -75,7 +75,8 @@ impl Material {
             None => None,
         };
         let Revocations { serials, next_update, signed, warnings } = crl::load(tls)?;
-        let (rules, provider) = (load_rules(tls, serials)?, provider::choose(limits));
+        let rules = load_rules(tls, serials)?;
+        let provider = provider::choose(limits);
         let leaves = [&pair, &dialling_pair].into_iter().flatten();
         let leaves = leaves.map(|pair| Expiry::of("certificate", &pair.path, &pair.info));
         let ends = leaves.chain(file_expiry::of_cas(tls)?);
@@ -109,7 +110,8 @@ impl Material {
         let rules = Rules { revoked: Arc::new(serials), ..self.rules.clone() };
         let kept = self.expiries.iter().filter(|expiry| expiry.kind != file_expiry::LISTS).cloned();
         let expiries = kept.chain(file_expiry::of_lists(tls, next_update)).collect();
-        let (lists, warnings) = (signed.into(), Vec::new());
+        let lists = signed.into();
+        let warnings = Vec::new();
         Some(Self { rules, lists, expiries, warnings, ..self.clone() })
     }
 
@@ -191,7 +193,8 @@ impl Material {
 
     fn client_verifier(&self, trusted: &Arc<Roots>) -> Arc<ClientVerifier> {
         let chain = Arc::new(self.trusting(Arc::clone(trusted)));
-        let (rules, trusted) = (self.rules.clone(), self.trusted_names.clone());
+        let rules = self.rules.clone();
+        let trusted = self.trusted_names.clone();
         Arc::new(ClientVerifier { chain, rules, trusted })
     }
 
@@ -261,7 +264,8 @@ impl Material {
         let now = unix_time().as_secs().cast_signed();
         self.warnings.extend(self.expiries.iter().filter_map(|expiry| expiry.warning(now)));
         if let Some(pair) = &self.pair {
-            let (path, info) = (pair.path.display(), &pair.info);
+            let path = pair.path.display();
+            let info = &pair.info;
             if info.dns_names.is_empty() && info.ip_addresses.is_empty() {
                 let text = "names no host or address (SAN); clients that verify names refuse it";
                 self.warnings.push(format!("certificate {path}: {text}"));
@@ -334,9 +338,11 @@ fn load_rules(tls: &Tls, revoked: HashSet<Vec<u8>>) -> Result<Rules, TlsError> {
     let named = |list: &[String]| -> Vec<String> {
         list.iter().filter(|name| !name.is_empty()).cloned().collect()
     };
-    let (allowed_cn, allowed_hostname) = (named(&tls.allowed_cn), named(&tls.allowed_hostname));
+    let allowed_cn = named(&tls.allowed_cn);
+    let allowed_hostname = named(&tls.allowed_hostname);
     if !allowed_cn.is_empty() && !allowed_hostname.is_empty() {
-        let (cn, hostname) = (allowed_cn.join(","), allowed_hostname.join(","));
+        let cn = allowed_cn.join(",");
+        let hostname = allowed_hostname.join(",");
         return Err(TlsError::AllowedBoth { cn, hostname });
     }
     Ok(Rules { allowed_cn, allowed_hostname, revoked: Arc::new(revoked) })

@@ -105,7 +105,8 @@ fn extension(bytes: &[u8], kind: [u8; 2]) -> Option<(usize, &[u8])> {
         |at: usize, width: usize| Some(at + width + number(record.get(at..at + width)?));
     // Skip the ClientHello's session id, cipher suites and compression methods.
     let extensions = [1, 2, 1].into_iter().try_fold(RECORD_HEADER + FIXED, skip_vector)?;
-    let (mut at, end) = (extensions + 2, skip_vector(extensions, 2)?);
+    let mut at = extensions + 2;
+    let end = skip_vector(extensions, 2)?;
     while at < end {
         let next = skip_vector(at + 2, 2)?;
         if record.get(at..at + 2)? == kind {
@@ -293,7 +294,9 @@ mod tests {
     fn hello(name: &str) -> Vec<u8> {
         let length = u8::try_from(name.len()).unwrap();
         let fixed = [0; 4 + 2 + 32];
-        let (session, suites, compression) = ([0], [0, 2, 0x13, 1], [1, 0]);
+        let session = [0];
+        let suites = [0, 2, 0x13, 1];
+        let compression = [1, 0];
         let field = [0, length + 9, 0, 0, 0, length + 5, 0, length + 3, 0, 0, length];
         [&fixed[..], &session, &suites, &compression, &field, name.as_bytes()].concat()
     }

@@ -60,7 +60,8 @@ pub(crate) fn unsigned(text: &str) -> Result<u128, NumberError> {
             continue;
         }
         let digit = byte.to_digit(radix).ok_or(NumberError::Syntax)?;
-        (previous_is_digit, has_digit) = (true, true);
+        previous_is_digit = true;
+        has_digit = true;
         match value.checked_mul(radix.into()).and_then(|value| value.checked_add(digit.into())) {
             Some(next) => value = next,
             None => overflow = true,

@@ -49,7 +49,8 @@ fn parse(key: &[u8]) -> Option<(BigUint, BigUint)> {
     let (der::SEQUENCE, numbers, []) = der::read(key)? else { return None };
     let (INTEGER, modulus, rest) = der::read(numbers)? else { return None };
     let (INTEGER, exponent, []) = der::read(rest)? else { return None };
-    let (modulus, exponent) = (BigUint::from_bytes_be(modulus), BigUint::from_bytes_be(exponent));
+    let modulus = BigUint::from_bytes_be(modulus);
+    let exponent = BigUint::from_bytes_be(exponent);
     let is_ours = BITS.contains(&modulus.bits()) && !PROVIDER_BITS.contains(&modulus.bits());
     let is_key = modulus.bit(0)
         && exponent.bit(0)
@@ -60,7 +61,8 @@ fn parse(key: &[u8]) -> Option<(BigUint, BigUint)> {
 /// RSAVP1 (RFC 8017, section 5.2.2); also returns the size of the modulus in bits.
 fn open(key: &[u8], signature: &[u8]) -> Option<(BigUint, usize)> {
     let (modulus, exponent) = parse(key)?;
-    let (bits, number) = (usize::try_from(modulus.bits()).ok()?, BigUint::from_bytes_be(signature));
+    let bits = usize::try_from(modulus.bits()).ok()?;
+    let number = BigUint::from_bytes_be(signature);
     let fits = signature.len() == bits.div_ceil(8) && number < modulus;
     fits.then(|| (number.modpow(&exponent, &modulus), bits))
 }
@@ -86,7 +88,8 @@ fn small_or_pkcs1(
 fn pkcs1(hash: Hash, arc: u8, key: &[u8], message: &[u8], signature: &[u8]) -> Option<()> {
     let (opened, bits) = open(key, signature)?;
     let algorithm = [0x06, 0x09, 0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, arc, 0x05, 0x00];
-    let (mut fields, mut info) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut info = Vec::new();
     der::write(&mut fields, der::SEQUENCE, &algorithm);
     der::write(&mut fields, 0x04, digest(hash, message).as_ref());
     der::write(&mut info, der::SEQUENCE, &fields);
@@ -100,7 +103,8 @@ fn pkcs1(hash: Hash, arc: u8, key: &[u8], message: &[u8], signature: &[u8]) -> O
 fn pss(hash: Hash, key: &[u8], message: &[u8], signature: &[u8]) -> Option<()> {
     const TRAILER: u8 = 0xbc;
     let (opened, bits) = open(key, signature)?;
-    let (length, hash_length) = ((bits - 1).div_ceil(8), hash.output_len());
+    let length = (bits - 1).div_ceil(8);
+    let hash_length = hash.output_len();
     let zeros = length.checked_sub(2 * hash_length + 2)?;
     let digits = opened.to_bytes_be();
     let encoded = [vec![0; length.checked_sub(digits.len())?], digits].concat();

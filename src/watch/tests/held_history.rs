@@ -9,7 +9,8 @@ use crate::watch::limits::MISSED_REVISIONS;
 
 impl Member {
     fn put(&mut self, key: String, bytes: usize) {
-        let (key, value) = (key.into(), vec![7; bytes].into());
+        let key = key.into();
+        let value = vec![7; bytes].into();
         self.apply(Op::Put(PutRequest { key, value, ..PutRequest::default() }));
     }
 
@@ -40,7 +41,8 @@ impl Member {
 #[tokio::test]
 async fn skipped_watchers_outlive_a_compaction_and_get_the_progress_they_requested() {
     let mut member = Member::start(0);
-    let (mut idle, mut affected) = (member.open(&on("x", "", 0)).await, member.watch(0).await);
+    let mut idle = member.open(&on("x", "", 0)).await;
+    let mut affected = member.watch(0).await;
     member.write_to(10);
     member.compact(10);
     idle.request_progress();

@@ -108,7 +108,8 @@ fn ended_at(response: &WatchResponse) -> i64 {
 async fn watchers_lose_nothing_and_hear_nothing_twice_when_the_state_is_taken_over() {
     // Run once with all recent events kept in memory, and once with none.
     for recent_bytes in [1 << 20, 0] {
-        let (mut member, mut other) = (Member::start(recent_bytes), Member::start(1 << 20));
+        let mut member = Member::start(recent_bytes);
+        let mut other = Member::start(1 << 20);
         member.write_to(10);
         other.write_to(100);
         let mut live = member.watch(0).await;
@@ -137,7 +138,8 @@ async fn watchers_lose_nothing_and_hear_nothing_twice_when_the_state_is_taken_ov
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_cancels_watchers_whose_revisions_it_compacted() {
-    let (mut member, mut other) = (Member::start(1 << 20), Member::start(1 << 20));
+    let mut member = Member::start(1 << 20);
+    let mut other = Member::start(1 << 20);
     member.write_to(10);
     other.write_to(100);
     other.compact(50);
@@ -155,7 +157,8 @@ async fn a_snapshot_cancels_watchers_whose_revisions_it_compacted() {
 /// Writes and snapshot installs happen while slow watchers are catching up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn catching_up_goes_on_across_states() {
-    let (mut member, mut other) = (Member::start(0), Member::start(0));
+    let mut member = Member::start(0);
+    let mut other = Member::start(0);
     member.write_to(3_000);
     let mut streams = Vec::new();
     for start in [2, 500, 2_900] {

@@ -81,7 +81,8 @@ async fn a_large_revision_is_cut_into_the_same_fragments_as_in_memory() {
 #[tokio::test]
 async fn each_watcher_gets_its_part_of_a_large_revision_while_another_does_not_read() {
     let bench = large_bench();
-    let (mut unread, mut stream) = (bench.stream(), bench.stream());
+    let mut unread = bench.stream();
+    let mut stream = bench.stream();
     unread.create(&on("a", "c", 3));
     let no_puts = WatchCreateRequest { filters: vec![0], ..on("a", "c", 3) };
     for request in [on("b", "c", 3), on("a00007", "", 3), on("a", "", 3), no_puts] {
@@ -106,8 +107,8 @@ async fn each_watcher_gets_its_part_of_a_large_revision_while_another_does_not_r
 #[tokio::test]
 async fn previous_values_alone_can_make_a_revision_large() {
     let bench = bench(0);
-    let (keys, value): (Vec<_>, _) =
-        ((10..40).map(|n| format!("a{n}")).collect(), "v".repeat(200_000));
+    let keys: Vec<_> = (10..40).map(|n| format!("a{n}")).collect();
+    let value = "v".repeat(200_000);
     for key in &keys {
         bench.store.put(key, &value);
     }
@@ -219,8 +220,8 @@ async fn a_compaction_ends_a_stream_that_has_sent_a_part_of_a_revision() {
 #[tokio::test]
 async fn a_response_whose_previous_values_are_compacted_midway_is_never_completed() {
     let bench = bench(0);
-    let (keys, value): (Vec<_>, _) =
-        ((10..40).map(|n| format!("a{n}")).collect(), "v".repeat(200_000));
+    let keys: Vec<_> = (10..40).map(|n| format!("a{n}")).collect();
+    let value = "v".repeat(200_000);
     bench.store.commit(&keys.iter().map(|key| (&**key, Some(&*value))).collect::<Vec<_>>());
     bench.store.commit(&keys.iter().map(|key| (&**key, None)).collect::<Vec<_>>());
     let request = WatchCreateRequest { prev_kv: true, ..on("a", "b", 3) };

@@ -43,7 +43,8 @@ async fn a_long_replay_lets_others_run_and_loses_nothing() {
     stream.cancel(0);
     stream.create(&on("a", "", last));
     let mut wanted = vec![first; WATCHERS + 1];
-    (wanted[0], wanted[WATCHERS]) = (last + 1, last);
+    wanted[0] = last + 1;
+    wanted[WATCHERS] = last;
     while wanted.iter().any(|revision| *revision <= last) {
         let response = next(&mut stream).await;
         for (_, revision) in events(&response) {
@@ -101,7 +102,8 @@ async fn watchers_of_different_prefixes_that_begin_apart_meet_and_share_the_rest
     let start = |id: i64| 2 + (WATCHERS - 1 - id) * 1_500;
     let mut stream = bench.stream();
     for id in 0..WATCHERS {
-        let (key, range_end) = (format!("{id}/").into(), format!("{id}0").into());
+        let key = format!("{id}/").into();
+        let range_end = format!("{id}0").into();
         stream.create(&WatchCreateRequest { key, range_end, ..on("", "", start(id)) });
     }
     let expected = |id| (start(id)..REVISIONS).filter(move |revision| revision % WATCHERS == id);
@@ -121,7 +123,8 @@ async fn watchers_of_any_range_and_options_get_from_history_what_they_get_from_m
     const WATCHERS: usize = 40;
     let mut results = Vec::new();
     for ring in [1_000, 0] {
-        let (bench, mut rng) = (bench(ring), fastrand::Rng::with_seed(7));
+        let bench = bench(ring);
+        let mut rng = fastrand::Rng::with_seed(7);
         let values = [None, Some("x".to_owned()), Some("y".repeat(300)), Some("z".repeat(90_000))];
         for _ in 0..60 {
             let keys = ["a", "b", "c", "d", "e"].into_iter();
@@ -134,11 +137,13 @@ async fn watchers_of_any_range_and_options_get_from_history_what_they_get_from_m
         for _ in 0..WATCHERS {
             let (key, end) = [("c", ""), ("a", "d"), ("b", "e"), ("c", "\0")][rng.usize(..4)];
             let filters = [vec![], vec![0], vec![1]][rng.usize(..3)].clone();
-            let (prev_kv, fragment) = (rng.bool(), rng.bool());
+            let prev_kv = rng.bool();
+            let fragment = rng.bool();
             let request = on(key, end, rng.i64(2..last));
             stream.create(&WatchCreateRequest { filters, prev_kv, fragment, ..request });
         }
-        let (mut seen, mut ended) = (vec![Vec::new(); WATCHERS], 0);
+        let mut seen = vec![Vec::new(); WATCHERS];
+        let mut ended = 0;
         while ended < WATCHERS {
             let response = next(&mut stream).await;
             let is_last = events(&response).last().is_some_and(|(_, revision)| *revision == last);
@@ -188,7 +193,8 @@ async fn watchers_that_resume_before_a_large_deletion_share_its_second_scan() {
 #[tokio::test]
 async fn many_watchers_get_previous_values_that_exceed_a_round_in_a_few_rounds() {
     const KEYS: usize = 300;
-    let (bench, value) = (bench(0), "v".repeat(20_000));
+    let bench = bench(0);
+    let value = "v".repeat(20_000);
     let keys: Vec<String> = (0..KEYS).map(|number| format!("k{number:03}")).collect();
     bench.store.commit(&keys.iter().map(|key| (&**key, Some(&*value))).collect::<Vec<_>>());
     let mut stream = bench.stream();

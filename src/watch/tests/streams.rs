@@ -103,7 +103,8 @@ async fn what_is_committed_when_a_watcher_is_created_comes_in_one_response() {
 #[tokio::test]
 async fn a_slow_stream_loses_nothing_and_holds_up_nobody() {
     let bench = bench(50);
-    let (mut slow, mut quick) = (bench.stream(), bench.stream());
+    let mut slow = bench.stream();
+    let mut quick = bench.stream();
     slow.create(&on("a", "", 0));
     quick.create(&on("a", "", 0));
     assert!(next(&mut quick).await.created);

@@ -22,8 +22,10 @@ pub(super) async fn assert_unbroken(archive: &Archive, cluster: &Cluster, first:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_agent_takes_over_from_one_that_is_killed_or_paused() {
-    let (cluster, archive) = (single().await, Archive::new());
-    let (client, endpoints) = (cluster.client(0), endpoints(&cluster));
+    let cluster = single().await;
+    let archive = Archive::new();
+    let client = cluster.client(0);
+    let endpoints = endpoints(&cluster);
     let mut first = archive.agent(&endpoints, &["--agent-name=first"]);
     write(&client, "first", 5).await;
     let mut second = archive.launch(&endpoints, &["--agent-name=second"]);
@@ -49,7 +51,8 @@ async fn another_agent_takes_over_from_one_that_is_killed_or_paused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_stops_hands_over_at_once() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let first = archive.agent(&endpoints(&cluster), &[]);
     let mut second = archive.launch(&endpoints(&cluster), &["--takeover-timeout=10m"]);
     second.process.wait_line("a standby", |line| line.starts_with("stands by").then_some(()));
@@ -62,7 +65,8 @@ async fn an_agent_that_stops_hands_over_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_does_not_wait_for_its_killed_predecessor_on_the_same_machine() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let mut killed = archive.agent(&endpoints(&cluster), &[]);
     killed.process.kill();
     drop(killed);
@@ -73,8 +77,10 @@ async fn an_agent_does_not_wait_for_its_killed_predecessor_on_the_same_machine()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_is_killed_at_any_point_leaves_no_gap() {
-    let (cluster, archive) = (single().await, Archive::on_faulty_disk());
-    let (endpoints, mut random) = (endpoints(&cluster), Rng::with_seed(49));
+    let cluster = single().await;
+    let archive = Archive::on_faulty_disk();
+    let endpoints = endpoints(&cluster);
+    let mut random = Rng::with_seed(49);
     // The agents spend their time within writes, and so die there.
     archive.set_rules("sync / slow 20\nrename / slow 20\n");
     drop(archive.agent(&endpoints, &[]));
@@ -111,7 +117,8 @@ fn unfinished_snapshots(archive: &Archive) -> usize {
 async fn only_the_last_moment_is_lost_with_all_machines() {
     let limit =
         std::env::var("ETCD_ARCHIVE_LOSS_LIMIT").map_or(30_000, |text| text.parse().unwrap());
-    let (mut cluster, archive) = (Cluster::start(Plan::of(3)).await, Archive::new());
+    let mut cluster = Cluster::start(Plan::of(3)).await;
+    let archive = Archive::new();
     let mut agent = archive.agent(&endpoints(&cluster), &["--flush-interval=500ms"]);
     let load = Load::start(&cluster, 1);
     let mut stored = 0;
@@ -139,7 +146,8 @@ async fn only_the_last_moment_is_lost_with_all_machines() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_outlasts_its_cluster_and_its_lag_shows_the_outage() {
-    let (mut cluster, archive) = (single().await, Archive::new());
+    let mut cluster = single().await;
+    let archive = Archive::new();
     let mut agent = archive.agent(&endpoints(&cluster), &[]);
     agent.wait_revision(write(&cluster.client(0), "before", 5).await);
     cluster.kill(0);

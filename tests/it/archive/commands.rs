@@ -27,12 +27,14 @@ fn serve(kind: &Kind, file: &Path) -> Server {
 }
 
 async fn exports_are_restored_by(kinds: &[Kind]) {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let mut agent = archive.agent(&endpoints(&cluster), &["--user=root:root-password"]);
     let states = change_everything(&cluster.members[0].client_url(), &archive, &mut agent).await;
     agent.stop();
     for state in &states[1..] {
-        let (revision, name) = (state.history.revision, format!("{}.db", state.history.revision));
+        let revision = state.history.revision;
+        let name = format!("{}.db", state.history.revision);
         let printed = archive.succeeds(&["export", &name, &format!("--to-revision={revision}")]);
         assert_mentions(&printed, &[&format!("Exported revision {revision} as of")]);
         for kind in kinds {
@@ -72,8 +74,10 @@ fn history(archive: &Archive, words: &[&str]) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_history_names_the_revision_that_deleted_a_key_and_what_it_could_not_search() {
-    let (cluster, archive) = (single().await, Archive::new());
-    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    let cluster = single().await;
+    let archive = Archive::new();
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), &[]);
     agent.wait_revision(put(&client, "app/a", "1").await);
     agent.wait_revision(put(&client, "app/\n\u{1b}", "2").await);
     put(&client, "other", "3").await;
@@ -104,7 +108,8 @@ async fn the_history_names_the_revision_that_deleted_a_key_and_what_it_could_not
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_a_history_and_an_export_in_production() {
-    let (mut cluster, archive) = (Cluster::start(Plan::production()).await, Archive::new());
+    let mut cluster = Cluster::start(Plan::production()).await;
+    let archive = Archive::new();
     let recipient = format!("--encrypt-to={}", archive.keygen("archive.key"));
     let mut without_certificate = endpoints(&cluster);
     without_certificate.retain(|flag| !flag.starts_with("--cert") && !flag.starts_with("--key"));

@@ -10,7 +10,8 @@ use super::harness::{Archive, assert_mentions, endpoints, file_name, single, wri
 /// after each.
 async fn three_groups(archive: &Archive, flags: &[&str]) -> [History; 3] {
     let cluster = single().await;
-    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), flags));
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), flags);
     let mut group = async |label| {
         agent.wait_revision(write(&client, label, 3).await);
         History::of(&client).await
@@ -108,9 +109,11 @@ async fn a_missing_object_is_a_gap_that_every_command_shows() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_intact_object_under_another_name_is_noticed() {
-    let (archive, other) = (Archive::new(), Archive::new());
+    let archive = Archive::new();
+    let other = Archive::new();
     let [first, second, _] = three_groups(&archive, &[]).await;
-    let (cluster, swapped) = (single().await, archive.copy());
+    let cluster = single().await;
+    let swapped = archive.copy();
     fs::copy(swapped.segment_of(first.revision), swapped.segment_of(second.revision)).unwrap();
     assert_mentions(&swapped.refuses_restore(&[]), &["damaged"]);
 
@@ -128,7 +131,8 @@ async fn an_intact_object_under_another_name_is_noticed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_earlier_snapshot_stands_in_for_a_damaged_one() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let agent = archive.agent(&endpoints(&cluster), &["--snapshot-interval=1s"]);
     write(&cluster.client(0), "before", 3).await;
     archive.wait_snapshots(2);
@@ -145,7 +149,8 @@ async fn an_earlier_snapshot_stands_in_for_a_damaged_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_format_is_neither_read_nor_written() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     assert_mentions(&archive.fails(&["list"]), &["is not an archive"]);
     archive.agent(&endpoints(&cluster), &[]).stop();
     assert_eq!(fs::read_to_string(archive.root.join("format")).unwrap(), "etcd archive 2\n");

@@ -14,8 +14,10 @@ use crate::support::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_failing_slow_or_unmounted_disk_costs_no_revision_while_compactions_go_on() {
-    let (cluster, archive) = (single().await, Archive::on_faulty_disk());
-    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    let cluster = single().await;
+    let archive = Archive::on_faulty_disk();
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), &[]);
     let mut during = Vec::new();
     for rules in ["write / 28", "sync / 5", "rename / 5"] {
         archive.set_rules(rules);
@@ -37,7 +39,8 @@ async fn a_full_failing_slow_or_unmounted_disk_costs_no_revision_while_compactio
     archive.set_rules("");
 
     // Without this file the directory is a mount point whose disk is gone.
-    let (format, elsewhere) = (archive.root.join("format"), archive.file("elsewhere"));
+    let format = archive.root.join("format");
+    let elsewhere = archive.file("elsewhere");
     fs::rename(&format, &elsewhere).unwrap();
     let last = write(&client, "unmounted", 10).await;
     agent.wait_store_failure();
@@ -54,7 +57,8 @@ async fn a_full_failing_slow_or_unmounted_disk_costs_no_revision_while_compactio
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_spool_holds_up_no_write_and_hides_no_gap() {
-    let (cluster, archive) = (single().await, Archive::on_faulty_disk());
+    let cluster = single().await;
+    let archive = Archive::on_faulty_disk();
     let client = cluster.client(0);
     let mut agent = archive.agent(&endpoints(&cluster), &["--max-spool-bytes=1048576"]);
     agent.wait_revision(write(&client, "before", 3).await);
@@ -85,11 +89,14 @@ async fn a_full_spool_holds_up_no_write_and_hides_no_gap() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_the_agent_reports_as_stored_survives_a_power_cut() {
-    let (cluster, mut archive) = (single().await, Archive::on_faulty_disk());
+    let cluster = single().await;
+    let mut archive = Archive::on_faulty_disk();
     fs::create_dir(&archive.root).unwrap();
-    let (mut disk, trace) = (Disk::settled(&archive.root), archive.file("trace"));
+    let mut disk = Disk::settled(&archive.root);
+    let trace = archive.file("trace");
     archive.set("SHIM_TRACE", trace.to_str().unwrap());
-    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), &[]);
     agent.wait_revision(write(&client, "stored", 10).await);
     let stored = History::of(&client).await;
     write(&client, "under way", 10).await;
@@ -104,7 +111,8 @@ async fn what_the_agent_reports_as_stored_survives_a_power_cut() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_its_owner_can_read_an_archive() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     archive.agent(&endpoints(&cluster), &[]).stop();
     for (path, _) in walk(&archive.root) {
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o077, 0, "{path:?}");
@@ -114,7 +122,8 @@ async fn only_its_owner_can_read_an_archive() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_cannot_be_deleted_brings_one_snapshot() {
     const FAILURES: &str = "failures_total{operation=\"snapshot\"}";
-    let (cluster, archive) = (single().await, Archive::on_faulty_disk());
+    let cluster = single().await;
+    let archive = Archive::on_faulty_disk();
     let mut agent = archive.agent(&endpoints(&cluster), &[]);
     archive.set_rules("unlink snapshot-request 5");
     for expected in [2, 3] {

@@ -26,7 +26,9 @@ async fn put_markers(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_private_key_opens_an_encrypted_archive() {
-    let (cluster, archive, plain) = (single().await, Archive::new(), Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
+    let plain = Archive::new();
     let [first, second, _] =
         ["archive.key", "second.key", "other.key"].map(|name| archive.keygen(name));
     put(&cluster.client(0), "early", "marker-in-snapshot").await;
@@ -68,7 +70,8 @@ async fn only_the_private_key_opens_an_encrypted_archive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_key_restores_without_the_old_one() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let mut histories = Vec::new();
     for name in ["old.key", "new.key"] {
         write(&cluster.client(0), "before", 2).await;
@@ -83,7 +86,8 @@ async fn a_new_key_restores_without_the_old_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_public_key_is_refused_before_anything_is_written() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let endpoints = endpoints(&cluster).remove(0);
     archive.keygen("archive.key");
     let file = fs::read_to_string(archive.file("archive.key")).unwrap();

@@ -10,8 +10,8 @@ use crate::support::reference;
 use crate::support::server::{ALONE, Kind, Server};
 
 async fn archives(real: Kind) {
-    let (server, archive) =
-        (Server::start_with(&real, "http", &["--bcrypt-cost=4"]), Archive::new());
+    let server = Server::start_with(&real, "http", &["--bcrypt-cost=4"]);
+    let archive = Archive::new();
     let client = connect(&server.url()).await;
     write(&client, "before", 5).await;
     let flags = [format!("--endpoints={}", server.url()), "--user=root:root-password".to_owned()];
@@ -37,7 +37,8 @@ async fn an_archive_of_etcd_3_7_restores_with_its_hashes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs real etcd, age and zstd"]
 async fn standard_tools_unpack_a_snapshot_that_the_go_etcd_restores() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let client = cluster.client(0);
     write(&client, "value", 10).await;
     put_held(&client, "held", grant(&client, 5000).await).await;
@@ -45,14 +46,15 @@ async fn standard_tools_unpack_a_snapshot_that_the_go_etcd_restores() {
     let key = archive.keygen("archive.key");
     archive.agent(&endpoints(&cluster), &["--encrypt-to", &key]).stop();
 
-    let (real, home) = (Kind::Reference(reference::folder()), tempfile::tempdir().unwrap());
+    let real = Kind::Reference(reference::folder());
+    let home = tempfile::tempdir().unwrap();
     let run = |program| {
         let mut command = Command::new(program);
         command.env_clear().current_dir(home.path());
         command
     };
-    let (identity, snapshot) =
-        (archive.file("archive.key"), archive.objects("/snapshots/").remove(0));
+    let identity = archive.file("archive.key");
+    let snapshot = archive.objects("/snapshots/").remove(0);
     succeeds(
         run(reference::tool("age")).args(["-d", "-o", "s.db.zst", "-i"]).args([identity, snapshot]),
     );

@@ -21,7 +21,8 @@ fn add_root(url: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_auth_enable_locks_out_ends_and_a_standby_takes_over() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let url = cluster.members[0].client_url();
     let mut anonymous = archive.agent(&endpoints(&cluster), &[]);
     let mut standby = archive.launch(&endpoints(&cluster), &[ROOT]);
@@ -41,7 +42,8 @@ async fn an_agent_that_auth_enable_locks_out_ends_and_a_standby_takes_over() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_may_read_the_keys_but_no_longer_the_users_is_not_healthy() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let url = cluster.members[0].client_url();
     add_root(&url);
     for line in [
@@ -64,8 +66,10 @@ async fn an_agent_that_may_read_the_keys_but_no_longer_the_users_is_not_healthy(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_segment_or_snapshot_brings_a_new_snapshot() {
-    let (cluster, archive) = (single().await, Archive::new());
-    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    let cluster = single().await;
+    let archive = Archive::new();
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), &[]);
     let lost = write(&client, "lost", 1).await;
     agent.wait_revision(lost);
     agent.wait_revision(write(&client, "later", 2).await);
@@ -86,8 +90,10 @@ async fn a_deleted_segment_or_snapshot_brings_a_new_snapshot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gap_is_found_while_a_snapshot_keeps_failing() {
-    let (cluster, archive) = (single().await, Archive::on_faulty_disk());
-    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    let cluster = single().await;
+    let archive = Archive::on_faulty_disk();
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), &[]);
     archive.set_rules("open /snapshots/ 5");
     fs::write(archive.root.join("snapshot-request"), "1\n").unwrap();
     agent.wait_metric("failures_total{operation=\"snapshot\"}", |failures| failures > 0.0);
@@ -128,7 +134,9 @@ async fn a_standby_of_another_cluster_with_the_same_id_ends() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_archive_that_stopped_ten_days_ago_says_so() {
-    let (mut cluster, mut archive, clock) = (single().await, Archive::new(), ClockOffset::new());
+    let mut cluster = single().await;
+    let mut archive = Archive::new();
+    let clock = ClockOffset::new();
     archive.environment.extend(clock.environment());
     let last = write(&cluster.client(0), "value", 2).await;
     let endpoints = endpoints(&cluster);
@@ -149,14 +157,16 @@ async fn an_archive_that_stopped_ten_days_ago_says_so() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_agents_add_no_lines_to_the_audit_log() {
     let server = Server::start_with(&Kind::Ours, "http", &["--audit-log-output=audit/audit.log"]);
-    let (archive, log) = (Archive::new(), server.home().join("audit/audit.log"));
+    let archive = Archive::new();
+    let log = server.home().join("audit/audit.log");
     let mut active = archive.agent(&endpoint(&server), &["--takeover-timeout=4s"]);
     let mut standby = archive.launch(&endpoint(&server), &["--takeover-timeout=1m"]);
     standby.wait_health(200);
     let lines = || fs::read_to_string(&log).unwrap().lines().count();
     // The agent keeps confirming that nothing has changed.
     let is_quiet = (0..10).any(|_| {
-        let (before, until) = (lines(), unix_time().as_secs_f64() + 3.0);
+        let before = lines();
+        let until = unix_time().as_secs_f64() + 3.0;
         active.wait_metric("last_success_timestamp_seconds", |time| time >= until);
         lines() == before
     });

@@ -8,7 +8,8 @@ use crate::support::cluster::requests::rpc;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_has_the_limits_of_its_revision() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let client = cluster.client(0);
     let limit = |line: &str| cluster.etcdctl(0, &line.split(' ').collect::<Vec<_>>());
     limit("limit set prefix /first/ --quota=100");

@@ -32,8 +32,10 @@ pub(super) async fn assert_whole(archive: &Archive, client: &Client) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_folder_becomes_one_object_while_the_agent_writes_on() {
-    let (cluster, archive) = (single().await, Archive::new());
-    let (client, key) = (cluster.client(0), archive.keygen("archive.key"));
+    let cluster = single().await;
+    let archive = Archive::new();
+    let client = cluster.client(0);
+    let key = archive.keygen("archive.key");
     let mut agent = archive.agent(&endpoints(&cluster), &["--encrypt-to", &key, OFTEN]);
     let first = archive.objects("/changes/")[0].parent().unwrap().to_owned();
     while fs::read_dir(first.parent().unwrap()).unwrap().count() < 2 {
@@ -55,8 +57,10 @@ async fn a_full_folder_becomes_one_object_while_the_agent_writes_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kill_at_any_step_of_a_merge_loses_nothing() {
-    let (cluster, archive) = (single().await, Archive::on_faulty_disk());
-    let (client, endpoints) = (cluster.client(0), endpoints(&cluster));
+    let cluster = single().await;
+    let archive = Archive::on_faulty_disk();
+    let client = cluster.client(0);
+    let endpoints = endpoints(&cluster);
     let recipient = format!("--encrypt-to={}", archive.keygen("archive.key"));
     let mut agent = archive.agent(&endpoints, &[&recipient, OFTEN]);
     write_singly(&client, &mut agent, 70).await;

@@ -17,8 +17,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_to_a_revision_lacks_what_changed_after_it_without_a_revision() {
-    let (cluster, archive) = (single().await, Archive::new());
-    let (client, url) = (cluster.client(0), cluster.members[0].client_url());
+    let cluster = single().await;
+    let archive = Archive::new();
+    let client = cluster.client(0);
+    let url = cluster.members[0].client_url();
     let mut agent = archive.agent(&endpoints(&cluster), &[]);
     etcdctl(&url, "user add earlier:secret");
     archive.wait_polled(&client).await;
@@ -47,9 +49,12 @@ async fn a_restore_to_a_revision_lacks_what_changed_after_it_without_a_revision(
 
 /// Archives a snapshot under a clock that is `ahead`, and then deletes a user under the right one.
 async fn clock_was_ahead(ahead: Duration, restarts: bool) -> Archive {
-    let (cluster, mut archive, clock) = (single().await, Archive::new(), ClockOffset::new());
+    let cluster = single().await;
+    let mut archive = Archive::new();
+    let clock = ClockOffset::new();
     archive.environment.extend(clock.environment());
-    let (client, url) = (cluster.client(0), cluster.members[0].client_url());
+    let client = cluster.client(0);
+    let url = cluster.members[0].client_url();
     etcdctl(&url, "user add leaving:secret");
     write(&client, "value", 2).await;
     clock.set(ahead);
@@ -81,7 +86,8 @@ async fn a_clock_that_was_once_ahead_brings_back_no_user() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_restarts_empty_neither_replaces_nor_outlives_its_history() {
-    let (mut archive, clock) = (Archive::new(), ClockOffset::new());
+    let mut archive = Archive::new();
+    let clock = ClockOffset::new();
     archive.environment.extend(clock.environment());
     let [old, empty] = [(); 2].map(|()| Server::start_with(&Kind::Ours, "http", &[]));
     let agent = archive.agent(&endpoint(&old), &[]);
@@ -110,8 +116,10 @@ async fn a_cluster_that_restarts_empty_neither_replaces_nor_outlives_its_history
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_of_a_live_archive_restores_what_it_has() {
-    let (cluster, archive) = (single().await, Archive::new());
-    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    let cluster = single().await;
+    let archive = Archive::new();
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), &[]);
     agent.wait_revision(write(&client, "copied", 3).await);
     let copied = History::of(&client).await;
     agent.process.signal("STOP");
@@ -129,9 +137,12 @@ async fn a_copy_of_a_live_archive_restores_what_it_has() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_idle_end_of_an_old_timeline_restores() {
-    let (cluster, mut archive, clock) = (single().await, Archive::new(), ClockOffset::new());
+    let cluster = single().await;
+    let mut archive = Archive::new();
+    let clock = ClockOffset::new();
     archive.environment.extend(clock.environment());
-    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), &[]);
     agent.wait_revision(write(&client, "old", 3).await);
     let old = History::of(&client).await;
     // No segment is written in these minutes, so only the heartbeat knows of them.

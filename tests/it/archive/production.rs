@@ -24,8 +24,8 @@ struct Trial {
 
 impl Trial {
     async fn start() -> Self {
-        let (cluster, archive) =
-            (Cluster::start(Plan::production()).await, Archive::on_faulty_disk());
+        let cluster = Cluster::start(Plan::production()).await;
+        let archive = Archive::on_faulty_disk();
         let recipient = format!("--encrypt-to={}", archive.keygen("archive.key"));
         let flags = [&FLAGS[..], &[&recipient]].concat();
         let agents = [
@@ -92,9 +92,11 @@ impl Trial {
 #[ignore = "long"]
 async fn restores_to_100_random_revisions_equal_the_cluster_under_faults() {
     let seed = std::env::var("ETCD_FAULT_SEED").map_or(49, |text| text.parse().unwrap());
-    let (mut trial, mut random) = (Trial::start().await, Rng::with_seed(seed));
+    let mut trial = Trial::start().await;
+    let mut random = Rng::with_seed(seed);
     let load = Load::start(&trial.cluster, random.u64(..));
-    let (mut expected, mut from) = (Vec::new(), 1);
+    let mut expected = Vec::new();
+    let mut from = 1;
     for fault in 0..FAULTS {
         load.progress(WRITES).await;
         trial.inject(fault, &load).await;

@@ -27,7 +27,8 @@ const IDENTITY: &str = "--identity=archive.key";
 fn test_identity() -> String {
     const DIGITS: &[u8] = b"qpzry9x8gf2tvdw0s3jn54khce6mua7l";
     const GENERATOR: [u32; 5] = [0x3b6a_57b2, 0x2650_8e6d, 0x1ea1_19fa, 0x3d42_33dd, 0x2a14_62b3];
-    let (prefix, mut data) = ("age-secret-key-", [vec![1; 51], vec![0]].concat());
+    let prefix = "age-secret-key-";
+    let mut data = [vec![1; 51], vec![0]].concat();
     let expanded =
         prefix.bytes().map(|it| it >> 5).chain([0]).chain(prefix.bytes().map(|it| it & 31));
     let checksum = 1 ^ expanded.chain(data.clone()).chain([0; 6]).fold(1_u32, |sum, value| {
@@ -89,9 +90,11 @@ fn an_archive_of_format_2_has_its_settings_and_the_end_of_its_timeline() {
 async fn an_agent_upgrades_and_merges_an_encrypted_archive_of_format_1() {
     let (sample, hash) = SAMPLES[0];
     let archive = open(sample, "encrypted");
-    let (timeline, first) = (archive.timelines().remove(0), archive.segment_of(3));
+    let timeline = archive.timelines().remove(0);
+    let first = archive.segment_of(3);
     let restored = archive.restore(&[IDENTITY]).await;
-    let (endpoint, format) = (endpoint(&restored.server), archive.root.join("format"));
+    let endpoint = endpoint(&restored.server);
+    let format = archive.root.join("format");
     assert_mentions(&archive.launch(&endpoint, &[]).refusal(), &["has no --encrypt-to"]);
     assert_eq!(fs::read_to_string(&format).unwrap(), "etcd archive 1\n");
 

@@ -10,8 +10,10 @@ use crate::support::terminal::Terminal;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn listings_and_metrics_show_how_far_the_archive_reaches() {
-    let (cluster, archive) = (single().await, Archive::new());
-    let (client, began) = (cluster.client(0), unix_time().as_secs() as f64);
+    let cluster = single().await;
+    let archive = Archive::new();
+    let client = cluster.client(0);
+    let began = unix_time().as_secs() as f64;
     write(&client, "before", 2).await;
     let before = State::of(&client).await;
     let mut agent = archive.agent(&endpoints(&cluster), &["--agent-name=db1"]);
@@ -48,7 +50,8 @@ async fn listings_and_metrics_show_how_far_the_archive_reaches() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn progress_is_shown_on_a_terminal_and_nowhere_else() {
     const CLEAR_LINE: &str = "\r\x1b[K";
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     write(&cluster.client(0), "value", 3).await;
     let on_terminal = |words: &str| {
         let etcdctl = Kind::Ours.program("etcdctl");
@@ -76,7 +79,8 @@ async fn progress_is_shown_on_a_terminal_and_nowhere_else() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_cannot_work_says_so_at_its_start() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let url = cluster.members[0].client_url();
     for line in [
         "user add root:root-password",

@@ -39,7 +39,8 @@ pub(super) async fn change_everything(
         agent.wait_revision(next);
     };
     let client = connect(url).await;
-    let (held, revoked) = (grant(&client, 5000).await, grant(&client, 6000).await);
+    let held = grant(&client, 5000).await;
+    let revoked = grant(&client, 6000).await;
     grant(&client, 7000).await;
     put_held(&client, "held", held).await;
     put_held(&client, "revoked/1", revoked).await;
@@ -86,7 +87,8 @@ pub(super) async fn assert_restores_all(archive: &Archive, states: &[State], fla
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_has_the_keys_history_leases_users_and_roles_of_its_revision() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     write(&cluster.client(0), "before", 5).await;
     let first = State::of(&cluster.client(0)).await;
     let flags = [endpoints(&cluster), vec!["--user=root:root-password".to_owned()]].concat();
@@ -108,7 +110,9 @@ async fn a_restore_has_the_keys_history_leases_users_and_roles_of_its_revision()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn times_are_taken_as_people_type_them() {
     const HOUR: Duration = Duration::from_secs(3600);
-    let (cluster, mut archive, clock) = (single().await, Archive::new(), ClockOffset::new());
+    let cluster = single().await;
+    let mut archive = Archive::new();
+    let clock = ClockOffset::new();
     archive.environment.extend(clock.environment());
     archive.set("TZ", "IST-5:30");
     let client = cluster.client(0);
@@ -128,7 +132,8 @@ async fn times_are_taken_as_people_type_them() {
         let format = format_description!("[year]-[month]-[day]T[hour]:[minute]");
         (began + later).to_offset(zone).format(format).unwrap()
     };
-    let (early, late) = (HOUR / 2, HOUR * 3 / 2);
+    let early = HOUR / 2;
+    let late = HOUR * 3 / 2;
     let understood = |later| format!("{}:00.000+05:30", minute(later, offset!(+5:30)));
     for (typed, hour, printed) in [
         (format!("{}:00Z", minute(early, UtcOffset::UTC)), 0, understood(early)),
@@ -153,7 +158,8 @@ async fn times_are_taken_as_people_type_them() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_members_restored_to_one_revision_form_a_cluster() {
-    let (source, archive) = (single().await, Archive::new());
+    let source = single().await;
+    let archive = Archive::new();
     let agent = archive.agent(&endpoints(&source), &[]);
     let client = source.client(0);
     put_held(&client, "held", grant(&client, 5000).await).await;
@@ -190,7 +196,8 @@ async fn three_members_restored_to_one_revision_form_a_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_can_bump_the_revision_and_never_replaces_a_member() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let agent = archive.agent(&endpoints(&cluster), &[]);
     let last = write(&cluster.client(0), "value", 4).await;
     agent.stop();

@@ -10,9 +10,12 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retention_by_age_keeps_what_its_oldest_moment_needs() {
-    let (cluster, mut archive, clock) = (single().await, Archive::new(), ClockOffset::new());
+    let cluster = single().await;
+    let mut archive = Archive::new();
+    let clock = ClockOffset::new();
     archive.environment.extend(clock.environment());
-    let (client, endpoints) = (cluster.client(0), endpoints(&cluster));
+    let client = cluster.client(0);
+    let endpoints = endpoints(&cluster);
     // An agent runs on the days 0, 2, 4 and 6; each takes a snapshot, and then three revisions.
     let mut histories = Vec::new();
     for run in 0..4 {

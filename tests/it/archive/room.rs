@@ -14,7 +14,8 @@ use crate::support::clock::ClockOffset;
 async fn the_agent_leaves_a_reserve_of_bytes_and_of_inodes() {
     let Some((archive, disk)) = Archive::on_small_disk() else { return };
     let cluster = single().await;
-    let (client, mut agent) = (cluster.client(0), archive.agent(&endpoints(&cluster), &[]));
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), &[]);
     let ballast = disk.data.join("ballast");
     for reserve in ["reserve of 42 MB", "reserve of 800 inodes"] {
         fs::create_dir(&ballast).unwrap();
@@ -39,7 +40,8 @@ async fn the_agent_leaves_a_reserve_of_bytes_and_of_inodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_prunes_a_disk_that_is_too_full_for_its_heartbeat() {
     let Some((mut archive, disk)) = Archive::on_small_disk() else { return };
-    let (cluster, clock) = (single().await, ClockOffset::new());
+    let cluster = single().await;
+    let clock = ClockOffset::new();
     archive.environment.extend(clock.environment());
     for day in 0..4 {
         clock.set(Duration::from_secs(86_400 * day));

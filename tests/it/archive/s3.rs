@@ -22,7 +22,8 @@ use crate::support::wait::eventually;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs rclone"]
 async fn an_encrypted_archive_in_a_bucket_restores_everything() {
-    let (cluster, s3) = (single().await, S3::start().await);
+    let cluster = single().await;
+    let s3 = S3::start().await;
     let archive = s3.archive("backups/etcd");
     let key = archive.keygen("archive.key");
     let flags = ["--encrypt-to", &key, "--user=root:root-password"];
@@ -37,9 +38,12 @@ async fn an_encrypted_archive_in_a_bucket_restores_everything() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs rclone"]
 async fn a_snapshot_of_several_parts_comes_back_from_a_bucket() {
-    let (cluster, s3) = (single().await, S3::start().await);
+    let cluster = single().await;
+    let s3 = S3::start().await;
     s3.relay.set(Fault::ObjectLock);
-    let (client, archive, mut random) = (cluster.client(0), s3.archive("etcd"), Rng::with_seed(1));
+    let client = cluster.client(0);
+    let archive = s3.archive("etcd");
+    let mut random = Rng::with_seed(1);
     for number in 0..6 {
         let mut value = vec![0; 1 << 20];
         random.fill(&mut value);
@@ -55,8 +59,10 @@ async fn a_snapshot_of_several_parts_comes_back_from_a_bucket() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs rclone"]
 async fn a_failing_bucket_costs_no_revision_while_compactions_go_on() {
-    let (cluster, s3) = (single().await, S3::start().await);
-    let (client, archive) = (cluster.client(0), s3.archive("etcd"));
+    let cluster = single().await;
+    let s3 = S3::start().await;
+    let client = cluster.client(0);
+    let archive = s3.archive("etcd");
     let mut agent = archive.agent(&endpoints(&cluster), &[]);
     let mut during = Vec::new();
     for fault in [
@@ -95,8 +101,10 @@ async fn a_failing_bucket_costs_no_revision_while_compactions_go_on() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs rclone"]
 async fn agents_share_a_bucket_and_one_takes_over() {
-    let (cluster, s3) = (single().await, S3::start().await);
-    let (client, archive) = (cluster.client(0), s3.archive("etcd"));
+    let cluster = single().await;
+    let s3 = S3::start().await;
+    let client = cluster.client(0);
+    let archive = s3.archive("etcd");
     let mut first = archive.agent(&endpoints(&cluster), &[]);
     write(&client, "first", 5).await;
     let second = archive.launch(&endpoints(&cluster), &[]);
@@ -109,7 +117,8 @@ async fn agents_share_a_bucket_and_one_takes_over() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs rclone"]
 async fn errors_of_a_bucket_are_never_taken_for_damage_or_an_empty_archive() {
-    let (cluster, s3) = (single().await, S3::start().await);
+    let cluster = single().await;
+    let s3 = S3::start().await;
     let archive = s3.archive("etcd");
     archive.agent(&endpoints(&cluster), &[]).stop();
     let objects = archive.objects("");
@@ -139,8 +148,8 @@ async fn old_snapshots_are_pruned_from_a_bucket() {
 #[ignore = "needs rclone"]
 async fn a_bucket_with_object_lock_takes_the_archive_of_a_production_cluster() {
     // A long election timeout: the test's own writes are not retried.
-    let (cluster, s3) =
-        (Cluster::start(Plan::production().paced(100, 5_000)).await, S3::start().await);
+    let cluster = Cluster::start(Plan::production().paced(100, 5_000)).await;
+    let s3 = S3::start().await;
     s3.relay.set(Fault::ObjectLock);
     let mut without = s3.archive("etcd");
     without.set("AWS_REQUEST_CHECKSUM_CALCULATION", "WHEN_REQUIRED");
@@ -160,7 +169,8 @@ async fn a_bucket_with_object_lock_takes_the_archive_of_a_production_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs rclone"]
 async fn a_missing_bucket_is_named() {
-    let (cluster, s3) = (single().await, S3::start().await);
+    let cluster = single().await;
+    let s3 = S3::start().await;
     let mut archive = s3.archive("etcd");
     archive.location = "s3://other/etcd".to_owned();
     for refusal in [
@@ -212,8 +222,10 @@ fn incomplete_credentials_are_refused_before_any_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs rclone"]
 async fn segments_in_a_bucket_are_merged() {
-    let (cluster, s3) = (single().await, S3::start().await);
-    let (client, archive) = (cluster.client(0), s3.archive("etcd"));
+    let cluster = single().await;
+    let s3 = S3::start().await;
+    let client = cluster.client(0);
+    let archive = s3.archive("etcd");
     let recipient = format!("--encrypt-to={}", archive.keygen("archive.key"));
     let mut agent = archive.agent(&endpoints(&cluster), &[&recipient, OFTEN]);
     write_singly(&client, &mut agent, 70).await;

@@ -15,7 +15,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_without_all_current_keys_writes_nothing_into_an_encrypted_archive() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let endpoints = endpoints(&cluster);
     let [first, second, new] = ["first.key", "second.key", "new.key"]
         .map(|name| format!("--encrypt-to={}", archive.keygen(name)));
@@ -41,9 +42,11 @@ async fn an_agent_without_all_current_keys_writes_nothing_into_an_encrypted_arch
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn agents_that_write_plaintext_end_once_the_archive_is_encrypted() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let endpoints = endpoints(&cluster);
-    let (active, mut standby) = (archive.agent(&endpoints, &[]), archive.launch(&endpoints, &[]));
+    let active = archive.agent(&endpoints, &[]);
+    let mut standby = archive.launch(&endpoints, &[]);
     standby.wait_line("stands by");
     let encrypting = archive.agent(&endpoints, &["--encrypt-to", &archive.keygen("archive.key")]);
     for agent in [active, standby] {
@@ -57,7 +60,9 @@ async fn agents_that_write_plaintext_end_once_the_archive_is_encrypted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_or_a_prune_without_the_flag_keeps_what_the_archive_is_set_to() {
-    let (cluster, mut archive, clock) = (single().await, Archive::new(), ClockOffset::new());
+    let cluster = single().await;
+    let mut archive = Archive::new();
+    let clock = ClockOffset::new();
     archive.environment.extend(clock.environment());
     for run in 0..5 {
         clock.set(DAY * 20 * run);
@@ -93,7 +98,8 @@ async fn an_agent_or_a_prune_without_the_flag_keeps_what_the_archive_is_set_to()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plain_archive_of_an_encrypted_cluster_gets_a_warning() {
-    let (plain, encrypted) = (Archive::new(), Archive::new());
+    let plain = Archive::new();
+    let encrypted = Archive::new();
     let key = format!("--encryption-key={}", key_file(plain.home(), 1));
     let server = Server::start_with(&Kind::Ours, "http", &[&key]);
     let recipient = format!("--encrypt-to={}", encrypted.keygen("archive.key"));

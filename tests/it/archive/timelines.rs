@@ -12,8 +12,10 @@ use crate::support::cluster::{Cluster, Plan};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compaction_that_overtakes_the_agent_leaves_a_gap_that_is_shown() {
-    let (cluster, archive) = (single().await, Archive::new());
-    let (client, endpoints) = (cluster.client(0), endpoints(&cluster));
+    let cluster = single().await;
+    let archive = Archive::new();
+    let client = cluster.client(0);
+    let endpoints = endpoints(&cluster);
     let agent = archive.agent(&endpoints, &[]);
     write(&client, "before", 5).await;
     agent.stop();
@@ -38,8 +40,10 @@ async fn a_compaction_that_overtakes_the_agent_leaves_a_gap_that_is_shown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compaction_behind_the_agent_leaves_no_gap() {
-    let (cluster, archive) = (single().await, Archive::new());
-    let (client, endpoints) = (cluster.client(0), endpoints(&cluster));
+    let cluster = single().await;
+    let archive = Archive::new();
+    let client = cluster.client(0);
+    let endpoints = endpoints(&cluster);
     let agent = archive.agent(&endpoints, &[]);
     let stored = write(&client, "before", 20).await;
     agent.stop();
@@ -54,8 +58,10 @@ async fn a_compaction_behind_the_agent_leaves_no_gap() {
 /// Archives five revisions, puts the member's older files back while the agent is away, and lets
 /// `diverge` write another history. Cluster ID and Raft term are the same in both.
 async fn rewind(is_paused: bool, diverge: impl AsyncFnOnce(&Client)) {
-    let (mut cluster, archive) = (single().await, Archive::new());
-    let (data, older) = (cluster.members[0].data(), archive.file("older"));
+    let mut cluster = single().await;
+    let archive = Archive::new();
+    let data = cluster.members[0].data();
+    let older = archive.file("older");
     let common = write(&cluster.client(0), "common", 4).await;
     cluster.stop(0);
     succeeds(Command::new("cp").arg("-a").args([&data, &older]));
@@ -63,7 +69,8 @@ async fn rewind(is_paused: bool, diverge: impl AsyncFnOnce(&Client)) {
     let mut agent = archive.agent(&endpoints(&cluster), &[]);
     write(&cluster.another_client(0), "old", 4).await;
     put(&cluster.client(0), "last", "same").await;
-    let (old, term) = (History::of(&cluster.client(0)).await, cluster.term().await);
+    let old = History::of(&cluster.client(0)).await;
+    let term = cluster.term().await;
     agent.catch_up();
     agent.process.signal(if is_paused { "STOP" } else { "TERM" });
     assert!(is_paused || agent.process.wait_end().success());
@@ -150,7 +157,8 @@ async fn another_cluster_is_refused_until_the_archive_is_given_to_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_restored_from_the_archive_goes_on_in_it() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let agent = archive.agent(&endpoints(&cluster), &[]);
     let wanted = write(&cluster.client(0), "wanted", 3).await;
     write(&cluster.client(0), "mistake", 3).await;

@@ -51,7 +51,8 @@ async fn spoil(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compacted_revision_is_read_from_the_archive() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     let recipient = archive.keygen("identity");
     let target = record(&cluster, &archive, &["--encrypt-to", &recipient]).await;
     spoil(&cluster).await;
@@ -66,7 +67,8 @@ async fn a_compacted_revision_is_read_from_the_archive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_time_is_translated_by_the_archive() {
-    let (cluster, archive) = (single().await, Archive::new());
+    let cluster = single().await;
+    let archive = Archive::new();
     record(&cluster, &archive, &[]).await;
     let list = archive.list();
     let end = list["timelines"][0]["spans"][0]["to"]["time"].as_str().unwrap();
@@ -81,7 +83,8 @@ async fn a_time_is_translated_by_the_archive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_history_is_used_only_if_it_is_named() {
-    let (mut cluster, archive) = (single().await, Archive::new());
+    let mut cluster = single().await;
+    let archive = Archive::new();
     let target = record(&cluster, &archive, &[]).await;
     let named = format!("--timeline={}", archive.timelines()[0]);
 

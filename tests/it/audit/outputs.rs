@@ -21,7 +21,9 @@ const RULES: &str = "audit/rules";
 /// Starts a server whose audit log is in `dir`, where [`RULES`] makes calls fail.
 fn start_on_bad_disk(dir: &Path, mode: &str) -> Server {
     let path = |name: &str| dir.join(name).to_str().unwrap().to_owned();
-    let (root, rules, library) = (path("audit"), path(RULES), shim::library());
+    let root = path("audit");
+    let rules = path(RULES);
+    let library = shim::library();
     let flags = [format!("--audit-log-output={}", path(LOG)), format!("--audit-log-mode={mode}")];
     let environment =
         [("LD_PRELOAD", library.to_str().unwrap()), ("SHIM_ROOT", &root), ("SHIM_RULES", &rules)];
@@ -36,7 +38,8 @@ fn put_at_last(server: &Server, key: &str) {
 #[test]
 fn in_the_refusing_mode_nothing_happens_that_is_not_recorded() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, rules) = (dir.path().join(LOG), dir.path().join(RULES));
+    let log = dir.path().join(LOG);
+    let rules = dir.path().join(RULES);
     let mut server = start_on_bad_disk(dir.path(), "refuse");
     for fault in ["write audit.log 28\n", "sync audit.log 5\n"] {
         put_at_last(&server, "before");
@@ -82,7 +85,8 @@ fn in_the_refusing_mode_nothing_happens_that_is_not_recorded() {
 #[test]
 fn endpoint_health_passes_on_a_full_audit_disk_but_reads_no_value() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, rules) = (dir.path().join(LOG), dir.path().join(RULES));
+    let log = dir.path().join(LOG);
+    let rules = dir.path().join(RULES);
     let server = start_on_bad_disk(dir.path(), "refuse");
     line(&log, &json!({"method": "Start"}));
     fs::write(&rules, "write audit.log 28\n").unwrap();
@@ -102,7 +106,8 @@ fn endpoint_health_passes_on_a_full_audit_disk_but_reads_no_value() {
 #[test]
 fn in_the_dropping_mode_requests_go_on_and_lines_wait_for_the_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, rules) = (dir.path().join(LOG), dir.path().join(RULES));
+    let log = dir.path().join(LOG);
+    let rules = dir.path().join(RULES);
     let mut server = start_on_bad_disk(dir.path(), "drop");
     fs::write(&rules, "write audit.log 28\n").unwrap();
     assert_eq!(put(&server, "a").status, 200);

@@ -59,7 +59,8 @@ async fn a_deletion_is_traced_across_logrotate_and_an_edit_after_a_kill_is_found
     let policy = format!("--audit-log-policy-file={}", policy.display());
     let mut cluster = Cluster::start(Plan::production().flags(&[TO_FILE, &policy])).await;
     let member = cluster.follower().await;
-    let (log, root) = (cluster.members[member].home().join(LOG), cluster.client(member));
+    let log = cluster.members[member].home().join(LOG);
+    let root = cluster.client(member);
     let granted = cluster.etcdctl(member, &["lease", "grant", "3600"]);
     let id = granted.split(' ').nth(1).unwrap();
     let lease = i64::from_str_radix(id, 16).unwrap();

@@ -17,7 +17,8 @@ const LOGS: &[(&str, u64, &str)] = &[
 
 fn unpack(release: &str) -> TempDir {
     let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release);
-    let (dir, mut tar) = (tempfile::tempdir().unwrap(), Command::new("tar"));
+    let dir = tempfile::tempdir().unwrap();
+    let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(packed.join("audit.tgz")).arg("-C").arg(dir.path()).arg("--no-same-owner");
     assert!(tar.status().unwrap().success(), "{release}");
     dir

@@ -25,7 +25,8 @@ const SECRET: &str = "hunter2hunter2h";
 fn logins_refusals_and_changes_are_recorded_without_secrets() {
     let mut server = start(&["--bcrypt-cost=4"]);
     let log = server.home().join(LOG);
-    let (root, app) = (format!("--user=root:{SECRET}"), format!("--user=app:{SECRET}"));
+    let root = format!("--user=root:{SECRET}");
+    let app = format!("--user=app:{SECRET}");
     for (succeeds, words) in [
         (true, format!("user add root:{SECRET}")),
         (true, format!("user add app:{SECRET}")),
@@ -81,7 +82,8 @@ fn logins_refusals_and_changes_are_recorded_without_secrets() {
 #[test]
 fn json_websockets_and_version_2_are_recorded_once_each() {
     let mut server = start(&["--enable-v2"]);
-    let (log, address) = (server.home().join(LOG), server.address().to_owned());
+    let log = server.home().join(LOG);
+    let address = server.address().to_owned();
     let value = STANDARD.encode(SECRET);
     let txn = json!({
         "compare": [{"key": "YQ==", "target": "VALUE", "value": value}],
@@ -172,12 +174,14 @@ fn leases_are_recorded_with_their_keys_from_grant_to_revocation_or_expiry() {
 #[test]
 fn a_certificate_without_a_common_name_is_named_by_its_uri() {
     const URI: &str = "spiffe://example.test/app";
-    let (pki, mut params) = (Pki::new(), CertificateParams::default());
+    let pki = Pki::new();
+    let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let trusted = fs::read_to_string(pki.file("ca.crt")).unwrap() + &ca.pem();
     fs::write(pki.file("ca.crt"), trusted).unwrap();
-    let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::default();
     params.distinguished_name.remove(DnType::CommonName);
     params.subject_alt_names.push(SanType::URI(URI.try_into().unwrap()));
     fs::write(pki.file("uri.crt"), params.signed_by(&key, &ca).unwrap().pem()).unwrap();
@@ -233,7 +237,8 @@ fn a_key_cannot_forge_a_line_and_verify_names_a_changed_one() {
     }
     stop(&mut server);
     assert_eq!(lines(&log)[1]["keys"], keys("put", &forged));
-    let (report, good) = (verify(&log), fs::read_to_string(&log).unwrap());
+    let report = verify(&log);
+    let good = fs::read_to_string(&log).unwrap();
     assert_eq!(report["lines"], 5);
     let without = |part: &str| good.split_inclusive('\n').filter(|it| !it.contains(part)).collect();
     let anchor = format!("--anchor={}", report["last_hash"].as_str().unwrap());

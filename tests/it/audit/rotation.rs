@@ -75,7 +75,8 @@ fn copytruncate_keeps_the_chain_or_shows_the_lines_that_it_lost() {
 #[test]
 fn verify_says_what_it_has_not_checked() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, beside) = (dir.path().join("audit.log"), |name| dir.path().join(name));
+    let log = dir.path().join("audit.log");
+    let beside = |name| dir.path().join(name);
     start_and_stop(&log);
     rotate(&log, "audit.log.1");
     start_and_stop(&log);

@@ -58,7 +58,8 @@ fn syslog_gets_a_full_header() {
 
 #[test]
 fn the_untouched_file_of_a_syslog_daemon_verifies() {
-    let (dir, (_, sent)) = (tempfile::tempdir().unwrap(), datagrams("syslog"));
+    let dir = tempfile::tempdir().unwrap();
+    let (_, sent) = datagrams("syslog");
     let log = dir.path().join("auth.log");
     let sudo = "sudo: etcd-audit: {";
     // The default, traditional and RFC 5424 formats of rsyslog 8.
@@ -80,7 +81,8 @@ fn the_untouched_file_of_a_syslog_daemon_verifies() {
         }
     }
     // A file of the audit log itself has no other program's lines.
-    let (start, stranger) = (split(&sent[0]).1, "Jan  5 10:15:02 db1 sudo: x");
+    let start = split(&sent[0]).1;
+    let stranger = "Jan  5 10:15:02 db1 sudo: x";
     for text in [format!("{start}\n{stranger}\n"), format!("{stranger}\n{start}\n")] {
         fs::write(&log, text).unwrap();
         assert!(verdict(&log, &[]).1.contains("was changed"));
@@ -90,7 +92,8 @@ fn the_untouched_file_of_a_syslog_daemon_verifies() {
 #[test]
 fn the_journal_verifies_with_anchors_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, mut text) = (dir.path().join("journal"), Vec::new());
+    let log = dir.path().join("journal");
+    let mut text = Vec::new();
     let [first, second] = [(); 2].map(|()| {
         for datagram in datagrams("systemd/journal").1 {
             assert!(datagram.ends_with(b"SYSLOG_IDENTIFIER=etcd-audit\n"));
@@ -121,7 +124,8 @@ fn standard_output_has_only_lines_that_rsyslog_would_not_cut() {
     assert_eq!(post(&server, "/v3/kv/txn", &json!({"success": vec![&get; 128]})).status, 200);
     stop(&mut server);
     server.process.wait_line("the last line", |line| line.contains("\"Stop\"").then_some(()));
-    let (log, printed) = (server.home().join("printed"), server.process.printed());
+    let log = server.home().join("printed");
+    let printed = server.process.printed();
     assert!(printed.iter().all(|line| line.len() < 8000));
     fs::write(&log, printed.join("\n") + "\n").unwrap();
     assert_eq!(verify(&log)["lines"], printed.len());
@@ -139,7 +143,8 @@ impl Drop for Killed {
 
 #[test]
 fn standard_output_that_nobody_reads_counts_as_failing() {
-    let (home, at) = (tempfile::tempdir().unwrap(), address::reserve().to_string());
+    let home = tempfile::tempdir().unwrap();
+    let at = address::reserve().to_string();
     let mut command = Kind::Ours.daemon(home.path(), "http", ALONE);
     command.args(["--audit-log-output=stdout", &format!("--listen-client-urls=http://{at}")]);
     let mut refused = Killed(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());

@@ -24,7 +24,8 @@ fn lines_of_a_killed_server() -> [String; 3] {
 #[test]
 fn edited_last_lines_are_no_torn_write_after_a_restart() {
     let [before, first, second] = lines_of_a_killed_server();
-    let (dir, edited) = (tempfile::tempdir().unwrap(), second.replace("second", "others"));
+    let dir = tempfile::tempdir().unwrap();
+    let edited = second.replace("second", "others");
     let log = dir.path().join("audit.log");
     let unhashed = second.split_once(",\"hash\"").unwrap().0;
     for end in [
@@ -57,7 +58,8 @@ fn a_write_that_ends_at_any_byte_is_torn() {
         fs::write(&log, format!("{before}{first}{}", &second[..end])).unwrap();
         assert_eq!(verify(&log)["torn_writes"], 1, "{end}");
     }
-    let (part, zeros) = (&first[..50], "\0".repeat(5000));
+    let part = &first[..50];
+    let zeros = "\0".repeat(5000);
     for end in [
         part.to_owned(),
         // A start was killed as well, after its newline or within its own line.
@@ -76,7 +78,8 @@ fn a_write_that_ends_at_any_byte_is_torn() {
 #[test]
 fn an_edited_line_cannot_be_removed_after_the_restart() {
     let [before, first, second] = lines_of_a_killed_server();
-    let (dir, edited) = (tempfile::tempdir().unwrap(), second.replace("second", "others"));
+    let dir = tempfile::tempdir().unwrap();
+    let edited = second.replace("second", "others");
     let log = dir.path().join("audit.log");
     fs::write(&log, format!("{before}{first}{edited}")).unwrap();
     start_and_stop(&log);

@@ -127,7 +127,8 @@ pub(super) async fn play(session: &mut Session, tokens: &mut Tokens, steps: &[(&
 }
 
 async fn one(session: &mut Session, tokens: &mut Tokens, who: &str, call: Call) {
-    let (channel, interceptor) = (session.channel(), tokens.of(who));
+    let channel = session.channel();
+    let interceptor = tokens.of(who);
     let service: TokenChannel = InterceptedService::new(channel.clone(), interceptor);
     match &call {
         Call::Login(name, password) => {

@@ -45,7 +45,8 @@ async fn a_certificate_stands_for_its_user_and_a_token_goes_before_it() {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let mut server = Server::start_with(&Kind::Ours, "https", &flags);
     begin(&client(&server, &pki, "client")).await;
-    let (alice, root) = (client(&server, &pki, "alice"), client(&server, &pki, "root"));
+    let alice = client(&server, &pki, "alice");
+    let root = client(&server, &pki, "root");
     put(&alice, "a", "1").await;
     assert_eq!(refusal(try_get(&alice, "b").await).0, Code::PermissionDenied);
     assert_eq!(get(&alice, "a").await.as_deref(), Some("1"));
@@ -108,7 +109,8 @@ async fn who_has_a_certificate_is_served_while_users_change() {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
     begin(&client(&server, &pki, "client")).await;
-    let (changing, writing) = (client(&server, &pki, "root"), client(&server, &pki, "root"));
+    let changing = client(&server, &pki, "root");
+    let writing = client(&server, &pki, "root");
     let changes = async {
         for number in 0..100 {
             add_user(&changing, &format!("user-{number}"), "password").await.unwrap();

@@ -17,7 +17,8 @@ async fn users(client: &Client) -> Vec<String> {
 async fn a_token_of_one_member_holds_on_all_and_a_change_through_one_counts_on_all() {
     let cluster = Cluster::start(Plan::of(3).steady().flags(&["--bcrypt-cost=4"])).await;
     let urls: Vec<String> = cluster.members.iter().map(|member| member.client_url()).collect();
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     // Set up users and log in through a follower.
     begin(&stranger(&urls[follower])).await;
     let root = login(&urls[follower], "root", "rootpw").await;

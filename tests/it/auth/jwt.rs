@@ -131,7 +131,8 @@ async fn etcd_takes_our_tokens_and_we_take_etcds() {
 
 /// Generates an RSA key pair with openssl.
 fn rsa(dir: &Path) {
-    let (key, public) = (dir.join("jwt.key"), dir.join("jwt.pub"));
+    let key = dir.join("jwt.key");
+    let public = dir.join("jwt.pub");
     let made = Command::new("openssl").args(["genrsa", "-out"]).arg(&key).arg("2048").output();
     assert!(made.unwrap().status.success(), "openssl makes a key");
     fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
@@ -147,7 +148,8 @@ fn rsa(dir: &Path) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_are_taken_up_live_and_bad_files_are_not() {
     let dir = TempDir::new().unwrap();
-    let (key, public) = (dir.path().join("jwt.key"), dir.path().join("jwt.pub"));
+    let key = dir.path().join("jwt.key");
+    let public = dir.path().join("jwt.pub");
     keys(dir.path(), &rcgen::PKCS_ECDSA_P256_SHA256);
     let mut server = serving(dir.path(), "ES256", BOTH).await;
     let alice = login(&server.url(), "alice", "pw").await;

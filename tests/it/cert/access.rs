@@ -60,7 +60,8 @@ fn refused(server: &mut Server, reason: &str) {
 fn init_yields_files_that_serve_the_real_etcdctl() {
     let certs = CertDir::ready();
     let server = certs.server();
-    let (ca, admin) = (certs.path("ca.crt"), certs.path("clients/admin"));
+    let ca = certs.path("ca.crt");
+    let admin = certs.path("clients/admin");
     let put = ctl(&server.url(), &ca, Some(&admin), &["put", "foo", "bar"]).good();
     assert_eq!(put.stdout, "OK\n");
     let get = ctl(&server.url(), &ca, Some(&admin), &["get", "foo"]).good();
@@ -71,7 +72,8 @@ fn init_yields_files_that_serve_the_real_etcdctl() {
 fn administrative_calls_are_logged_with_the_common_name() {
     let certs = CertDir::ready();
     let mut server = certs.server();
-    let (ca, admin) = (certs.path("ca.crt"), certs.path("clients/admin"));
+    let ca = certs.path("ca.crt");
+    let admin = certs.path("clients/admin");
     ctl(&server.url(), &ca, Some(&admin), &["defrag"]).good();
     let refused = ctl(&server.url(), &ca, Some(&admin), &["member", "remove", "1"]);
     assert_ne!(refused.code, Some(0));
@@ -95,7 +97,8 @@ fn administrative_calls_are_logged_with_the_uri_san() {
     let mut server = certs.server();
     let key = rcgen::KeyPair::from_pem(&certs.read("ca/client-ca.key")).unwrap();
     let issuer = rcgen::Issuer::from_ca_cert_pem(&certs.read("client-ca.crt"), key).unwrap();
-    let (key, uri) = (rcgen::KeyPair::generate().unwrap(), "spiffe://example.org/backup");
+    let key = rcgen::KeyPair::generate().unwrap();
+    let uri = "spiffe://example.org/backup";
     let mut params = rcgen::CertificateParams::default();
     params.subject_alt_names.push(rcgen::SanType::URI(uri.try_into().unwrap()));
     params.extended_key_usages.push(rcgen::ExtendedKeyUsagePurpose::ClientAuth);
@@ -156,13 +159,15 @@ pub(super) fn post(
 #[ignore = "needs real etcd"]
 fn real_etcd_serves_with_the_same_files() {
     let dir = reference::folder();
-    let (certs, stranger) = (CertDir::ready(), CertDir::ready());
+    let certs = CertDir::ready();
+    let stranger = CertDir::ready();
     // etcd's gateway dials the configured address, so port 0 cannot be used.
     let addr = address::reserve();
     certs.run(&["renew", "server", "--san", &addr.ip().to_string()]).good();
     let urls = ["listen", "advertise"].map(|word| format!("--{word}-client-urls=https://{addr}"));
     let server = certs.server_of(&Kind::Reference(dir), &[&urls[0], &urls[1]]);
-    let (ca, admin) = (certs.path("ca.crt"), certs.path("clients/admin"));
+    let ca = certs.path("ca.crt");
+    let admin = certs.path("clients/admin");
     let put = |pair: &Path| ctl(&server.url(), &ca, Some(pair), &["put", "foo", "bar"]);
     assert_eq!(put(&admin).good().stdout, "OK\n");
     // etcd's gateway presents the server certificate as its client certificate.
@@ -186,7 +191,8 @@ fn invalid_client_certificates_are_refused_with_the_reason() {
     let serving = sign(&certs, "client", "serving", Purpose::Server, Validity::starting(now, DAY));
     let ca = certs.path("ca.crt");
     let unknown = "certificate signed by an unknown authority";
-    let (foreign, trusted) = (stranger.name_of("client-ca.crt"), certs.name_of("client-ca.crt"));
+    let foreign = stranger.name_of("client-ca.crt");
+    let trusted = certs.name_of("client-ca.crt");
     for (pair, reasons) in [
         (None, &["certificate required"][..]),
         // The log names both the client's CA and the trusted one.
@@ -216,7 +222,8 @@ fn a_server_name_mismatch_is_not_logged_as_an_unknown_ca() {
     let mut server = certs.server();
     let port = server.address().rsplit(':').next().unwrap();
     let url = format!("https://localhost:{port}");
-    let (ca, admin) = (certs.path("ca.crt"), certs.path("clients/admin"));
+    let ca = certs.path("ca.crt");
+    let admin = certs.path("clients/admin");
     assert_ne!(ctl(&url, &ca, Some(&admin), &["put", "k", "v"]).code, Some(0));
     let line = server.process.wait_line("the refusal", |line| {
         let line: serde_json::Value = serde_json::from_str(line).ok()?;
@@ -233,7 +240,8 @@ fn a_revoked_client_is_refused_without_a_restart() {
     let certs = CertDir::ready();
     certs.run(&["issue", "client", "app"]).good();
     let mut server = certs.server();
-    let (ca, app) = (certs.path("ca.crt"), certs.path("clients/app"));
+    let ca = certs.path("ca.crt");
+    let app = certs.path("clients/app");
     ctl(&server.url(), &ca, Some(&app), &["put", "k", "v"]).good();
     let result = certs.run(&["revoke", "app", "--output=json"]).good().json();
     let serial = result["revoked"][0]["serial"].as_str().unwrap().to_owned();
@@ -258,7 +266,8 @@ fn a_revoked_client_is_refused_without_a_restart() {
 
 #[test]
 fn another_ca_is_trusted_without_a_restart() {
-    let (certs, other) = (CertDir::ready(), CertDir::ready());
+    let certs = CertDir::ready();
+    let other = CertDir::ready();
     let server = certs.server();
     let pair = other.path("clients/admin");
     let put = || ctl(&server.url(), &certs.path("ca.crt"), Some(&pair), &["put", "k", "v"]).code;
@@ -272,7 +281,8 @@ fn another_ca_is_trusted_without_a_restart() {
 fn a_renewed_server_certificate_is_shown_without_a_restart() {
     let certs = CertDir::ready();
     let server = certs.server();
-    let (ca, admin) = (certs.path("ca.crt"), certs.path("clients/admin"));
+    let ca = certs.path("ca.crt");
+    let admin = certs.path("clients/admin");
     let serial = |result: &CommandOutput| result.json()["certificates"][0]["serial"].clone();
     let presented = || certs.run(&["status", "--endpoints", &server.url(), "--output=json"]).good();
     let before = serial(&presented());

@@ -114,7 +114,8 @@ fn names_come_from_the_urls_of_the_server() {
 #[test]
 fn an_interrupted_run_is_continued() {
     let certs = CertDir::ready();
-    let (root, key) = (certs.read("ca.crt"), certs.read("server.key"));
+    let root = certs.read("ca.crt");
+    let key = certs.read("server.key");
     // Simulate an interruption. Keys are written before their certificates.
     for name in ["server.crt", "clients/admin.crt", "clients/admin.key", "peer-ca.crt", "peer.crl"]
     {
@@ -129,7 +130,8 @@ fn an_interrupted_run_is_continued() {
     assert_eq!((certs.read("ca.crt"), certs.read("server.key")), (root, key));
     assert!(!certs.path("peer.crt.tmp").exists());
     for name in ["server", "peer", "clients/admin"] {
-        let (certificate, key) = (format!("pki/{name}.crt"), format!("pki/{name}.key"));
+        let certificate = format!("pki/{name}.crt");
+        let key = format!("pki/{name}.key");
         let result = certs.run(&["verify", "--pair", &certificate, &key]);
         assert_eq!(result.code, Some(0), "{}", result.stdout);
     }
@@ -297,7 +299,8 @@ fn renewal_touches_only_what_is_due() {
     assert_eq!(certs.run(&["status"]).code, Some(0));
     // An unreadable certificate is reported, and does not stop `status`, `renew` or `revoke` for
     // the others.
-    let (broken, good) = (certs.path("peer.crt"), certs.read("peer.crt"));
+    let broken = certs.path("peer.crt");
+    let good = certs.read("peer.crt");
     std::fs::write(&broken, &good[..300]).unwrap();
     let status = certs.run(&["status"]);
     let row = |file: &str| status.stdout.lines().find(|line| line.starts_with(file)).unwrap();
@@ -344,8 +347,8 @@ fn init_set_creates_files_marked_as_insecure() {
         "{left:?}"
     );
     let stranger = |ca: &str| {
-        let (crt, key) =
-            ("pki/strangers/stranger.crt.insecure", "pki/strangers/stranger.key.insecure");
+        let crt = "pki/strangers/stranger.crt.insecure";
+        let key = "pki/strangers/stranger.key.insecure";
         certs.run(&["verify", "--pair", crt, key, "--cacert", ca])
     };
     assert_eq!(stranger("pki/ca.crt.insecure").code, Some(1));

@@ -41,7 +41,8 @@ fn status_reports_due_and_expired_certificates() {
     for file in ["ca.crt", "client-ca.crt", "peer-ca.crt", "client.crl", "clients/admin.crt"] {
         row(&well, file);
     }
-    let (names, before) = (["localhost"], unix_time() - 90 * DAY);
+    let names = ["localhost"];
+    let before = unix_time() - 90 * DAY;
     replace_server(&certs, &names, Purpose::Server, ending(10 * DAY));
     let warned = certs.run(&["status"]);
     assert_eq!(warned.code, Some(1));
@@ -149,7 +150,8 @@ fn verify_distinguishes_dates_and_purpose_from_a_wrong_chain() {
 
 #[test]
 fn status_flags_a_certificate_of_an_unknown_ca() {
-    let (certs, stranger) = (CertDir::ready(), CertDir::ready());
+    let certs = CertDir::ready();
+    let stranger = CertDir::ready();
     for end in ["crt", "key"] {
         let from = stranger.path(&format!("clients/admin.{end}"));
         std::fs::copy(from, certs.path(&format!("clients/other.{end}"))).unwrap();
@@ -168,7 +170,8 @@ fn status_flags_a_certificate_of_an_unknown_ca() {
 
 #[test]
 fn verify_explains_why_a_client_certificate_is_refused() {
-    let (certs, stranger) = (CertDir::ready(), CertDir::ready());
+    let certs = CertDir::ready();
+    let stranger = CertDir::ready();
     certs.run(&["issue", "client", "app"]).good();
     certs.run(&["revoke", "app"]).good();
     let server = certs.server_with(&["--client-cert-allowed-hostname=db.example"]);

@@ -251,7 +251,8 @@ fn a_join_that_broke_off_goes_on_with_its_keys_and_a_refused_one_changes_nothing
 
 #[test]
 fn a_token_is_not_spent_in_the_directory_of_another_ca() {
-    let (certs, other) = (CertDir::ready(), CertDir::ready());
+    let certs = CertDir::ready();
+    let other = CertDir::ready();
     let issuer = serve(&certs, &[]);
     let text = token(&certs, &issuer, "client", "app", &[]);
     let before = other.contents();
@@ -263,8 +264,10 @@ fn a_token_is_not_spent_in_the_directory_of_another_ca() {
 
 #[test]
 fn join_refuses_an_issuer_that_does_not_match_the_pin() {
-    let (certs, other) = (CertDir::ready(), CertDir::ready());
-    let (mut issuer, impostor) = (serve(&certs, &[]), serve(&other, &[]));
+    let certs = CertDir::ready();
+    let other = CertDir::ready();
+    let mut issuer = serve(&certs, &[]);
+    let impostor = serve(&other, &[]);
     let text = token(&certs, &impostor, "client", "app", &[]);
     let refused = join(&certs.dir.path().join("one"), &text, &[]);
     assert_eq!(refused.code, Some(1));
@@ -286,14 +289,16 @@ fn join_refuses_an_issuer_that_does_not_match_the_pin() {
 fn a_dead_member_is_replaced_by_the_commands_that_are_printed() {
     let mut cluster = Cluster::start();
     cluster.members[2].kill();
-    let (certs, first) = (&cluster.certs, cluster.addresses[0]);
+    let certs = &cluster.certs;
+    let first = cluster.addresses[0];
     // The peer URL is in use, so this request only probes the cluster's health and adds no member.
     let taken = format!("--peer-urls=https://{}", first.1);
     eventually("the others to miss it", || {
         let refused = etcdctl(certs, first.0, &["member", "add", "x", "--learner", &taken]);
         refused.stderr.contains("unhealthy cluster").then_some(())
     });
-    let (home, at) = (certs.dir.path().join("new"), (address::reserve(), address::reserve()));
+    let home = certs.dir.path().join("new");
+    let at = (address::reserve(), address::reserve());
     // The replacement may reuse the name of the dead member.
     let token = token(certs, &cluster.issuer, "member", "m3", &[]);
     let urls = [format!("--client-url=https://{}", at.0), format!("--peer-url=https://{}", at.1)];

@@ -142,7 +142,8 @@ async fn connections_beyond_the_limit_are_closed_until_others_end() {
     let certs = CertDir::ready();
     let mut issuer = serve(&certs, &[]);
     let text = token(&certs, &issuer, "client", "app", &[]);
-    let (at, config) = (address(&issuer), unverified_config());
+    let at = address(&issuer);
+    let config = unverified_config();
     let mut open = Vec::new();
     while open.len() < MAX_CONNECTIONS {
         let mut dialling = JoinSet::new();

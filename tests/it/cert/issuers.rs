@@ -40,7 +40,8 @@ fn renewal_revocation_and_joins_go_on_when_the_first_machine_is_lost() {
     let [mut first, second, third] = Machine::three(CAN_ISSUE);
     assert!(has_file(&second, "ca/client-ca.key") && !has_file(&second, "ca/root.key"));
     wait_until_known(&second, &[&first, &second, &third]);
-    let (app, stolen) = (client(&first, "app"), client(&first, "stolen"));
+    let app = client(&first, "app");
+    let stolen = client(&first, "stolen");
     // Revoking asks the other issuers first, so a certificate of a moment ago is found.
     third.etcd("cert revoke stolen").good();
     assert_refused(&stolen.run(&["renew", "--force"]), "was revoked");
@@ -111,7 +112,9 @@ fn revocations_at_issuers_that_cannot_reach_each_other_are_merged() {
 
 #[test]
 fn a_spent_token_and_the_servers_keys_do_not_bring_the_ca_keys_again() {
-    let (first, second, thief) = (Machine::first(), Machine::new("m2"), Machine::new("m2"));
+    let first = Machine::first();
+    let second = Machine::new("m2");
+    let thief = Machine::new("m2");
     let token = first.token("m2", CAN_ISSUE);
     second.enter("cert join", &token).good();
     second.enter("cert join", &token).good();
@@ -126,7 +129,8 @@ fn a_spent_token_and_the_servers_keys_do_not_bring_the_ca_keys_again() {
 
 #[test]
 fn new_ca_keys_reach_another_issuer_only_by_a_new_token() {
-    let (first, mut second) = (Machine::first(), Machine::new("m2"));
+    let first = Machine::first();
+    let mut second = Machine::new("m2");
     second.enter("cert join", &first.token("m2", CAN_ISSUE)).good();
     second.start();
     second.start_issuer();
@@ -140,7 +144,8 @@ fn new_ca_keys_reach_another_issuer_only_by_a_new_token() {
         .unwrap();
     rotate("start").good();
     // Whoever has the old keys cannot have a certificate of its own making renewed by the new CAs.
-    let (thief, validity) = (client(&first, "thief"), Validity::starting(unix_time(), DAY));
+    let thief = client(&first, "thief");
+    let validity = Validity::starting(unix_time(), DAY);
     let leaf = Leaf {
         common_name: "root".to_owned(),
         hosts: Vec::new(),
@@ -167,7 +172,8 @@ fn new_ca_keys_reach_another_issuer_only_by_a_new_token() {
 #[test]
 fn the_root_key_is_enough_to_go_on_and_clients_keep_their_certificates() {
     let [mut first, mut second, third] = Machine::three(&[]);
-    let (app, stolen) = (client(&first, "app"), client(&first, "stolen"));
+    let app = client(&first, "app");
+    let stolen = client(&first, "stolen");
     let key = first.certs.dir.path().join("pki-issuer/ca/root.key").display().to_string();
     let recover = format!("cert recover {key} --issuer={}", url(first.issuer_at));
     assert_refused(&second.etcd(&recover), "nothing needs recovering");
@@ -215,7 +221,8 @@ fn the_root_key_is_enough_to_go_on_and_clients_keep_their_certificates() {
 
 #[test]
 fn the_root_key_and_a_clients_certificate_are_enough_for_a_new_machine() {
-    let (lost, new) = (CertDir::ready(), CertDir::new());
+    let lost = CertDir::ready();
+    let new = CertDir::new();
     let [key, client] =
         ["ca/root.key", "clients/admin.crt"].map(|name| lost.path(name).display().to_string());
     new.run(&["recover", &key, "--trust", &client]).good();
@@ -226,8 +233,9 @@ fn the_root_key_and_a_clients_certificate_are_enough_for_a_new_machine() {
 
 #[test]
 fn an_issuer_that_is_down_shows_in_the_metrics() {
-    let (certs, at, metrics) =
-        (CertDir::new(), url(address::reserve()), address::reserve().to_string());
+    let certs = CertDir::new();
+    let at = url(address::reserve());
+    let metrics = address::reserve().to_string();
     certs.run(&["init", "--issuer", &at]).good();
     let _server = certs.server_with(&[&format!("--listen-metrics-urls=http://{metrics}")]);
     let shows = |value: u8| {
@@ -269,7 +277,8 @@ fn setup_makes_the_first_cas_in_the_issuers_directory() {
 #[test]
 fn setup_moves_the_cas_and_renews_only_expired_certificates_that_are_genuine() {
     let machine = Machine::new("m1");
-    let (certs, own) = (&machine.certs, machine.certs.dir.path().join("pki-issuer"));
+    let certs = &machine.certs;
+    let own = machine.certs.dir.path().join("pki-issuer");
     std::fs::remove_dir(&own).unwrap();
     certs.run(&["init"]).good();
     let then = unix_time() - 100 * DAY;
@@ -297,7 +306,8 @@ fn setup_moves_the_cas_and_renews_only_expired_certificates_that_are_genuine() {
         ["expired", "revoked", "seen", "forged", "admin"]
             .map(|name| certs.read(&format!("clients/{name}.crt")))
     };
-    let (before, key) = (texts(), certs.read("ca/client-ca.key"));
+    let before = texts();
+    let key = certs.read("ca/client-ca.key");
 
     std::fs::create_dir(&own).unwrap();
     setup(&machine).good();
@@ -319,7 +329,8 @@ fn setup_moves_the_cas_and_renews_only_expired_certificates_that_are_genuine() {
 
 #[test]
 fn setup_sets_aside_the_keys_of_a_ca_that_the_machine_has_left() {
-    let (machine, left) = (Machine::new("m1"), CertDir::ready());
+    let machine = Machine::new("m1");
+    let left = CertDir::ready();
     let own = machine.certs.dir.path().join("pki-issuer");
     std::fs::remove_dir(&own).unwrap();
     machine.certs.run(&["init"]).good();

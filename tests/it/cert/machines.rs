@@ -25,7 +25,8 @@ impl Machine {
     pub(super) fn new(name: &'static str) -> Self {
         let certs = CertDir::new();
         std::fs::create_dir(certs.dir.path().join("pki-issuer")).unwrap();
-        let (at, issuer_at) = ((address::reserve(), address::reserve()), address::reserve());
+        let at = (address::reserve(), address::reserve());
+        let issuer_at = address::reserve();
         Self { certs, name, at, issuer_at, member: None, issuer: None }
     }
 
@@ -86,7 +87,8 @@ impl Machine {
 
     /// Runs `etcd cert join` or `etcd rejoin` with this machine's URLs.
     pub(super) fn enter(&self, command: &str, token: &str) -> CommandOutput {
-        let (client, peer) = (url(self.at.0), url(self.at.1));
+        let client = url(self.at.0);
+        let peer = url(self.at.1);
         self.etcd(&format!(
             "{command} {token} --client-url={client} --peer-url={peer} --timeout=60s"
         ))
@@ -94,7 +96,8 @@ impl Machine {
 
     /// A token for the member `name`, from this machine's issuer.
     pub(super) fn token(&self, name: &str, more: &[&str]) -> String {
-        let (issuer, more) = (url(self.issuer_at), more.join(" "));
+        let issuer = url(self.issuer_at);
+        let more = more.join(" ");
         let words =
             format!("cert token create --role=member --name={name} --issuer={issuer} {more}");
         self.etcd(&words).good().stdout.trim().to_owned()
@@ -111,7 +114,8 @@ impl Machine {
     }
 
     pub(super) fn wait_for_value(&self, key: &str, value: &str) {
-        let (get, expected) = (format!("get {key}"), format!("{key}\n{value}\n"));
+        let get = format!("get {key}");
+        let expected = format!("{key}\n{value}\n");
         eventually("the value", || (self.etcdctl(&get).stdout == expected).then_some(()));
     }
 

@@ -33,7 +33,8 @@ fn member_with(
     more: &[String],
 ) -> Process {
     let file = |name: &str| dir.join(name).display().to_string();
-    let (client, peer) = (format!("https://{}", at.0), format!("https://{}", at.1));
+    let client = format!("https://{}", at.0);
+    let peer = format!("https://{}", at.1);
     let mut command = Command::new(Kind::Ours.program("etcd"));
     command.env_clear().current_dir(dir).args([
         format!("--name={name}"),

@@ -4,7 +4,8 @@ use crate::cert::CertDir;
 
 #[test]
 fn a_request_is_signed_elsewhere_and_its_key_stays() {
-    let (signer, node) = (CertDir::ready(), CertDir::new());
+    let signer = CertDir::ready();
+    let node = CertDir::new();
     node.run(&["csr", "peer", "db2", "--san", "10.0.0.6"]).good();
     let key = node.read("peer.key");
     assert_eq!(node.mode("peer.key"), 0o600);
@@ -39,7 +40,8 @@ fn a_request_is_signed_elsewhere_and_its_key_stays() {
 
 #[test]
 fn the_signer_says_what_a_certificate_is_good_for() {
-    let (signer, node) = (CertDir::ready(), CertDir::new());
+    let signer = CertDir::ready();
+    let node = CertDir::new();
     node.run(&["csr", "server", "x"]).good();
     let csr = node.path("server.csr").display().to_string();
     signer.run(&["sign", "client", &csr, "--name", "app", "--san", "app.example"]).good();

@@ -43,7 +43,8 @@ fn every_command_has_help() {
 
 #[test]
 fn every_command_has_json_output() {
-    let (certs, node) = (CertDir::ready(), CertDir::new());
+    let certs = CertDir::ready();
+    let node = CertDir::new();
     let issuer = serve(&certs, &[]);
     let csr = node.path("server.csr").display().to_string();
     let pair = ["verify", "--pair", "pki/server.crt", "pki/server.key"];

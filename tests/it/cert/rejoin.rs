@@ -74,10 +74,8 @@ fn a_member_moves_and_gets_new_certificates_with_its_data_and_settings() {
     let files = Layout::of(&third.certs.path("")).pair(Purpose::Peer, "");
     let long_ago = unix_time() - Duration::from_secs(7200);
     let pki = Pki::open(Layout::of(&first.certs.path("")), long_ago).unwrap();
-    let (hosts, validity) = (
-        certificates_in(&files.certificate).remove(0).hosts,
-        pki.validity(Duration::from_secs(60)),
-    );
+    let hosts = certificates_in(&files.certificate).remove(0).hosts;
+    let validity = pki.validity(Duration::from_secs(60));
     pki.ensure_leaf(
         &files,
         &Leaf { common_name: "m3".to_owned(), hosts, purpose: Purpose::Peer, validity },

@@ -29,7 +29,8 @@ fn make_due(certs: &CertDir) {
     let pki = Pki::open(Layout::of(&certs.path("")), then).unwrap();
     let files = pki.layout().pair(Purpose::Server, "");
     let hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-    let (common_name, validity) = ("due".to_owned(), pki.validity(90 * DAY));
+    let common_name = "due".to_owned();
+    let validity = pki.validity(90 * DAY);
     let leaf = Leaf { common_name, hosts, purpose: Purpose::Server, validity };
     pki.ensure_leaf(&files, &leaf, true).unwrap();
 }
@@ -101,7 +102,8 @@ fn a_renewal_that_breaks_off_between_key_and_certificate_is_completed() {
         make_due(&certs);
         let issuer = serve(&certs, &[]);
         point_at(&certs, &issuer);
-        let (rules, root) = (certs.path("rules"), certs.path(""));
+        let rules = certs.path("rules");
+        let root = certs.path("");
         std::fs::write(&rules, "rename server.crt.tmp 5\n").unwrap();
         let before = (certs.read("server.key"), certs.read("server.crt"));
         let [rules_path, root, library] = [&*rules, &*root, shim::library()]
@@ -147,7 +149,8 @@ fn pauses(process: &Process) -> Vec<String> {
 fn renewal_backs_off_while_the_issuer_is_down_and_clients_are_served() {
     let certs = CertDir::ready();
     make_due(&certs);
-    let (addr, metrics) = (address::reserve(), address::reserve().to_string());
+    let addr = address::reserve();
+    let metrics = address::reserve().to_string();
     let known = certs.read("issuer.json").replace("https://127.0.0.1:2382", &url(addr));
     std::fs::write(certs.path("issuer.json"), known).unwrap();
     let server = certs.server_with(&[&format!("--listen-metrics-urls=http://{metrics}")]);
@@ -167,7 +170,8 @@ fn renewal_backs_off_while_the_issuer_is_down_and_clients_are_served() {
 
 #[test]
 fn the_first_reachable_issuer_is_used() {
-    let (dead, live) = (url(address::reserve()), url(address::reserve()));
+    let dead = url(address::reserve());
+    let live = url(address::reserve());
     let both = format!("--issuer={dead},{live}");
     let certs = CertDir::new();
     certs.run(&["init", &both]).good();
@@ -193,7 +197,8 @@ fn an_expired_certificate_keeps_no_other_from_renewal_and_its_machine_from_no_jo
     join(&home, &token(&certs, &issuer, "client", "late", &[]), &[]).good();
     let pki = Pki::open(Layout::of(&certs.path("")), unix_time() - 100 * DAY).unwrap();
     let files = Layout::of(&home.join("pki")).pair(Purpose::Client, "app");
-    let (common_name, validity) = ("app".to_owned(), pki.validity(90 * DAY));
+    let common_name = "app".to_owned();
+    let validity = pki.validity(90 * DAY);
     let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
     pki.ensure_leaf(&files, &leaf, false).unwrap();
     drop(pki);
@@ -223,8 +228,9 @@ fn a_futile_renewal_is_logged_once_and_repeated_with_backoff() {
     std::fs::copy(certs.path("issuer.json"), home.join("issuer.json")).unwrap();
     // Whoever signs comes first in the list of trusted CAs, and somebody has put another one there.
     let other = Ca::create("other", Validity::starting(unix_time(), DAY)).unwrap();
-    let (other, root, own) =
-        (other.certificate(), certs.read("ca.crt"), certs.read("client-ca.crt"));
+    let other = other.certificate();
+    let root = certs.read("ca.crt");
+    let own = certs.read("client-ca.crt");
     write_certificate(&home.join("ca.crt"), &format!("{root}{other}")).unwrap();
     write_certificate(&home.join("client-ca.crt"), &format!("{other}{own}")).unwrap();
     let member = member(&home, "m1", at, &format!("m1={}", url(at.1)));

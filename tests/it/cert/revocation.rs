@@ -215,7 +215,8 @@ fn a_crl_reaches_every_member_including_those_that_were_down() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn crl_changes_under_load_affect_only_revoked_clients() {
     let cluster = Cluster::start();
-    let (certs, app) = (&cluster.certs, cluster.app());
+    let certs = &cluster.certs;
+    let app = cluster.app();
     let endpoints: Vec<String> = cluster.addresses.iter().map(|addr| addr.0.to_string()).collect();
     let before = term(&app).await;
     let load = Load::start(&app).await;
@@ -242,13 +243,15 @@ async fn crl_changes_under_load_affect_only_revoked_clients() {
 fn a_crl_is_enforced_on_every_listener() {
     let certs = CertDir::ready();
     certs.run(&["issue", "client", "app"]).good();
-    let (http, metrics) = (address::reserve(), address::reserve());
+    let http = address::reserve();
+    let metrics = address::reserve();
     let server = certs.server_with(&[
         &format!("--listen-client-http-urls=https://{http}"),
         &format!("--listen-metrics-urls=https://{metrics}"),
     ]);
     let urls = [server.url(), format!("https://{http}"), format!("https://{metrics}")];
-    let (certificate, key) = ("--cert=pki/clients/app.crt", "--key=pki/clients/app.key");
+    let certificate = "--cert=pki/clients/app.crt";
+    let key = "--key=pki/clients/app.key";
     let verify =
         |url: &String| certs.run(&["verify", url, "--server-name=localhost", certificate, key]);
     for url in &urls {

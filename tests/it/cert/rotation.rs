@@ -55,7 +55,8 @@ fn all_ready(cluster: &Cluster) -> Option<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cas_are_rotated_under_load_and_no_client_fails() {
     let cluster = Cluster::start();
-    let (certs, app) = (&cluster.certs, cluster.app());
+    let certs = &cluster.certs;
+    let app = cluster.app();
     let kept = keep(certs);
     let old = subjects(&kept.join("ca.crt"));
     let before = term(&app).await;
@@ -154,12 +155,14 @@ fn verify_with_openssl(chain: &Path, root: &Path) {
 #[test]
 fn server_chains_verify_against_each_of_the_last_six_roots() {
     let dir = tempfile::tempdir().unwrap();
-    let (now, lives) = (unix_time(), Lifetimes::default());
+    let now = unix_time();
+    let lives = Lifetimes::default();
     let pki = Pki::create(Layout::of(&dir.path().join("pki")), None, now).unwrap();
     pki.ensure_cas(lives.ca, false).unwrap();
     let pairs = [(Purpose::Client, "app"), (Purpose::Server, "db1")].map(|(purpose, name)| {
         let files = pki.layout().pair(purpose, name);
-        let (common_name, validity) = (name.to_owned(), pki.validity(lives.leaf));
+        let common_name = name.to_owned();
+        let validity = pki.validity(lives.leaf);
         let leaf = Leaf { common_name, hosts: vec!["db1".to_owned()], purpose, validity };
         pki.ensure_leaf(&files, &leaf, false).unwrap();
         files
@@ -235,7 +238,8 @@ fn a_client_with_the_first_root_gets_in_after_two_replacements_that_went_as_prin
         certs.run(&["rotate-ca", verb, &timeout, "--endpoints", &url(addr.0)])
     };
     // With the root key moved away, as `init` advises, the error names the path where it is needed.
-    let (key, safe) = (certs.path("ca/root.key"), certs.dir.path().join("safe"));
+    let key = certs.path("ca/root.key");
+    let safe = certs.dir.path().join("safe");
     std::fs::rename(&key, &safe).unwrap();
     let refused = rotate("start", "60s");
     assert!(refused.stderr.contains(key.to_str().unwrap()), "{}", refused.stderr);

@@ -121,7 +121,8 @@ fn plaintext_can_be_ruled_out() {
 
 #[test]
 fn files_that_are_refused_are_named_and_the_last_good_ones_serve() {
-    let (certs, other) = (CertDir::ready(), CertDir::ready());
+    let certs = CertDir::ready();
+    let other = CertDir::ready();
     let addr = address::reserve().to_string();
     let metrics = format!("--listen-metrics-urls=http://{addr}");
     let server = certs.server_with(&[&metrics, "--allow-loose-modes=false"]);
@@ -207,7 +208,8 @@ fn by(clock: &ClockOffset, command: &mut Command) -> CommandOutput {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expiry_refuses_new_connections_and_keeps_open_ones() {
-    let (certs, clock) = (CertDir::ready(), ClockOffset::new());
+    let certs = CertDir::ready();
+    let clock = ClockOffset::new();
     let environment = clock.environment();
     let environment = environment.each_ref().map(|(name, value)| (&**name, &**value));
     let mut server = certs.server_in(&Kind::Ours, &[], &environment);

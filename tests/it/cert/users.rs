@@ -118,7 +118,8 @@ fn a_json_client_is_the_user_of_its_token_or_else_of_its_certificate() {
 #[test]
 #[ignore = "needs real etcd"]
 fn real_etcd_serves_json_only_to_a_certificate_without_a_common_name() {
-    let (certs, addr) = (CertDir::ready(), address::reserve());
+    let certs = CertDir::ready();
+    let addr = address::reserve();
     certs.run(&["renew", "server", "--san", &addr.ip().to_string()]).good();
     certs.run(&["issue", "client", "nameless", "--no-common-name"]).good();
     let urls = ["listen", "advertise"].map(|word| format!("--{word}-client-urls=https://{addr}"));

@@ -194,8 +194,10 @@ async fn a_call_abandoned_at_a_partitioned_member_leaves_one_holder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_cleanup_deletes_only_keys_that_no_later_call_took_over() {
     let scene = Scene::start().await;
-    let (b, [holder, waiter]) = (&scene.b, scene.leases);
-    let (mut abandoned, mut retried) = (JoinSet::new(), JoinSet::new());
+    let b = &scene.b;
+    let [holder, waiter] = scene.leases;
+    let mut abandoned = JoinSet::new();
+    let mut retried = JoinSet::new();
     for name in ["granted", "waiting", "left"] {
         acquire(b.clone(), Recipe::Lock, name, holder).await.unwrap();
         abandoned.spawn(acquire(scene.a.clone(), Recipe::Lock, name, waiter));
@@ -236,7 +238,9 @@ const DELAYED: [&str; 5] = ["x/unlock", "x/relock", "x/resign", "x/proclaim", "x
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delayed_unlock_resign_proclaim_or_campaign_leaves_a_later_grant_alone() {
     let scene = Scene::start().await;
-    let (a, b, lease) = (&scene.a, &scene.b, scene.leases[0]);
+    let a = &scene.a;
+    let b = &scene.b;
+    let lease = scene.leases[0];
     let mut harmed = Vec::new();
     for name in DELAYED {
         let leader = campaign(b, name, lease, "first").await.unwrap();

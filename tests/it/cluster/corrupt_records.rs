@@ -72,8 +72,8 @@ async fn third_is_named(cluster: &mut Cluster) {
 
 /// Waits until a member has logged that the records of `members` members are equal at `revision`.
 async fn records_compared(cluster: &Cluster, revision: i64, members: usize) {
-    let (what, count) =
-        (format!("all keys at revision {revision}\""), format!("\"compared\":{members}"));
+    let what = format!("all keys at revision {revision}\"");
+    let count = format!("\"compared\":{members}");
     let words = ["finished compaction hash check; no difference", &what, &count];
     comes_true("records to be compared", async || {
         let mut lines = cluster.members.iter().flat_map(|member| member.output());
@@ -104,7 +104,8 @@ async fn the_compact_hash_check_reaches_a_member_that_missed_the_compaction() {
 /// one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn initial_and_periodic_checks_find_a_value_that_was_overwritten_after_the_compaction() {
-    let (right, wrong) = (["a=1", "b=1", "3", "a=3"], ["a=2", "b=1", "3", "a=3"]);
+    let right = ["a=1", "b=1", "3", "a=3"];
+    let wrong = ["a=2", "b=1", "3", "a=3"];
     let mut cluster = restored(Plan::of(3), &right, &wrong).await;
     let said = ["found data inconsistency with peers: of all keys at revision 3"];
     does_not_start(&mut cluster, THIRD, INITIAL, &said);

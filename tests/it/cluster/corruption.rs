@@ -91,7 +91,8 @@ async fn replace(cluster: &mut Cluster, member: usize, through: usize, id: u64) 
     remove_with_retries(cluster, through, id).await;
     std::fs::remove_dir_all(cluster.members[member].data()).unwrap();
     cluster.members[member].by.clear();
-    let (client, url) = (cluster.client(through), cluster.members[member].peer_url());
+    let client = cluster.client(through);
+    let url = cluster.members[member].peer_url();
     let added = comes_true("the cluster to take it back", async || {
         accepted(add(&client, &[&url], false).await)
     })
@@ -103,9 +104,11 @@ async fn replace(cluster: &mut Cluster, member: usize, through: usize, id: u64) 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_goes_another_way_is_named_and_serves_no_more() {
     let mut cluster = Cluster::start(Plan::of(3).flags(&KEPT)).await;
-    let (leader, wrong) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let wrong = cluster.follower().await;
     let id = cluster.id(wrong).await;
-    let (right, victim) = (cluster.client(leader), cluster.client(wrong));
+    let right = cluster.client(leader);
+    let victim = cluster.client(wrong);
     errs(&mut cluster, wrong, "good");
     cluster.stop(wrong);
     cluster.restart(wrong).await;
@@ -161,7 +164,8 @@ async fn a_member_that_goes_another_way_is_named_and_serves_no_more() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_that_changed_on_a_members_disk_is_found() {
     let mut cluster = Cluster::start(Plan::of(3).flags(&EVERYTHING)).await;
-    let (leader, wrong) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let wrong = cluster.follower().await;
     let id = cluster.id(wrong).await;
     put(&cluster.client(leader), "k", "original-value").await;
     cluster.same_everywhere().await;
@@ -187,7 +191,8 @@ async fn a_record_that_changed_on_a_members_disk_is_found() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_that_agrees_nobody_is_named() {
     let mut cluster = Cluster::start(Plan::of(2).flags(&KEPT)).await;
-    let (leader, wrong) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let wrong = cluster.follower().await;
     errs(&mut cluster, wrong, "good");
     cluster.stop(wrong);
     cluster.restart(wrong).await;

@@ -65,8 +65,8 @@ async fn a_snapshot_over_a_slow_link_causes_no_election() {
     let id = cluster.id(away).await;
     cluster.kill(away);
     cluster.network().shape(Path::default());
-    let (mut writer, mut random) =
-        (cluster.retrying_client(cluster.leader().await).with_timeout(LIMIT), Rng::with_seed(1));
+    let mut writer = cluster.retrying_client(cluster.leader().await).with_timeout(LIMIT);
+    let mut random = Rng::with_seed(1);
     // The small values push the large ones out of the log.
     for (number, bytes) in std::iter::repeat_n(1 << 20, megabytes).chain([8; 30]).enumerate() {
         let value: Vec<u8> =

@@ -18,7 +18,8 @@ async fn a_v2_key_whose_write_timed_out_lasts_as_long_as_its_ttl() {
     let cluster =
         Cluster::start(Plan::of(3).on_a_network().flags(&["--enable-v2"]).paced(100, 1_000)).await;
     let leader = cluster.leader().await;
-    let (a, client) = ((leader + 1) % 3, cluster.client(leader));
+    let a = (leader + 1) % 3;
+    let client = cluster.client(leader);
     let failed = || cluster.metric(a, "etcd_server_proposals_failed_total").unwrap();
     let failed_before = failed();
     cluster.network().delay(leader, a, Duration::from_millis(600));
@@ -43,7 +44,8 @@ async fn etcdctl_keeps_its_lock_when_the_member_in_use_hangs() {
     const TTL: i64 = 9;
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let leader = cluster.leader().await;
-    let (mut followers, client) = ([1, 2].map(|next| (leader + next) % 3), cluster.client(leader));
+    let mut followers = [1, 2].map(|next| (leader + next) % 3);
+    let client = cluster.client(leader);
     let [first, second] = followers.map(|member| cluster.members[member].client_url());
     let mut command = Command::new(Kind::Ours.program("etcdctl"));
     command.env_clear().arg(format!("--endpoints={first},{second}"));

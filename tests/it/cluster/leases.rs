@@ -46,7 +46,8 @@ const SHORTER: i64 = 5;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_member_expires_no_lease_that_is_renewed() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
-    let (mut leases, mut clients) = (Vec::new(), JoinSet::new());
+    let mut leases = Vec::new();
+    let mut clients = JoinSet::new();
     for _ in 0..LEASES {
         let client = cluster.client(0);
         let lease = grant(&client, SHORTER).await;
@@ -121,7 +122,8 @@ async fn a_watcher_gets_a_revision_for_each_of_many_leases_that_expire_together(
     let cluster = Cluster::start(Plan::production()).await;
     let follower = cluster.follower().await;
     let mut watch = WatchSession::over(&cluster.client(follower));
-    let (key, range_end) = ("held/".into(), end("held/"));
+    let key = "held/".into();
+    let range_end = end("held/");
     watch.send(opening(WatchCreateRequest { key, range_end, ..Default::default() })).await;
     assert!(watch.next().await.created);
     let mut client = cluster.retrying_client(follower).with_timeout(LIMIT);
@@ -131,10 +133,12 @@ async fn a_watcher_gets_a_revision_for_each_of_many_leases_that_expire_together(
     let mark = |client: Client| async move { client.kv().put(session::put("held/", "")).await };
     let marked = client.call(mark).await.unwrap().header.unwrap().revision;
 
-    let (mut held, mut revisions) = (HashSet::new(), Vec::new());
+    let mut held = HashSet::new();
+    let mut revisions = Vec::new();
     while revisions.last().is_none_or(|last| *last < marked) || !held.is_empty() {
         for event in watch.next().await.events {
-            let (kind, kv) = (event.r#type(), event.kv.unwrap());
+            let kind = event.r#type();
+            let kv = event.kv.unwrap();
             revisions.push(kv.mod_revision);
             if kind == EventType::Delete {
                 assert!(held.remove(&kv.key), "{kv:?}");

@@ -14,7 +14,8 @@ async fn lock_and_election_waiters_at_a_follower_survive_a_leader_change() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let leader = cluster.leader().await;
     let [one, other] = [1, 2].map(|next| cluster.members[(leader + next) % 3].client.clone());
-    let (held, wanted) = (grant(&one, 600).await, grant(&other, 600).await);
+    let held = grant(&one, 600).await;
+    let wanted = grant(&other, 600).await;
     let lock = |lease| LockRequest { name: "n".into(), lease };
     let key = rpc(one.lock().lock(lock(held))).await.unwrap().key;
     let campaign = CampaignRequest { name: "e".into(), lease: wanted, value: "v".into() };
@@ -23,10 +24,12 @@ async fn lock_and_election_waiters_at_a_follower_survive_a_leader_change() {
     let request = LeaderRequest { name: "e".into() };
     let mut observed = rpc(observed.observe(request)).await.unwrap();
 
-    let (mut waiting, mut waiter) = (JoinSet::new(), other.lock());
+    let mut waiting = JoinSet::new();
+    let mut waiter = other.lock();
     waiting.spawn(async move { waiter.lock(lock(wanted)).await });
     comes_true("a second key", async || {
-        let (key, range_end) = ("n/".into(), "n0".into());
+        let key = "n/".into();
+        let range_end = "n0".into();
         let request = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
         let there = rpc(one.kv().range(request)).await.unwrap();
         (there.count == 2).then_some(())

@@ -39,7 +39,8 @@ async fn peer_traffic_is_counted() {
     }
     for member in 0..3 {
         for other in (0..3).filter(|other| *other != member) {
-            let (own, other) = (&ids[member], &ids[other]);
+            let own = &ids[member];
+            let other = &ids[other];
             let active = format!(r#"etcd_network_active_peers{{Local="{own}",Remote="{other}"}}"#);
             reaches(&cluster, member, &active, |value| value == 1.0);
             let known = format!(r#"etcd_network_known_peers{{Local="{own}",Remote="{other}"}}"#);
@@ -64,7 +65,8 @@ async fn peer_traffic_is_counted() {
     let failures = format!(r#"etcd_network_peer_sent_failures_total{{To="{}"}}"#, ids[follower]);
     reaches(&cluster, leader, &failures, |value| value >= 1.0);
     // The leader keeps retrying the dead peer, but with a backoff.
-    let (begun, before) = (Instant::now(), metrics(&cluster, leader)[&failures]);
+    let begun = Instant::now();
+    let before = metrics(&cluster, leader)[&failures];
     reaches(&cluster, leader, &failures, |value| value >= before + 10.0);
     let tries = metrics(&cluster, leader)[&failures] - before;
     let seconds = (Instant::now() - begun).as_secs_f64();
@@ -87,8 +89,10 @@ async fn a_member_that_was_removed_is_known_no_more() {
     // Without this flag, the removal would have to wait until the members were connected for a
     // while.
     let cluster = Cluster::start(Plan::of(3).flags(&["--strict-reconfig-check=false"])).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (own, gone) = (cluster.id(leader).await, cluster.id(follower).await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let own = cluster.id(leader).await;
+    let gone = cluster.id(follower).await;
     cluster.etcdctl(leader, &["member", "remove", &format!("{gone:x}")]);
     let known = format!(r#"etcd_network_known_peers{{Local="{own:x}",Remote="{gone:x}"}}"#);
     reaches(&cluster, leader, &known, |value| value == 0.0);

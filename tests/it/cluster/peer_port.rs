@@ -41,7 +41,8 @@ async fn the_peer_port_serves_members_version_and_health() {
         let address = address(&cluster, member);
         let members = http::request(&address, "GET", "/members");
         assert_eq!(members.status, 200);
-        let (name, id) = ("x-etcd-cluster-id".to_owned(), format!("{cluster_id:x}"));
+        let name = "x-etcd-cluster-id".to_owned();
+        let id = format!("{cluster_id:x}");
         assert!(members.headers.contains(&(name, id)), "{:?}", members.headers);
         assert_eq!(serde_json::from_str::<Value>(&members.body).unwrap(), reported);
         let version = http::request(&address, "GET", "/version").body;
@@ -102,7 +103,8 @@ async fn raft_requests_of_non_members_are_refused_with_the_reason() {
     let cluster = Cluster::start(Plan::of(3)).await;
     let leader = cluster.leader().await;
     let header = cluster.status(leader).await.header.unwrap();
-    let (to, other) = (header.member_id, cluster.id((leader + 1) % 3).await);
+    let to = header.member_id;
+    let other = cluster.id((leader + 1) % 3).await;
     let words = |cluster: u64, to: u64, protocol: &str| {
         [
             ("x-etcd-cluster-id", format!("{cluster:x}")),

@@ -19,7 +19,8 @@ use crate::support::wait::{eventually, within};
 async fn members_with_certificates_they_made_themselves_are_a_cluster() {
     let plan = Plan::of(3).encrypted_among_members().flags(&["--peer-auto-tls"]);
     let mut cluster = Cluster::start(plan).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     put(&cluster.members[follower].client, "through", "a follower").await;
     let pair = |member: usize| {
         let dir = cluster.members[member].data().join("fixtures/peer");
@@ -54,7 +55,8 @@ fn newest_entry(member: &Member) -> Option<u64> {
 /// Restarts a follower with another certificate, and checks that it gets no entries and that the
 /// others log `why`. With its own certificate it rejoins.
 async fn stays_outside(cluster: &mut Cluster, certificate: &Path, key: &Path, why: &str) {
-    let (leader, outside) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let outside = cluster.follower().await;
     let term = cluster.status(leader).await.raft_term;
     cluster.kill(outside);
     let before = newest_entry(&cluster.members[outside]);
@@ -90,7 +92,8 @@ async fn members_whose_certificates_name_somebody_else_stay_outside() {
             Cluster::start(Plan::of(3).steady().with_mutual_tls().flags(&[flag])).await;
         let pki = cluster.pki();
         pki.issue("other", Purpose::Peer, &["127.0.0.1", &host], valid());
-        let (certificate, key) = (pki.file("other.crt"), pki.file("other.key"));
+        let certificate = pki.file("other.crt");
+        let key = pki.file("other.key");
         stays_outside(&mut cluster, &certificate, &key, "not_allowed").await;
     }
 }
@@ -101,7 +104,8 @@ async fn members_with_certificates_of_a_stranger_stay_outside() {
     let stranger = Pki::new();
     let host = address::host().to_string();
     stranger.issue("peer", Purpose::Peer, &["localhost", "127.0.0.1", &host], valid());
-    let (certificate, key) = (stranger.file("peer.crt"), stranger.file("peer.key"));
+    let certificate = stranger.file("peer.crt");
+    let key = stranger.file("peer.key");
     stays_outside(&mut cluster, &certificate, &key, "rejected connection").await;
 }
 
@@ -123,7 +127,8 @@ async fn a_member_is_rejected_where_it_calls_from_another_address_and_takes_part
         let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls().flags(flags)).await;
         let pki = cluster.pki();
         pki.issue("elsewhere", Purpose::Peer, &[&address::host().to_string()], valid());
-        let (certificate, key) = (pki.file("elsewhere.crt"), pki.file("elsewhere.key"));
+        let certificate = pki.file("elsewhere.crt");
+        let key = pki.file("elsewhere.key");
         let elsewhere = cluster.follower().await;
         cluster.kill(elsewhere);
         cluster.launch_with(elsewhere, &pair(&certificate, &key).each_ref().map(String::as_str));
@@ -144,11 +149,13 @@ async fn a_member_is_rejected_where_it_calls_from_another_address_and_takes_part
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_certificate_is_revoked_under_load_is_shut_out_until_it_has_another() {
     let mut cluster = Cluster::start(Plan::of(3).steady().with_mutual_tls()).await;
-    let (leader, outside) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let outside = cluster.follower().await;
     let host = address::host().to_string();
     let issue = |pki: &Pki| pki.issue("own", Purpose::Peer, &["127.0.0.1", &host], valid());
     issue(cluster.pki());
-    let (certificate, key) = (cluster.pki().file("own.crt"), cluster.pki().file("own.key"));
+    let certificate = cluster.pki().file("own.crt");
+    let key = cluster.pki().file("own.key");
     cluster.kill(outside);
     cluster.launch_with(outside, &pair(&certificate, &key).each_ref().map(String::as_str));
     cluster.wait_ready(outside).await;

@@ -44,7 +44,8 @@ async fn a_retrying_client_is_a_user_and_outlasts_members_and_tokens() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_network_limits_bandwidth_and_refuses_a_member() {
     let cluster = Cluster::start(Plan::production().members(5).paced(100, 5_000)).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     for other in others(&cluster, leader) {
         cluster.network().limit(leader, other, 200_000);
     }
@@ -53,7 +54,8 @@ async fn the_network_limits_bandwidth_and_refuses_a_member() {
     assert!(began.elapsed() >= Duration::from_secs(1), "{:?}", began.elapsed());
     cluster.network().heal();
 
-    let (began, outage) = (Instant::now(), Duration::from_secs(3));
+    let began = Instant::now();
+    let outage = Duration::from_secs(3);
     let read = async {
         let client = cluster.client(follower);
         tokio::time::sleep(outage / 10).await;

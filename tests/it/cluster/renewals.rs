@@ -88,7 +88,8 @@ async fn one_stream_keeps_many_leases_alive_at_any_member_and_across_a_leader_ch
     let rest = [(leader + 1) % 3, (leader + 2) % 3];
     let client = application(&cluster, leader).await;
     let mut stream = KeepAlive::open(&client).await;
-    let (mut ids, mut renewed) = (Vec::new(), Instant::now());
+    let mut ids = Vec::new();
+    let mut renewed = Instant::now();
     while ids.len() < count {
         ids.extend(grant_many(&client, TTL).await);
         if renewed.elapsed() >= INTERVAL {
@@ -148,11 +149,14 @@ async fn a_batch_is_renewed_up_to_the_first_lease_that_its_user_may_not_renew() 
     let cluster = Cluster::start(Plan::production()).await;
     let follower = cluster.follower().await;
     let root = cluster.client(follower);
-    let (name, password) = ("guest".to_owned(), "guest-password".to_owned());
+    let name = "guest".to_owned();
+    let password = "guest-password".to_owned();
     let guest =
         AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
     rpc(root.auth().user_add(guest)).await.unwrap();
-    let (empty, foreign, unknown) = (grant(&root, 600).await, grant(&root, 500).await, 7);
+    let empty = grant(&root, 600).await;
+    let foreign = grant(&root, 500).await;
+    let unknown = 7;
     put_held(&root, "foreign", foreign).await;
     let endpoints = vec![cluster.members[follower].client_url()];
     let options = Options { endpoints, user: Some((name, password)), ..cluster.options() };
@@ -237,7 +241,8 @@ async fn the_late_expiry_of_a_lease_spares_a_new_lease_with_its_id() {
     let rest = [(leader + 1) % 3, (leader + 2) % 3];
     let client = cluster.client(leader);
     let ids = join_all((0..5).map(|_| grant(&client, 4))).await;
-    let (abandoned, replaced) = (ids[4], &ids[..4]);
+    let abandoned = ids[4];
+    let replaced = &ids[..4];
     comes_true("the last second of the leases", async || {
         (time_to_live(&client, abandoned).await.ttl <= 0).then_some(())
     })

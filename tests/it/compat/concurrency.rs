@@ -50,7 +50,8 @@ async fn unlock(session: &mut Session, key: impl Into<Bytes>) {
 }
 
 async fn keys(session: &mut Session, name: &str) {
-    let (key, range_end) = (format!("{name}/").into(), format!("{name}0").into());
+    let key = format!("{name}/").into();
+    let range_end = format!("{name}0").into();
     let request = RangeRequest { key, range_end, ..RangeRequest::default() };
     let result = session.kv.range(request).await;
     session.keep(format!("keys of {name}"), result);

@@ -132,8 +132,9 @@ fn patroni(kind: &Kind) -> Vec<String> {
 fn apisix(kind: &Kind) -> Vec<String> {
     let server = server(kind, &[]);
     let mut client = JsonClient::begin(server.address(), &[("User-Agent", "lua-resty-http/0.17")]);
-    let (routes, end, route) =
-        (coded("/apisix/routes"), coded("/apisix/routet"), coded("/apisix/routes/1"));
+    let routes = coded("/apisix/routes");
+    let end = coded("/apisix/routet");
+    let route = coded("/apisix/routes/1");
     let value = coded(r#"{"uri":"/get","upstream":{"nodes":{"127.0.0.1:1980":1}}}"#);
     client.post("/v3/kv/put", &json!({ "key": routes, "value": coded("\"init_dir\"") }));
     let absent = json!({ "target": "CREATE", "key": route, "createRevision": 0 });

@@ -195,7 +195,8 @@ async fn more_lookups(session: &mut Session) {
     session.kv.put(PutRequest { prev_kv: true, ..put("k", "4") }).await.unwrap();
     session.kv.put(PutRequest { ignore_value: true, ..put("k", "") }).await.unwrap();
     let compare = vec![unchanged_since(0), unchanged_since(7)];
-    let (success, failure) = (vec![get()], vec![get(), get()]);
+    let success = vec![get()];
+    let failure = vec![get(), get()];
     session.kv.txn(TxnRequest { compare, success, failure }).await.unwrap();
     let kept = PutRequest { ignore_lease: true, prev_kv: true, ..put("k", "5") };
     let inner = TxnRequest {
@@ -205,7 +206,8 @@ async fn more_lookups(session: &mut Session) {
     };
     let inner = operation(request_op::Request::RequestTxn(inner));
     session.kv.txn(TxnRequest { success: vec![inner], ..TxnRequest::default() }).await.unwrap();
-    let (key, range_end) = (REGISTRY.0.into(), REGISTRY.1.into());
+    let key = REGISTRY.0.into();
+    let range_end = REGISTRY.1.into();
     let everything = DeleteRangeRequest { key, range_end, prev_kv: true };
     session.kv.delete_range(everything).await.unwrap();
 }
@@ -266,7 +268,8 @@ async fn metrics_are_etcds_in_name_type_labels_and_what_they_count() {
 /// Describes each unintended difference between two texts of `/metrics`.
 fn differences(theirs: &str, ours: &str) -> Vec<String> {
     let mut errors = Vec::new();
-    let (known, got) = (types(theirs), types(ours));
+    let known = types(theirs);
+    let got = types(ours);
     for (name, kind) in &known {
         let absent = ABSENT.iter().any(|(beginning, _)| name.starts_with(beginning));
         match got.get(name) {
@@ -287,7 +290,8 @@ fn differences(theirs: &str, ours: &str) -> Vec<String> {
             errors.push(format!("{name} is not in the reference, and not in docs/monitoring.md"));
         }
     }
-    let (known, got) = (labels(theirs), labels(ours));
+    let known = labels(theirs);
+    let got = labels(ours);
     for (name, labels) in got.iter().filter(|(name, _)| known.contains_key(*name)) {
         if known[name] != *labels {
             errors.push(format!("{name} has labels {labels:?}, not {:?}", known[name]));

@@ -66,7 +66,8 @@ async fn facts(server: &Server) -> Vec<String> {
     let mut session = Session::connect(&server.url()).await;
     let hashed = session.maintenance.hash_kv(HashKvRequest { revision: 0 }).await.unwrap();
     let hashed = hashed.into_inner();
-    let (newest, compacted) = (hashed.header.unwrap().revision, hashed.compact_revision);
+    let newest = hashed.header.unwrap().revision;
+    let compacted = hashed.compact_revision;
     let mut facts = vec![format!("revision {newest}, {compacted}, hash {}", hashed.hash)];
     for revision in compacted.max(1)..=newest {
         let everything = Bytes::from_static(b"\0");

@@ -167,10 +167,8 @@ fn wait_until_open(process: &mut Process, file: &Path) {
 
 #[test]
 fn the_emulated_version_comes_from_the_flag_or_else_the_variable() {
-    let (old, new) = (
-        "etcdutl version: 3.5.33\nAPI version: 3.5\n",
-        "etcdutl version: 3.7.5\nAPI version: 3.7\n",
-    );
+    let old = "etcdutl version: 3.5.33\nAPI version: 3.5\n";
+    let new = "etcdutl version: 3.7.5\nAPI version: 3.7\n";
     for (line, variable, code, expected) in [
         ("version", "", 0, old),
         ("version", "3.7", 0, new),

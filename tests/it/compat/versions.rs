@@ -13,7 +13,8 @@ async fn play(server: Server) -> Vec<String> {
     let mut session = Session::connect(&server.url()).await;
     session.note(version);
     let status = session.maintenance.status(StatusRequest {}).await.unwrap().into_inner();
-    let (version, storage) = (status.version, status.storage_version);
+    let version = status.version;
+    let storage = status.storage_version;
     session
         .note(format!("{version} {storage} {} {:?}", status.db_size_quota, status.downgrade_info));
     let mut snapshot = session.maintenance.snapshot(SnapshotRequest {}).await.unwrap().into_inner();

@@ -242,7 +242,8 @@ async fn play_large_deletion(session: &mut Session) {
         let txn = TxnRequest { success: success.collect(), ..TxnRequest::default() };
         session.kv.txn(txn).await.unwrap();
     }
-    let (mut idle, mut affected) = (session.watch(), session.watch());
+    let mut idle = session.watch();
+    let mut affected = session.watch();
     idle.send(opening(create("other", ""))).await;
     next(session, &mut idle).await;
     affected.send(opening(create("k", "l"))).await;

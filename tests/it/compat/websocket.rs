@@ -79,7 +79,8 @@ fn a_page_shows_its_token_as_a_sub_protocol_or_a_cookie() {
         let response = post(address, "/v3/auth/authenticate", &[], login).body;
         let response: Value = serde_json::from_str(&response).unwrap();
         let token = response["token"].as_str().unwrap();
-        let (protocol, cookie) = (format!("Bearer, {token}"), format!("theme=dark; token={token}"));
+        let protocol = format!("Bearer, {token}");
+        let cookie = format!("theme=dark; token={token}");
         let shown: [&[(&str, &str)]; 4] = [
             &[],
             &[("Sec-WebSocket-Protocol", &protocol)],
@@ -105,9 +106,11 @@ fn a_page_shows_its_token_as_a_sub_protocol_or_a_cookie() {
 #[test]
 #[ignore = "needs real etcd and Chromium"]
 fn a_browser_watches_and_keeps_a_lease_alive() {
-    let (folder, browser) = (reference::folder(), reference::client("browser"));
+    let folder = reference::folder();
+    let browser = reference::client("browser");
     let record = |kind: &Kind| -> Vec<String> {
-        let (server, home) = (server(kind, &[]), tempfile::tempdir().unwrap());
+        let server = server(kind, &[]);
+        let home = tempfile::tempdir().unwrap();
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/browser/page.html");
         let mut command = Command::new(&browser);
         command.env("HOME", home.path()).env("TMPDIR", home.path());

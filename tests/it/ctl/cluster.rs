@@ -52,13 +52,15 @@ async fn requests_that_a_learner_refuses_are_retried_on_another_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_add_warns_about_a_duplicate_name() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
-    let (index, endpoint) = (cluster.prepare(), cluster.members[0].client_address());
+    let index = cluster.prepare();
+    let endpoint = cluster.members[0].client_address();
     let urls = format!("--peer-urls={}", cluster.members[index].peer_url());
     let name = cluster.members[0].name.clone();
     let added = run(etcdctl(&endpoint).args(["member", "add", &name, &urls, "--learner"]));
     assert_eq!(added.code, Some(0), "{added:?}");
     assert!(added.out.contains(" added as learner to cluster "), "{added:?}");
-    let (id, taken) = (cluster.id(0).await, format!("hint: the name {name:?} is taken"));
+    let id = cluster.id(0).await;
+    let taken = format!("hint: the name {name:?} is taken");
     assert!(added.err.contains(&taken) && added.err.contains(&format!("{id:x}")), "{added:?}");
     let setting = |name: &str| {
         let line = added.out.lines().find_map(|line| line.strip_prefix(name));
@@ -85,7 +87,8 @@ async fn reads_go_through_while_leadership_moves() {
     let cluster = Cluster::start(Plan::of(3).steady()).await;
     let endpoints = all_endpoints(&cluster);
     for _ in 0..5 {
-        let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+        let leader = cluster.leader().await;
+        let follower = cluster.follower().await;
         let next = cluster.id(follower).await;
         let reads =
             [&["get", "k"][..], &["member", "list"], &["lease", "list"], &["alarm", "list"]];

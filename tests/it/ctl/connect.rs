@@ -182,8 +182,8 @@ fn refusals_of_tls_are_explained() {
     let misnamed = Server::start_with(&Kind::Ours, "https", &of_other);
     let other_ca = format!("--cacert={}", other.file("ca.crt").display());
     let file = |name: &str| pki.file(name).display().to_string();
-    let (ca, stranger) =
-        (format!("--cacert={}", file("ca.crt")), format!("--cacert={}", file("stranger.crt")));
+    let ca = format!("--cacert={}", file("ca.crt"));
+    let stranger = format!("--cacert={}", file("stranger.crt"));
     let pair = |name: &str| {
         [
             format!("--cert={}", file(&format!("{name}.crt"))),

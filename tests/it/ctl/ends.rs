@@ -25,7 +25,8 @@ fn unread(program: &Kind, server: &Server, words: &[&str], change: &[&str]) -> (
     // `timeout` ends a command that wrongly keeps running, with a distinct exit code.
     let mut command = by(&["timeout", "60"], program, server, words);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let (mut reader, mut line) = (child.stdout.take().unwrap(), String::new());
+    let mut reader = child.stdout.take().unwrap();
+    let mut line = String::new();
     BufReader::new(&mut reader).read_line(&mut line).unwrap();
     // A write end of our own. Opened earlier, it would keep the read from seeing the command's exit.
     let path = format!("/proc/self/fd/{}", reader.as_raw_fd());

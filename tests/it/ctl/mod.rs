@@ -71,7 +71,9 @@ fn mutual_tls_is_spoken_with_files_flags_and_variables() {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
     let file = |name: &str| pki.file(name).display().to_string();
-    let (ca, cert, key) = (file("ca.crt"), file("client.crt"), file("client.key"));
+    let ca = file("ca.crt");
+    let cert = file("client.crt");
+    let key = file("client.key");
     let pair = ["--cacert", &ca, "--cert", &cert, "--key", &key];
     let put = ended(&server, &[&pair[..], &["put", "k", "v"]].concat());
     assert_eq!((put.code, put.out.as_str()), (Some(0), "OK\n"), "{put:?}");

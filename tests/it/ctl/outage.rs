@@ -27,7 +27,8 @@ fn start_check(cluster: &Cluster, members: &[usize]) -> Process {
 async fn a_check_deletes_its_keys_elsewhere_if_its_member_is_cut_off() {
     let mut cluster = Cluster::start(Plan::production()).await;
     let leader = cluster.leader().await;
-    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    let first = (leader + 1) % 3;
+    let second = (leader + 2) % 3;
     // The client chooses an endpoint at random, so leave it only one.
     cluster.kill(second);
     let mut check = start_check(&cluster, &[first, second]);

@@ -87,7 +87,8 @@ fn an_interrupted_snapshot_leaves_no_file() {
 #[ignore = "needs real etcd"]
 fn a_mirror_follows_puts_and_deletes() {
     let dir = reference::folder();
-    let (source, copy) = (Server::start(&Kind::Reference(dir)), Server::start(&Kind::Ours));
+    let source = Server::start(&Kind::Reference(dir));
+    let copy = Server::start(&Kind::Ours);
     for (key, value) in [("a/1", "one"), ("a/a/2", "two"), ("b", "elsewhere")] {
         assert!(run(&source, &["put", key, value]).status.success());
     }
@@ -196,10 +197,8 @@ fn repeated_signals_end_a_check_before_its_timeout() {
 
 #[test]
 fn a_mirror_splits_large_transactions() {
-    let (source, copy) = (
-        Server::start_with(&Kind::Ours, "http", &["--max-txn-ops=400"]),
-        Server::start(&Kind::Ours),
-    );
+    let source = Server::start_with(&Kind::Ours, "http", &["--max-txn-ops=400"]);
+    let copy = Server::start(&Kind::Ours);
     let put = |range: std::ops::Range<u32>| {
         let puts: String = range.map(|key| format!("put many{key:03} x\n")).collect();
         let mut command = etcdctl(&source);

@@ -190,11 +190,13 @@ fn undo_after_compactions(tool: &Tool) {
 
 fn undo_on_live_leases(tool: &Tool) {
     tool.ok("del /p/ --prefix");
-    let (old, new) = (tool.grant(), tool.grant());
+    let old = tool.grant();
+    let new = tool.grant();
     for key in ["detached", "kept", "passed", "released"] {
         tool.ok(&format!("put /p/{key} 1 --lease={old}"));
     }
-    let (target, before) = (tool.txn(&["put /p/attached 1"]), tool.state());
+    let target = tool.txn(&["put /p/attached 1"]);
+    let before = tool.state();
     tool.ok("del /p/released");
     tool.refused("undo /p/ --yes", 1, "left 1 key alone");
     tool.ok("put /p/detached 2");

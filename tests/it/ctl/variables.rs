@@ -23,8 +23,8 @@ fn attempt(tool: &str, line: &str, variable: Option<(&str, &str)>) -> Ended {
 
 /// Runs a command in an empty directory.
 pub(super) fn offline(tool: &str, line: &str, variable: Option<(&str, &str)>) -> Ended {
-    let (home, mut command) =
-        (tempfile::tempdir().unwrap(), Command::new(Kind::Ours.program(tool)));
+    let home = tempfile::tempdir().unwrap();
+    let mut command = Command::new(Kind::Ours.program(tool));
     command.env_clear().envs(variable).current_dir(home.path());
     run(command.args(line.split_whitespace()))
 }
@@ -68,7 +68,8 @@ pub(super) fn complete(tool: &str, path: &str) -> String {
 #[test]
 fn every_command_of_our_own_obeys_or_refuses_the_variable_of_each_flag() {
     for (tool, known) in [("etcdctl", "archive prune"), ("etcdutl", "audit verify")] {
-        let (commands, root) = (own_commands(tool, ""), help(tool, ""));
+        let commands = own_commands(tool, "");
+        let root = help(tool, "");
         assert!(commands.iter().any(|path| path == known), "{commands:?}");
         for path in commands {
             let help = help(tool, &path);

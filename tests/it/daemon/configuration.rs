@@ -103,7 +103,8 @@ fn the_version_flag_the_start_log_and_a_metric_name_version_and_commit() {
     let mut server = Server::start(&Kind::Ours);
     let output = text(&etcd(server.home(), &["--version"], &[]).stdout);
     let after = |start: &str| output.lines().find_map(|line| line.strip_prefix(start)).unwrap();
-    let (version, commit) = (after("Implementation: etcd in Rust "), after("Git SHA: "));
+    let version = after("Implementation: etcd in Rust ");
+    let commit = after("Git SHA: ");
     assert_eq!(version, env!("CARGO_PKG_VERSION"));
     assert_eq!(commit, std::env::var("ETCD_GIT_SHA").as_deref().unwrap_or("Not provided"));
 

@@ -310,7 +310,8 @@ async fn memory_mlock_locks_all_memory_if_permitted_without_populating_it() {
     for number in 0..16 {
         session.kv.put(put(&number.to_string(), &"v".repeat(1 << 20))).await.unwrap();
     }
-    let (locked, resident) = (kib(&server, "VmLck:"), kib(&server, "VmRSS:"));
+    let locked = kib(&server, "VmLck:");
+    let resident = kib(&server, "VmRSS:");
     assert!(locked > 2 * resident, "{locked} KiB locked, {resident} KiB resident");
 }
 

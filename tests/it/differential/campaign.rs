@@ -181,12 +181,14 @@ pub(super) async fn shortened(
     found: Difference,
 ) -> (Sequence, Difference) {
     let steps: Vec<_> = sequence.steps.iter().take(found.step + 1).cloned().collect();
-    let (mut shortest, mut difference) = (sequence.clone(), found);
+    let mut shortest = sequence.clone();
+    let mut difference = found;
     shrink(steps, replays, async |steps| {
         let candidate = Sequence { seed: sequence.seed, steps: steps.to_vec() };
         match side_by_side(reference, subject, &candidate).await {
             Verdict::Differs(found) => {
-                (shortest, difference) = (candidate, found);
+                shortest = candidate;
+                difference = found;
                 true
             }
             _ => false,

@@ -46,7 +46,8 @@ pub(super) async fn side_by_side(expected: &Kind, subject: &Kind, sequence: &Seq
             Ok((index, record)) => played[index] = Some(record),
             Err(error) => {
                 let broken = format!("one server, or the test itself, broke: {error}");
-                let (step, got) = (sequence.steps.len(), String::new());
+                let step = sequence.steps.len();
+                let got = String::new();
                 return Verdict::Differs(Difference { step, expected: broken, got });
             }
         }
@@ -73,14 +74,17 @@ fn judge(expected: &Played, subject: &Played) -> Verdict {
         let expected = "that not both servers, or the test, get stuck".to_owned();
         return Verdict::Differs(Difference { step, expected, got: why.clone() });
     }
-    let (lines, events, left_out) = (subject.lines.len(), subject.events, subject.left_out);
+    let lines = subject.lines.len();
+    let events = subject.events;
+    let left_out = subject.left_out;
     Verdict::Same(Counts { lines, events, left_out })
 }
 
 /// Finds the first line at which two transcripts differ or one of them ends.
 pub(super) fn first_difference(expected: &[Line], got: &[Line]) -> Option<Difference> {
     let common = expected.iter().zip(got).take_while(|(a, b)| a == b).count();
-    let (expected, got) = (expected.get(common), got.get(common));
+    let expected = expected.get(common);
+    let got = got.get(common);
     let step = [expected, got].into_iter().flatten().map(|line| line.step).min()?;
     let text = |line: Option<&Line>| {
         line.map_or("nothing more".to_owned(), |line| format!("(step {}) {}", line.step, line.text))

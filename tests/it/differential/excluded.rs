@@ -32,7 +32,8 @@ pub(super) fn spare_the_reference(txn: &mut TxnRequest) {
         if let Some(Request::RequestPut(put)) = &mut op.request
             && deleted.iter().any(|range| range.contains(&put.key))
         {
-            (put.ignore_value, put.ignore_lease) = (false, false);
+            put.ignore_value = false;
+            put.ignore_lease = false;
         }
     });
 }
@@ -125,7 +126,9 @@ pub(super) fn may_succeed_after_a_crash(refusal: &Status) -> bool {
 /// operations in order, and a put's lease before its key. Ours keeps the order of 3.5 at every level,
 /// because applying must not depend on a member's settings: all puts first, key before lease.
 pub(super) fn has_ambiguous_error(txn: &mut TxnRequest, status: &Status) -> bool {
-    let (mut needs_key, mut needs_lease, mut needs_revision) = (false, false, false);
+    let mut needs_key = false;
+    let mut needs_lease = false;
+    let mut needs_revision = false;
     visit(txn, &mut |op| match &op.request {
         Some(Request::RequestPut(put)) => {
             needs_key |= put.ignore_value || put.ignore_lease;

@@ -212,7 +212,8 @@ fn bulk(random: &mut Rng) -> Vec<Step> {
         let value = Bytes::from(vec![b'g'; 800_000]);
         Action::Put(PutRequest { key: key.clone(), value, ..PutRequest::default() })
     };
-    let (key, range_end) = (Bytes::from_static(b"g"), Bytes::from_static(b"h"));
+    let key = Bytes::from_static(b"g");
+    let range_end = Bytes::from_static(b"h");
     let stream = random.pick(&[0, 1, 2]);
     let create = WatchCreateRequest {
         key: key.clone(),

@@ -59,7 +59,8 @@ impl Stream {
                 }
             }
         });
-        let (watchers, violations) = (BTreeMap::new(), Vec::new());
+        let watchers = BTreeMap::new();
+        let violations = Vec::new();
         Self {
             requests,
             responses,

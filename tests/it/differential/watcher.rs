@@ -57,7 +57,8 @@ impl Collected {
             .iter()
             .map(|event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision))
             .collect();
-        let (first, last) = (revisions.first().copied(), revisions.last().copied());
+        let first = revisions.first().copied();
+        let last = revisions.last().copied();
         if first.is_none() && !self.request.progress_notify {
             violation("progress nobody wanted");
         }
@@ -73,7 +74,10 @@ impl Collected {
             violation("an event newer than the header");
         }
         match last {
-            Some(last) => (self.newest, self.open) = (last, response.fragment),
+            Some(last) => {
+                self.newest = last;
+                self.open = response.fragment;
+            }
             None => self.promised(header),
         }
         self.events.extend(response.events);

@@ -37,7 +37,8 @@ impl Player {
     async fn watch(&mut self, request: Watch) -> Result<(), Halt> {
         let Some(mut create) = request.create else { return Ok(()) };
         create.start_revision = self.revisions.resolve(create.start_revision);
-        let (start, compacted) = (create.start_revision, self.revisions.compacted);
+        let start = create.start_revision;
+        let compacted = self.revisions.compacted;
         if excluded::has_negative_start(&create, compacted) {
             self.leave_out("a watcher from a negative revision");
             return Ok(());

@@ -75,7 +75,8 @@ fn relative(text: &str, first: i64) -> String {
     while let Some(start) = rest.find(|letter: char| letter.is_ascii_digit()) {
         let digits = rest[start..].len()
             - rest[start..].trim_start_matches(|letter: char| letter.is_ascii_digit()).len();
-        let (before, number) = (&rest[..start], &rest[start..start + digits]);
+        let before = &rest[..start];
+        let number = &rest[start..start + digits];
         reported.push_str(before);
         let is_index = before.ends_with("ndex\":") || before == " != " || digits == 20;
         match number.parse::<i64>() {

@@ -48,7 +48,8 @@ async fn a_leader_counts_its_followers_and_a_member_its_requests() {
         (get(&leader, "/v2/stats/store")["expireCount"] == 1).then_some(())
     });
 
-    let (own, led) = (get(&follower, "/v2/stats/self"), get(&leader, "/v2/stats/leader"));
+    let own = get(&follower, "/v2/stats/self");
+    let led = get(&leader, "/v2/stats/leader");
     assert_eq!(own["state"], "StateFollower");
     assert_eq!(own["leaderInfo"]["leader"], led["leader"]);
     assert!(own["recvAppendRequestCnt"].as_u64() > Some(0), "{own}");

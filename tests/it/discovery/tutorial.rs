@@ -123,7 +123,8 @@ fn play(way: &str, service: &Kind, members: &Kind) -> Option<String> {
 fn assert_as_in_the_tutorial(printed: &str) -> BTreeSet<String> {
     let lines: Vec<&str> = printed.lines().collect();
     assert_eq!(lines.len(), 6, "{printed}");
-    let (mut listed, mut ids) = (BTreeSet::new(), BTreeSet::new());
+    let mut listed = BTreeSet::new();
+    let mut ids = BTreeSet::new();
     for line in &lines[..3] {
         let (id, rest) = line.split_once(", ").unwrap();
         assert!(id.len() > 10 && id.bytes().all(|byte| byte.is_ascii_hexdigit()), "{line}");

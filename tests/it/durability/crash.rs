@@ -115,7 +115,8 @@ impl Script {
         };
         let visits = 1 + rng.usize(..max_visits);
         // Without a spare segment, a graceful shutdown takes too long.
-        let (power_cut, orderly) = (rng.bool(), rng.usize(..4) == 0 && !needs_no_spare(point));
+        let power_cut = rng.bool();
+        let orderly = rng.usize(..4) == 0 && !needs_no_spare(point);
         let again = (rng.usize(..3) == 0).then(|| AGAIN[rng.usize(..AGAIN.len())]);
         Self { point, visits, power_cut, again, orderly }
     }
@@ -205,7 +206,8 @@ async fn what_was_acknowledged_survives_death_anywhere() {
     let seed = super::seed("CRASH_SEED", "CRASH_ROUNDS");
     eprintln!("CRASH_SEED={seed} CRASH_ROUNDS={rounds}");
     let mut rng = Rng::with_seed(seed as u64);
-    let (mut deck, mut old) = (Deck::default(), Member::new());
+    let mut deck = Deck::default();
+    let mut old = Member::new();
     let mut count: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     for round in 0..rounds {
         let script = Script::draw(deck.draw(&mut rng), &mut rng);

@@ -144,7 +144,8 @@ async fn hash(session: &mut Session) -> Result<(i64, u32), tonic::Status> {
 /// Reads and checks all keys and the hash. Returns the member's error if a read fails.
 async fn read(url: &str, expected_hash: (i64, u32)) -> Result<(), tonic::Status> {
     let mut session = Session::connect(url).await;
-    let (mut held, mut failed) = (0, None);
+    let mut held = 0;
+    let mut failed = None;
     for number in 0..KEYS {
         let key = key(number);
         let request = RangeRequest { key: key.clone().into(), ..RangeRequest::default() };

@@ -107,7 +107,8 @@ async fn filled(key: Key) -> (Subject, u32) {
 /// The files that hold each marker after a kill, and then after a stop. `trace` is among them if any
 /// write had the marker, also one to a file that is gone.
 async fn readable(key: Key) -> BTreeMap<&'static str, Vec<PathBuf>> {
-    let (subject, mut found) = (subject(), BTreeMap::<_, Vec<_>>::new());
+    let subject = subject();
+    let mut found = BTreeMap::<_, Vec<_>>::new();
     for orderly in [false, true] {
         let (process, url) = start(&subject, key, None).serving("a start");
         if !orderly {
@@ -245,7 +246,9 @@ async fn the_status_knows_of_the_plaintext_that_an_interrupted_change_leaves() {
     let (subject, hash) = filled(Some(1)).await;
     // The start stands still when its copy in plaintext is written, and before the header names it.
     subject.set_rules("sync state/2/keyspaces/1/tables/ slow 600000");
-    let (root, rules, key) = (subject.data(), subject.rules(), key_file(subject.home(), 1));
+    let root = subject.data();
+    let rules = subject.rules();
+    let key = key_file(subject.home(), 1);
     let environment = [
         ("LD_PRELOAD", shim::library().to_str().unwrap()),
         ("SHIM_ROOT", root.to_str().unwrap()),
@@ -278,7 +281,9 @@ async fn the_status_knows_of_the_plaintext_that_an_interrupted_change_leaves() {
 
 /// The trace offsets after each rename outside the state database, up to the last of a header.
 fn renames(trace: &[u8]) -> Vec<usize> {
-    let (mut ends, mut at, mut count) = (Vec::new(), 0, 0);
+    let mut ends = Vec::new();
+    let mut at = 0;
+    let mut count = 0;
     while let Some(record) = Record::read(trace, at) {
         at = record.end;
         if record.kind == Record::RENAME && !record.second.iter().any(|it| it == "keyspaces") {

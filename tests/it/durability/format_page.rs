@@ -68,8 +68,10 @@ async fn every_file_that_a_member_creates_is_documented() {
     process.signal("TERM");
     process.wait_end();
 
-    let (trace, root) = (fs::read(trace).unwrap(), subject.data());
-    let (mut names, mut at) = (files(&root), 0);
+    let trace = fs::read(trace).unwrap();
+    let root = subject.data();
+    let mut names = files(&root);
+    let mut at = 0;
     while let Some(record) = Record::read(&trace, at) {
         at = record.end;
         match record.kind {

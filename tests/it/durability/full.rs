@@ -64,7 +64,8 @@ impl SmallDisk {
 
     /// A command prefix that runs a program in `home` inside this disk's mount namespace.
     pub(crate) fn enter(&self, home: &Path) -> Vec<String> {
-        let (pid, home) = (self.holder.pid().to_string(), home.to_str().unwrap());
+        let pid = self.holder.pid().to_string();
+        let home = home.to_str().unwrap();
         let words = ["nsenter", "-t", &pid, "-m", "sh", "-c", "cd $0 && exec \"$@\"", home];
         words.map(str::to_owned).into()
     }

@@ -37,7 +37,8 @@ fn noise(bytes: usize) -> String {
 /// Writes keys until `stop`, retrying each until it is acknowledged. Only "no space" and timeouts
 /// are allowed as errors.
 async fn write(url: &str, acknowledged: &AtomicUsize, stop: &AtomicBool) {
-    let (mut session, value) = (Session::connect(url).await, noise(20_000));
+    let mut session = Session::connect(url).await;
+    let value = noise(20_000);
     while !stop.load(Ordering::Relaxed) {
         let key = format!("key/{:08}", acknowledged.load(Ordering::Relaxed));
         match within("a put", session.kv.put(put(&key, &value))).await {
@@ -80,9 +81,11 @@ async fn nothing_is_lost(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_finds_no_space_is_repeated_when_there_is_some() {
     for (rule, scale) in REFUSALS {
-        let (subject, scale) = (Subject::new(&[]), [("STORAGE_SCALE", scale)]);
+        let subject = Subject::new(&[]);
+        let scale = [("STORAGE_SCALE", scale)];
         let (process, url) = subject.start_on_shim(&scale).serving(rule);
-        let (acknowledged, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
+        let acknowledged = AtomicUsize::new(0);
+        let stop = AtomicBool::new(false);
         let disk = async {
             more_are_written(&acknowledged, 3).await;
             subject.set_rules(rule);
@@ -117,10 +120,12 @@ async fn a_disk_that_is_filled_again_and_again_under_load_loses_nothing() {
     let (process, url) = start();
     let shared = Arc::new((url.clone(), AtomicUsize::new(0), AtomicBool::new(false)));
     // The writer needs its own task, since filling the disk blocks this thread.
-    let (mut writer, own) = (JoinSet::new(), Arc::clone(&shared));
+    let mut writer = JoinSet::new();
+    let own = Arc::clone(&shared);
     writer.spawn(async move { write(&own.0, &own.1, &own.2).await });
     let (_, acknowledged, stop) = &*shared;
-    let (mut round, rounds) = (0, super::number("ETCD_FULL_DISK_ROUNDS", 2));
+    let mut round = 0;
+    let rounds = super::number("ETCD_FULL_DISK_ROUNDS", 2);
     let was_hit = || process.output().iter().any(|line| line.contains("reopened the state"));
     while round < rounds || !was_hit() {
         round += 1;
@@ -141,7 +146,8 @@ async fn a_disk_that_is_filled_again_and_again_under_load_loses_nothing() {
 async fn a_defragmentation_that_finds_no_space_fails_and_the_member_goes_on() {
     let subject = Subject::new(&[]);
     let (mut process, url) = subject.start_on_shim(&[]).serving("a start");
-    let (mut session, value) = (Session::connect(&url).await, noise(500_000));
+    let mut session = Session::connect(&url).await;
+    let value = noise(500_000);
     for _ in 0..12 {
         within("a put", session.kv.put(put("key/0", &value))).await.unwrap();
     }

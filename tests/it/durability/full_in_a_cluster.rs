@@ -96,7 +96,8 @@ async fn a_received_snapshot_is_installed_once_there_is_space() {
     // More entries than the cluster's start writes: a snapshot sent then would suspend purging.
     let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=1"];
     let mut cluster = Cluster::start(plan().flags(&flags)).await;
-    let (leader, behind) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let behind = cluster.follower().await;
     cluster.stop(behind);
     for number in 0..20 {
         put(&cluster.client(leader), &format!("key/{number}"), &"v".repeat(50_000)).await;

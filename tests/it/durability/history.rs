@@ -75,7 +75,8 @@ impl History {
         let acks = Arc::new(AtomicUsize::new(0));
         let mut clients = JoinSet::new();
         for _ in 0..WRITERS {
-            let (acks, next) = (Arc::clone(&acks), Arc::clone(&self.next));
+            let acks = Arc::clone(&acks);
+            let next = Arc::clone(&self.next);
             clients.spawn(write_pairs(url.to_owned(), next, acks, sender.clone()));
         }
         clients.spawn(use_leases(url.to_owned(), sender.clone()));

@@ -45,7 +45,8 @@ fn has_logged(process: &Process, words: &str) -> bool {
 /// or after their table, and cuts the power. Returns the number of acknowledged keys.
 async fn cut_power_at(subject: &Subject, visit: u64) -> usize {
     std::fs::DirBuilder::new().mode(0o700).create(subject.data()).unwrap();
-    let (mut disk, trace) = (Disk::settled(&subject.data()), subject.home().join("trace"));
+    let mut disk = Disk::settled(&subject.data());
+    let trace = subject.home().join("trace");
     let point = format!("apply-uncommitted:{visit}");
     let environment =
         [SCALE, ("SHIM_TRACE", trace.to_str().unwrap()), ("FAIL_POINT", point.as_str())];

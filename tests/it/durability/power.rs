@@ -173,7 +173,8 @@ impl Disk {
 
     /// Replays a trace, or a prefix of one.
     pub(super) fn play_all(&mut self, trace: &[u8]) {
-        let (mut known, mut at) = (HashMap::new(), 0);
+        let mut known = HashMap::new();
+        let mut at = 0;
         while let Some(record) = Record::read(trace, at) {
             self.play(&record, at as u64, &mut known);
             at = record.end;

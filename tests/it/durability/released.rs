@@ -92,7 +92,8 @@ fn held(data: &Path) -> String {
         format!("{:x} of {} s with {keys} keys", lease.id.0, lease.ttl)
     });
     let auth = reader.auth();
-    let (users, roles) = (auth.users().collect::<Vec<_>>(), auth.roles().collect::<Vec<_>>());
+    let users = auth.users().collect::<Vec<_>>();
+    let roles = auth.roles().collect::<Vec<_>>();
     format!(
         "revision {} compacted at {}, {keys} keys with hash {}; leases {:?}; users {users:?}, \
          roles {roles:?}, enabled: {}",
@@ -143,7 +144,8 @@ fn limits(data: &Path) -> Vec<(SubjectKind, bool, [u64; 4])> {
     let engine = Engine::open(&data.state(), &engine::Options::default()).unwrap();
     let (_machine, reader) = Machine::open(engine, &Options::default(), &Registry::new()).unwrap();
     let limits = reader.limit_statuses().1.into_iter().map(|status| {
-        let (it, used) = (status.limit.unwrap(), status.used_bytes);
+        let it = status.limit.unwrap();
+        let used = status.used_bytes;
         let numbers = [it.requests_per_second, it.bytes_per_second, it.quota_bytes, used];
         (it.subject.unwrap().kind.unwrap(), it.log_only, numbers)
     });
@@ -186,7 +188,8 @@ fn inspect_wal(data: &Path, key: Option<&str>) {
         let text = String::from_utf8(ended.stdout).unwrap();
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     };
-    let (summary, lines) = (run("verify"), run("dump"));
+    let summary = run("verify");
+    let lines = run("dump");
     assert_eq!(
         lines.last().map(|line| line["index"].clone()).unwrap_or_default(),
         summary[0]["last_index"]

@@ -77,7 +77,8 @@ impl Subject {
 
     /// Like [`Self::start_on_shim`], through the wrapper command `by`.
     pub(super) fn start_on_shim_by(&self, by: &[&str], environment: &[(&str, &str)]) -> Start {
-        let (root, rules) = (self.data(), self.rules());
+        let root = self.data();
+        let rules = self.rules();
         let mut all = vec![
             ("LD_PRELOAD", shim::library().to_str().unwrap()),
             ("SHIM_ROOT", root.to_str().unwrap()),

@@ -70,7 +70,8 @@ fn cut_power(
     last: usize,
     mut check: impl FnMut(bool),
 ) {
-    let (root, record) = (home.join("disk"), home.join("trace"));
+    let root = home.join("disk");
+    let record = home.join("trace");
     let _absent = fs::remove_file(&record);
     let before = Disk::settled(&root);
     let mut command = Command::new(Kind::Ours.program(program));
@@ -184,7 +185,8 @@ fn a_full_disk_leaves_nothing_of_a_new_member() {
     if !own_disk() {
         return;
     }
-    let (saved, imported) = (saved(), reference::optional().map(go_etcd));
+    let saved = saved();
+    let imported = reference::optional().map(go_etcd);
     let restore = (saved.home(), "snapshot restore ../s.db --data-dir data");
     let import = imported.as_ref().map(|old| (old.home(), "import --from ../data --data-dir data"));
     for (home, words) in iter::once(restore).chain(import) {

@@ -55,7 +55,8 @@ impl<'a> Record<'a> {
 /// The trace offsets after each directory operation and each sync. A power cut at any other point
 /// has no additional outcomes.
 pub(super) fn steps(trace: &[u8]) -> Vec<usize> {
-    let (mut steps, mut at) = (Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut at = 0;
     while let Some(record) = Record::read(trace, at) {
         at = record.end;
         steps.extend((!matches!(record.kind, Record::WRITE | Record::TRUNCATE)).then_some(at));

@@ -28,7 +28,8 @@ async fn a_power_cut_during_the_upgrade_leaves_a_store_for_both_releases() {
     let mut tar = Command::new("tar");
     tar.args(["-xzf", STORE, "--no-same-owner", "--strip-components=2", "-C"]).arg(subject.data());
     assert!(tar.arg("c3/a").status().unwrap().success());
-    let (before, old_phase) = (Disk::settled(&subject.data()), phase(&subject));
+    let before = Disk::settled(&subject.data());
+    let old_phase = phase(&subject);
     let record = subject.home().join("trace");
     let environment = [("SHIM_TRACE", record.to_str().unwrap()), ("FAIL_POINT", "start-state:1")];
     drop(subject.start_on_shim(&environment));

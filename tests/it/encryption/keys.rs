@@ -55,13 +55,15 @@ fn the_status_names_what_it_finds_beside_the_store() {
 
 #[test]
 fn an_endpoint_names_its_key_without_serving_metrics_and_a_proxy_names_its_member() {
-    let (home, grpc) = (Home::new(), address::reserve().to_string());
+    let home = Home::new();
+    let grpc = address::reserve().to_string();
     let urls = format!(
         "--listen-client-urls=http://{grpc} --listen-client-http-urls=http://{}",
         address::reserve()
     );
     let _member = home.start(&format!("--encryption-key=a.key {urls}"));
-    let (id, proxy) = (home.key_id("data").unwrap(), Proxy::start(&grpc, &[]));
+    let id = home.key_id("data").unwrap();
+    let proxy = Proxy::start(&grpc, &[]);
     for endpoint in [&grpc, &proxy.address] {
         let line = format!("etcdctl --endpoints={endpoint} endpoint encryption");
         let output = home.command(&line).output().unwrap();

@@ -59,7 +59,8 @@ impl KeyManagementService for Plugin {
     ) -> Result<Response<EncryptResponse>, Status> {
         let mut state = self.0.lock().unwrap();
         state.check_is_available("Encrypt")?;
-        let (key_id, index) = (state.status.key_id.clone(), state.vault.len() as u8);
+        let key_id = state.status.key_id.clone();
+        let index = state.vault.len() as u8;
         state.vault.push((key_id.clone(), request.into_inner().plaintext));
         let annotations = [(ANNOTATION.to_owned(), vec![index].into())].into();
         Ok(Response::new(EncryptResponse { ciphertext: "opaque".into(), key_id, annotations }))
@@ -69,7 +70,8 @@ impl KeyManagementService for Plugin {
         &self,
         request: Request<DecryptRequest>,
     ) -> Result<Response<DecryptResponse>, Status> {
-        let (mut state, request) = (self.0.lock().unwrap(), request.into_inner());
+        let mut state = self.0.lock().unwrap();
+        let request = request.into_inner();
         state.check_is_available("Decrypt")?;
         let is_valid =
             state.may_decrypt && request.ciphertext == "opaque" && !request.uid.is_empty();
@@ -111,7 +113,8 @@ impl Plugin {
 
 #[test]
 fn a_member_waits_for_its_key_service_and_follows_its_rotation() {
-    let (home, plugin) = (Home::new(), Plugin::new());
+    let home = Home::new();
+    let plugin = Plugin::new();
     let mut process =
         Process::start(&mut home.daemon(&format!("{KEY} --encryption-kms-timeout=5m")));
     process.wait_line("the wait", |line| line.contains("waits for the key service").then_some(()));
@@ -139,7 +142,8 @@ fn a_member_waits_for_its_key_service_and_follows_its_rotation() {
 
 #[test]
 fn a_key_service_on_an_abstract_socket_is_called_again_while_it_is_unavailable() {
-    let (home, plugin) = (Home::new(), Plugin::new());
+    let home = Home::new();
+    let plugin = Plugin::new();
     let name = home.path("kms").display().to_string();
     let _serving = plugin.serve(Path::new(&format!("\0{name}")));
     let key = format!("--encryption-key=kms:unix:///@{name}");
@@ -156,7 +160,8 @@ fn a_key_service_on_an_abstract_socket_is_called_again_while_it_is_unavailable()
 
 #[test]
 fn a_change_to_a_key_file_and_back_gives_a_new_data_key() {
-    let (home, plugin) = (Home::new(), Plugin::new());
+    let home = Home::new();
+    let plugin = Plugin::new();
     let _serving = plugin.serve(&home.path("kms.sock"));
     drop(home.start(KEY).fill());
     drop(home.start("--encryption-key=a.key --encryption-old-keys=kms:kms.sock"));

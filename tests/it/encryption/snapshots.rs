@@ -59,7 +59,8 @@ fn a_plain_snapshot_of_an_encrypted_member_gets_a_warning() {
 #[test]
 fn a_wrong_identity_is_no_damage_and_damage_restores_nothing() {
     let home = Home::new();
-    let (to, _) = (recipient(&home, "right"), recipient(&home, "wrong"));
+    let to = recipient(&home, "right");
+    recipient(&home, "wrong");
     let member = home.start("").fill();
     member.etcdctl(&format!("snapshot save s.age --encrypt-to={to}"));
     for (value, expected) in [("", "is empty"), ("age1x", "not an age public key")] {

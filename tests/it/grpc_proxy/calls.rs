@@ -72,7 +72,8 @@ async fn leases_locks_and_elections_work_through_it() {
 async fn a_client_sees_what_it_wrote_and_others_see_it_soon() {
     let server = Server::start(&Kind::Ours);
     let proxy = Proxy::before(&server);
-    let (near, far) = (proxy.client().await, client(server.address()).await);
+    let near = proxy.client().await;
+    let far = client(server.address()).await;
     for number in 0..50 {
         let value = number.to_string();
         near.kv().put(put("k", &value)).await.unwrap();

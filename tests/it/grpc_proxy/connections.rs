@@ -50,7 +50,8 @@ async fn only_the_listed_cipher_suites_are_negotiated() {
     let pki = Pki::new();
     let (_proxy, url) = with_tls(&pki, &format!("--listen-cipher-suites={LISTED}"));
     for suite in [LISTED, OTHER] {
-        let (max, cipher_suites) = (Some(TlsVersion::V12), vec![suite]);
+        let max = Some(TlsVersion::V12);
+        let cipher_suites = vec![suite];
         let limits = TlsLimits { max, cipher_suites, ..TlsLimits::default() };
         let material = Material::load(&pki.client("ca.crt", Some("client")), &limits).unwrap();
         let config = Arc::new(material.client_config(false).unwrap());

@@ -82,14 +82,16 @@ impl Writer {
 /// Enables authentication, which the proxy's probes have to do without, and logs in through the proxy.
 async fn root_through(proxy: &Proxy) -> Client {
     let mut auth = proxy.client().await.auth();
-    let (name, password) = ("root".to_owned(), "secret".to_owned());
+    let name = "root".to_owned();
+    let password = "secret".to_owned();
     let user =
         AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
     rpc(auth.user_add(user)).await.unwrap();
     let role = AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() };
     rpc(auth.user_grant_role(role)).await.unwrap();
     rpc(auth.auth_enable(AuthEnableRequest {})).await.unwrap();
-    let (endpoints, user) = (vec![proxy.address.clone()], Some((name, password)));
+    let endpoints = vec![proxy.address.clone()];
+    let user = Some((name, password));
     Client::connect(&Options { endpoints, user, ..Options::default() }).await.unwrap()
 }
 
@@ -115,7 +117,8 @@ async fn puts_leave_a_member_that_is_cut_off_or_stands_still_and_none_is_repeate
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_in_proxy_mode_leaves_a_member_that_stands_still() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
-    let (home, url) = (tempfile::tempdir().unwrap(), format!("http://{}", address::reserve()));
+    let home = tempfile::tempdir().unwrap();
+    let url = format!("http://{}", address::reserve());
     let mut command = Command::new(Kind::Ours.program("etcd"));
     command.env_clear().current_dir(home.path()).args([
         "--proxy=on".to_owned(),

@@ -22,13 +22,15 @@ pub(super) const NO_LOGIN: &str = "user name is empty";
 
 /// Certificates without a common name: `uri` has [`URI`], and `nameless` no name at all.
 fn pki() -> Pki {
-    let (pki, mut params) = (Pki::new(), CertificateParams::default());
+    let pki = Pki::new();
+    let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let trusted = fs::read_to_string(pki.file("ca.crt")).unwrap() + &ca.pem();
     fs::write(pki.file("ca.crt"), trusted).unwrap();
     for (name, uri) in [("uri", Some(URI)), ("nameless", None)] {
-        let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::default();
         params.distinguished_name.remove(DnType::CommonName);
         params.distinguished_name.push(DnType::OrganizationalUnitName, name);
         params.subject_alt_names.extend(uri.map(|uri| SanType::URI(uri.try_into().unwrap())));
@@ -50,7 +52,8 @@ fn start(kind: &Kind, pki: &Pki, more: &[String]) -> Server {
 }
 
 async fn assert_needs_a_login(proxy: &str) {
-    let (root, nobody) = (user("root", proxy).await, client(proxy).await);
+    let root = user("root", proxy).await;
+    let nobody = client(proxy).await;
     let grant = || LeaseGrantRequest { ttl: 3600, id: 0 };
     let id = root.lease().lease_grant(grant()).await.unwrap().into_inner().id;
     for refused in [
@@ -93,7 +96,8 @@ async fn real_etcd_takes_no_user_from_the_certificate_of_the_proxy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_certificate_of_a_server_in_proxy_mode_is_no_login() {
-    let (pki, [member, peer, proxied]) = (Pki::new(), [(); 3].map(|()| address::reserve()));
+    let pki = Pki::new();
+    let [member, peer, proxied] = [(); 3].map(|()| address::reserve());
     pki.issue("server", Purpose::Server, &[&member.ip().to_string()], valid());
     pki.issue("root", Purpose::Peer, &["localhost"], valid());
     let cluster = format!("--initial-cluster=default=http://{peer}");
@@ -106,8 +110,8 @@ async fn the_certificate_of_a_server_in_proxy_mode_is_no_login() {
     ];
     let server = start(&Kind::Ours, &pki, &urls);
     enable_with(&direct(server.url(), &pki, "client"), &[]).await;
-    let (home, mut command) =
-        (tempfile::tempdir().unwrap(), Command::new(Kind::Ours.program("etcd")));
+    let home = tempfile::tempdir().unwrap();
+    let mut command = Command::new(Kind::Ours.program("etcd"));
     command.env_clear().current_dir(home.path()).args(["--proxy=on", &cluster]);
     command.arg(format!("--listen-client-urls=http://{proxied}"));
     for (flag, file) in [("cert", "root.crt"), ("key", "root.key"), ("trusted-ca", "ca.crt")] {

@@ -24,8 +24,8 @@ fn everything() -> RangeRequest {
 async fn a_namespace_hides_all_other_keys() {
     for kind in servers() {
         let server = Server::start(&kind);
-        let (all, proxy) =
-            (client(server.address()).await, Proxy::start(server.address(), &["--namespace=n/"]));
+        let all = client(server.address()).await;
+        let proxy = Proxy::start(server.address(), &["--namespace=n/"]);
         let within = proxy.client().await;
         all.kv().put(put("outside", "x")).await.unwrap();
         let mut watch = WatchSession::over(&within);
@@ -86,7 +86,8 @@ async fn a_key_in_use_shows_writes_of_others_without_a_miss() {
     for kind in servers() {
         let server = Server::start(&kind);
         let proxy = Proxy::start(server.address(), &["--namespace=n/"]);
-        let (direct, proxied) = (client(server.address()).await, proxy.client().await);
+        let direct = client(server.address()).await;
+        let proxied = proxy.client().await;
         let read = async |serializable| {
             let request = RangeRequest { key: "a".into(), serializable, ..RangeRequest::default() };
             proxied.kv().range(request).await.unwrap().into_inner()

@@ -84,7 +84,8 @@ async fn an_owned_key_is_read_without_the_cluster_and_given_up_to_writers() {
 async fn an_owned_key_goes_with_its_lease() {
     let server = Server::start(&Kind::Ours);
     let proxy = Proxy::start(server.address(), &[FLAG]);
-    let (near, far) = (proxy.client().await, client(server.address()).await);
+    let near = proxy.client().await;
+    let far = client(server.address()).await;
     // The first put precedes the proxy's ownership of the key; the second follows it.
     for id in [1, 2] {
         far.lease().lease_grant(LeaseGrantRequest { ttl: 600, id }).await.unwrap();
@@ -149,14 +150,16 @@ async fn many_owned_keys_are_given_up_in_few_round_trips() {
     const KEYS: u64 = 200;
     let cluster = distant(Plan::of(3)).await;
     let leader = cluster.leader().await;
-    let (url, far) = (cluster.members[leader].client_url(), cluster.client(leader));
+    let url = cluster.members[leader].client_url();
+    let far = cluster.client(leader);
     let proxies = [(); 2].map(|()| Proxy::start(&url, &[FLAG]));
     let [owner, other] = [proxies[0].client().await, proxies[1].client().await];
     for (prefix, writer) in [("a", &owner), ("b", &other)] {
         let keys: Vec<String> = (0..KEYS).map(|number| format!("{prefix}/{number}")).collect();
         join_all(keys.iter().map(|key| own(&owner, &far, key))).await;
         let before = cluster.log_index(leader).await;
-        let (key, range_end) = (format!("{prefix}/").into(), format!("{prefix}0").into());
+        let key = format!("{prefix}/").into();
+        let range_end = format!("{prefix}0").into();
         let delete = DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() };
         within("a delete", writer.kv().delete_range(delete)).await.unwrap();
         let entries = cluster.log_index(leader).await - before;

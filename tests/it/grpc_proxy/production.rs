@@ -15,7 +15,8 @@ use crate::support::session::{WatchSession, opening, put};
 use crate::support::wait::comes_true;
 
 async fn watch_as((name, password): (&str, &str), proxy: &Proxy) -> WatchSession {
-    let (endpoints, user) = (vec![proxy.address.clone()], Some((name.into(), password.into())));
+    let endpoints = vec![proxy.address.clone()];
+    let user = Some((name.into(), password.into()));
     let options = Options { endpoints, user, ..Options::default() };
     comes_true("a watcher", async || {
         let mut watch = WatchSession::over(&Client::connect(&options).await.ok()?);
@@ -42,7 +43,8 @@ async fn in_production_each_client_of_the_proxy_is_its_own_user_and_health_takes
     };
     comes_true("two refusals for lack of a login", refusals).await;
 
-    let (log, mut watches) = (cluster.members[0].home().join("audit/audit.log"), Vec::new());
+    let log = cluster.members[0].home().join("audit/audit.log");
+    let mut watches = Vec::new();
     for login in [APPLICATION, ("root", "root-password")] {
         watches.push(watch_as(login, &proxy).await);
         audit::line(&log, &json!({"user": login.0, "keys": [{"op": "watch", "key": "k"}]}));

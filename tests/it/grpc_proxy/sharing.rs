@@ -20,7 +20,8 @@ async fn start() -> (Server, Proxy, Client) {
     let flags = ["--bcrypt-cost=4", "--audit-log-output=audit/audit.log"];
     let server = Server::start_with(&Kind::Ours, "http", &flags);
     enable_with(&client(server.address()).await, &["alice", "bob"]).await;
-    let (proxy, root) = (Proxy::before(&server), user("root", server.address()).await);
+    let proxy = Proxy::before(&server);
+    let root = user("root", server.address()).await;
     (server, proxy, root)
 }
 
@@ -80,7 +81,8 @@ async fn watches_are_shared_within_one_user_only() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_over_the_limit_gets_no_stale_read_and_delays_no_watch_of_another() {
     let (server, proxy, root) = start().await;
-    let (alice, bob) = (user("alice", &proxy.address).await, user("bob", &proxy.address).await);
+    let alice = user("alice", &proxy.address).await;
+    let bob = user("bob", &proxy.address).await;
     put_large(&root).await;
     limit_alice(&root).await;
     alice.kv().range(read()).await.unwrap();

@@ -62,10 +62,12 @@ async fn unread_responses_are_limited_by_the_memory_account() {
     const VALUE_BYTES: usize = 1 << 20;
     let server = Server::start(&Kind::Ours);
     let proxy = Proxy::before(&server);
-    let (stalled, neighbour) = (StalledClient::connect(&proxy, 1).await, proxy.client().await);
+    let stalled = StalledClient::connect(&proxy, 1).await;
+    let neighbour = proxy.client().await;
     neighbour.kv().put(put("k", &"v".repeat(VALUE_BYTES))).await.unwrap();
     let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
-    let (capacity, mut unread) = (MemoryLimits::default().connection / VALUE_BYTES, Vec::new());
+    let capacity = MemoryLimits::default().connection / VALUE_BYTES;
+    let mut unread = Vec::new();
     let ops = [Op::RequestPut(put("other", "")), Op::RequestRange(get.clone())];
     let success = ops.map(|op| RequestOp { request: Some(op) }).into();
     let txn = TxnRequest { success, ..TxnRequest::default() };
@@ -123,7 +125,8 @@ async fn stalled_watchers_do_not_block_the_catch_up_of_others() {
     const LATE: usize = 1_100;
     let server = Server::start(&Kind::Ours);
     let proxy = Proxy::before(&server);
-    let (stalled, neighbour) = (StalledClient::connect(&proxy, 0).await, proxy.client().await);
+    let stalled = StalledClient::connect(&proxy, 0).await;
+    let neighbour = proxy.client().await;
     let written = neighbour.kv().put(put("k", "v")).await.unwrap().into_inner();
     let from = |start_revision| {
         opening(WatchCreateRequest { key: "k".into(), start_revision, ..Default::default() })
@@ -149,7 +152,8 @@ async fn a_client_that_stalls_while_it_creates_watchers_keeps_nobody_from_creati
     const WATCHERS: usize = 1_100;
     let server = Server::start(&Kind::Ours);
     let proxy = Proxy::before(&server);
-    let (stalled, neighbour) = (StalledClient::connect(&proxy, 1).await, proxy.client().await);
+    let stalled = StalledClient::connect(&proxy, 1).await;
+    let neighbour = proxy.client().await;
     let on = |key: String| opening(WatchCreateRequest { key: key.into(), ..Default::default() });
     let requests: Vec<_> = (0..10_000).map(|number| on(format!("stalled{number}"))).collect();
     let mut unread = stalled.stream("Watch/Watch", &requests).await;

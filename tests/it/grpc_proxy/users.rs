@@ -33,15 +33,18 @@ async fn enable(endpoint: &str) {
 pub(super) async fn enable_with(client: &Client, administrators: &[&str]) {
     let mut auth = client.auth();
     for name in [&["root", "reader", "stranger"][..], administrators].concat() {
-        let (name, password) = (name.to_owned(), "p".to_owned());
+        let name = name.to_owned();
+        let password = "p".to_owned();
         let request = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
         auth.user_add(request).await.unwrap();
         auth.role_add(AuthRoleAddRequest { name: name.clone() }).await.unwrap();
-        let (user, role) = (name.clone(), name);
+        let user = name.clone();
+        let role = name;
         auth.user_grant_role(AuthUserGrantRoleRequest { user, role }).await.unwrap();
     }
     for name in administrators {
-        let (user, role) = ((*name).to_owned(), "root".to_owned());
+        let user = (*name).to_owned();
+        let role = "root".to_owned();
         auth.user_grant_role(AuthUserGrantRoleRequest { user, role }).await.unwrap();
     }
     let perm = Permission { perm_type: Type::Read.into(), key: "k".into(), ..Default::default() };
@@ -129,8 +132,8 @@ async fn a_key_in_use_is_refused_once_its_permission_is_revoked_elsewhere() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         enable(server.address()).await;
-        let (root, reader) =
-            (user("root", server.address()).await, user("reader", &proxy.address).await);
+        let root = user("root", server.address()).await;
+        let reader = user("reader", &proxy.address).await;
         reader.kv().range(read()).await.unwrap();
         let revoked = AuthRoleRevokePermissionRequest {
             role: "reader".to_owned(),

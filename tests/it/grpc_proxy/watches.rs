@@ -162,7 +162,8 @@ async fn more_late_watchers_than_catch_up_slots_all_get_their_events() {
 async fn a_slow_watcher_loses_no_event_and_delays_no_other() {
     let server = Server::start(&Kind::Ours);
     let proxy = Proxy::before(&server);
-    let (writer, slow) = (client(server.address()).await, proxy.client().await);
+    let writer = client(server.address()).await;
+    let slow = proxy.client().await;
     let mut fast = watching(&proxy.client().await, all(0)).await;
     let mut silent = Vec::new();
     for _ in 0..5 {

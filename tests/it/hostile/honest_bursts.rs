@@ -41,7 +41,8 @@ fn assert_served(raw: &mut Raw, stream: u32) {
 #[test]
 fn thousands_of_calls_may_be_cancelled_at_once() {
     let server = server();
-    let (mut raw, mut ids) = (Raw::open(&server), (1..).step_by(2));
+    let mut raw = Raw::open(&server);
+    let mut ids = (1..).step_by(2);
     let block = head("/etcdserverpb.KV/Range");
     let open = |id: &u32| frame(HEADERS, END_HEADERS, *id, &block);
     let cancel = |id: &u32| frame(RST_STREAM, 0, *id, &CANCEL);
@@ -58,7 +59,8 @@ fn thousands_of_calls_may_be_cancelled_at_once() {
 #[test]
 fn any_number_of_calls_may_be_refused_before_their_messages_arrive() {
     let server = server();
-    let (mut raw, mut ids) = (Raw::open(&server), (1..).step_by(2));
+    let mut raw = Raw::open(&server);
+    let mut ids = (1..).step_by(2);
     let block = head("/etcdserverpb.KV/OfALaterVersion");
     for _ in 0..24 {
         let calls: Vec<u32> = ids.by_ref().take(500).collect();
@@ -79,7 +81,8 @@ fn a_handshake_outlasts_its_timeout_while_other_slow_ones_complete() {
         socket.read_to_string(&mut response).unwrap();
         assert!(response.contains("etcdserver"), "{response}");
     };
-    let (last, began) = (connect(), Instant::now());
+    let last = connect();
+    let began = Instant::now();
     while began.elapsed() < Duration::from_secs(12) {
         let slow = connect();
         std::thread::sleep(Duration::from_secs(2));

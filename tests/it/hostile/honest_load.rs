@@ -75,7 +75,8 @@ async fn bursts_of_logins_requests_and_reads_are_served_in_production() {
 #[tokio::test(flavor = "multi_thread")]
 async fn small_reads_do_not_queue_behind_large_ones() {
     let server = server();
-    let (mut session, value) = (Session::connect(&server.url()).await, "v".repeat(10_000));
+    let mut session = Session::connect(&server.url()).await;
+    let value = "v".repeat(10_000);
     for batch in 0..25 {
         let success =
             (0..100).map(|key| put_op(&format!("k/{batch:02}/{key:02}"), &value)).collect();

@@ -66,7 +66,8 @@ impl Raw {
     /// Reads until `calls` DATA or RST_STREAM frames have arrived; returns the number of DATA
     /// frames.
     pub(super) fn count_messages(&mut self, calls: usize) -> usize {
-        let (mut messages, mut refusals) = (0, 0);
+        let mut messages = 0;
+        let mut refusals = 0;
         while messages + refusals < calls {
             let mut head = [0; 9];
             self.socket.read_exact(&mut head).unwrap();

@@ -38,8 +38,8 @@ fn start_unfinished_puts(
     count: usize,
 ) {
     for _ in 0..count {
-        let (mut connection, body) =
-            (Connection { timeout: "4S", ..connection.clone() }, unfinished(first.clone()));
+        let mut connection = Connection { timeout: "4S", ..connection.clone() };
+        let body = unfinished(first.clone());
         calls.spawn(async move {
             let response = connection.call(PUT, body).await.unwrap();
             super::outcome(response).await

@@ -98,7 +98,8 @@ fn an_event_of_any_size_is_one_message() {
 #[test]
 fn a_watch_ends_with_its_page_and_with_the_server() {
     let mut server = server();
-    let (closed, mut stays) = (watch(&server), watch(&server));
+    let closed = watch(&server);
+    let mut stays = watch(&server);
     let mut lost = watch(&server);
     assert_eq!(watchers(server.address()), "3");
     drop(closed);

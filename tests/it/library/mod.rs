@@ -27,7 +27,8 @@ async fn start(flags: &[OsString]) -> Result<Embedded, ServerError> {
 async fn an_embedded_member_serves_the_library_client() {
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
-    let (client, peer) = (format!("unix://{}", path("client")), format!("unix://{}", path("peer")));
+    let client = format!("unix://{}", path("client"));
+    let peer = format!("unix://{}", path("peer"));
     let flags = [
         format!("--data-dir={}", path("data")),
         format!("--listen-client-urls={client}"),

@@ -94,7 +94,8 @@ impl Responses {
 fn sum(entries: impl Iterator<Item = (String, Option<Traffic>)>) -> BTreeMap<String, Traffic> {
     let mut sums = BTreeMap::<String, Traffic>::new();
     for (name, traffic) in entries {
-        let (sum, traffic) = (sums.entry(name).or_default(), traffic.unwrap());
+        let sum = sums.entry(name).or_default();
+        let traffic = traffic.unwrap();
         sum.requests += traffic.requests;
         sum.received_bytes += traffic.received_bytes;
         sum.sent_bytes += traffic.sent_bytes;
@@ -117,7 +118,8 @@ async fn watch(client: &Client, key: &'static str) -> WatchSession {
 #[tokio::test]
 async fn viewers_get_exact_counts_by_client_method_prefix_and_key() {
     let cluster = Cluster::start(Plan::of(1).with_mutual_tls()).await;
-    let (client, id) = (cluster.client(0), cluster.id(0).await);
+    let client = cluster.client(0);
+    let id = cluster.id(0).await;
     put(&client, "/before", "v").await;
     let mut viewer = Viewer::open(&client, REQUEST).await.unwrap();
     let by_colon = ActivityRequest { depth: 1, separator: ":".into(), ..REQUEST };
@@ -136,7 +138,8 @@ async fn viewers_get_exact_counts_by_client_method_prefix_and_key() {
     rpc(client.lock().lock(LockRequest { name: "/lock".into(), lease })).await.unwrap();
 
     let seen = viewer.so_far().await;
-    let (methods, keys) = (seen.sum(|r| &r.methods), seen.sum(|r| &r.keys));
+    let methods = seen.sum(|r| &r.methods);
+    let keys = seen.sum(|r| &r.keys);
     assert_eq!(
         counts(&methods),
         [("AuthStatus", 1), ("LeaseGrant", 1), ("Lock", 1), ("Put", 3), ("Range", 1), ("Txn", 1)]
@@ -188,7 +191,8 @@ async fn a_limit_takes_the_certificate_name_that_is_shown_and_its_hits_are_count
 #[tokio::test]
 async fn streams_from_before_the_viewer_count_for_their_user() {
     let cluster = Cluster::start(Plan::production().members(1)).await;
-    let (root, app) = (cluster.client(0), log_in(&cluster, APPLICATION).await);
+    let root = cluster.client(0);
+    let app = log_in(&cluster, APPLICATION).await;
     let mut watcher = watch(&app, "k").await;
     let renewal = LeaseKeepAliveRequest { id: grant(&app, 3600).await };
     let (renewals, receiver) = mpsc::channel(4);
@@ -205,7 +209,8 @@ async fn streams_from_before_the_viewer_count_for_their_user() {
         sent += within("a renewal", renewed.message()).await.unwrap().unwrap().encoded_len();
     }
     let seen = viewer.so_far().await;
-    let (received_bytes, sent_bytes) = (2 * renewal.encoded_len() as u64, sent as u64);
+    let received_bytes = 2 * renewal.encoded_len() as u64;
+    let sent_bytes = sent as u64;
     let expected = Traffic { requests: 2, received_bytes, sent_bytes, limited: 0 };
     assert_eq!(seen.clients()["app/root"], expected);
     assert_eq!(counts(&seen.clients()), [("app/root", 2), ("root/root", 2)]);
@@ -232,7 +237,8 @@ async fn a_watcher_that_does_not_read_is_among_the_slowest() {
     let client = cluster.client(0);
     let narrow = Options { stream_window: 64 << 10, dial_timeout: LIMIT, ..cluster.options() };
     let narrow = Client::lazy(&narrow).unwrap();
-    let (stalled, _idle) = (watch(&narrow, "large").await, watch(&client, "other").await);
+    let stalled = watch(&narrow, "large").await;
+    let _idle = watch(&client, "other").await;
     let mut viewer = Viewer::open(&client, REQUEST).await.unwrap();
     let value = "v".repeat(1 << 20);
     let response = comes_true("a slow watcher", async || {
@@ -339,7 +345,9 @@ async fn in_production_each_member_counts_its_own_clients() {
             |client: Client| async move { client.kv().put(session::put("/a/b/c", "v")).await };
         app.call(put).await.unwrap();
     }
-    let (mut puts, mut of_app, mut of_prefix) = (0, 0, 0);
+    let mut puts = 0;
+    let mut of_app = 0;
+    let mut of_prefix = 0;
     for viewer in &mut viewers {
         let seen = viewer.so_far().await;
         let requests = |sums: BTreeMap<String, Traffic>, name: &str| {

@@ -56,7 +56,8 @@ impl Flood {
 }
 
 async fn watch_the_past(client: &Client, start_revision: i64) -> Result<(), Status> {
-    let (key, range_end) = ("/filled/".into(), end("/filled/"));
+    let key = "/filled/".into();
+    let range_end = end("/filled/");
     let create = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let requests = stream::iter(vec![request; WATCHERS]).chain(stream::pending());
@@ -109,7 +110,8 @@ async fn serves_both_during_each_flood(plan: Plan) {
     let lease = modest.grant(TTL).await;
     for flood in [Flood::Puts, Flood::Ranges, Flood::Watches] {
         let (in_flight, wanted) = flood.size();
-        let (done, is_over) = (&Cell::new(0), &Cell::new(false));
+        let done = &Cell::new(0);
+        let is_over = &Cell::new(false);
         let senders = vec![flooder.clone(); in_flight].into_iter().map(|mut client| async move {
             while !is_over.get() {
                 client.call(|client| flood.request(client, filled)).await.unwrap();

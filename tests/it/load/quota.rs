@@ -185,9 +185,11 @@ async fn assert_is_filled(client: &Client, after: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_survive_restores_and_what_rewrites_a_store() {
-    let (mut cluster, dir) = (Cluster::start(Plan::of(1)).await, tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start(Plan::of(1)).await;
+    let dir = tempfile::tempdir().unwrap();
     fill(&cluster.client(0)).await;
-    let (snapshot, key) = (dir.path().join("s.db"), dir.path().join("a.key"));
+    let snapshot = dir.path().join("s.db");
+    let key = dir.path().join("a.key");
     cluster.etcdctl(0, &["snapshot", "save", snapshot.to_str().unwrap()]);
     cluster.kill(0);
     for source in [snapshot, cluster.members[0].data()] {

@@ -44,7 +44,8 @@ struct Member {
 
 impl Member {
     fn start() -> Self {
-        let (pki, metrics) = (Pki::new(), address::reserve().to_string());
+        let pki = Pki::new();
+        let metrics = address::reserve().to_string();
         pki.issue("other", etcd::certs::Purpose::Client, &[], valid());
         let mut flags = pki.server_flags();
         flags.push(format!("--listen-metrics-urls=http://{metrics}"));
@@ -158,7 +159,8 @@ async fn revisions(session: &mut WatchSession, count: usize) -> Vec<i64> {
 #[tokio::test]
 async fn a_client_over_its_rate_is_slowed_then_refused_before_execution() {
     let member = Member::start();
-    let (client, other) = (member.client("client"), member.client("other"));
+    let client = member.client("client");
+    let other = member.client("other");
     requests::put(&client, "connected", "before the limit").await;
 
     let began = Instant::now();
@@ -173,7 +175,8 @@ async fn a_client_over_its_rate_is_slowed_then_refused_before_execution() {
     let puts = (0..200).map(|n| requests::try_put(&client, session::put(&format!("k/{n}"), "v")));
     let (passed, refused): (Vec<_>, Vec<_>) =
         join_all(puts).await.into_iter().partition(Result::is_ok);
-    let (passed, count) = (passed.len() as u64, refused.len() as u64);
+    let passed = passed.len() as u64;
+    let count = refused.len() as u64;
     assert!((1..=1 + began.elapsed().as_secs()).contains(&passed), "{passed}");
     refused.into_iter().for_each(assert_refused);
     assert_eq!(requests::range(&other, requests::prefix("k/")).await.kvs.len() as u64, passed);
@@ -190,7 +193,8 @@ async fn a_client_over_its_rate_is_slowed_then_refused_before_execution() {
 #[tokio::test]
 async fn renewals_health_and_the_limit_commands_always_get_through() {
     let member = Member::start();
-    let (client, other) = (member.client("client"), member.client("other"));
+    let client = member.client("client");
+    let other = member.client("other");
     let lease = requests::grant(&client, 3600).await;
     for key in ["large", "health", "/service/health"] {
         requests::put(&other, key, &large()).await;
@@ -238,7 +242,8 @@ async fn renewals_health_and_the_limit_commands_always_get_through() {
 #[tokio::test]
 async fn a_limited_watch_is_slowed_and_loses_no_event() {
     let member = Member::start();
-    let (client, other) = (member.client("client"), member.client("other"));
+    let client = member.client("client");
+    let other = member.client("other");
     let mut open = watch(&client, "w/").await;
     assert!(open.next().await.created);
 
@@ -253,7 +258,8 @@ async fn a_limited_watch_is_slowed_and_loses_no_event() {
     member.limit(&[TRICKLE]);
     let revision = requests::put(&other, "w/a", &large()).await;
     assert_eq!(revisions(&mut open, 1).await, [revision]);
-    let (slowed, mut written) = (member.exceeded("slowed").unwrap(), Vec::new());
+    let slowed = member.exceeded("slowed").unwrap();
+    let mut written = Vec::new();
     for _ in 0..20 {
         written.push(requests::put(&other, "w/b", &large()).await);
     }
@@ -327,7 +333,8 @@ fn json_and_api_version_2_are_limited() {
 #[tokio::test]
 async fn in_production_a_user_is_limited_on_each_member_and_root_is_not() {
     let cluster = Cluster::start(Plan::production()).await;
-    let (root, mut app) = (cluster.client(0), cluster.retrying_client(0).with_timeout(LIMIT));
+    let root = cluster.client(0);
+    let mut app = cluster.retrying_client(0).with_timeout(LIMIT);
     let lease = app.grant(3600).await;
     app.switch_to(0);
     let first = app.attempt(|client| async { Ok(tonic::Response::new(client)) }).await.unwrap();
@@ -427,7 +434,8 @@ fn limits_are_set_listed_and_deleted() {
 #[tokio::test]
 #[ignore = "needs real etcd"]
 async fn the_go_client_retries_a_refused_read_and_a_go_etcd_has_no_limits() {
-    let (go, member) = (Kind::Reference(reference::folder()), Member::start());
+    let go = Kind::Reference(reference::folder());
+    let member = Member::start();
     member.limit(&[TRICKLE]);
     requests::put(&member.client("client"), "large", &large()).await;
     assert!(complaint(member.etcdctl(&go, &["put", "k", "v"])).contains(REFUSAL));

@@ -61,7 +61,8 @@ fn printed(arguments: &[String], is_expected: &dyn Fn(&str) -> bool) -> String {
 
 /// Writes a key again and again until the set is dropped.
 fn keep_writing(tasks: &mut JoinSet<()>, client: &Client, key: &str) {
-    let (mut kv, request) = (client.kv(), put(key, "value"));
+    let mut kv = client.kv();
+    let request = put(key, "value");
     tasks.spawn(async move {
         loop {
             let _ = kv.put(request.clone()).await;
@@ -80,7 +81,8 @@ async fn the_screen_shows_the_load_and_follows_keys_and_sizes() {
     let server = Server::start(&Kind::Ours);
     let options =
         Options { endpoints: vec![server.url()], dial_timeout: LIMIT, ..Options::default() };
-    let (client, mut tasks) = (Client::lazy(&options).unwrap(), JoinSet::new());
+    let client = Client::lazy(&options).unwrap();
+    let mut tasks = JoinSet::new();
     keep_writing(&mut tasks, &client, "/registry/pods/default/web");
     keep_writing(&mut tasks, &client, HOSTILE);
     requests::grant(&client, 3600).await;
@@ -229,7 +231,8 @@ fn states(report: &str) -> Vec<String> {
 async fn in_production_the_busiest_client_is_found_and_capped_with_a_member_down() {
     let mut cluster = Cluster::start(Plan::production()).await;
     let down = cluster.follower().await;
-    let (up, other) = ((down + 1) % 3, (down + 2) % 3);
+    let up = (down + 1) % 3;
+    let other = (down + 2) % 3;
     cluster.kill(down);
     let mut tasks = JoinSet::new();
     for member in [up, other] {

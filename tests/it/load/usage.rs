@@ -109,7 +109,8 @@ async fn du_shows_the_largest_resource_type_and_counts_history() {
     assert_eq!(space("absent"), [0; 4]);
 
     let all = parsed(&run(&server, "du /registry/ --depth=1 --limit=2 --consistency=s -w json"));
-    let (root, largest) = (&all["root"], &all["root"]["children"][0]);
+    let root = &all["root"];
+    let largest = &all["root"]["children"][0];
     assert_eq!((root["children"].as_array().unwrap().len(), &root["omitted"]), (2, &json!(2)));
     assert_eq!(largest["prefix"], STANDARD.encode("/registry/apiextensions.k8s.io/"));
     assert_eq!(largest["children"], json!([]));
@@ -158,7 +159,8 @@ async fn a_snapshot_file_has_the_usage_of_its_cluster() {
 #[ignore = "needs real etcd"]
 async fn a_go_etcd_is_listed_and_its_snapshot_is_measured() {
     let real = Server::start_with(&Kind::Reference(reference::folder()), "http", &[LARGE_TXNS]);
-    let (real, ours) = (real.with_versions(), Server::start(&Kind::Ours));
+    let real = real.with_versions();
+    let ours = Server::start(&Kind::Ours);
     fill(&real).await;
     fill(&ours).await;
     assert!(error(etcdctl(real.address(), "du")).contains("then `etcdutl du FILE`"));
@@ -332,7 +334,8 @@ async fn a_proxy_with_a_namespace_shows_only_that_namespace() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_of_a_production_cluster_counts_an_acknowledged_write() {
     let cluster = Cluster::start(Plan::production()).await;
-    let (root, mut application) = (cluster.client(0), cluster.retrying_client(0));
+    let root = cluster.client(0);
+    let mut application = cluster.retrying_client(0);
     for member in 0..3 {
         let write = session::put(&format!("app/{member}/key"), "v");
         comes_true("a put", async || requests::try_put(&root, write.clone()).await.ok()).await;

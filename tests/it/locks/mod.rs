@@ -27,7 +27,8 @@ async fn lock(channel: Channel, lease: i64) -> Result<Response<LockResponse>, St
 
 /// Keys of a queue, oldest first.
 async fn keys(session: &Session, name: &str) -> Vec<String> {
-    let (key, range_end) = (format!("{name}/").into(), format!("{name}0").into());
+    let key = format!("{name}/").into();
+    let range_end = format!("{name}0").into();
     let request = RangeRequest { key, range_end, ..RangeRequest::default() };
     let mut kvs = session.kv.clone().range(request).await.unwrap().into_inner().kvs;
     kvs.sort_by_key(|kv| kv.create_revision);

@@ -93,7 +93,8 @@ fn every_command_flag_and_variable_in_the_manual_exists() {
         let name = flag.trim_start_matches('-').replace('-', "_").to_uppercase();
         variables.extend([format!("ETCD_{name}"), format!("ETCDCTL_{name}")]);
     }
-    let (mut errors, mut lines) = (Vec::new(), BTreeSet::new());
+    let mut errors = Vec::new();
+    let mut lines = BTreeSet::new();
     for (path, page) in pages() {
         for span in spans(&page) {
             let is_line = span.split_once(' ').is_some_and(|(program, rest)| {

@@ -77,7 +77,9 @@ fn fault(line: &str, code: &str) -> Option<String> {
 
 #[test]
 fn every_test_command_selects_a_test_and_skips_none() {
-    let (code, mut errors, mut count) = (code(&["src", "tests"]), Vec::new(), 0);
+    let code = code(&["src", "tests"]);
+    let mut errors = Vec::new();
+    let mut count = 0;
     for (path, page) in pages() {
         let fenced = blocks(&page).into_iter().flat_map(|block| commands(&block.text));
         for line in fenced.chain(spans(&page)) {
@@ -122,7 +124,8 @@ fn variables_of(body: &str) -> Vec<&str> {
 
 #[test]
 fn every_guarantee_names_a_test_that_its_command_runs() {
-    let (page, tests) = (read("docs/guarantees.md"), code(&["tests/it"]));
+    let page = read("docs/guarantees.md");
+    let tests = code(&["tests/it"]);
     let command = spans(&page).into_iter().find(|span| span.starts_with("cargo test")).unwrap();
     let arguments = command.strip_prefix("cargo test --test it ").unwrap();
     let rows = page.lines().filter_map(|line| line.strip_suffix(" |")?.rsplit_once(" | "));

@@ -56,7 +56,8 @@ fn every_metric_of_alerts_and_dashboard_is_exported() {
         assert!(etcdctl.args(pki.client_flags("client")).output().unwrap().status.success());
     }
     http::request(server.address(), "GET", "/metrics");
-    let (archive, of_agent) = (tempfile::tempdir().unwrap(), address::reserve().to_string());
+    let archive = tempfile::tempdir().unwrap();
+    let of_agent = address::reserve().to_string();
     let mut agent = Command::new(Kind::Ours.program("etcdctl"));
     agent.env_clear().args(["archive", "run"]).args(pki.client_flags("client"));
     // The variables with which the packaged unit is configured.

@@ -87,7 +87,8 @@ impl Received {
     fn serve() -> (Self, String, JoinSet<()>) {
         let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
         let address = incoming.local_addr().unwrap().to_string();
-        let (received, mut task) = (Self::default(), JoinSet::new());
+        let received = Self::default();
+        let mut task = JoinSet::new();
         let service = TraceServiceServer::new(received.clone());
         let server = tonic::transport::Server::builder().serve_with_incoming(service, incoming);
         task.spawn(async { server.await.unwrap() });
@@ -115,7 +116,8 @@ impl Received {
             let mut pairs: Vec<_> = child.attributes.iter().map(pair).collect();
             pairs.sort();
             let events: Vec<_> = child.events.iter().map(|event| event.name.as_str()).collect();
-            let (pairs, events) = (pairs.join(" "), events.join(", "));
+            let pairs = pairs.join(" ");
+            let events = events.join(", ");
             Some(format!("{} {code} > {} {pairs} [{events}]", call.name, child.name))
         };
         let mut lines: Vec<_> = spans.iter().filter_map(describe).collect();
@@ -182,7 +184,8 @@ fn sampled<T>(message: T) -> Request<T> {
 
 /// One sampled call of each method that has an operation span, and one call that is not sampled.
 async fn workload(client: &Client) {
-    let (mut kv, mut lease) = (client.kv(), client.lease());
+    let mut kv = client.kv();
+    let mut lease = client.lease();
     comes_true("a first put", async || kv.put(put("untraced", "secret")).await.ok()).await;
     kv.put(sampled(put("k", "secret"))).await.unwrap();
     let range =
@@ -241,7 +244,8 @@ async fn json_requests_follow_traceparent_or_else_the_sampling_rate() {
         ("/w==", "malformed".to_owned()),
         (&long_key, String::new()),
     ] {
-        let (headers, body) = ([("traceparent", &*traceparent)], format!(r#"{{"key":"{key}"}}"#));
+        let headers = [("traceparent", &*traceparent)];
+        let body = format!(r#"{{"key":"{key}"}}"#);
         assert_eq!(post(server.address(), "/v3/kv/put", &headers, &body).status, 200);
     }
     comes_true("three calls", async || (received.describe().len() >= 3).then_some(())).await;
@@ -316,7 +320,9 @@ async fn spans_that_the_collector_rejects_are_counted_and_logged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs otel-tui"]
 async fn a_real_collector_shows_the_callers_trace() {
-    let (grpc, http, home) = (address::reserve(), address::reserve(), tempfile::tempdir().unwrap());
+    let grpc = address::reserve();
+    let http = address::reserve();
+    let home = tempfile::tempdir().unwrap();
     // The collector takes a hangup for a request to reload, and would outlive its terminal.
     let line = format!(
         "stty rows 50 cols 220; HOME=$PWD TERM=xterm exec setpriv --pdeathsig KILL '{}' --host {} --grpc {} --http {} --disable-internal-metrics",

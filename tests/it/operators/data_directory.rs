@@ -306,7 +306,8 @@ fn the_log_may_lie_anywhere_in_the_data_directory() {
     let in_member = in_member.map(|path| format!("data/member{path}"));
     let others = ["data", "data/a/b", "./data/../data/log", "."].map(str::to_owned);
     for wal in in_member.iter().chain(&others) {
-        let (host, flag) = (Host::new(), format!("--wal-dir={wal}"));
+        let host = Host::new();
+        let flag = format!("--wal-dir={wal}");
         // Begin with a failed first start, in a directory with the mode of a freshly mounted
         // volume.
         host.shell("mkdir -m 755 data");
@@ -407,7 +408,8 @@ async fn a_cluster_is_rebuilt_from_its_last_member_and_one_rejoins_without_its_f
     }
 
     let lost = cluster.follower().await;
-    let (other, id) = ((lost + 1) % 3, cluster.id(lost).await);
+    let other = (lost + 1) % 3;
+    let id = cluster.id(lost).await;
     cluster.kill(lost);
     fs::remove_dir_all(cluster.members[lost].data().join("member")).unwrap();
     let request = ReplaceRequest { id, peer_urls: vec![cluster.members[lost].peer_url()] };

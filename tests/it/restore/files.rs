@@ -33,7 +33,8 @@ fn run_both(real: &Kind, words: &[&str]) -> [Output; 2] {
 #[ignore = "needs real etcd"]
 fn a_file_is_described_as_etcds_own_tool_does_it() {
     for real in references() {
-        let (mut source, home) = (start(&real), tempfile::tempdir().unwrap());
+        let mut source = start(&real);
+        let home = tempfile::tempdir().unwrap();
         populate(&real, source.address());
         save(&real, source.address(), &home.path().join("s.db"));
         let database = source.home().join("data/member/snap/db");
@@ -214,8 +215,10 @@ fn a_snapshot_has_cluster_version_3_5_at_every_emulated_version() {
 #[test]
 #[ignore = "needs real etcd"]
 fn etcd_3_5_restores_the_snapshot_of_a_server_that_reports_3_7() {
-    let (source, real) = (saved_at("3.7"), Kind::Reference(reference::patched()));
-    let (file, home) = (source.home().join("s.db"), tempfile::tempdir().unwrap());
+    let source = saved_at("3.7");
+    let real = Kind::Reference(reference::patched());
+    let file = source.home().join("s.db");
+    let home = tempfile::tempdir().unwrap();
     let words = [
         "snapshot",
         "restore",

@@ -209,7 +209,8 @@ async fn fill(url: &str, megabytes: usize) {
     let value = "v".repeat(1000);
     let mut filling = JoinSet::new();
     for part in 0..16 {
-        let (mut kv, value) = (session.kv.clone(), value.clone());
+        let mut kv = session.kv.clone();
+        let value = value.clone();
         filling.spawn(async move {
             for number in 0..megabytes * MEGABYTE / 1000 / 16 {
                 kv.put(put(&format!("{part}/{number}"), &value)).await.unwrap();
@@ -222,7 +223,8 @@ async fn fill(url: &str, megabytes: usize) {
 /// Puts in a loop, reconnecting after failures. Returns the longest gap between two successful
 /// puts.
 async fn write(url: String, stopped: watch::Receiver<bool>) -> Duration {
-    let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+    let mut last = Instant::now();
+    let mut longest = Duration::ZERO;
     loop {
         if let Some(mut session) = Session::try_connect(&url).await {
             while session.kv.put(put("load", "x")).await.is_ok() {
@@ -240,7 +242,8 @@ async fn write(url: String, stopped: watch::Receiver<bool>) -> Duration {
 /// Watches a key, resuming at the next revision whenever the stream breaks, and asserts that no
 /// event is missing or repeated. Returns the last revision.
 async fn see(url: String, mut stopped: watch::Receiver<bool>) -> i64 {
-    let (mut version, mut newest) = (0, 0);
+    let mut version = 0;
+    let mut newest = 0;
     loop {
         let mut stream = match Session::try_connect(&url).await {
             Some(mut session) => session.watch(),
@@ -263,7 +266,8 @@ async fn see(url: String, mut stopped: watch::Receiver<bool>) -> i64 {
             let Ok(response) = response else { break };
             for kv in response.events.into_iter().filter_map(|event| event.kv) {
                 assert!(kv.version == version + 1 && kv.mod_revision > newest, "{kv:?}");
-                (version, newest) = (kv.version, kv.mod_revision);
+                version = kv.version;
+                newest = kv.mod_revision;
             }
         }
     }

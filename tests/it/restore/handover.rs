@@ -111,7 +111,8 @@ fn freeze_refuses_until_the_follower_of_each_new_member_is_ready() {
             follower.wait_line("Ready at ");
             follower
         };
-        let (first, mut killed) = (ready("a"), ready("c"));
+        let first = ready("a");
+        let mut killed = ready("c");
         killed.process.kill();
         assert_refuses(&old, "ready: 1 of 3; not ready: number 2, 3 of");
         assert_eq!(query(&Kind::Ours, source.address(), "put k v")["header"]["revision"], 2);

@@ -89,7 +89,8 @@ fn a_cluster_is_imported_from_the_directory_of_one_member() {
 
 /// Imports a stopped server's directory. Returns whether that succeeded, and the tool's stderr.
 fn import(source: &Server, more: &[&str]) -> (bool, String) {
-    let (home, from) = (tempfile::tempdir().unwrap(), source.home().join("data"));
+    let home = tempfile::tempdir().unwrap();
+    let from = source.home().join("data");
     let words = ["import", "--data-dir=data", "--from", from.to_str().unwrap()];
     let ended = etcdutl(home.path(), &[&words[..], more].concat());
     assert_eq!(home.path().join("data").exists(), ended.status.success(), "{}", err(&ended));
@@ -136,7 +137,8 @@ fn changes_of_members_that_were_refused_stay_refused() {
     for real in references() {
         let mut source = Server::start_with(&real, "http", &["--strict-reconfig-check=false"]);
         let own = query(&real, source.address(), "member list")["members"][0].clone();
-        let (name, url) = (own["name"].as_str().unwrap(), own["peerURLs"][0].as_str().unwrap());
+        let name = own["name"].as_str().unwrap();
+        let url = own["peerURLs"][0].as_str().unwrap();
         for (line, is_taken) in [
             (format!("add twin --peer-urls={url}"), false),
             ("update 1234 --peer-urls=http://127.0.0.1:3".to_owned(), false),

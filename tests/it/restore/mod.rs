@@ -120,7 +120,8 @@ fn snapshot() -> (Kind, &'static [u8]) {
     static SAVED: OnceLock<Vec<u8>> = OnceLock::new();
     let real = Kind::Reference(reference::folder());
     let saved = SAVED.get_or_init(|| {
-        let (source, home) = (start(&real), tempfile::tempdir().unwrap());
+        let source = start(&real);
+        let home = tempfile::tempdir().unwrap();
         let path = home.path().join("s.db");
         populate(&real, source.address());
         save(&real, source.address(), &path);
@@ -179,7 +180,8 @@ fn compare(tool: &Kind, source: &str, ours: &str) {
 #[ignore = "needs real etcd"]
 fn a_restored_server_responds_like_the_saved_one() {
     for real in references() {
-        let (source, home) = (start(&real), tempfile::tempdir().unwrap());
+        let source = start(&real);
+        let home = tempfile::tempdir().unwrap();
         populate(&real, source.address());
         save(&real, source.address(), &home.path().join("s.db"));
         let restored = etcdutl(

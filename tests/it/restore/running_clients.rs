@@ -104,7 +104,8 @@ async fn term_and_index_do_not_fall_after_follow_or_import() {
         assert!(run(&Kind::Ours, "etcdctl", &disarm).status.success());
         let (term, index) = term_and_index(&client).await;
         source.process.kill();
-        let (home, from) = (TempDir::new().unwrap(), source.home().join("data"));
+        let home = TempDir::new().unwrap();
+        let from = source.home().join("data");
         let words = ["import", "--from", from.to_str().unwrap(), "--data-dir=data"];
         let imported = etcdutl(home.path(), &words);
         assert!(imported.status.success(), "{}", err(&imported));
@@ -183,7 +184,8 @@ async fn common_index(cluster: &Cluster) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bump_by_the_raft_index_uses_no_revision_twice() {
     let mut cluster = Cluster::start(Plan::production().steady()).await;
-    let (client, home) = (cluster.client(0), TempDir::new().unwrap());
+    let client = cluster.client(0);
+    let home = TempDir::new().unwrap();
     let first = put(&client, "k", "saved").await;
     let file = home.path().join("s.db").display().to_string();
     block_in_place(|| cluster.etcdctl(0, &["snapshot", "save", &file]));
@@ -200,7 +202,8 @@ async fn a_bump_by_the_raft_index_uses_no_revision_twice() {
     let index = common_index(&cluster).await;
 
     (0..3).for_each(|member| cluster.kill(member));
-    let (member, everybody) = (&cluster.members[0], cluster.entries(0..1));
+    let member = &cluster.members[0];
+    let everybody = cluster.entries(0..1);
     fs::remove_dir_all(member.data()).unwrap();
     let words = format!(
         "snapshot restore {file} --data-dir=data --bump-revision={index} --mark-compacted \
@@ -236,7 +239,8 @@ async fn a_token_that_ends_in_an_index_beyond_the_log_is_refused_at_once() {
     }
     let server = start(&Kind::Ours);
     begin(&stranger(&server.url())).await;
-    let (began, token) = (Instant::now(), [("authorization", "abcdefghijklmnop.999999")]);
+    let began = Instant::now();
+    let token = [("authorization", "abcdefghijklmnop.999999")];
     let refused = http::post(server.address(), "/v3/kv/range", &token, r#"{"key":"aw=="}"#);
     assert_eq!(refused.status, 401);
     assert!(began.elapsed().as_secs() < 5, "{:?}", began.elapsed());
@@ -245,7 +249,8 @@ async fn a_token_that_ends_in_an_index_beyond_the_log_is_refused_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_from_before_a_restore_is_not_that_of_a_new_user_with_the_same_name() {
     let folder = TempDir::new().unwrap();
-    let (key, file) = (folder.path().join("jwt.key"), folder.path().join("s.db"));
+    let key = folder.path().join("jwt.key");
+    let file = folder.path().join("s.db");
     fs::write(&key, "a secret").unwrap();
     fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     let signed = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.display());

@@ -23,7 +23,9 @@ fn assert_start_is_refused(home: &Path) {
 
 #[test]
 fn a_follow_that_fails_or_is_killed_leaves_a_directory_that_only_a_tool_accepts() {
-    let (source, home, alone) = (start(&Kind::Ours), tempfile::tempdir().unwrap(), alone());
+    let source = start(&Kind::Ours);
+    let home = tempfile::tempdir().unwrap();
+    let alone = alone();
     let alone = alone.each_ref().map(String::as_str);
     query(&Kind::Ours, source.address(), "put k v");
     let other = ["--initial-cluster=other=http://127.0.0.1:1"];
@@ -56,7 +58,8 @@ fn a_follow_that_fails_or_is_killed_leaves_a_directory_that_only_a_tool_accepts(
 
 #[test]
 fn a_restore_that_is_stopped_or_killed_leaves_a_directory_that_only_a_tool_accepts() {
-    let (mut source, alone) = (start(&Kind::Ours), alone());
+    let mut source = start(&Kind::Ours);
+    let alone = alone();
     query(&Kind::Ours, source.address(), "put k v");
     let from = source.home().join("data");
     let words = ["snapshot", "restore", from.to_str().unwrap(), "--data-dir=data", "--timeout=0"];

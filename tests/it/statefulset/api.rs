@@ -78,7 +78,8 @@ impl Api {
     pub(super) fn start(replicas: usize) -> Self {
         let pki = Pki::new();
         pki.issue("api", Purpose::Server, &[&address::host().to_string()], valid());
-        let (cert_file, key_file) = (Some(pki.file("api.crt")), Some(pki.file("api.key")));
+        let cert_file = Some(pki.file("api.crt"));
+        let key_file = Some(pki.file("api.key"));
         let tls = Tls { cert_file, key_file, ..Tls::default() };
         let material = Material::load(&tls, &TlsLimits::default()).unwrap();
         let mut config = material.server_config().unwrap();
@@ -147,7 +148,8 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, state: Arc<Mutex<St
             state.lock().closed_connections += 1;
             continue;
         }
-        let (acceptor, state) = (acceptor.clone(), Arc::clone(&state));
+        let acceptor = acceptor.clone();
+        let state = Arc::clone(&state);
         connections.spawn(async move {
             let Ok(stream) = acceptor.accept(stream).await else { return };
             let service = service_fn(|request| handle(&state, request));

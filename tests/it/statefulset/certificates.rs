@@ -18,7 +18,8 @@ fn serial(tls: &Tls) -> Vec<u8> {
 /// and of those in the Secrets; `None` if a pod refuses one.
 async fn serials(set: &StatefulSet) -> Option<Vec<Vec<u8>>> {
     let Ports { client, peer, .. } = set.kubelet.ports;
-    let (root, app) = (set.mount(ROOT_SECRET), set.mount(APP_SECRET));
+    let root = set.mount(ROOT_SECRET);
+    let app = set.mount(APP_SECRET);
     let mut serials = vec![serial(&root), serial(&app)];
     for ordinal in 0..2 {
         serials.push(set.admits(ordinal, client, &app).await?.serial);

@@ -26,7 +26,9 @@ async fn pods_found_one_cluster_with_mutual_tls_once_all_are_known_to_be_empty()
 
     let Ports { client, peer, .. } = set.kubelet.ports;
     until("the Secret of app", async || set.api.get(APP_SECRET, "tls.crt")).await;
-    let (root, app, sibling) = (set.mount(ROOT_SECRET), set.mount(APP_SECRET), set.peer_files(1));
+    let root = set.mount(ROOT_SECRET);
+    let app = set.mount(APP_SECRET);
+    let sibling = set.peer_files(1);
     let anonymous = Tls { cert_file: None, key_file: None, ..root.clone() };
     let served = until("a client's admission", async || set.admits(0, client, &app).await).await;
     for host in ["etcd-0.etcd.invalid", SERVER_NAME, "localhost", "127.0.0.1", "::1"] {

@@ -15,7 +15,8 @@ async fn each_pod_replaces_its_old_self_with_authentication_enabled() {
     set.ensure(0, &["user", "grant-role", "root", "root"]).await;
     set.ensure(0, &["auth", "enable"]).await;
     let history = set.api.get(RECORD, "history");
-    let (mut writer, mut ids) = (Writer::default(), set.voters(3).await);
+    let mut writer = Writer::default();
+    let mut ids = set.voters(3).await;
     for ordinal in 0..3 {
         let client = set.client((ordinal + 1) % 3);
         set.lose_volumes([ordinal]);

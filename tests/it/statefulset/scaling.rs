@@ -6,7 +6,8 @@ use super::set::StatefulSet;
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn members_follow_the_replicas_up_and_down_also_on_old_volumes_and_with_a_dead_pod() {
     let mut set = StatefulSet::install(3).await;
-    let (mut writer, client) = (Writer::default(), set.client(0));
+    let mut writer = Writer::default();
+    let client = set.client(0);
     let scaling = async {
         set.scale(5).await;
         let first = set.voters(5).await;

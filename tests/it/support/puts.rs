@@ -12,7 +12,8 @@ pub(crate) const KEY: &str = "load";
 /// Puts [`KEY`] over a new connection.
 pub(crate) async fn put(options: &Options, number: usize) -> Result<(), String> {
     let client = Client::connect(options).await.map_err(|error| error.to_string())?;
-    let (key, value) = (KEY.into(), number.to_string().into());
+    let key = KEY.into();
+    let value = number.to_string().into();
     let request = PutRequest { key, value, ..PutRequest::default() };
     client.kv().put(request).await.map(|_| ()).map_err(|status| status.to_string())
 }

@@ -136,7 +136,8 @@ impl WatchSession {
     pub(crate) async fn receive(&mut self) -> Result<WatchResponse, Status> {
         if let Some(opening) = &mut self.opening {
             let stream = opening.await?.into_inner();
-            (self.opening, self.stream) = (None, Some(stream));
+            self.opening = None;
+            self.stream = Some(stream);
         }
         let stream = self.stream.as_mut().ok_or_else(|| Status::internal("not open"))?;
         stream.message().await?.ok_or_else(|| Status::internal("the stream ended"))

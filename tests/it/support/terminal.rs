@@ -31,7 +31,8 @@ impl Terminal {
             .spawn()
             .unwrap();
         let output = Arc::new(Mutex::new(Vec::new()));
-        let (mut pipe, collected) = (child.stdout.take().unwrap(), Arc::clone(&output));
+        let mut pipe = child.stdout.take().unwrap();
+        let collected = Arc::clone(&output);
         let reader = std::thread::spawn(move || {
             let mut chunk = [0; 1024];
             while let Ok(count @ 1..) = pipe.read(&mut chunk) {

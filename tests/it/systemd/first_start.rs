@@ -13,7 +13,8 @@ fn service() -> String {
         let values = unit.lines().filter_map(|line| line.strip_prefix(key));
         values.map(|value| value.replace("/etc/etcd", "$PWD/etc")).collect()
     };
-    let (variables, before) = (values("Environment="), values("ExecStartPre="));
+    let variables = values("Environment=");
+    let before = values("ExecStartPre=");
     let here = |command: &String| command.replace("/usr/bin/etcd", "./etcd");
     let exports: Vec<String> = variables.iter().map(|one| format!("export {one}")).collect();
     let before: Vec<String> = before.iter().map(here).collect();

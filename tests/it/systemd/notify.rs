@@ -56,7 +56,8 @@ fn systemd_is_notified_of_start_reload_and_stop() {
 
 #[test]
 fn the_status_says_why_a_start_failed() {
-    let (manager, home) = (Manager::new(), tempfile::tempdir().unwrap());
+    let manager = Manager::new();
+    let home = tempfile::tempdir().unwrap();
     let mut command = Command::new(Kind::Ours.program("etcd"));
     // No interface has an address of TEST-NET-1 (RFC 5737).
     command.current_dir(home.path()).env("NOTIFY_SOCKET", manager.path()).args([

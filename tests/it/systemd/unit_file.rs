@@ -325,7 +325,8 @@ fn the_renewal_reads_the_settings_of_the_service() {
     let [service, renewal] = ["etcd.service", "etcd-renew.service"]
         .map(|name| std::fs::read_to_string(unit_dir().join(name)).unwrap());
     for key in ["WorkingDirectory", "EnvironmentFile"] {
-        let (own, other) = (values(&renewal, key), values(&service, key));
+        let own = values(&renewal, key);
+        let other = values(&service, key);
         assert!(own == other && !own.is_empty(), "{key}: {own:?}, not {other:?}");
     }
     let written = "-/var/lib/etcd -/etc/etcd/pki";

@@ -185,7 +185,8 @@ async fn a_host_name_that_rustls_rejects_is_verified_as_in_go() {
     let config = Arc::new(material.client_config(false).unwrap());
     let server =
         |name: &str| Tls { trusted_ca_file: Some(pki.path("ca.crt")), ..pki.open_server(name) };
-    let (odd, usual) = (Server::start(server("odd")).await, Server::start(pki.server()).await);
+    let odd = Server::start(server("odd")).await;
+    let usual = Server::start(pki.server()).await;
     for (server, name, is_served) in
         [(&odd, "etcd-.x", true), (&odd, "etcd-.y", false), (&usual, "etcd-.x", false)]
     {

@@ -126,7 +126,8 @@ async fn our_client_reaches_a_server_without_the_hybrid_group_in_one_round_trip(
 async fn an_sni_that_rustls_rejects_gets_the_group_of_its_key_share() {
     let pki = Fixture::new();
     let server = Server::start(pki.server()).await;
-    let (hybrid, classical) = (kx_group::X25519MLKEM768, kx_group::X25519);
+    let hybrid = kx_group::X25519MLKEM768;
+    let classical = kx_group::X25519;
     for (groups, share_length) in [([hybrid, classical], 1120_u16), ([classical, hybrid], 32)] {
         let config = Arc::new(client(&pki.anonymous(), &TLS13, &groups));
         let mut connection = ClientConnection::new(config, "etcd0.x".try_into().unwrap()).unwrap();

@@ -114,7 +114,8 @@ impl Server {
     }
 
     async fn start_with(setup: Setup) -> Self {
-        let (registry, supervisor) = (Registry::new(), Supervisor::new());
+        let registry = Registry::new();
+        let supervisor = Supervisor::new();
         let metrics = Metrics::new(&registry);
         let credentials = setup.tls.map(|tls| {
             // Check the files at every handshake, so that no test has to wait for a second.

@@ -92,7 +92,8 @@ async fn a_connection_to_a_server_whose_certificate_is_revoked_breaks() {
 
 #[tokio::test]
 async fn only_newer_crls_of_trusted_cas_are_accepted_from_peers() {
-    let (pki, other) = (Fixture::new(), Fixture::new());
+    let pki = Fixture::new();
+    let other = Fixture::new();
     let server = Server::start(enforcing(&pki)).await;
     let credentials = server.credentials.clone().unwrap();
     let newer = pki.pki.list("bob", 7);
@@ -157,7 +158,8 @@ async fn a_list_is_enforced_though_the_disk_does_not_take_it() {
 
 #[tokio::test]
 async fn a_list_is_taken_up_though_other_files_are_refused() {
-    let (pki, other) = (Fixture::new(), Fixture::new());
+    let pki = Fixture::new();
+    let other = Fixture::new();
     let server = Server::start(enforcing(&pki)).await;
     let credentials = server.credentials.clone().unwrap();
     let clients = ["client", "bob"].map(|name| {

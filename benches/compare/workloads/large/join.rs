@@ -28,7 +28,8 @@ pub(super) async fn run(
     timeout: Duration,
 ) -> Result<Outcome, Error> {
     let mut addresses = free_addresses(2)?;
-    let (client, peer) = (addresses.remove(0), addresses.remove(0));
+    let client = addresses.remove(0);
+    let peer = addresses.remove(0);
     let peer_ur_ls = vec![format!("{}://{peer}", identity.scheme())];
     let added = leader.call(MEMBER_ADD, &MemberAddRequest { peer_ur_ls, is_learner: true }).await?;
     let id = added.member.ok_or("no member was added")?.id;

@@ -105,7 +105,8 @@ impl Store {
 
     /// Fails unless the disk has room for all members and for the copy that a step makes.
     pub(crate) fn check_space(&self, options: &Options) -> Result<(), Error> {
-        let (bytes, members) = (self.keys * RECORD_BYTES, self.members as u64);
+        let bytes = self.keys * RECORD_BYTES;
+        let members = self.members as u64;
         let extra = |action| match action {
             Load | Restart | List | Usage | Delete => 0,
             Snapshot | Join => bytes,
@@ -113,9 +114,11 @@ impl Store {
             Defragmentation => members * (bytes + bytes / OVERWRITTEN),
         };
         let extra = self.actions(options).into_iter().map(extra).max().unwrap_or_default();
-        let (needed, free) = (members * (bytes + SPARE_BYTES) + extra, machine::free_bytes()?);
+        let needed = members * (bytes + SPARE_BYTES) + extra;
+        let free = machine::free_bytes()?;
         if needed > free {
-            let (needed, free) = (needed as f64 / 1e9, free as f64 / 1e9);
+            let needed = needed as f64 / 1e9;
+            let free = free as f64 / 1e9;
             return Err(format!("{}: {needed:.1} GB needed, {free:.1} free", self.title()).into());
         }
         Ok(())
@@ -185,7 +188,8 @@ impl Store {
             server.idle().await?;
             self.evict(server)?;
         }
-        let (wire, puts) = (server.wire(identity).await?, server.wire(identity).await?);
+        let wire = server.wire(identity).await?;
+        let puts = server.wire(identity).await?;
         let name = action.name();
         let step = Step { name, server, puts: Some(&puts), until_idle: false, timeout };
         match action {

@@ -135,7 +135,8 @@ fn txn(entry: &mut Entry, request: TxnRequest, branch: Option<&Arc<str>>) {
                     continue;
                 }
             };
-            let (range, branch) = (KeyRange::new(key, end), Some(Arc::clone(&branch)));
+            let range = KeyRange::new(key, end);
+            let branch = Some(Arc::clone(&branch));
             operation(entry, Key { access, range, branch, lease }, prev_kv);
         }
     }
@@ -258,7 +259,8 @@ fn cluster(entry: &mut Entry, method: Method, message: Bytes) -> Result<(), Deco
 }
 
 fn auth(entry: &mut Entry, method: Method, message: Bytes) -> Result<(), DecodeError> {
-    let (user, role) = (|name: String| (Some(name), None), |name: String| (None, Some(name)));
+    let user = |name: String| (Some(name), None);
+    let role = |name: String| (None, Some(name));
     let (user, role) = match method {
         Method::Authenticate => {
             entry.user = Some(pb::AuthenticateRequest::decode(message)?.name.into());

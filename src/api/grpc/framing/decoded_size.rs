@@ -37,7 +37,8 @@ pub(crate) const FAILURE: u32 = 3;
 pub(crate) const NESTED: u32 = 4;
 
 fn txn(message: &[u8], max_ops: usize, depth: usize) -> Result<usize, Status> {
-    let (mut weight, mut lengths) = (0_usize, [0_usize; 3]);
+    let mut weight = 0_usize;
+    let mut lengths = [0_usize; 3];
     for (field, content) in Fields(message) {
         let (list, entry) = match field {
             COMPARE => (0, size_of::<Compare>()),

@@ -37,7 +37,8 @@ impl Encoding {
 /// Decompresses a message of at most `limit` bytes.
 pub(crate) fn gunzip(compressed: &[u8], limit: usize) -> Result<Vec<u8>, Status> {
     let mut decoder = MultiGzDecoder::new(compressed);
-    let (mut message, mut step) = (Vec::new(), [0; STEP]);
+    let mut message = Vec::new();
+    let mut step = [0; STEP];
     loop {
         let count = decoder.read(&mut step).map_err(|error| errors::undecompressable(&error))?;
         if count == 0 {

@@ -99,8 +99,8 @@ impl<B> Frames<B> {
         message: &[u8],
         max_ops: usize,
     ) -> Result<(), Status> {
-        let (bytes, max) =
-            (decoded_size(method, message, max_ops)?, Purpose::Decoded.limits().connection);
+        let bytes = decoded_size(method, message, max_ops)?;
+        let max = Purpose::Decoded.limits().connection;
         if bytes > max {
             return Err(errors::memory_full(Full::Connection(max)));
         }
@@ -135,7 +135,8 @@ impl<B> Frames<B> {
         if message.len() < length {
             return Poll::Ready(Ok(None));
         }
-        (self.prefix_len, self.too_slow) = (0, None);
+        self.prefix_len = 0;
+        self.too_slow = None;
         Poll::Ready(Ok(self.message.take().map(Bytes::from)))
     }
 
@@ -221,7 +222,8 @@ where
                 // gRPC requests have no trailers; ignore them.
                 Some(Ok(frame)) => self.chunk = frame.into_data().unwrap_or_default(),
                 Some(Err(error)) => {
-                    (self.ended, self.prefix_len) = (true, 0);
+                    self.ended = true;
+                    self.prefix_len = 0;
                     return Poll::Ready(Some(Err(errors::of_body(&*BoxError::from(error)))));
                 }
                 None => self.ended = true,
@@ -430,7 +432,8 @@ mod tests {
         let length = u32::try_from(compressed.len()).unwrap().to_be_bytes();
         let bytes = Bytes::from([&[1][..], &length, &compressed].concat());
         for (limit, expected) in [(1 << 20, Ok(100_000)), (50_000, Err(8))] {
-            let (account, body) = (account(), http_body_util::Full::new(bytes.clone()));
+            let account = account();
+            let body = http_body_util::Full::new(bytes.clone());
             let mut frames =
                 Frames::new(body, limit, account.clone()).with_encoding(Encoding::Gzip);
             let held = frames.only().await.map(|_| account.reserved(Purpose::Request));

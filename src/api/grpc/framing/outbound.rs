@@ -20,7 +20,8 @@ pub struct Outbound {
 impl Outbound {
     pub(crate) fn new(buffers: impl IntoIterator<Item = Bytes>, mut reserved: Reservation) -> Self {
         let mut buffers = buffers.into_iter().filter(|buffer| !buffer.is_empty());
-        let (first, rest) = (buffers.next().unwrap_or_default(), VecDeque::from_iter(buffers));
+        let first = buffers.next().unwrap_or_default();
+        let rest = VecDeque::from_iter(buffers);
         let size = first.len();
         let held = size + rest.iter().map(Bytes::len).sum::<usize>();
         reserved.shrink(held);

@@ -130,7 +130,8 @@ where
         let mut held: Option<Reservation> = None;
         while matches!(self.end, End::NotYet) {
             let Some((message, reserved)) = self.take_next(context) else { break };
-            let (length, is_alone) = (message.bytes(), reserved.is_some());
+            let length = message.bytes();
+            let is_alone = reserved.is_some();
             if !out.is_empty() && (is_alone || out.len() + length > GATHERED) {
                 self.next = Some((message, reserved));
                 break;

@@ -100,7 +100,8 @@ pub(crate) async fn replace(
     _: CallCredentials,
     request: ReplaceRequest,
 ) -> Result<ReplaceResponse, Status> {
-    let (id, peer_urls) = (MemberId(request.id), peer_urls(&request.peer_urls)?);
+    let id = MemberId(request.id);
+    let peer_urls = peer_urls(&request.peer_urls)?;
     let (new, members) = change(&shared, Change::Replace { id, peer_urls }).await?;
     let member = members.iter().find(|member| member.id == new.0).cloned();
     Ok(ReplaceResponse { header: header::at(&shared.backend, 0), member, members })

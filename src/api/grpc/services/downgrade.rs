@@ -20,7 +20,8 @@ pub(crate) async fn downgrade(
     let backend = &shared.backend;
     backend.linear.read_index().await.map_err(errors::of_linear)?;
     let members = backend.reader.members();
-    let (stored, level) = (members.cluster_version(), backend.settings.emulated_version);
+    let stored = members.cluster_version();
+    let level = backend.settings.emulated_version;
     if let Some(version) = rules::decide(&request, stored, level).map_err(errors::of_downgrade)? {
         let op = Op::ClusterVersion(ClusterVersion { version: version.whole() });
         let outcome = backend.proposer.propose(op).await.map_err(errors::of_propose)?;

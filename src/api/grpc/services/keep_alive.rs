@@ -115,7 +115,8 @@ impl Iterator for Renewed {
 impl Renewals {
     /// Moves the requests that have arrived into the next batch.
     fn read_requests(&mut self, context: &mut Context<'_>) {
-        let (mut requests, mut bytes) = (0, 0);
+        let mut requests = 0;
+        let mut bytes = 0;
         while self.end.is_none() && self.next.reserve(&self.account) {
             let Poll::Ready(message) = self.frames.poll_next(context) else { break };
             if let Some(Ok(message)) = &message {
@@ -151,12 +152,14 @@ impl Stream for Renewals {
             this.read_requests(context);
             if let Some(in_flight) = &mut this.in_flight {
                 this.renewed = ready!(in_flight.as_mut().poll(context));
-                (this.in_flight, this.last_batch) = (None, Some(Instant::now()));
+                this.in_flight = None;
+                this.last_batch = Some(Instant::now());
             } else if this.next.ids.is_empty() {
                 let Some(end) = &this.end else { return Poll::Pending };
                 return Poll::Ready(end.clone().err().map(Err));
             } else {
-                let (shared, credentials) = (Arc::clone(&this.shared), this.credentials.clone());
+                let shared = Arc::clone(&this.shared);
+                let credentials = this.credentials.clone();
                 let is_periodic =
                     this.last_batch.is_some_and(|last| Instant::now() - last >= PERIODIC_PAUSE);
                 let batch = Batch { is_periodic, ..std::mem::take(&mut this.next) };

@@ -23,7 +23,8 @@ pub(crate) async fn set(
     credentials: CallCredentials,
     request: LimitSetRequest,
 ) -> Result<LimitSetResponse, Status> {
-    let (backend, limit) = (&shared.backend, request.limit.unwrap_or_default());
+    let backend = &shared.backend;
+    let limit = request.limit.unwrap_or_default();
     let subject = limits::check(&limit).map_err(errors::of_limit)?.clone();
     wait_until_current(backend, false).await?;
     if let Some(member) = backend.reader.members().first_below(LIMITS_LEVEL) {
@@ -63,7 +64,8 @@ pub(crate) async fn delete(
     credentials: CallCredentials,
     request: LimitDeleteRequest,
 ) -> Result<LimitDeleteResponse, Status> {
-    let (backend, subject) = (&shared.backend, request.subject.unwrap_or_default());
+    let backend = &shared.backend;
+    let subject = request.subject.unwrap_or_default();
     let kind = limits::check_subject(Some(&subject)).map_err(errors::of_limit)?;
     wait_until_current(backend, false).await?;
     // A cluster without limits may have members that do not know the entry.

@@ -34,7 +34,8 @@ pub(crate) async fn status(
 ) -> Result<StatusResponse, Status> {
     let backend = &shared.backend;
     let revision = backend.reader.revision();
-    let (now, sizes) = (backend.node.status().reported_at(revision), backend.reader.sizes());
+    let now = backend.node.status().reported_at(revision);
+    let sizes = backend.reader.sizes();
     let level = backend.settings.emulated_version;
     let enabled = is_downgrading(backend.reader.members().cluster_version());
     let target_version = if enabled { level.previous().whole() } else { String::new() };

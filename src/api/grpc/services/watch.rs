@@ -147,7 +147,8 @@ impl WatchCall {
         {
             return self.create_if(admit(&self.shared, caller, &request), &request);
         }
-        let (credentials, shared) = (self.credentials.clone(), Arc::clone(&self.shared));
+        let credentials = self.credentials.clone();
+        let shared = Arc::clone(&self.shared);
         let wanted = request.clone();
         let admitted = Box::pin(async move {
             let admitted = admit(&shared, credentials.resolve(&shared.backend).await, &wanted);
@@ -212,7 +213,8 @@ impl Stream for WatchCall {
     type Item = Result<Output, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let (this, began) = (self.get_mut(), Instant::now());
+        let this = self.get_mut();
+        let began = Instant::now();
         if let Err(status) = this.read_requests(context) {
             return Poll::Ready(Some(Err(status)));
         }
@@ -256,7 +258,8 @@ impl Outgoing for Output {
         match self {
             Self::Response(response) => frame::write(response, out)?,
             Self::Encoded { response, events, rest } => {
-                let (bytes, prefix) = (self.bytes(), prefix(self.bytes() + rest)?);
+                let bytes = self.bytes();
+                let prefix = prefix(self.bytes() + rest)?;
                 out.reserve(prefix.len() + bytes);
                 out.extend_from_slice(&prefix);
                 frame::append(response, out)?;

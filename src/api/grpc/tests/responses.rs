@@ -35,7 +35,8 @@ async fn call(
 async fn a_read_waits_for_memory_and_holds_it_until_its_response_is_dropped() {
     let member = Member::start().await;
     member.put("k", &"v".repeat(1 << 20)).await;
-    let (account, request) = (Memory::default().account(), range("k", "l"));
+    let account = Memory::default().account();
+    let request = range("k", "l");
     for method in ["Range", "RangeStream"] {
         let all = account.reserve(Purpose::SmallResponse, usize::MAX).await;
         let mut begun = Box::pin(async {

@@ -64,8 +64,10 @@ mod tests {
 
     #[test]
     fn an_empty_bucket_refills_over_time() {
-        let (rate_limit, now) = (RateLimiter::default(), Duration::from_secs(1000));
-        let (one, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let rate_limit = RateLimiter::default();
+        let now = Duration::from_secs(1000);
+        let one = IpAddr::from([10, 0, 0, 1]);
+        let other = IpAddr::from([10, 0, 0, 2]);
         assert!((0..20).all(|_| rate_limit.spend_at(one, TOKEN, now).is_ok()));
         assert_eq!(rate_limit.spend_at(one, TOKEN, now), Err(100));
         assert_eq!(rate_limit.spend_at(one, TOKEN, now + Duration::from_secs(60)), Err(40));

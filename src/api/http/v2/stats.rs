@@ -65,7 +65,8 @@ pub(super) fn router() -> Router<Store> {
 }
 
 async fn member(State(Store { backend, stats, .. }): State<Store>) -> Response {
-    let (leadership, raft) = (*backend.node.leadership().borrow(), backend.node.statistics());
+    let leadership = *backend.node.leadership().borrow();
+    let raft = backend.node.statistics();
     let own = backend.members().into_iter().find(|member| member.id == backend.member.0);
     let uptime = leadership.since.map_or(Duration::ZERO, |since| Instant::now() - since);
     let time = |unix: Duration| moment(unix.as_nanos() as u64);
@@ -90,7 +91,8 @@ async fn leader(State(Store { backend, .. }): State<Store>) -> Response {
         *response.status_mut() = StatusCode::FORBIDDEN;
         return response;
     }
-    let (mut followers, peers) = (Map::new(), backend.node.statistics().peers);
+    let mut followers = Map::new();
+    let peers = backend.node.statistics().peers;
     for (id, _) in backend.node.replicated() {
         let PeerStatistics { appends_sent, failures, latency } =
             peers.get(&id).copied().unwrap_or_default();

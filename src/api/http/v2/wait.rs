@@ -54,7 +54,9 @@ pub(super) fn wait(
 ) -> Result<Response, V2Error> {
     let backend = &store.backend;
     let compacted = backend.reader.compacted().max(backend.reader.v2_trimmed());
-    let (now, numbering, index) = (store.revision(), store.numbering(), form.wait_index);
+    let now = store.revision();
+    let numbering = store.numbering();
+    let index = form.wait_index;
     let from = if index > 0 { numbering.revision(index) } else { Some(now + 1) };
     let Some(from) = from.filter(|from| *from > compacted) else {
         let oldest = numbering.index(compacted).max(numbering.imported_index) + 1;
@@ -120,7 +122,10 @@ impl Watched {
             let Some((depth, event)) = self.event(change) else { continue };
             match events.last_mut().filter(|(last, ..)| *last == revision) {
                 // When a directory is deleted, only the topmost node is reported.
-                Some((_, least, last)) if depth < *least => (*least, *last) = (depth, event),
+                Some((_, least, last)) if depth < *least => {
+                    *least = depth;
+                    *last = event;
+                }
                 Some(_) => {}
                 None => events.push((revision, depth, event)),
             }
@@ -145,7 +150,8 @@ impl Watched {
             let ends = Duration::from_nanos(before.record.expires);
             let has_ended = !ends.is_zero() && ends <= unix_time();
             let action = if has_ended { "expire" } else { "delete" };
-            let (node, prev) = (before.deleted(kv.mod_revision), before.to_node());
+            let node = before.deleted(kv.mod_revision);
+            let prev = before.to_node();
             Event { action: action.into(), node: Some(node), prev: Some(prev) }
         } else {
             let node = stored(kv)?;

@@ -123,7 +123,8 @@ fn contested(path: &Path) -> V2Error {
 
 fn quiet(mut outcome: Outcome, form: &Form) -> Outcome {
     if form.no_value_on_success {
-        (outcome.event.node, outcome.event.prev) = (None, None);
+        outcome.event.node = None;
+        outcome.event.prev = None;
     }
     outcome
 }
@@ -294,7 +295,8 @@ pub(super) async fn delete(store: &Store, path: &Path, form: &Form) -> Result<Ou
             store.forget(node.lease).await;
         }
         let action = if compares { "compareAndDelete" } else { "delete" };
-        let (gone, before): (Node, Node) = (node.deleted(revision), node.to_node());
+        let gone: Node = node.deleted(revision);
+        let before: Node = node.to_node();
         let event = Event { action: action.into(), node: Some(gone), prev: Some(before) };
         return Ok(quiet(Outcome { is_new: false, index: revision, event }, form));
     }

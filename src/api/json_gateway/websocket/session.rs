@@ -76,7 +76,8 @@ impl Session {
         give: Sender<Result<Bytes, Infallible>>,
         held: Held,
     ) -> CloseFrame {
-        let (mut give, mut read_timeout) = (Some(give), self.idle_timeout);
+        let mut give = Some(give);
+        let mut read_timeout = self.idle_timeout;
         loop {
             let Ok(next) = timeout(read_timeout, source.next()).await else {
                 return closing(CloseCode::Policy, "no request has come");

@@ -13,7 +13,8 @@ fn url(id: u64) -> Url {
 }
 
 fn listed(id: u64) -> ListedMember {
-    let (name, peer_urls) = (format!("m{id}"), vec![url(id).to_string()]);
+    let name = format!("m{id}");
+    let peer_urls = vec![url(id).to_string()];
     ListedMember { id, client_urls: peer_urls.clone(), peer_urls, name, is_learner: false }
 }
 
@@ -110,7 +111,8 @@ fn an_interrupted_repair_is_completed() {
 
 #[test]
 fn what_would_endanger_the_quorum_or_data_is_refused() {
-    let (empty, cluster) = (machine(None), standing(2, OURS));
+    let empty = machine(None);
+    let cluster = standing(2, OURS);
     check(&empty, &[Standing { has_quorum: false, ..cluster.clone() }], "--force-new-cluster");
     check(&empty, &[Standing { cluster: 5, ..cluster.clone() }], "belongs to cluster 5");
     check(&empty, &[cluster.clone(), standing(1, OURS)], "still responds");

@@ -20,7 +20,8 @@ fn rotate_cas(pki: &Pki) {
 
 /// The client certificate template of several machines that joined with one token and share a name.
 fn app(pki: &Pki) -> Leaf {
-    let (hosts, validity) = (Vec::new(), pki.validity(90 * DAY));
+    let hosts = Vec::new();
+    let validity = pki.validity(90 * DAY);
     Leaf { common_name: "app".to_owned(), hosts, purpose: Purpose::Client, validity }
 }
 
@@ -58,7 +59,8 @@ fn renewal_replaces_only_that_certificate_among_those_of_one_name() {
 #[test]
 fn a_lost_response_does_not_block_ca_rotation() {
     let dir = tempfile::tempdir().unwrap();
-    let (before, first) = (pki(dir.path()), Key::generate().unwrap());
+    let before = pki(dir.path());
+    let first = Key::generate().unwrap();
     let old = info(&pair(&before, "one"));
     sign(&before, &Key::generate().unwrap(), Some(&old));
     sign(&before, &first, None);
@@ -74,7 +76,8 @@ fn a_lost_response_does_not_block_ca_rotation() {
 
 #[test]
 fn a_join_repeated_within_a_second_does_not_block_ca_rotation() {
-    let (dir, key) = (tempfile::tempdir().unwrap(), Key::generate().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let key = Key::generate().unwrap();
     let unused = sign(&pki(dir.path()), &key, None);
     let pki = Pki::open(Layout::of(dir.path()), NOW + Duration::from_millis(300)).unwrap();
     let in_use = sign(&pki, &key, None);

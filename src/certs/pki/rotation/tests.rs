@@ -115,7 +115,8 @@ fn rotation_names_the_clients_it_would_lock_out() {
     let pki = Pki::create(own.clone(), None, NOW).unwrap();
     // A root with path length 0, which cannot cross-sign its successor.
     let old = Ca::create("root", Validity::starting(NOW, LIFE)).unwrap();
-    let (key, certificate) = (old.key().expose(), old.certificate());
+    let key = old.key().expose();
+    let certificate = old.certificate();
     write_all(&[
         New::private(&own.root_key(), key, None),
         New::public(&own.root(), certificate, None),
@@ -193,10 +194,12 @@ fn leftovers_of_an_interrupted_rotation_are_not_reused() {
 fn a_lifetime_cut_short_by_the_ca_is_not_reused_for_renewal() {
     let dir = tempfile::tempdir().unwrap();
     let pki = Pki::create(Layout::of(dir.path()), None, NOW).unwrap();
-    let (short, usual) = (Duration::from_secs(10 * 86_400), Lifetimes::default().leaf);
+    let short = Duration::from_secs(10 * 86_400);
+    let usual = Lifetimes::default().leaf;
     pki.ensure_cas(short, false).unwrap();
     let files = pki.layout().pair(Purpose::Client, "app");
-    let (common_name, validity) = ("app".to_owned(), pki.validity(usual));
+    let common_name = "app".to_owned();
+    let validity = pki.validity(usual);
     let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
     pki.ensure_leaf(&files, &leaf, false).unwrap();
     assert_eq!(info(&files.certificate)[0].life(), short);
@@ -212,7 +215,8 @@ fn a_symlink_to_a_secret_is_not_published() {
     let pki = pki(dir.path());
     let node = pki.layout().in_dir(&pki.layout().nodes_dir().join("db2"));
     pki.copy_trust(&node, Purpose::Server, false).unwrap();
-    let (secret, list) = (dir.path().join("shadow"), pki.layout().revocations(Side::Client));
+    let secret = dir.path().join("shadow");
+    let list = pki.layout().revocations(Side::Client);
     std::fs::write(&secret, "root:secret").unwrap();
     std::fs::remove_file(&list).unwrap();
     std::os::unix::fs::symlink(&secret, &list).unwrap();

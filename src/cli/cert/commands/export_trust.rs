@@ -34,7 +34,8 @@ pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Repor
         info.first().ok_or_else(|| CommandError::Failed(format!("{} is empty", root.display())))?;
     let pem = read(&root)?.unwrap_or_default();
     let mut report = Report::default();
-    let (whole, key) = (fingerprint(&info.der), fingerprint(&info.spki));
+    let whole = fingerprint(&info.der);
+    let key = fingerprint(&info.spki);
     match args.get(&OUT) {
         None => report.say(pem.trim_end()),
         Some(out) => {

@@ -57,7 +57,8 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         }
     };
     let pki = Pki::open(context::layout(args)?, context.now)?;
-    let (leaf, issuer) = (leaf(&pki, purpose, name, args)?, issuer(&pki, purpose, args)?);
+    let leaf = leaf(&pki, purpose, name, args)?;
+    let issuer = issuer(&pki, purpose, args)?;
     let destination = destination(&pki, purpose, name, args)?;
     let force = args.on(&FORCE);
     // Copy the CA certificates first: if the destination already holds another CA's, this fails
@@ -109,7 +110,8 @@ fn issuer(pki: &Pki, purpose: Purpose, args: &Args) -> Result<Option<IssuerAddre
                     token: etcd cert token create --role client --name NAME";
         return Err(CommandError::Usage(hint.to_owned()));
     }
-    let (issuers, root) = (context::issuers(given, String::new())?, context::pin(pki.layout())?);
+    let issuers = context::issuers(given, String::new())?;
+    let root = context::pin(pki.layout())?;
     Ok(Some(IssuerAddress { issuers, root, generation: pki.trusted()?.generation }))
 }
 
@@ -186,7 +188,8 @@ fn report_names(files: &Files, leaf: &Leaf, report: &mut Report) -> Result<(), C
     }
     report.say(format!("valid until {}", context::timestamp(info.not_after)));
     if info.common_name.is_empty() != leaf.common_name.is_empty() {
-        let (path, name) = (files.certificate.display(), &info.common_name);
+        let path = files.certificate.display();
+        let name = &info.common_name;
         report
             .warn(format!("{path} was kept with the common name {name:?}; --force makes it anew"));
     }
@@ -204,7 +207,8 @@ fn report_names(files: &Files, leaf: &Leaf, report: &mut Report) -> Result<(), C
 
 fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> Vec<String> {
     let show = |path: &Path| path.display().to_string();
-    let (certificate, key) = (show(&destination.files.certificate), show(&destination.files.key));
+    let certificate = show(&destination.files.certificate);
+    let key = show(&destination.files.key);
     match (purpose, &destination.trust) {
         (Purpose::Client, trust) => {
             let root = trust.as_ref().unwrap_or(pki.layout()).root();

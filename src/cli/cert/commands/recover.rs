@@ -41,7 +41,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     };
     let key = Key::read(path.as_ref())?;
     let key = key.ok_or_else(|| CommandError::Failed(format!("{path}: there is no such file")))?;
-    let (layout, mut more) = (context::layout(args)?, Vec::new());
+    let layout = context::layout(args)?;
+    let mut more = Vec::new();
     for file in args.list(&TRUST) {
         more.extend(context::certificates(file.as_ref())?);
     }

@@ -90,7 +90,8 @@ fn locally(
     args: &Args,
     context: &Context,
 ) -> Result<Report, CommandError> {
-    let (more, life) = (context::sans(args, &SAN)?, args.ttl(&TTL)?);
+    let more = context::sans(args, &SAN)?;
+    let life = args.ttl(&TTL)?;
     let forced = args.on(&FORCE) || !more.is_empty();
     let mut report = Report::default();
     let mut steps = Vec::new();
@@ -178,7 +179,9 @@ fn by_issuer(
     args: &Args,
     context: &Context,
 ) -> Result<Report, CommandError> {
-    let (mut report, mut steps, mut skipped) = (Report::default(), Vec::new(), Vec::new());
+    let mut report = Report::default();
+    let mut steps = Vec::new();
+    let mut skipped = Vec::new();
     context::block_on(async {
         // Poll the issuers as if no trusted CAs were known (version 0), so that they send them all: a
         // client machine has no local file that says which CA currently signs certificates.
@@ -240,12 +243,10 @@ fn refuse_revoked(files: &Files, lists: &[RevocationList]) -> Result<(), CertErr
     if !found.first().is_some_and(is_named) {
         return Ok(());
     }
-    let (what, detail) = (
-        files.certificate.display().to_string(),
-        "it was revoked; a new token brings another: `etcd cert token create` beside the CAs, then \
+    let what = files.certificate.display().to_string();
+    let detail = "it was revoked; a new token brings another: `etcd cert token create` beside the CAs, then \
          `etcd cert join TOKEN --force` here"
-            .to_owned(),
-    );
+            .to_owned();
     Err(CertError::Content { what, detail })
 }
 
@@ -271,7 +272,8 @@ async fn renew_by_issuer(
         // others are still tried.
         let refused =
             matches!(error, IssuerError::Refused(_) | IssuerError::Certs(CertError::Read { .. }));
-        let (what, detail) = (path.display().to_string(), error.to_string());
+        let what = path.display().to_string();
+        let detail = error.to_string();
         return Err(if refused { CertError::Content { what, detail }.into() } else { error });
     }
     let what = "renewed by the issuer, with a new key".to_owned();
@@ -309,8 +311,8 @@ fn report_steps(steps: &[Step], skipped: &[String], report: &mut Report) -> bool
 
 /// Whether a certificate was not issued by the first CA in the PEM bundle `signs`.
 fn is_from_old_ca(files: &Files, signs: &str) -> Result<bool, CertError> {
-    let (info, signs) =
-        (context::certificates(&files.certificate)?, CertificateInfo::from_pem("", signs)?);
+    let info = context::certificates(&files.certificate)?;
+    let signs = CertificateInfo::from_pem("", signs)?;
     let (Some(info), Some(signs)) = (info.first(), signs.first()) else { return Ok(false) };
     Ok(!info.names_issuer(signs))
 }
@@ -381,7 +383,8 @@ mod tests {
         let pki = Pki::create(Layout::of(dir.path()), None, now).unwrap();
         let Lifetimes { ca, leaf } = Lifetimes::default();
         pki.ensure_cas(ca, false).unwrap();
-        let (common_name, validity) = ("db1".to_owned(), pki.validity(leaf));
+        let common_name = "db1".to_owned();
+        let validity = pki.validity(leaf);
         let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Server, validity };
         pki.ensure_leaf(&pki.layout().pair(Purpose::Server, ""), &leaf, false).unwrap();
         dir
@@ -400,7 +403,8 @@ mod tests {
 
     #[test]
     fn if_needed_renews_in_the_directory_of_the_service() {
-        let (dir, empty) = (made_at(NOW), tempfile::tempdir().unwrap());
+        let dir = made_at(NOW);
+        let empty = tempfile::tempdir().unwrap();
         let [dir, empty] = [&dir, &empty].map(|dir| dir.path().to_str().unwrap());
         let late = NOW + 80 * DAY;
         assert!(!renews(&["--if-needed"], dir, NOW).unwrap());

@@ -38,7 +38,8 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         let hint = "say which: etcd cert revoke SERIAL|NAME|FILE";
         return Err(CommandError::Usage(hint.to_owned()));
     };
-    let (layout, mut report) = (context::layout(args)?, Report::default());
+    let layout = context::layout(args)?;
+    let mut report = Report::default();
     let (found, steps) = revoke_everywhere(&layout, which, context, &mut report)?;
     for (info, purpose) in &found {
         report.say(format!(
@@ -77,7 +78,9 @@ fn revoke_everywhere(
     if !OtherIssuers::read(layout)?.is_empty() {
         ensure_own(&open()?)?;
     }
-    let (mut found, mut steps, mut revoked) = (Found::new(), Vec::new(), Revoked::default());
+    let mut found = Found::new();
+    let mut steps = Vec::new();
+    let mut revoked = Revoked::default();
     for _ in 0..MAX_ROUNDS {
         let unreached = context::block_on(sync_with_all(layout, &revoked))??;
         let pki = open()?;
@@ -188,12 +191,14 @@ mod tests {
 
     #[test]
     fn certificates_of_a_replaced_ca_are_found_by_name_and_serial() {
-        let (dir, now) = (tempfile::tempdir().unwrap(), Duration::from_secs(1_800_000_000));
+        let dir = tempfile::tempdir().unwrap();
+        let now = Duration::from_secs(1_800_000_000);
         let pki = Pki::create(Layout::of(dir.path()), None, now).unwrap();
         let lives = Lifetimes::default();
         pki.ensure_cas(lives.ca, false).unwrap();
         let files = pki.layout().pair(Purpose::Client, "app");
-        let (common_name, validity) = ("app".to_owned(), pki.validity(lives.leaf));
+        let common_name = "app".to_owned();
+        let validity = pki.validity(lives.leaf);
         let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
         pki.ensure_leaf(&files, &leaf, false).unwrap();
         let old = context::certificates(&files.certificate).unwrap().remove(0);

@@ -112,7 +112,8 @@ impl Rotation {
         // The issuer service normally creates its own client certificate, but may not have run yet.
         ensure_own(&Pki::open(layout.clone(), context.now)?)?;
         let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-        let (cluster, force) = (Cluster::of(&layout, endpoints), args.on(&FORCE));
+        let cluster = Cluster::of(&layout, endpoints);
+        let force = args.on(&FORCE);
         Ok(Self { layout, cluster, timeout, force })
     }
 
@@ -129,7 +130,8 @@ impl Rotation {
             pki.start_rotation(life)?;
             publish(&pki)?
         };
-        let (trusted, mut report) = (self.open()?.trusted()?, Report::default());
+        let trusted = self.open()?.trusted()?;
+        let mut report = Report::default();
         if trusted.phase == Phase::Trusting {
             self.wait("trust the new CAs", |view| view.missing(false))?;
             for (url, error) in
@@ -313,9 +315,11 @@ impl Rotation {
 
     fn view(&self) -> Result<View, CommandError> {
         let members = context::block_on(self.cluster.members())?;
-        let (pki, dir) = (self.open()?, dir_flag(&self.layout));
-        let (trusted, unrecorded, mut outstanding) =
-            (pki.trusted()?, pki.unrecorded_cas()?, pki.outstanding()?);
+        let pki = self.open()?;
+        let dir = dir_flag(&self.layout);
+        let trusted = pki.trusted()?;
+        let unrecorded = pki.unrecorded_cas()?;
+        let mut outstanding = pki.outstanding()?;
         outstanding.retain(|info| !is_own(info));
         let reports = Reports::beside(&self.layout.ca_dir());
         let mut states = Vec::new();
@@ -375,7 +379,9 @@ impl View {
     /// One line for each certificate that must be renewed or revoked first.
     fn certificates(&self) -> impl Iterator<Item = String> {
         self.outstanding.iter().map(|info| {
-            let (what, serial, dir) = (describe(info), hex(&info.serial), &self.dir);
+            let what = describe(info);
+            let serial = hex(&info.serial);
+            let dir = &self.dir;
             format!("{what}; its holder must renew it, or if nobody uses it any more: etcd cert revoke {serial}{dir}")
         })
     }
@@ -399,7 +405,8 @@ impl MemberState {
 }
 
 fn describe(info: &CertificateInfo) -> String {
-    let (serial, until) = (hex(&info.serial), timestamp(info.not_after));
+    let serial = hex(&info.serial);
+    let until = timestamp(info.not_after);
     format!("certificate {serial} of {:?}, until {until}", info.name())
 }
 

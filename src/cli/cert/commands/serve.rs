@@ -130,7 +130,8 @@ async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result
     let failed = |text: String| CommandError::Failed(text);
     let mut signals =
         Signals::listen().map_err(|error| failed(format!("cannot listen for signals: {error}")))?;
-    let (supervisor, notifier) = (Supervisor::new(), Notifier::from_env());
+    let supervisor = Supervisor::new();
+    let notifier = Notifier::from_env();
     let audit = AuditLog::start(audit, "issuer", &Registry::new(), &supervisor);
     let audit = audit.map_err(|error| failed(error.to_string()))?;
     let mut is_standing_by = false;

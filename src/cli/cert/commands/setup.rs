@@ -49,7 +49,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if let Some(step) = separate_cas(&dir)? {
         report.steps(&[step]);
     }
-    let (config, layout) = (machine::load(&launch)?.config, Layout::of(&dir));
+    let config = machine::load(&launch)?.config;
+    let layout = Layout::of(&dir);
     Addresses::of_member(&config).write(&layout)?;
     if config.pki_dir.as_ref() == Some(&dir) {
         let defaults = Args::from(parse(&init::COMMAND, &[]).map_err(CommandError::Usage)?);

@@ -136,7 +136,8 @@ fn table(rows: &[Row], context: &Context) -> Report {
 fn cells(row: &Row, context: &Context) -> [String; 8] {
     let Some(info) = &row.info else {
         let dash = || "-".to_owned();
-        let (file, role) = (row.file.clone(), row.role.to_owned());
+        let file = row.file.clone();
+        let role = row.role.to_owned();
         let ends = row.next_update.map_or_else(dash, timestamp);
         let left = row.next_update.map(|next| short_duration(next - context.seconds()));
         let left = left.unwrap_or_else(dash);
@@ -157,7 +158,8 @@ fn cells(row: &Row, context: &Context) -> [String; 8] {
 
 fn entry(row: &Row, context: &Context) -> Value {
     let Some(info) = &row.info else {
-        let (role, next) = (row.role, row.next_update);
+        let role = row.role;
+        let next = row.next_update;
         return json!({ "file": row.file, "role": role, "next_update": next, "state": row.state });
     };
     json!({
@@ -201,7 +203,8 @@ fn role(info: &CertificateInfo) -> &'static str {
 }
 
 fn row(file: String, info: CertificateInfo, context: &Context) -> Row {
-    let ((state, code), role) = (dates(&info, context), role(&info));
+    let (state, code) = dates(&info, context);
+    let role = role(&info);
     Row { file, role, info: Some(info), next_update: None, state, code }
 }
 
@@ -227,7 +230,8 @@ fn of_servers(
     args: &Args,
     context: &Context,
 ) -> Result<Vec<Row>, CommandError> {
-    let (prober, root) = (Prober::anonymous(args)?, context::layout(args)?.root());
+    let prober = Prober::anonymous(args)?;
+    let root = context::layout(args)?.root();
     let mut rows = Vec::new();
     for endpoint in endpoints {
         let url = handshake::url(endpoint)?;
@@ -331,7 +335,8 @@ fn foreign(chain: &[CertificateInfo], ca_files: &[&Path]) -> Option<(String, i32
 
 /// A problem of a leaf certificate other than its dates: revocation, or its key file.
 fn problem(row: &Row, files: &Files, lists: &[RevocationList]) -> Option<(String, i32)> {
-    let (info, Files { certificate, key }) = (row.info.as_ref()?, files);
+    let info = row.info.as_ref()?;
+    let Files { certificate, key } = files;
     if lists.iter().any(|list| list.names(&info.serial)) {
         return Some(("revoked".to_owned(), WARN));
     }

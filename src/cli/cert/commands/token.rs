@@ -99,7 +99,8 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     };
     pki.ca(Side::Client)?;
     let root = context::pin(pki.layout())?;
-    let (id, secret) = (hex(&random::<8>()?), Zeroizing::new(random::<32>()?.to_vec()));
+    let id = hex(&random::<8>()?);
+    let secret = Zeroizing::new(random::<32>()?.to_vec());
     let expires = context.now.saturating_add(life).as_secs();
     let record = Record {
         id: id.clone(),
@@ -123,8 +124,12 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
 
 /// The report of a new token, with what to do next.
 fn describe(token: &Token, record: &Record, layout: &Layout, is_packaged: bool) -> Report {
-    let (Token { issuers, id, role, can_issue, .. }, text) = (token, token.to_text());
-    let (role, can_issue, uses, expires) = (*role, *can_issue, record.uses_left, record.expires);
+    let Token { issuers, id, role, can_issue, .. } = token;
+    let text = token.to_text();
+    let role = *role;
+    let can_issue = *can_issue;
+    let uses = record.uses_left;
+    let expires = record.expires;
     let mut report = Report::default();
     report.say(&text);
     report.set("token", text.clone().into());

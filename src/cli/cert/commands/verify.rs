@@ -182,7 +182,8 @@ fn trust(
 fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checks) {
     let now = context.seconds();
     for info in chain {
-        let (name, until) = (&info.common_name, timestamp(info.not_after));
+        let name = &info.common_name;
+        let until = timestamp(info.not_after);
         let left = info.not_after - now;
         if left < 0 {
             let detail = format!("{name:?} expired {} ago, at {until}", short_duration(-left));
@@ -232,7 +233,8 @@ fn client(
     context: &Context,
     checks: &mut Checks,
 ) {
-    let (name, has_certificate) = ("client", prober.has_certificate());
+    let name = "client";
+    let has_certificate = prober.has_certificate();
     match (&probe.fault, probe.requests_certificate) {
         (Some(HandshakeFailure::Certificate(why)), _) if !has_certificate => checks.bad(
             name,
@@ -278,7 +280,8 @@ fn refusal_reason(
     let Some(leaf) = presented.first() else {
         return ("it cannot be read here".to_owned(), "name another: --cert and --key".to_owned());
     };
-    let (name, issuer) = (&leaf.common_name, &leaf.issuer);
+    let name = &leaf.common_name;
+    let issuer = &leaf.issuer;
     let another = format!("etcd cert issue client {name} --force{}", dir_flag(layout));
     if leaf.not_after < now {
         let text = format!("{name:?} expired at {}", timestamp(leaf.not_after));

@@ -50,7 +50,8 @@ async fn elect(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fai
             }
         }
         [name, proposal] => {
-            let (name, proposal) = (bytes(name), bytes(proposal));
+            let name = bytes(name);
+            let proposal = bytes(proposal);
             let expired = "elect: session expired";
             let mut lease_session =
                 LeaseSession::begin(parsed, environment, SESSION_TTL, expired).await?;

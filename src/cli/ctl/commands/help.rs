@@ -34,7 +34,8 @@ pub(super) static VERSION: Command = Command {
 };
 
 fn version(level: Level) -> Result<(), Failure> {
-    let (release, api) = (level.release(), level.minor());
+    let release = level.release();
+    let api = level.minor();
     show_help(&format!("etcdctl version: {release}\nAPI version: {api}\n"))
 }
 

@@ -39,7 +39,8 @@ async fn lock(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
         let text = "lock takes a lock name argument and an optional command to execute";
         return Err(Failure::bad_args(text));
     };
-    let (name, command) = (bytes(name), command.to_vec());
+    let name = bytes(name);
+    let command = command.to_vec();
     let ttl = match parsed.values.get(&TTL) {
         ttl if ttl > 0 => ttl,
         _ => SESSION_TTL,

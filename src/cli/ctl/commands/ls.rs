@@ -50,7 +50,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     };
     let session = Session::open(&mut parsed.values, environment).await?;
     let style = Style::of(session.output)?;
-    let (mut last, mut is_served) = (None, true);
+    let mut last = None;
+    let mut is_served = true;
     loop {
         let mut page = None;
         if is_served {
@@ -95,7 +96,8 @@ async fn page_by_range(
 }
 
 fn entry(key: &Bytes, list: &ListRequest) -> ListEntry {
-    let (start, separator) = (list.prefix.len(), &*list.separator);
+    let start = list.prefix.len();
+    let separator = &*list.separator;
     let rest = key.get(start..).unwrap_or_default();
     match rest.windows(separator.len()).position(|window| window == separator) {
         Some(at) => ListEntry { name: key.slice(..start + at + separator.len()), is_prefix: true },

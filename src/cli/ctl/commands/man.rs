@@ -58,7 +58,8 @@ fn escape(text: &str) -> String {
 }
 
 fn head(name: &str, about: &str) -> String {
-    let (upper, release) = (name.to_uppercase(), Level::default().release());
+    let upper = name.to_uppercase();
+    let release = Level::default().release();
     format!(
         ".TH {upper} 1 \"\" \"etcd {release}\" \"User Commands\"\n.SH NAME\n{name} \\- {}\n",
         escape(about)
@@ -187,7 +188,8 @@ fn flags(out: &mut String, flags: &[Spec]) {
             }
             Kind::String | Kind::List => format!("=\"{}\"", flag.default),
         };
-        let (name, value) = (escape(flag.name), escape(&value));
+        let name = escape(flag.name);
+        let value = escape(&value);
         let _ = writeln!(out, ".TP\n{short}\\-\\-{name}{value}\n{}", escape(flag.help));
     }
 }

@@ -104,14 +104,16 @@ async fn add(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let is_learner = parsed.values.get(&LEARNER);
     let request = MemberAddRequest { peer_ur_ls, is_learner };
     let response = session.request(session.client.cluster().member_add(request)).await?;
-    let (header, member) = (response.header.as_ref(), response.member.as_ref());
+    let header = response.header.as_ref();
+    let member = response.member.as_ref();
     let id = member.map_or(0, |member| member.id);
     let settings = settings(name, id, &response.members, parsed.values.text(&PEER_URLS));
     let done = if is_learner { "added as learner to" } else { "added to" };
     let sentence = format!("{}\n{settings}", sentence(id, done, header));
     let members = response.members.as_slice();
     if let Some(other) = members.iter().find(|other| is_namesake(other, name, id)) {
-        let (other, urls) = (other.id, other.peer_ur_ls.join(","));
+        let urls = other.peer_ur_ls.join(",");
+        let other = other.id;
         eprintln!(
             "hint: the name {name:?} is taken: member {other:x} at {urls} has it. ETCD_INITIAL_CLUSTER calls that \
              one {other:x}, so that the new one can start; to distinguish them, change the new one's name there and \
@@ -142,7 +144,8 @@ async fn remove(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     let session = Session::open(&mut parsed.values, environment).await?;
     let request = MemberRemoveRequest { id };
     let response = session.request(session.client.cluster().member_remove(request)).await?;
-    let (header, members) = (response.header.as_ref(), response.members.as_slice());
+    let header = response.header.as_ref();
+    let members = response.members.as_slice();
     let sentence = sentence(id, "removed from", header);
     let change = Change { response: &response, header, member: None, members, sentence };
     show(&print::change(session.output, &change)?)
@@ -161,7 +164,8 @@ async fn update(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     let session = Session::open(&mut parsed.values, environment).await?;
     let request = MemberUpdateRequest { id, peer_ur_ls };
     let response = session.request(session.client.cluster().member_update(request)).await?;
-    let (header, members) = (response.header.as_ref(), response.members.as_slice());
+    let header = response.header.as_ref();
+    let members = response.members.as_slice();
     let sentence = sentence(id, "updated in", header);
     let change = Change { response: &response, header, member: None, members, sentence };
     show(&print::change(session.output, &change)?)
@@ -195,7 +199,8 @@ async fn promote(parsed: &mut Parsed, environment: &Environment) -> Result<(), F
     let session = Session::open(&mut parsed.values, environment).await?;
     let request = MemberPromoteRequest { id };
     let response = session.request(session.client.cluster().member_promote(request)).await?;
-    let (header, members) = (response.header.as_ref(), response.members.as_slice());
+    let header = response.header.as_ref();
+    let members = response.members.as_slice();
     let sentence = sentence(id, "promoted in", header);
     let change = Change { response: &response, header, member: None, members, sentence };
     show(&print::change(session.output, &change)?)
@@ -234,7 +239,8 @@ async fn replace(parsed: &mut Parsed, environment: &Environment) -> Result<(), F
         ),
         _ => Failure::new(Exit::Error, describe(&status)),
     })?;
-    let (header, member) = (response.header.as_ref(), response.member.as_ref());
+    let header = response.header.as_ref();
+    let member = response.member.as_ref();
     let new = member.map_or(0, |member| member.id);
     // The new member may start under any name; suggest the old member's.
     let name = before.members.iter().find(|member| member.id == id);

@@ -31,7 +31,8 @@ pub(super) async fn show_role(session: &Session, role: String) -> Result<(), Fai
 
 /// The key range of a permission, from the arguments, `--prefix` and `--from-key`.
 fn range(values: &Values, keys: &[String]) -> Result<(Bytes, Bytes), Failure> {
-    let (prefix, from) = (values.get(&PREFIX), values.get(&FROM_KEY));
+    let prefix = values.get(&PREFIX);
+    let from = values.get(&FROM_KEY);
     let open = Bytes::from_static(UNBOUNDED);
     let key = keys.first().cloned().unwrap_or_default();
     if prefix && from && (key.is_empty() || keys.len() == 1) {

@@ -117,8 +117,9 @@ fn confirm(count: usize) -> Result<(), Failure> {
 }
 
 async fn apply(undo: &Undo, plan: Plan, style: Style) -> Result<(), Failure> {
-    let (all, mut applied, mut progress) =
-        (plan.changes.len(), Applied::default(), Progress::new());
+    let all = plan.changes.len();
+    let mut applied = Applied::default();
+    let mut progress = Progress::new();
     let report = move |done| progress.update(|| format!("changed {done} of {all} keys"));
     if let Err(error) = undo::apply(undo, plan.changes, &mut applied, report).await {
         let text = format!(

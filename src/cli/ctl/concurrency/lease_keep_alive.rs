@@ -66,7 +66,8 @@ impl LeaseKeeper {
                     let ttl = Duration::from_secs(response.ttl.unsigned_abs()).min(MAX_TTL);
                     // Count the TTL from the request: the lease was already running while the
                     // response travelled.
-                    (self.due, self.deadline) = (sent + ttl / 3, sent + ttl);
+                    self.due = sent + ttl / 3;
+                    self.deadline = sent + ttl;
                     self.renewed = true;
                     return Ok(Some(response));
                 }

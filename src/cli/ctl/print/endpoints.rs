@@ -98,7 +98,8 @@ fn list_or_null(items: impl Iterator<Item = String>) -> String {
 /// An endpoint's status as JSON. When emulating 3.5 it adds the storage version and a downgrade
 /// under way to the fields of etcdctl 3.5, because our earlier releases print them.
 fn status_json(level: Level, one: &ServerStatus) -> String {
-    let (status, storage) = (&one.status, &one.status.storage_version);
+    let status = &one.status;
+    let storage = &one.status.storage_version;
     let mut object = Object::default()
         .always("header", json::header(status.header.as_ref()))
         .unless_empty("version", text(&status.version), status.version.is_empty())
@@ -125,7 +126,9 @@ fn status_json(level: Level, one: &ServerStatus) -> String {
 }
 
 fn status_fields(output: Output, one: &ServerStatus) -> String {
-    let (status, downgrade, mut out) = (&one.status, one.downgrade(), String::new());
+    let status = &one.status;
+    let downgrade = one.downgrade();
+    let mut out = String::new();
     fields::header(&mut out, output, status.header.as_ref());
     for (only_in, name, value) in [
         (None, "Version", quote(status.version.as_bytes())),

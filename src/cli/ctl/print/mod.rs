@@ -118,7 +118,8 @@ pub(in crate::cli::ctl) fn render(
             KvResponse::Watch(response) => {
                 // etcd's client does not print a watch's ID, fragment flag or cancel reason.
                 let mut response = WatchResponse::clone(response);
-                (response.watch_id, response.fragment) = (0, false);
+                response.watch_id = 0;
+                response.fragment = false;
                 response.cancel_reason.clear();
                 response.encode_to_vec()
             }

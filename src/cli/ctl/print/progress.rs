@@ -25,7 +25,8 @@ impl Progress {
         if !self.is_terminal || self.last.is_some_and(|last| now.duration_since(last) < PAUSE) {
             return;
         }
-        (self.last, self.dirty) = (Some(now), true);
+        self.last = Some(now);
+        self.dirty = true;
         self.write(&text());
     }
 

@@ -58,7 +58,8 @@ pub(in crate::cli::ctl) fn health(all: &[Health]) -> String {
     all.iter()
         .filter(|one| one.healthy)
         .map(|one| {
-            let (endpoint, took) = (&one.endpoint, &one.took);
+            let endpoint = &one.endpoint;
+            let took = &one.took;
             format!("{endpoint} is healthy: successfully committed proposal: took = {took}\n")
         })
         .collect()

@@ -66,7 +66,8 @@ impl Style {
                 format!("Changed {}.\n", keys(applied.changed))
             }
             Self::Text { is_cut } => {
-                let (changed, lists) = (keys(applied.changed), text(lists, is_cut));
+                let changed = keys(applied.changed);
+                let lists = text(lists, is_cut);
                 format!("Changed {changed}. Unlike in the preview:\n{lists}")
             }
         }

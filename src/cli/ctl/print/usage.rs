@@ -92,7 +92,9 @@ fn total(space: Option<Space>) -> u64 {
 
 /// The sorted names of the `max` largest prefixes below `root`. Each one's parent is among them.
 fn largest_prefixes(root: &PrefixUsage, max: usize) -> Vec<&[u8]> {
-    let (mut names, mut nodes, mut candidates) = (Vec::new(), Vec::new(), BinaryHeap::new());
+    let mut names = Vec::new();
+    let mut nodes = Vec::new();
+    let mut candidates = BinaryHeap::new();
     let mut parent = root;
     while names.len() < max {
         for child in &parent.children {
@@ -182,7 +184,8 @@ impl Text<'_> {
 
     fn row(&mut self, space: Space, count: u64, label: &str) {
         let all = total(Some(space));
-        let (cells, live_cells) = (self.cells(all), self.cells(space.live_bytes));
+        let cells = self.cells(all);
+        let live_cells = self.cells(space.live_bytes);
         let bar = "█".repeat(live_cells) + &"░".repeat(cells - live_cells);
         let [all, live, history] = [all, space.live_bytes, space.history_bytes].map(byte_size);
         self.line([&all, &bar, &live, &history, &count.to_string(), label]);

@@ -203,7 +203,8 @@ impl Session {
         &self,
         request: &impl prost::Message,
     ) -> Result<(), Failure> {
-        let (bytes, max) = (request.encoded_len(), self.max_request_bytes);
+        let bytes = request.encoded_len();
+        let max = self.max_request_bytes;
         if bytes <= max {
             return Ok(());
         }
@@ -235,7 +236,8 @@ fn block_on_boxed(command: LocalBoxFuture<'_, Result<(), Failure>>) -> Result<()
 /// Removes malformed endpoints from the options and returns their errors. As in etcd, one valid
 /// endpoint is enough; if there is none, all are kept so that creating the client fails.
 fn usable(options: &Options) -> (Options, Vec<ClientError>) {
-    let (mut usable, mut skipped) = (options.clone(), Vec::new());
+    let mut usable = options.clone();
+    let mut skipped = Vec::new();
     usable.endpoints.retain(|endpoint| {
         let parsed = parse_endpoints(std::slice::from_ref(endpoint), false);
         parsed.map_err(|error| skipped.push(error)).is_ok()

@@ -44,7 +44,8 @@ impl<'a> Line<'a> {
 
     /// Parses the rest of the command line: the flags and arguments of the final subcommand.
     pub(super) fn finish(mut self, command: &Command) -> Result<Parsed, String> {
-        let (flags, mut parsed) = (flags_of(command), Parsed::default());
+        let flags = flags_of(command);
+        let mut parsed = Parsed::default();
         self.values.declare(&flags);
         while let Some(token) = self.tokens.next_token(flags.as_slice()) {
             match token {

@@ -39,8 +39,8 @@ pub(super) static COMMAND: Command = Command {
 
 fn backup(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
-    let (target, target_wal) =
-        (path(parsed, &BACKUP_DIR).unwrap_or_default(), path(parsed, &BACKUP_WAL_DIR));
+    let target = path(parsed, &BACKUP_DIR).unwrap_or_default();
+    let target_wal = path(parsed, &BACKUP_WAL_DIR);
     let keys = master_keys(&parsed.values)?;
     let copied =
         live_copy::copy((&data_dir, wal_dir.as_deref()), (&target, target_wal.as_deref()), &keys);

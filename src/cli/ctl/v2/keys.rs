@@ -162,7 +162,8 @@ async fn put(
     exists: Option<bool>,
 ) -> Result<(), Failure> {
     let client = Client::connect(&mut parsed.values, environment).await?;
-    let (key, values) = (key(parsed)?, &parsed.values);
+    let key = key(parsed)?;
+    let values = &parsed.values;
     let form = vec![format!("value={}", escape(&value(parsed)?))];
     let request = if values.declares(&IN_ORDER) && values.get(&IN_ORDER) {
         let request = write(key, Vec::new(), form, values, None);

@@ -51,8 +51,9 @@ async fn list(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
     let leader =
         leader.map_err(|error| plain_failure(format!("Failed to get leader:  {error}")))?;
     members.iter().try_for_each(|Member { id, name, peer_urls, client_urls }| {
-        let (peers, clients, leads) =
-            (peer_urls.join(","), client_urls.join(","), *id == leader.id);
+        let peers = peer_urls.join(",");
+        let clients = client_urls.join(",");
+        let leads = *id == leader.id;
         print_line(if name.is_empty() {
             format!("{id}[unstarted]: peerURLs={peers}")
         } else {
@@ -74,7 +75,8 @@ async fn add(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         let name = if member.id == added.id { &name } else { &member.name };
         cluster.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
     }
-    let (name, cluster) = (quote(name.as_bytes()), quote(cluster.join(",").as_bytes()));
+    let name = quote(name.as_bytes());
+    let cluster = quote(cluster.join(",").as_bytes());
     print_line(format!(
         "\nETCD_NAME={name}\nETCD_INITIAL_CLUSTER={cluster}\nETCD_INITIAL_CLUSTER_STATE=\"existing\""
     ))

@@ -71,7 +71,8 @@ const fn command(path: &'static str, usage: &'static str, about: &'static str) -
 /// Runs one command line, without the program's name.
 pub(super) fn run(arguments: &[OsString], environment: &Environment) -> Result<(), Failure> {
     let mut line = args::Line::new(arguments);
-    let (mut command, mut wants_help) = (&ROOT, false);
+    let mut command = &ROOT;
+    let mut wants_help = false;
     while command.run.is_none() {
         let word = line.next_command(command).map_err(|why| misuse(command, &why))?;
         if line.values.get(&args::VERSION) {

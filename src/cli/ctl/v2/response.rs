@@ -59,12 +59,14 @@ impl Event {
         let Node { key, value, created_index, modified_index, ttl, .. } = &self.node;
         let previous =
             self.prev_node.as_ref().map(|node| format!("PrevNode.Value: {}\n", node.value));
-        let (previous, is_deleted) = (previous.unwrap_or_default(), self.action == "delete");
+        let previous = previous.unwrap_or_default();
+        let is_deleted = self.action == "delete";
         let text = match values.text(&OUTPUT) {
             "simple" if is_deleted => previous,
             "simple" => format!("{value}\n"),
             "extended" => {
-                let (ttl, index) = (ttl.unwrap_or_default(), self.index);
+                let ttl = ttl.unwrap_or_default();
+                let index = self.index;
                 let value = if is_deleted { String::new() } else { format!("\n{value}\n") };
                 format!(
                     "Key: {key}\nCreated-Index: {created_index}\nModified-Index: {modified_index}\n\

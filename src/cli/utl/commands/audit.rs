@@ -45,14 +45,17 @@ fn verify(parsed: &Parsed) -> Result<(), Failure> {
         return Err(Failure::bad_args(format!("audit prints simple or json, not {format:?}")));
     }
     let mut files: Vec<PathBuf> = parsed.arguments.iter().map(PathBuf::from).collect();
-    let (mut newest, mut unread) = (None, Vec::new());
+    let mut newest = None;
+    let mut unread = Vec::new();
     let failed = |text: String| Failure::new(Exit::Error, text);
     let mut verifier = Verifier::new(anchors(parsed)?);
     match &files[..] {
         [] => return Err(Failure::bad_args("audit verify needs the file of an audit log")),
         [log] if log.is_file() => {
             let (found, opened) = with_siblings(log).map_err(failed)?;
-            (files, newest, unread) = ([found.rotated, files].concat(), Some(opened), found.others);
+            files = [found.rotated, files].concat();
+            newest = Some(opened);
+            unread = found.others;
         }
         // A pipe cannot be read twice.
         several if several.iter().all(|file| file.is_file()) => files = in_order(files),
@@ -86,7 +89,8 @@ fn with_siblings(log: &Path) -> Result<(Siblings, Box<dyn BufRead>), String> {
         siblings(log).map_err(|error| format!("cannot list the rotated files of {log:?}: {error}"))
     };
     loop {
-        let (found, newest) = (list()?, open(log)?);
+        let found = list()?;
+        let newest = open(log)?;
         if found == list()? {
             return Ok((found, newest));
         }

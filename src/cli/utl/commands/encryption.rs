@@ -72,7 +72,8 @@ fn status(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let keys = master_keys(&parsed.values)?;
     let files = StoreFiles::read(&data_dir, wal_dir.as_deref()).map_err(|error| failed(&error))?;
-    let (id, is_changing) = (files.master_key_id(), files.is_changing_key());
+    let id = files.master_key_id();
+    let is_changing = files.is_changing_key();
     let others = id.map(|id| set_aside_under_other_keys(&data_dir, id)).transpose();
     let others = others.map_err(|error| failed(&error))?.unwrap_or_default();
     let others: Vec<_> = others.iter().map(|store| store.to_string_lossy()).collect();

@@ -46,12 +46,14 @@ pub(in crate::cli::utl) static COMMAND: Command = Command {
 
 fn import(parsed: &Parsed) -> Result<(), Failure> {
     let (from, from_wal, mut read) = source(parsed)?;
-    let (data_dir, wal) = (path(parsed, &DATA_DIR).unwrap_or_default(), path(parsed, &WAL_DIR));
+    let data_dir = path(parsed, &DATA_DIR).unwrap_or_default();
+    let wal = path(parsed, &WAL_DIR);
     let name = parsed.values.non_empty(&NAME);
     let stop = interrupt_flag()?;
     let new = NewDataDir::begin_with(&data_dir, wal.as_deref(), &master_keys(&parsed.values)?);
     let new = new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?.marked_if(&stop);
-    let (drop_v2, drop_v2_auth) = (parsed.values.get(&DROP_V2), parsed.values.get(&DROP_V2_AUTH));
+    let drop_v2 = parsed.values.get(&DROP_V2);
+    let drop_v2_auth = parsed.values.get(&DROP_V2_AUTH);
     let old =
         Old { data_dir: &from, wal_dir: from_wal.as_deref(), member: name, drop_v2, drop_v2_auth };
     let imported = import::import(old, new, &stop).map_err(backup_failure)?;
@@ -109,19 +111,23 @@ fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
 /// The data directory to import and its separate WAL directory, if any. Of several, the one with
 /// the most advanced log, and the members whose logs were compared.
 fn source(parsed: &Parsed) -> Result<(PathBuf, Option<PathBuf>, BTreeSet<MemberId>), Failure> {
-    let (from, wals) = (paths(parsed, &FROM), paths(parsed, &FROM_WAL_DIR));
+    let from = paths(parsed, &FROM);
+    let wals = paths(parsed, &FROM_WAL_DIR);
     if !wals.is_empty() && wals.len() != from.len() {
         return Err(Failure::bad_args("--from-wal-dir needs one directory for each of --from"));
     }
     let wal = |number: usize| wals.get(number).map(PathBuf::as_path);
     let all: Vec<_> = from.iter().enumerate().map(|(n, dir)| (dir.as_path(), wal(n))).collect();
-    let (mut chosen, mut compared) = (all.first().copied(), BTreeSet::new());
+    let mut chosen = all.first().copied();
+    let mut compared = BTreeSet::new();
     if all.len() > 1 {
         let ends = rank(&all).map_err(backup_failure)?;
         for (position, end) in ends.iter().enumerate() {
             let verdict = if position == 0 { "the most advanced, imported" } else { "not needed" };
-            let (path, member, index, term) =
-                (end.data_dir.display(), end.member, end.index, end.term);
+            let path = end.data_dir.display();
+            let member = end.member;
+            let index = end.index;
+            let term = end.term;
             eprintln!("{path} of member {member} ends at entry {index} of term {term}: {verdict}");
         }
         compared.extend(ends.iter().map(|end| end.member));

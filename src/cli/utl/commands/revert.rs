@@ -25,7 +25,8 @@ pub(in crate::cli::utl) static COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Result<(), Failure> {
-    let ((data_dir, wal_dir), keys) = (directory(parsed), master_keys(&parsed.values)?);
+    let (data_dir, wal_dir) = directory(parsed);
+    let keys = master_keys(&parsed.values)?;
     let stop = interrupt_flag()?;
     let reverted = revert::revert(&data_dir, wal_dir.as_deref(), &keys, &stop);
     let reverted = reverted.map_err(|error| match error {

@@ -61,7 +61,8 @@ fn save(parsed: &Parsed) -> Result<(), Failure> {
         return Err(Failure::bad_args(text));
     };
     let target = argument(parsed, "snapshot save")?;
-    let (keys, recipients) = (master_keys(&parsed.values)?, recipients(&parsed.values)?);
+    let keys = master_keys(&parsed.values)?;
+    let recipients = recipients(&parsed.values)?;
     let member = StoppedMember::open(&data_dir, path(parsed, &WAL_DIR).as_deref());
     let member = member.map_err(|error| failed(&error))?;
     let stop = interrupt_flag()?;
@@ -127,7 +128,8 @@ pub(in crate::cli) fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let runtime = runtime.map_err(|error| failure(format!("cannot start the runtime: {error}")))?;
     let (identity, members) = runtime.block_on(new_cluster(parsed))?;
     let stop = interrupt_flag()?;
-    let (keys, identities) = (&master_keys(values)?, &identities(values)?);
+    let keys = &master_keys(values)?;
+    let identities = &identities(values)?;
     let (data_dir, new) = begin_output_dir(parsed, keys, &stop)?;
     eprintln!("restoring snapshot {} into {}", file.display(), data_dir.display());
     let snapshot =
@@ -219,7 +221,9 @@ fn hash_kv(parsed: &Parsed) -> Result<(), Failure> {
     let _lock = if parsed.values.is_given(&TIMEOUT) { lock_database(&path)? } else { None };
     let contents = open(&path, parsed)?;
     let found = status::hash_kv(&contents, parsed.values.get(&REVISION)).map_err(backup_failure)?;
-    let (hash, revision, compacted) = (found.hash, found.revision, found.compacted);
+    let hash = found.hash;
+    let revision = found.revision;
+    let compacted = found.compacted;
     let mut out = String::new();
     match format {
         Format::Simple => out = format!("{hash}, {revision}, {compacted}\n"),

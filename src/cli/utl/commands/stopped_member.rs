@@ -119,7 +119,8 @@ pub(in crate::cli) fn defrag(parsed: &Parsed) -> Result<(), Failure> {
     let sizes = own_data::defragment(&data_dir, wal_dir.as_deref(), &keys).map_err(|error| {
         Failure::new(Exit::Error, format!("Failed to defragment etcd data[{dir}] ({error})"))
     })?;
-    let (before, after) = (size(sizes.before), size(sizes.after));
+    let before = size(sizes.before);
+    let after = size(sizes.after);
     eprintln!("finished defragmenting directory {dir}: {before} before, {after} after");
     Ok(())
 }

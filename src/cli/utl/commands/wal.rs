@@ -71,7 +71,8 @@ fn dump(parsed: &Parsed) -> Result<(), Failure> {
         let mut text = String::new();
         for mut line in describe::entry(entry, with_values).map_err(undecodable(entry.index))? {
             let _ = if is_json {
-                (line["index"], line["term"]) = (entry.index.into(), term.into());
+                line["index"] = entry.index.into();
+                line["term"] = term.into();
                 writeln!(text, "{line}")
             } else {
                 writeln!(text, "index={} term={term} {}", entry.index, describe::to_text(&line))

@@ -32,7 +32,8 @@ struct Fixture {
 
 fn open() -> Fixture {
     let dir = TempDir::new().unwrap();
-    let (registry, supervisor) = (Registry::new(), Supervisor::new());
+    let registry = Registry::new();
+    let supervisor = Supervisor::new();
     let engine = Engine::open(&dir.path().join("state"), &engine::Options::default()).unwrap();
     let (mut machine, reader) = Machine::open(engine, &Options::default(), &registry).unwrap();
     machine.maintain().unwrap();

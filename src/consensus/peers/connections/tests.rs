@@ -43,8 +43,10 @@ fn keep_probing(links: &Links, supervisor: &Supervisor) {
 async fn moved() -> (Links, Supervisor, TcpStream, TcpListener) {
     let supervisor = Supervisor::new();
     let links = links(Vec::new(), &supervisor);
-    let (old, new) = (TcpListener::bind("127.0.0.1:0"), TcpListener::bind("127.0.0.1:0"));
-    let (old, new) = (old.await.unwrap(), new.await.unwrap());
+    let old = TcpListener::bind("127.0.0.1:0");
+    let new = TcpListener::bind("127.0.0.1:0");
+    let old = old.await.unwrap();
+    let new = new.await.unwrap();
     links.add(2, &at(&old));
     keep_probing(&links, &supervisor);
     let connection = accept_preface(&old).await;

@@ -108,7 +108,8 @@ async fn a_partial_snapshot_is_deleted_when_the_sender_does_not_resume() {
     let dir = tempfile::tempdir().unwrap();
     let (data, intake) = snapshot_inbox(&dir);
     let slot = TransferSlot::default();
-    let (older, newest) = (slot.begin(), slot.begin());
+    let older = slot.begin();
+    let newest = slot.begin();
     let receiver = Receiver::create(&intake).unwrap();
     slot.latest.lock().await.partial = Some(Partial { transfer: 1, receiver });
     slot.clear(older, LONG).await;

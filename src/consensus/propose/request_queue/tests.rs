@@ -59,7 +59,8 @@ fn modest() -> Arc<FairShare> {
 
 #[test]
 fn equal_connections_are_served_in_order_of_arrival() {
-    let (mut queue, connections) = (Numbered::new(), [modest(), modest(), modest()]);
+    let mut queue = Numbered::new();
+    let connections = [modest(), modest(), modest()];
     (0..600).for_each(|number| queue.push(&connections[number % 3], [number]));
     assert_eq!(queue.take().0, Vec::from_iter(0..MAX_BATCH_REQUESTS));
     assert_eq!(queue.drain(), Vec::from_iter(MAX_BATCH_REQUESTS..600));
@@ -98,7 +99,8 @@ fn a_flood_waits_until_its_batch_is_applied_while_others_pass() {
 #[test]
 fn a_connection_keeps_its_order_whatever_the_verdicts() {
     let mut random = fastrand::Rng::with_seed(1);
-    let (mut queue, connections) = (Numbered::new(), [modest(), modest(), modest()]);
+    let mut queue = Numbered::new();
+    let connections = [modest(), modest(), modest()];
     let mut taken = Vec::new();
     let mut sent = [0; 3];
     for _ in 0..5000 {
@@ -139,7 +141,8 @@ fn an_overdue_flood_is_neither_held_back_nor_starved() {
 
 #[test]
 fn the_requests_of_a_flood_time_out_and_fail_at_a_stop() {
-    let (mut queue, flood) = (Numbered::new(), FairShare::fixed(true, true));
+    let mut queue = Numbered::new();
+    let flood = FairShare::fixed(true, true);
     queue.push(&flood, [0]);
     queue.since += HOUR;
     queue.push(&flood, [1]);

@@ -240,8 +240,10 @@ fn write_all(
     above: i64,
     mut put_block: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<Totals> {
-    let (mut block, mut last) = (Vec::with_capacity(2 * BLOCK), Vec::new());
-    let (mut entry, mut totals) = (Entry::default(), Totals::default());
+    let mut block = Vec::with_capacity(2 * BLOCK);
+    let mut last = Vec::new();
+    let mut entry = Entry::default();
+    let mut totals = Totals::default();
     let mut result = Ok(());
     root.for_each_slot(above, |key, slot| {
         entry.set_from_slot(key, slot, above);

@@ -194,7 +194,8 @@ mod tests {
         let mut slot = Slot::new(Write::Put { at: at(1 << 33), lease: -5, value_len: 70_000 });
         slot.write(Write::Delete(at(1 << 34)));
         slot.write(Write::Put { at: at(1 << 35), lease: 9, value_len: 0 });
-        let (mut out, mut entry) = (Vec::new(), Entry::default());
+        let mut out = Vec::new();
+        let mut entry = Entry::default();
         entry.set_from_slot(b"/a/c/d", &slot, 0);
         put_entry(&mut out, b"/a/b", &entry);
         let after = |key: &[u8]| Entry { key: key.to_vec(), ..Entry::default() };

@@ -62,7 +62,8 @@ impl DeletionQueue {
         self.unsorted.sort_unstable();
         let mut records = self.unsorted.drain(..);
         let Some(head) = records.next() else { return };
-        let (mut packed, mut last) = (Vec::new(), head.0);
+        let mut packed = Vec::new();
+        let mut last = head.0;
         for (at, tombstone) in records {
             let sub = if at.main == last.main { at.sub - last.sub } else { at.sub };
             put_number(&mut packed, at.main.wrapping_sub(last.main).cast_unsigned());
@@ -77,8 +78,10 @@ impl Run {
     /// Makes the next record the head; `None` at the end of the run.
     fn advance(&mut self) -> Option<()> {
         let mut reader = Reader::new(&self.packed[self.packed.len() - self.left..]);
-        let (distance, flagged) = (reader.number()?.cast_signed(), reader.number()?);
-        let (last, sub) = (self.head.0, (flagged >> 1).cast_signed());
+        let distance = reader.number()?.cast_signed();
+        let flagged = reader.number()?;
+        let last = self.head.0;
+        let sub = (flagged >> 1).cast_signed();
         let sub = if distance == 0 { last.sub + sub } else { sub };
         self.head = (Revision::new(last.main.wrapping_add(distance), sub), flagged & 1 == 1);
         self.left = reader.remaining();

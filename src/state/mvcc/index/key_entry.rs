@@ -76,7 +76,8 @@ impl Slot {
 
     /// The bytes of key and value in each of the key's records.
     pub(super) fn space(&self, key_len: usize) -> Space {
-        let (live, revisions) = (self.live(key_len), self.records() as u64);
+        let live = self.live(key_len);
+        let revisions = self.records() as u64;
         let older = self.past.as_ref().map_or(0, |past| past.value_bytes());
         let bytes = revisions * key_len as u64 + u64::from(self.value_len) + older;
         Space {
@@ -99,7 +100,9 @@ impl Slot {
         let Some(value_len) = before.value_len() else { return false };
         let fits = !self.is_live() && before.main != 0;
         if fits {
-            (self.lease, self.age, self.value_len) = (before.main, before.sub, value_len);
+            self.lease = before.main;
+            self.age = before.sub;
+            self.value_len = value_len;
         }
         fits
     }
@@ -177,8 +180,10 @@ impl Slot {
         };
         let KeyMeta { create, modified, version, lease } = meta;
         let newest = Record::new(modified, None);
-        (self.main, self.sub) = (newest.main, newest.sub);
-        (self.lease, self.value_len) = (lease, value_len);
+        self.main = newest.main;
+        self.sub = newest.sub;
+        self.lease = lease;
+        self.value_len = value_len;
         self.age = u32::try_from(self.main.wrapping_sub(create)).unwrap_or(OVERFLOW);
         self.version = u32::try_from(version).unwrap_or(OVERFLOW);
         if self.overflows() {
@@ -199,7 +204,8 @@ impl Slot {
     /// Moves this key's MVCC records that a compaction at revision `at` removes into `dropped`.
     /// Returns whether any record is left.
     pub(super) fn compact(&mut self, at: i64, dropped: &mut Dropped) -> bool {
-        let (newest, overflow) = (self.newest(), self.overflow());
+        let newest = self.newest();
+        let overflow = self.overflow();
         let inline = self.deleted_put();
         let past = self.past.take();
         let (kept, gone) = match past {
@@ -209,7 +215,9 @@ impl Slot {
         gone.into_iter().for_each(|gone| dropped.extend(gone));
         if let Some(put) = inline.filter(|_| newest.main <= at) {
             dropped.push(put);
-            (self.lease, self.age, self.value_len) = (0, 0, 0);
+            self.lease = 0;
+            self.age = 0;
+            self.value_len = 0;
         }
         if newest.main <= at && !newest.stays(at) {
             dropped.push(newest);
@@ -234,14 +242,16 @@ mod tests {
 
     #[test]
     fn a_create_revision_at_any_distance_survives_puts_and_compaction() {
-        let (main, edge) = (1_i64 << 40, i64::from(u32::MAX));
+        let main = 1_i64 << 40;
+        let edge = i64::from(u32::MAX);
         for create in [main, main - edge + 2, main - edge, 1, 0, main + 9, i64::MIN, i64::MAX] {
             let mut meta =
                 KeyMeta { create, modified: Revision::new(main, 0), version: 3, lease: 7 };
             let mut slot = Slot::with_past(Write::Restore(meta, 5), Vec::new());
             for _ in 0..20 {
                 assert_eq!(slot.meta(), Some(meta));
-                (meta.modified.main, meta.version) = (meta.modified.main + 1, meta.version + 1);
+                meta.modified.main += 1;
+                meta.version += 1;
                 slot.write(Write::Put { at: meta.modified, lease: 7, value_len: 5 });
             }
             assert!(slot.compact(main + 20, &mut Dropped::default()));

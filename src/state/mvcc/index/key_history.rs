@@ -90,7 +90,8 @@ impl HistoryChunk {
 
     fn merge_small_chunks(mut chunk: Arc<Self>) -> Arc<Self> {
         while let Some(older) = chunk.older.clone() {
-            let (new, old) = (chunk.records.len(), older.records.len());
+            let new = chunk.records.len();
+            let old = older.records.len();
             if old > new || old + new > MERGED {
                 break;
             }
@@ -132,7 +133,8 @@ impl HistoryChunk {
     /// Splits the history for a compaction at `at` into kept records, ascending, and dropped ones.
     /// The key must have a record newer than `at`.
     pub(super) fn split(self: &Arc<Self>, at: i64) -> (Vec<Record>, Option<History>) {
-        let (mut kept, mut next) = (Vec::new(), Some(self));
+        let mut kept = Vec::new();
+        let mut next = Some(self);
         let mut gone = None;
         while let Some(chunk) = next {
             let older = chunk.records.partition_point(|record| record.main <= at);
@@ -241,7 +243,8 @@ mod tests {
     fn a_chain_of_any_length_is_freed_without_recursion() {
         let mut past: Option<Arc<HistoryChunk>> = None;
         for _ in 0..1_000_000 {
-            let (records, overflow) = (Box::default(), Overflow::default());
+            let records = Box::default();
+            let overflow = Overflow::default();
             past = Some(Arc::new(HistoryChunk { records, older: past, overflow }));
         }
         drop(past);

@@ -98,9 +98,8 @@ impl Keys {
             return Err(if key < self.prefix() { 0 } else { self.len() });
         };
         let head = head(suffix);
-        let low = self.marks.partition_point(|mark| mark.head < head);
-        let (mut low, mut high) =
-            (low, low + self.marks[low..].partition_point(|mark| mark.head == head));
+        let mut low = self.marks.partition_point(|mark| mark.head < head);
+        let mut high = low + self.marks[low..].partition_point(|mark| mark.head == head);
         while low < high {
             let middle = low.midpoint(high);
             match self.suffix(middle).cmp(suffix) {
@@ -141,7 +140,8 @@ impl Keys {
             *self = Self::pack(&[(self, 0..self.len())], common, SLACK);
         }
         let suffix = &key[common..];
-        let (start, old) = (self.start(at), self.bytes.len());
+        let start = self.start(at);
+        let old = self.bytes.len();
         reserve(&mut self.bytes, suffix.len() * SLACK, suffix.len());
         self.bytes.resize(old + suffix.len(), 0);
         self.bytes.copy_within(start..old, start + suffix.len());
@@ -292,7 +292,8 @@ mod tests {
 
     #[test]
     fn separators_are_as_short_as_can_be_and_never_empty() {
-        let (left, right) = (packed(&[b"", b"abc"]), packed(&[b"abd99", b"b"]));
+        let left = packed(&[b"", b"abc"]);
+        let right = packed(&[b"abd99", b"b"]);
         assert_eq!(Keys::separator(&left, &right), b"abd");
         assert_eq!(Keys::separator(&packed(&[b""]), &packed(&[b"\0"])), b"\0");
         let joined = Keys::gather(&[(&left, 1..2), (&right, 0..1)]);

@@ -183,7 +183,8 @@ impl Root {
             }
             return;
         }
-        let (mut key, mut spaces) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut spaces = Vec::new();
         self.leaves(range, (false, false), |leaf, part| {
             let keys = leaf.keys();
             // A loop of its own lets the processor fetch the histories of several keys at once.
@@ -255,7 +256,8 @@ impl Root {
 
     /// The sums of the keys below `key`.
     fn below(&self, key: &[u8]) -> Live {
-        let (mut node, mut sums) = (&self.node, Live::default());
+        let mut node = &self.node;
+        let mut sums = Live::default();
         loop {
             match &**node {
                 Node::Leaf(leaf) => return sums + leaf.live(0..leaf.keys().below(key)),
@@ -285,7 +287,8 @@ impl Root {
 
     /// The live key that follows `skipped` others at or above `from`. Takes two walks down the tree.
     pub fn nth_from(&self, from: &[u8], skipped: u64) -> Option<Bytes> {
-        let (mut node, mut rank) = (&self.node, self.below(from).keys + skipped);
+        let mut node = &self.node;
+        let mut rank = self.below(from).keys + skipped;
         loop {
             match &**node {
                 Node::Leaf(leaf) => {

@@ -127,14 +127,17 @@ impl SharedLeaf {
         match self.leaf.keys.search(key) {
             Ok(at) => {
                 let slot = self.slot_mut(at);
-                let (before, removed) = (slot.meta(), slot.live(key.len()));
+                let before = slot.meta();
+                let removed = slot.live(key.len());
                 slot.write(write);
-                let (after, added) = (slot.meta(), slot.live(key.len()));
+                let after = slot.meta();
+                let added = slot.live(key.len());
                 Effect { before, after, removed, added, ..Effect::default() }
             }
             Err(at) => {
                 let slot = Slot::new(write);
-                let (after, added) = (slot.meta(), slot.live(key.len()));
+                let after = slot.meta();
+                let added = slot.live(key.len());
                 let split = self.whole().insert(at, key, slot, limits);
                 Effect { after, added, fresh: true, split, ..Effect::default() }
             }

@@ -217,7 +217,8 @@ impl Pair {
 
     fn compact(&mut self, at: i64, leaves: usize, concurrent: &[Txn]) {
         let mut concurrent = concurrent.iter().cycle();
-        let (mut dropped, mut from) = (Vec::new(), None);
+        let mut dropped = Vec::new();
+        let mut from = None;
         for number in 0.. {
             let step = self.tree.compact_step(at, from.clone(), leaves);
             dropped.extend(step.dropped.flatten());
@@ -254,7 +255,9 @@ fn tree_and_map_agree_over_random_histories_and_so_do_snapshots_taken_on_the_way
         let rounds = vec(prop::option::weighted(0.99, round()), 52);
         let inputs = (rounds, vec(compaction(), 8), reads(200));
         proptest!(proptest_config(1, seed), |((rounds, compactions, last_reads) in inputs)| {
-            let (mut pair, mut snapshots, mut compacted) = (Pair::new(limits), Vec::new(), 0);
+            let mut pair = Pair::new(limits);
+            let mut snapshots = Vec::new();
+            let mut compacted = 0;
             for (number, (txns, reads)) in rounds.into_iter().flatten().enumerate() {
                 for (txn, publish) in txns {
                     pair.transaction(&txn);
@@ -288,10 +291,12 @@ fn deleting_many_keys_at_once_agrees_with_deleting_each() {
         let round = (vec(txn(), 0..120), range(), any::<bool>(), reads(6));
         let inputs = (vec(round, 30), vec(compaction(), 4));
         proptest!(proptest_config(1, seed), |((rounds, compactions) in inputs)| {
-            let (mut pair, mut compacted) = (Pair::new(limits), 0);
+            let mut pair = Pair::new(limits);
+            let mut compacted = 0;
             for (number, (txns, range, listed, reads)) in rounds.into_iter().enumerate() {
                 txns.iter().for_each(|txn| pair.transaction(txn));
-                let (tree, map) = (pair.tree.root(), pair.map.root());
+                let tree = pair.tree.root();
+                let map = pair.map.root();
                 pair.delete_many(&range, listed);
                 pair.delete_many(&reads[0].1, true);
                 if number % 7 == 6 {
@@ -330,7 +335,8 @@ fn fill_and_empty(txns: &[Txn], concurrent: &[Txn]) {
     }
     pair.rev += 1;
     pair.compact(pair.rev, 1, concurrent);
-    let (keys, after) = (pair.tree.view().len(), pair.check());
+    let keys = pair.tree.view().len();
+    let after = pair.check();
     assert!(after < before, "{keys} keys left, depth {before} -> {after}");
     let all = collect::<KeyMeta>(usize::MAX, |f| {
         pair.tree.view().for_each(&KeyRange::From(Bytes::new()), f)

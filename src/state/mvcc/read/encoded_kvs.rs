@@ -117,14 +117,17 @@ mod tests {
     fn keys_and_records_of_any_size_are_encoded_as_prost_does() {
         let numbers = [0, 1, 127, 128, 1 << 35, i64::MAX, -1];
         let sizes = [0, 1, 127, 128, 40_000, CHUNK_BYTES - 12, CHUNK_BYTES, 3 * CHUNK_BYTES];
-        let (mut encoded, mut kvs) = (EncodedKvs::default(), Vec::new());
+        let mut encoded = EncodedKvs::default();
+        let mut kvs = Vec::new();
         for step in 0..numbers.len() * sizes.len() {
             let [create, main, version, lease] =
                 [0, 1, 2, 3].map(|field| numbers[(step + field) % numbers.len()]);
             let key = Bytes::from(vec![step as u8; sizes[step % sizes.len()]]);
             let meta = KeyMeta { create, modified: Revision::new(main, 9), version, lease };
             let added = encoded.push_key(&key, meta);
-            let (create_revision, mod_revision, value) = (create, main, Bytes::new());
+            let create_revision = create;
+            let mod_revision = main;
+            let value = Bytes::new();
             let kv = KeyValue { key, create_revision, mod_revision, version, value, lease };
             assert_eq!(added, prost::encoding::message::encoded_len(2, &kv));
             kvs.push(kv.clone());

@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_page_derives_its_count_from_the_previous_page_of_its_list_only() {
-        let (counts, empty) = (PageCounts::default(), Root::default());
+        let counts = PageCounts::default();
+        let empty = Root::default();
         let range =
             |start: &'static str, end: &'static str| KeyRange::new(start.into(), end.into());
         counts.note(&range("b", "y"), 7, 5_000);

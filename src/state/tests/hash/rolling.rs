@@ -71,7 +71,8 @@ fn the_rolling_hash_depends_only_on_the_log() {
 
 #[test]
 fn the_rolling_hash_continues_after_a_snapshot() {
-    let (mut leader, mut member) = (Store::new(), Store::member());
+    let mut leader = Store::new();
+    let mut member = Store::member();
     let mut log = log();
     let rest = log.split_off(50);
     leader.machine.apply(log).unwrap();
@@ -143,7 +144,8 @@ fn the_rolling_hash_restarts_after_a_release_without_it() {
 
 #[test]
 fn the_hash_at_an_earlier_entry_is_remembered_until_the_state_is_another() {
-    let (mut leader, mut member) = (Store::new(), Store::member());
+    let mut leader = Store::new();
+    let mut member = Store::member();
     let mut log = log();
     let rest = log.split_off(50);
     let mut expected = Vec::new();

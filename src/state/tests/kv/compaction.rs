@@ -179,11 +179,13 @@ fn paced(batch: usize, pause: Duration) -> Store {
 fn a_small_batch_makes_small_steps_and_a_large_one_no_larger_ones() {
     for (batch, max) in [(7, 7), (300, 300), (usize::MAX, 512), (0, 1)] {
         let mut store = paced(batch, Duration::ZERO);
-        let (mut largest, mut before) = (0, 0);
+        let mut largest = 0;
+        let mut before = 0;
         while store.machine.maintain().unwrap() == Maintenance::More {
             let step = store.deleted() - before;
             assert!(step <= max, "batch {batch}: {step} records in one step");
-            (largest, before) = (largest.max(step), store.deleted());
+            largest = largest.max(step);
+            before = store.deleted();
         }
         assert_eq!((largest, before), (max, 1000), "batch {batch}");
     }

@@ -63,7 +63,8 @@ fn history_is_cut_by_range_and_bounds() {
 fn limits_end_a_page_between_revisions() {
     let store = store();
     let limited = |limits: Limits| {
-        let (mut from, mut pages) = (2, Vec::new());
+        let mut from = 2;
+        let mut pages = Vec::new();
         while from <= 6 {
             let page = store.reader.history(&everything(), from, 6, limits).unwrap();
             assert!(page.next > from);

@@ -52,7 +52,8 @@ fn requests() -> impl Strategy<Value = Vec<Op>> {
 fn assert_alike(large: &Store, ordinary: &Store) {
     assert_eq!(dump(large), dump(ordinary));
     check_counters(large);
-    let (from, to) = (ordinary.reader.compacted().max(1), ordinary.reader.revision());
+    let from = ordinary.reader.compacted().max(1);
+    let to = ordinary.reader.revision();
     let history = |store: &Store| {
         store.reader.history(&KeyRange::From("k".into()), from, to, Limits::default()).unwrap()
     };
@@ -60,7 +61,8 @@ fn assert_alike(large: &Store, ordinary: &Store) {
 }
 
 fn play(entries: Vec<Vec<Op>>) {
-    let (mut large, mut ordinary) = (Store::member(), Store::new());
+    let mut large = Store::member();
+    let mut ordinary = Store::new();
     for store in [&mut large, &mut ordinary] {
         store.grant(1);
         store.grant(2);
@@ -96,7 +98,8 @@ fn large_deletions_leave_the_same_state_as_ordinary_ones() {
 /// thread and takes every deletion as a large one.
 fn loaded(supervisor: &Supervisor) -> (Store, Store) {
     let options = Options { supervisor: Some(supervisor.clone()), ..Options::default() };
-    let (mut large, mut ordinary) = (Store::with(options), Store::new());
+    let mut large = Store::with(options);
+    let mut ordinary = Store::new();
     large.machine.tables.writer.set_large_deletion(2);
     let one = |n| op_put(PutRequest { lease: i64::from(n % 3 == 0), ..put(&format!("k{n}"), "") });
     for store in [&mut large, &mut ordinary] {
@@ -190,7 +193,8 @@ fn watchers_are_sent_to_the_history_for_a_large_deletion() {
     store.machine.tables.writer.set_large_deletion(2);
     let mixed = then(vec![op_put(put("a", "")), op_delete(delete("k", "l"))]);
     let outcomes = store.batch(vec![Op::Put(put("b", "")), Op::Txn(mixed), Op::Put(put("c", ""))]);
-    let (deleted, events) = (outcomes[1].revision, store.reader.events());
+    let deleted = outcomes[1].revision;
+    let events = store.reader.events();
     assert_eq!((events.since(deleted - 1), events.since(deleted)), (None, None));
     assert_eq!(events.since(deleted + 1).unwrap().len(), 1);
     assert_eq!(*events.revisions().borrow(), deleted + 1);

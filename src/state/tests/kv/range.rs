@@ -254,7 +254,9 @@ fn a_stream_adds_up_to_the_range() {
         let request = RangeRequest { limit, revision, ..range("k", "l") };
         let whole = store.reader.range(&request).unwrap();
         let mut stream = store.reader.range_stream(request, wanted).unwrap();
-        let (mut kvs, mut last, mut chunks) = (Vec::new(), None, 0);
+        let mut kvs = Vec::new();
+        let mut last = None;
+        let mut chunks = 0;
         while let Some(mut chunk) = stream.next_chunk().unwrap() {
             assert!(last.is_none(), "a header came before the last chunk");
             kvs.append(&mut chunk.kvs);

@@ -214,7 +214,8 @@ fn whatever_refuses_a_step_refuses_the_whole() {
 
 fn any_write(rng: &mut fastrand::Rng) -> RequestOp {
     let mut pick = |from: &[&'static str]| from[rng.usize(..from.len())];
-    let (key, end) = (pick(&["a", "b", "c", "d"]), pick(&["", "\0", "b", "c", "d", "e"]));
+    let key = pick(&["a", "b", "c", "d"]);
+    let end = pick(&["", "\0", "b", "c", "d", "e"]);
     match pick(&["put", "keep", "keep", "delete"]) {
         "put" => op_put(put(key, "v")),
         "keep" => op_put(PutRequest { ignore_value: true, ..put(key, "") }),
@@ -235,7 +236,9 @@ fn touches(op: &RequestOp, key: &[u8]) -> bool {
 #[test]
 fn a_put_keeps_what_lived_before_unless_the_last_step_that_touched_it_was_a_deletion() {
     const ROUNDS: usize = 1_000;
-    let (mut store, mut rng, mut refused) = (Store::new(), fastrand::Rng::with_seed(1), 0);
+    let mut store = Store::new();
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut refused = 0;
     for _ in 0..ROUNDS {
         let before = store.contents();
         let mut ops: Vec<_> = (0..rng.usize(..8)).map(|_| any_write(&mut rng)).collect();

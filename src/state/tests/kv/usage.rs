@@ -31,7 +31,8 @@ fn stored(store: &Store) -> Vec<(Bytes, Space)> {
     let mut spaces = BTreeMap::<Bytes, Space>::new();
     for pair in keep(store).history(store.reader.revision()) {
         let (at, record) = pair.unwrap();
-        let (kv, is_put) = (KeyValue::decode(record).unwrap(), !record::read_key(&at).unwrap().1);
+        let kv = KeyValue::decode(record).unwrap();
+        let is_put = !record::read_key(&at).unwrap().1;
         let size = (kv.key.len() + kv.value.len()) as u64;
         let space = spaces.entry(kv.key).or_default();
         space.history_bytes += space.live_bytes + if is_put { 0 } else { size };
@@ -144,7 +145,8 @@ fn check_list(store: &Store, mut request: ListRequest, permitted: &[KeyRange]) {
         let (now, later) = rest.split_at(rest.len().min(request.limit as usize));
         assert_eq!((&*page.entries, page.more), (now, !later.is_empty()), "{request:?}");
         let Some(last) = now.last() else { return };
-        (request.after, rest) = (last.name.clone(), later);
+        request.after = last.name.clone();
+        rest = later;
     }
 }
 
@@ -187,7 +189,8 @@ fn aggregate(
 fn check_sizes(store: &mut Store) -> UsageResponse {
     store.finish_maintenance();
     let request = UsageRequest { depth: 3, limit: 1000, ..UsageRequest::default() };
-    let (keys, root) = (stored(store), store.machine.tables.writer.root());
+    let keys = stored(store);
+    let root = store.machine.tables.writer.root();
     let response = usage(store, &request, &EVERYTHING);
     assert_eq!(response, naive_usage(&keys, &request));
     let mut below = 0;

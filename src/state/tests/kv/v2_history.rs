@@ -29,7 +29,8 @@ fn a_trim_frees_the_old_values_of_v2_keys_and_no_others() {
     fill(&mut store);
     let at = store.put("last", "1");
     store.put("last", "2");
-    let (contents, in_use) = (store.contents(), store.reader.sizes().in_use);
+    let contents = store.contents();
+    let in_use = store.reader.sizes().in_use;
     trim(&mut store, at);
     assert!(store.reader.is_compacting());
     store.finish_maintenance();

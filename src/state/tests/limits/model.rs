@@ -68,9 +68,11 @@ impl Model {
         }
         let mut exceeded = Vec::new();
         for (prefix, limit) in &self.quotas {
-            let (needed_bytes, quota_bytes) = (used(&after, prefix), limit.quota_bytes);
+            let needed_bytes = used(&after, prefix);
+            let quota_bytes = limit.quota_bytes;
             if needed_bytes > quota_bytes && needed_bytes > used(&self.keys, prefix) {
-                let (prefix, log_only) = (prefix.clone().into(), limit.log_only);
+                let prefix = prefix.clone().into();
+                let log_only = limit.log_only;
                 exceeded.push(Exceeded { prefix, quota_bytes, needed_bytes, log_only });
             }
         }
@@ -149,8 +151,11 @@ fn change_quota(random: &mut Rng, store: &mut Store, model: &mut Model) {
 
 #[test]
 fn quotas_refuse_exactly_the_requests_that_grow_a_prefix_beyond_them() {
-    let (mut random, mut store) = (Rng::with_seed(51), Store::member());
-    let (mut model, mut refused, mut logged) = (Model::default(), 0, 0);
+    let mut random = Rng::with_seed(51);
+    let mut store = Store::member();
+    let mut model = Model::default();
+    let mut refused = 0;
+    let mut logged = 0;
     for step in 1..=STEPS {
         if random.u8(..15) == 0 {
             change_quota(&mut random, &mut store, &mut model);

@@ -65,8 +65,10 @@ fn at_the_max_number_limits_are_replaced_but_not_added() {
 #[test]
 fn only_root_changes_limits_and_only_the_user_root_passes_a_quota() {
     let mut store = store_with_auth();
-    let (root, alice) = (user(&store, "root"), user(&store, "alice"));
-    let (limit, lift) = (Op::LimitSet(quota("a", 4)), Op::LimitDelete(prefix_subject("a")));
+    let root = user(&store, "root");
+    let alice = user(&store, "alice");
+    let limit = Op::LimitSet(quota("a", 4));
+    let lift = Op::LimitDelete(prefix_subject("a"));
     assert_eq!(store.run_as(&alice, limit.clone()), Err(ApplyError::PermissionDenied));
     assert_eq!(store.run_as(&root, limit), Ok(Response::Done));
     assert_eq!(store.run_as(&alice, lift), Err(ApplyError::PermissionDenied));
@@ -88,9 +90,11 @@ fn only_root_changes_limits_and_only_the_user_root_passes_a_quota() {
 
 #[test]
 fn limits_are_hashed_stored_and_sent_but_leave_the_hash_of_keys() {
-    let (mut store, mut other) = (Store::member(), Store::member());
+    let mut store = Store::member();
+    let mut other = Store::member();
     store.put("k", "v");
-    let (keys, applied) = (store.reader.hash_kv(0).unwrap(), store.reader.applied_hash().hash);
+    let keys = store.reader.hash_kv(0).unwrap();
+    let applied = store.reader.applied_hash().hash;
     set(&mut store, quota("n", 9)).unwrap();
     assert!(!store.reader.has_rates());
     let all = [rate(Kind::User("n".into())), rate(Kind::Certificate("n".into())), quota("n", 9)];

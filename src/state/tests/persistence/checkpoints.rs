@@ -40,7 +40,8 @@ fn increments(store: &Store) -> usize {
 }
 
 fn dump(store: &Store) -> (Vec<KeyValue>, (u64, u64), u32, u64) {
-    let (reader, hash) = (&store.reader, store.reader.hash_kv(0).unwrap().hash);
+    let reader = &store.reader;
+    let hash = store.reader.hash_kv(0).unwrap().hash;
     (store.contents(), reader.key_counts(), hash, reader.sizes().in_use)
 }
 
@@ -112,7 +113,8 @@ fn compact_for(store: &mut Store, steps: u32) {
 fn a_start_uses_the_checkpoint_wherever_a_compaction_breaks_off() {
     for steps in [1, 2, 4, 7, 12] {
         let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let (mut crashed, mut whole) = (store(&dir, None), store(&other, None));
+        let mut crashed = store(&dir, None);
+        let mut whole = store(&other, None);
         compact_for(&mut crashed, steps);
         compact_for(&mut whole, steps);
         let origin = origin(&crashed);
@@ -168,11 +170,13 @@ fn a_compaction_that_waits_for_another_gets_its_increment_meanwhile() {
 #[test]
 fn crashes_between_random_writes_and_compaction_steps_change_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut crashed, mut whole) = (store(&dir, None), Store::new());
+    let mut crashed = store(&dir, None);
+    let mut whole = Store::new();
     whole.batch(updates(200, 0));
     let mut rng = fastrand::Rng::with_seed(3);
     for round in 1..=400 {
-        let (key, action) = (format!("k{:04}", rng.u8(..30)), rng.u8(..16));
+        let key = format!("k{:04}", rng.u8(..30));
+        let action = rng.u8(..16);
         for store in [&mut crashed, &mut whole] {
             if action < 5 {
                 store.delete(&key, "");
@@ -213,7 +217,8 @@ fn no_increment_follows_a_trim_above_the_checkpoint() {
 
 #[tokio::test]
 async fn a_compaction_drops_nothing_before_a_checkpoint_has_reached_it() {
-    let (dir, supervisor) = (tempfile::tempdir().unwrap(), Supervisor::new());
+    let dir = tempfile::tempdir().unwrap();
+    let supervisor = Supervisor::new();
     let mut store = store(&dir, Some(&supervisor));
     compact_for(&mut store, 0);
     let records = store.reader.key_counts().1;

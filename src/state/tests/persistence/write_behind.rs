@@ -41,7 +41,8 @@ async fn applied_writes_are_readable_before_their_commit() {
 #[tokio::test]
 async fn uncommitted_writes_are_reapplied_after_a_crash() {
     let supervisor = Supervisor::new();
-    let (mut crashed, mut whole) = (store(&supervisor), Store::new());
+    let mut crashed = store(&supervisor);
+    let mut whole = Store::new();
     let ops = |round: u64| {
         let key = format!("k{:02}", round % 50);
         vec![Op::Put(put(&key, &round.to_string())), Op::Put(put("newest", &round.to_string()))]

@@ -10,7 +10,8 @@ use crate::types::ids::LeaseId;
 
 /// Builds two stores from the same Raft log: one that lags, and one that is ahead of it.
 fn behind_and_ahead() -> (Store, Store) {
-    let (mut behind, mut ahead) = (Store::member(), Store::new());
+    let mut behind = Store::member();
+    let mut ahead = Store::new();
     for store in [&mut behind, &mut ahead] {
         store.grant(1);
         store.put("a", "1");
@@ -90,7 +91,8 @@ fn a_crash_leaves_the_old_state_or_the_new_one() {
 #[test]
 fn the_old_state_stays_for_those_who_read_it_and_goes_afterwards() {
     let (mut behind, ahead) = behind_and_ahead();
-    let (old, image) = (behind.state_dir(), behind.machine.image().unwrap());
+    let old = behind.state_dir();
+    let image = behind.machine.image().unwrap();
     install_snapshot(&mut behind, &ahead);
     behind.finish_maintenance();
     assert!(matches!(behind.machine.maintain().unwrap(), Maintenance::Rest(_)));
@@ -117,7 +119,8 @@ fn a_state_that_is_not_ahead_is_dropped() {
 #[test]
 fn a_snapshot_makes_lease_subscribers_reload() {
     let (mut behind, ahead) = behind_and_ahead();
-    let (mut events, reader) = (behind.reader.lease_events(), behind.reader.clone());
+    let mut events = behind.reader.lease_events();
+    let reader = behind.reader.clone();
     install_snapshot(&mut behind, &ahead);
     assert_eq!(events.try_recv().unwrap(), LeaseEvent::Replaced);
     assert_eq!(reader.leases(), ahead.reader.leases());
@@ -138,7 +141,8 @@ fn a_snapshot_completes_pending_physical_compactions() {
 
 #[test]
 fn a_stream_of_a_range_goes_on_or_says_that_it_is_compacted() {
-    let (mut behind, mut ahead) = (Store::member(), Store::new());
+    let mut behind = Store::member();
+    let mut ahead = Store::new();
     for n in 0..50 {
         for store in [&mut behind, &mut ahead] {
             store.put(&format!("k{n:02}"), "old");

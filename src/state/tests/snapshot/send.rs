@@ -44,7 +44,8 @@ fn an_installed_snapshot_equals_the_senders_state() {
 #[test]
 fn a_snapshot_excludes_writes_during_its_transfer() {
     let mut store = filled();
-    let (image, before) = (store.machine.image().unwrap(), dump(&store));
+    let image = store.machine.image().unwrap();
+    let before = dump(&store);
     let mut sent = Vec::new();
     for (round, chunk) in image.chunks(0).enumerate() {
         sent.push(chunk.unwrap());
@@ -67,7 +68,8 @@ fn an_image_without_a_view_has_the_same_chunks_and_delays_deletions() {
         leases.put(Space::Leases, &id.to_be_bytes(), &vec![0; TARGET / 2]);
     }
     leases.commit().unwrap();
-    let (guard, image) = (keep(&store), store.machine.image().unwrap());
+    let guard = keep(&store);
+    let image = store.machine.image().unwrap();
     let expected = chunks(&store.machine.image().unwrap());
     store.put("k00", "before the view is released");
     image.release_view(guard).unwrap();
@@ -88,7 +90,8 @@ fn an_image_without_a_view_has_the_same_chunks_and_delays_deletions() {
 
 #[test]
 fn the_guard_of_a_replaced_state_leaves_an_image_as_it_is() {
-    let (store, mut member) = (filled(), Store::member());
+    let store = filled();
+    let mut member = Store::member();
     let guard = keep(&member);
     let received = receive(&member, &store);
     member.machine.install_snapshot(received).unwrap();
@@ -117,7 +120,8 @@ fn the_counters_of_a_state_bound_its_records() {
 /// A view has an undo record while fjall takes a batch in parts.
 #[test]
 fn the_undo_record_of_a_batch_is_not_sent() {
-    let (store, mut member) = (filled(), Store::member());
+    let store = filled();
+    let mut member = Store::member();
     let newest = Revision::new(store.reader.revision(), 0).to_bytes();
     let mut batch = store.machine.engine.batch();
     batch.put(Space::Meta, &[b"undo/", &newest[..]].concat(), &newest);
@@ -150,7 +154,8 @@ fn a_broken_transfer_goes_on_where_it_stopped() {
             assert!(rest[..] == all[from.min(all.len())..], "from {from}");
         }
     }
-    let (mut member, image) = (Store::member(), store.machine.image().unwrap());
+    let mut member = Store::member();
+    let image = store.machine.image().unwrap();
     let mut receiver = receiver(&member);
     while receiver.wanted() < all.len() as u64 {
         for chunk in image.chunks(receiver.wanted()).take(2) {
@@ -163,7 +168,8 @@ fn a_broken_transfer_goes_on_where_it_stopped() {
 
 #[test]
 fn bad_snapshot_chunks_are_reported_and_not_stored() {
-    let (store, member) = (filled(), Store::member());
+    let store = filled();
+    let member = Store::member();
     let sent = chunks(&store.machine.image().unwrap());
     let mut receiver = receiver(&member);
     let early = receiver.take(sent[1].clone()).unwrap_err();
@@ -232,7 +238,8 @@ fn a_snapshot_with_wrong_totals_or_key_order_is_refused() {
 /// A snapshot is refused if its sender's state lacks an MVCC record, though all checksums match.
 #[test]
 fn a_state_that_is_not_whole_is_refused() {
-    let (store, member) = (filled(), Store::member());
+    let store = filled();
+    let member = Store::member();
     let mut lost = store.machine.engine.batch();
     let at = Revision::new(45, 0);
     lost.delete(Space::Records, &at.to_bytes());
@@ -274,7 +281,8 @@ fn only_compacted_revisions_may_be_missing_and_none_may_be_ahead() {
 
 #[test]
 fn a_disk_that_is_getting_full_receives_nothing() {
-    let (store, member) = (filled(), Store::member());
+    let store = filled();
+    let member = Store::member();
     let intake = member.machine.intake().unwrap();
     let mut receiver = receiver(&member);
     let mut sent = chunks(&store.machine.image().unwrap()).into_iter();
@@ -295,7 +303,8 @@ fn state_dirs(member: &Store) -> usize {
 
 #[test]
 fn a_dropped_snapshot_leaves_no_files() {
-    let (store, member) = (filled(), Store::member());
+    let store = filled();
+    let member = Store::member();
     let received = receive(&member, &store);
     assert_eq!((received.applied(), state_dirs(&member)), (Some(log_id(store.index)), 2));
     drop(received);
@@ -309,7 +318,8 @@ fn a_dropped_snapshot_leaves_no_files() {
 
 #[test]
 fn a_held_snapshot_keeps_its_files_until_released_or_installed() {
-    let (store, mut member) = (filled(), Store::member());
+    let store = filled();
+    let mut member = Store::member();
     let received = receive(&member, &store);
     let held = received.hold();
     drop(received);

@@ -154,7 +154,8 @@ fn what_is_written_is_read_back_whatever_it_is() {
         let mut buckets = Vec::new();
         for name in ["key", "lease", "auth", "meta"] {
             let mut pairs = Pairs::new();
-            let (count, longest) = (below(3000), [3, 40, 300, 9000][below(4) as usize]);
+            let count = below(3000);
+            let longest = [3, 40, 300, 9000][below(4) as usize];
             for _ in 0..count.min(2_000_000 / longest) {
                 let key = below(1 << 30).to_be_bytes()[below(7) as usize..].to_vec();
                 pairs.insert(key, vec![below(256) as u8; below(longest) as usize]);

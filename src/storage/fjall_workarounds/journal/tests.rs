@@ -32,9 +32,11 @@ fn overwrite(path: &Path, offset: u64, bytes: &[u8]) {
 
 /// Start offset, end offset and sequence number of every batch in a journal.
 fn batches(path: &Path) -> Vec<(u64, u64, u64)> {
-    let (mut journal, mut found) = (Journal::open(path).unwrap(), Vec::new());
+    let mut journal = Journal::open(path).unwrap();
+    let mut found = Vec::new();
     loop {
-        let (begin, mut number) = (journal.offset, None);
+        let begin = journal.offset;
+        let mut number = None;
         if !matches!(journal.batch(&mut number), Ok(true)) {
             return found;
         }
@@ -48,7 +50,8 @@ fn a_batch_whose_number_changed_is_damage() {
     let dir = tempfile::tempdir().unwrap();
     let (path, _) = journal(dir.path());
     let batches = batches(&path);
-    let (middle, last) = (batches.len() / 2, batches.len() - 1);
+    let middle = batches.len() / 2;
+    let last = batches.len() - 1;
     // Make a batch's sequence number too low or too high, mid-journal and in the last batch.
     for (index, number) in [(middle, 1_u64), (middle, 1 << 40), (last, 1), (last, 1 << 62)] {
         let (begin, _, good) = batches[index];

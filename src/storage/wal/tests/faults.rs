@@ -25,7 +25,9 @@ fn open_failing(dir: &Path, plan: &Arc<Plan>) -> Result<Wal, WalError> {
 /// Appends, votes and purges. Returns the number of acknowledged entries and the last acknowledged
 /// vote.
 fn run_script(wal: &Wal) -> (u64, Option<Bytes>) {
-    let (mut entries, mut voted, mut failed) = (0, None, false);
+    let mut entries = 0;
+    let mut voted = None;
+    let mut failed = false;
     for round in 0..30 {
         let frames = (round * 2..round * 2 + 2).map(|index| entry(index, 1, 500)).collect();
         let outcome = append(wal, frames);
@@ -91,7 +93,8 @@ fn calls_queued_behind_a_failure_fail_too() {
 /// Appends until a write waits for space. Returns the number of acknowledged entries, and the
 /// receiver for the waiting append's result.
 fn append_until_stalled(wal: &Wal, bytes: usize) -> (u64, Receiver<io::Result<()>>) {
-    let (start, mut held) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut held = 0;
     loop {
         let (sender, result) = std::sync::mpsc::channel();
         wal.append(vec![entry(held, 1, bytes)], move |outcome| sender.send(outcome).unwrap());

@@ -273,7 +273,8 @@ fn a_reader_is_not_disturbed_by_writes_and_purges() {
     let (wal, _) = open(dir.path());
     let stop = Arc::new(AtomicBool::new(false));
     let reader = thread::spawn({
-        let (wal, stop) = (wal.clone(), Arc::clone(&stop));
+        let wal = wal.clone();
+        let stop = Arc::clone(&stop);
         move || {
             let mut seen = 0;
             while !stop.load(Ordering::Relaxed) {

@@ -67,7 +67,8 @@ fn find(block: &[u8]) -> Option<Found> {
     let mut reader = Reader { block, at: 0 };
     let mut fields = 0;
     while fields < PSEUDO_FIELDS {
-        let (at, first) = (reader.at, *block.get(reader.at)?);
+        let at = reader.at;
+        let first = *block.get(reader.at)?;
         let named = match first {
             0x80.. => reader.number(7)?,
             0x40.. => reader.number(6)?,
@@ -138,7 +139,8 @@ impl Reader<'_> {
     fn text(&mut self) -> Option<(Range<usize>, bool)> {
         let huffman_coded = *self.block.get(self.at)? >= 0x80;
         let length = self.number(7)?;
-        let (begin, end) = (self.at, self.at.checked_add(length)?);
+        let begin = self.at;
+        let end = self.at.checked_add(length)?;
         self.at = end;
         (end <= self.block.len()).then_some((begin..end, huffman_coded))
     }

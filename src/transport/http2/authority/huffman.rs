@@ -24,16 +24,25 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::with_capacity(bytes.len() * 8 / SHORT.0);
     let bits = bytes.iter().flat_map(|byte| (0..8).rev().map(move |at| u32::from(byte >> at & 1)));
     // `first` is the first Huffman code of the current length, `index` its symbol's position.
-    let (mut code, mut length, mut first, mut index) = (0, 0, 0, 0);
+    let mut code = 0;
+    let mut length = 0;
+    let mut first = 0;
+    let mut index = 0;
     for bit in bits {
-        (code, length, first) = (code << 1 | bit, length + 1, first << 1);
+        code = code << 1 | bit;
+        length += 1;
+        first <<= 1;
         let count = *COUNTS.get(length)?;
         if code - first < count {
             let symbol = usize::try_from(index + code - first).ok().and_then(|at| SYMBOLS.get(at));
             text.push(*symbol.unwrap_or(&OTHER));
-            (code, length, first, index) = (0, 0, 0, 0);
+            code = 0;
+            length = 0;
+            first = 0;
+            index = 0;
         } else {
-            (first, index) = (first + count, index + count);
+            first += count;
+            index += count;
         }
     }
     // Padding must be fewer than 8 bits, all ones (RFC 7541, section 5.2).

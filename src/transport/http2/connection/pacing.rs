@@ -112,9 +112,13 @@ impl Pacer {
     /// Call this whenever the connection is about to wait. It wakes the task if it can continue.
     pub(super) fn end_turn(&self, context: &Context<'_>) {
         let mut counts = self.0.lock();
-        let (was_paused, was_cut) = (counts.is_paused(), counts.has_written_enough());
+        let was_paused = counts.is_paused();
+        let was_cut = counts.has_written_enough();
         counts.backlog = counts.backlog.saturating_sub(counts.written / BACKLOG_FRAME_BYTES);
-        (counts.turn, counts.turn_bytes, counts.produced, counts.written) = (0, 0, 0, 0);
+        counts.turn = 0;
+        counts.turn_bytes = 0;
+        counts.produced = 0;
+        counts.written = 0;
         if !std::mem::take(&mut counts.is_blocked) {
             counts.backlog = 0;
         }
@@ -134,7 +138,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Paced<S> {
         if self.pacer.0.lock().is_paused() {
             return Poll::Pending;
         }
-        let (before, mut read) = (buffer.filled().len(), 0);
+        let before = buffer.filled().len();
+        let mut read = 0;
         ready!(Pin::new(&mut self.inner).poll_read(context, buffer))?;
         self.frames.read(buffer.filled().get(before..).unwrap_or_default(), |_| read += 1);
         let mut counts = self.pacer.0.lock();

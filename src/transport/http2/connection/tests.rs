@@ -75,15 +75,18 @@ impl Pair {
     }
 
     async fn with_share(limits: Limits, share: Arc<FairShare>) -> Self {
-        let ((inner, far), writes) = (tokio::io::duplex(1 << 20), Arc::default());
+        let (inner, far) = tokio::io::duplex(1 << 20);
+        let writes = Arc::default();
         let near: Stream = Box::new(Counted { inner, writes: Arc::clone(&writes) });
-        let ((begun, calls), (revoke, revoked)) = (unbounded(), oneshot::channel());
+        let (begun, calls) = unbounded();
+        let (revoke, revoked) = oneshot::channel();
         let mut service = tower::service_fn(move |request: Request<RequestBody>| {
             let (respond, responded) = oneshot::channel::<TestResponse>();
             begun.unbounded_send((request.into_body(), respond)).unwrap();
             responded
         });
-        let (mut server, mut client_task) = (JoinSet::new(), JoinSet::new());
+        let mut server = JoinSet::new();
+        let mut client_task = JoinSet::new();
         server.spawn(share.scope(async move {
             let near = Prefixed::sniff(near, 0, |_| true).await.unwrap();
             let account = crate::transport::Memory::default().account();
@@ -116,7 +119,8 @@ impl Pair {
 
     /// Starts a streaming response; returns the sender of its frames and the client's body.
     async fn stream(&mut self) -> (Chunks, RecvStream) {
-        let (call, (chunks, body)) = (self.call().await, unbounded());
+        let call = self.call().await;
+        let (chunks, body) = unbounded();
         call.respond.send(Response::new(StreamBody::new(body).boxed_unsync())).unwrap();
         (chunks, call.response.await.unwrap().into_body())
     }
@@ -140,7 +144,8 @@ async fn until(is_so: impl Fn() -> bool) {
 async fn a_response_with_its_trailers_is_one_write() {
     let mut pair = Pair::usual().await;
     let _settled = pair.stream().await;
-    let (call, before) = (pair.call().await, pair.writes());
+    let call = pair.call().await;
+    let before = pair.writes();
     let parts = [Frame::data(vec![7; 2000].into()), Frame::trailers(HeaderMap::new())];
     let body = StreamBody::new(futures::stream::iter(parts.map(Ok)));
     call.respond.send(Response::new(body.boxed_unsync())).unwrap();
@@ -152,7 +157,8 @@ async fn a_response_with_its_trailers_is_one_write() {
 
 #[tokio::test]
 async fn data_of_many_streams_is_one_write() {
-    let (mut pair, mut streams) = (Pair::usual().await, Vec::new());
+    let mut pair = Pair::usual().await;
+    let mut streams = Vec::new();
     for _ in 0..50 {
         streams.push(pair.stream().await);
     }
@@ -199,7 +205,8 @@ async fn a_flooding_connection_sends_everything_in_short_turns() {
 async fn a_body_is_taken_only_as_fast_as_its_client_reads() {
     const CHUNK: usize = WINDOW / 10;
     let mut pair = Pair::usual().await;
-    let (call, taken) = (pair.call().await, Arc::new(AtomicUsize::new(0)));
+    let call = pair.call().await;
+    let taken = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&taken);
     let chunks = futures::stream::iter(0..100).map(move |_| {
         counted.fetch_add(CHUNK, Ordering::Relaxed);
@@ -220,7 +227,8 @@ async fn a_body_is_taken_only_as_fast_as_its_client_reads() {
 
 #[tokio::test]
 async fn a_body_and_its_charge_live_until_the_window_admits_its_first_chunk() {
-    let (mut pair, mut unread) = (Pair::usual().await, Vec::new());
+    let mut pair = Pair::usual().await;
+    let mut unread = Vec::new();
     // Seven unread streams exhaust the connection window of 65,535 bytes.
     for _ in 0..7 {
         let (chunks, body) = pair.stream().await;
@@ -258,7 +266,8 @@ async fn a_cancelled_call_is_dropped_wherever_it_waits() {
 #[tokio::test]
 async fn requests_end_with_their_connection() {
     let mut pair = Pair::usual().await;
-    let (mut call, (chunks, _body)) = (pair.call().await, pair.stream().await);
+    let mut call = pair.call().await;
+    let (chunks, _body) = pair.stream().await;
     pair.client_task.abort_all();
     call.respond.closed().await;
     until(|| chunks.is_closed()).await;
@@ -313,7 +322,8 @@ async fn a_failure_resets_its_stream_alone() {
 #[tokio::test]
 async fn revocation_ends_streams_with_a_status_and_completes_no_call() {
     let mut pair = Pair::usual().await;
-    let (call, (_chunks, mut body)) = (pair.call().await, pair.stream().await);
+    let call = pair.call().await;
+    let (_chunks, mut body) = pair.stream().await;
     pair.revoke.take().unwrap().send(()).unwrap();
     assert!(body.data().await.is_none());
     assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "7");

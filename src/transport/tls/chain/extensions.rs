@@ -55,7 +55,8 @@ pub(super) struct Extensions<'a> {
 impl<'a> Extensions<'a> {
     /// Reads a `tbsCertificate`; `None` if it is malformed.
     pub(super) fn read(signed: &'a [u8]) -> Option<Self> {
-        let (mut all, mut sequences) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut sequences = Vec::new();
         for (tag, field) in der::sequence(signed)? {
             if tag == der::SEQUENCE {
                 sequences.push(field);

@@ -71,7 +71,8 @@ impl<'a> State<'a> {
 
     /// Replaces the policies that a CA maps. If it may not map them, they end here.
     fn map(&mut self, ca: &Extensions<'a>) -> Result<(), Refusal> {
-        let (mut kept, mut mapped) = (self.valid.clone(), BTreeSet::new());
+        let mut kept = self.valid.clone();
+        let mut mapped = BTreeSet::new();
         for (_, mapping) in ca.elements(POLICY_MAPPINGS)? {
             let [(_, from), (_, to)] = der::all(mapping).unwrap_or_default()[..] else {
                 return Err(Refusal::Malformed);

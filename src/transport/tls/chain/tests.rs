@@ -25,7 +25,8 @@ fn params(name: &str) -> CertificateParams {
 
 fn set_dates(params: &mut CertificateParams, from: i64, until: i64) {
     let moment = |seconds| OffsetDateTime::from_unix_timestamp(NOW + seconds).unwrap();
-    (params.not_before, params.not_after) = (moment(from), moment(until));
+    params.not_before = moment(from);
+    params.not_after = moment(until);
 }
 
 /// A test CA whose parameters each case can change.

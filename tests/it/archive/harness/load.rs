@@ -31,7 +31,8 @@ pub(in crate::archive) struct Load {
 impl Load {
     /// Starts one client for each member.
     pub(in crate::archive) fn start(cluster: &Cluster, seed: u64) -> Self {
-        let (acknowledged, mut writers) = (watch::Sender::new(Vec::new()), JoinSet::new());
+        let acknowledged = watch::Sender::new(Vec::new());
+        let mut writers = JoinSet::new();
         let mut random = Rng::with_seed(seed);
         for member in 0..cluster.members.len() {
             let client = cluster.retrying_client(member);
@@ -79,7 +80,8 @@ async fn write(
 
 /// A transaction that puts at least one key, and so makes a revision.
 fn transaction(random: &mut Rng, lease: i64) -> TxnRequest {
-    let (group, value) = (random.u8(..8), random.u64(..).to_string());
+    let group = random.u8(..8);
+    let value = random.u64(..).to_string();
     let other = format!("{}/", group + 1);
     let second = match random.u8(..8) {
         0 => Some(Request::RequestDeleteRange(DeleteRangeRequest {

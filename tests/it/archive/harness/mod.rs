@@ -72,7 +72,8 @@ impl Archive {
         let mut archive = Self::new();
         let disk = SmallDisk::mount(archive.home())?;
         archive.location = archive.file("data/archive").to_str().unwrap().to_owned();
-        (archive.root, archive.wrapper) = (disk.data.join("archive"), disk.enter(archive.home()));
+        archive.root = disk.data.join("archive");
+        archive.wrapper = disk.enter(archive.home());
         archive.set("PATH", &std::env::var("PATH").unwrap());
         Some((archive, disk))
     }

@@ -40,7 +40,8 @@ impl Relay {
     pub(in crate::archive) async fn start(server: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (fault, hits) = (watch::Sender::new(Fault::None), watch::Sender::new(0));
+        let fault = watch::Sender::new(Fault::None);
+        let hits = watch::Sender::new(0);
         let mut listening = JoinSet::new();
         listening.spawn(listen(listener, server, fault.subscribe(), hits.clone()));
         Self { address, fault, hits, _listening: listening }
@@ -68,7 +69,8 @@ async fn listen(
     let mut connections = JoinSet::new();
     loop {
         let (client, _) = listener.accept().await.unwrap();
-        let (mut fault, hits) = (fault.clone(), hits.clone());
+        let mut fault = fault.clone();
+        let hits = hits.clone();
         connections.spawn(async move {
             let present = *fault.borrow_and_update();
             tokio::select! {
@@ -153,7 +155,8 @@ async fn demand_checksum(mut client: TcpStream, server: SocketAddr) -> io::Resul
 
 /// Reads one HTTP/1.1 request. S3 clients always state the length of a body.
 async fn read_request(client: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let (mut reader, mut head) = (BufReader::new(client), String::new());
+    let mut reader = BufReader::new(client);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if reader.read_line(&mut head).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());

@@ -9,7 +9,8 @@ use super::{Call, TokenChannel};
 use crate::support::session::Session;
 
 pub(super) async fn about_recipes(session: &mut Session, service: TokenChannel, call: Call) {
-    let (mut lock, mut election) = (LockClient::new(service.clone()), ElectionClient::new(service));
+    let mut lock = LockClient::new(service.clone());
+    let mut election = ElectionClient::new(service);
     match &call {
         Call::Lock(name, lease) => {
             keep!(session, lock.lock, call, LockRequest { name: (*name).into(), lease: *lease });

@@ -35,7 +35,8 @@ fn creation(key: &str, value: &str) -> TxnRequest {
 pub(super) async fn every_member_takes_every_request(cluster: &Cluster) {
     let mut revision = put(&cluster.members[0].client, "take/begin", "x").await;
     for (node, member) in cluster.members.iter().enumerate() {
-        let (client, key) = (&member.client, format!("take/{node}"));
+        let client = &member.client;
+        let key = format!("take/{node}");
         assert_eq!(put(client, &key, "1").await, revision + 1);
         assert_eq!(get(client, &key).await.as_deref(), Some("1"));
         let created = txn(client, creation(&format!("{key}/new"), "2")).await;
@@ -56,7 +57,8 @@ pub(super) async fn every_member_takes_every_request(cluster: &Cluster) {
 pub(super) async fn a_linearizable_read_sees_what_another_member_acknowledged(cluster: &Cluster) {
     let members = &cluster.members;
     for round in 0..ROUNDS {
-        let (writer, wanted) = (&members[round % members.len()], round.to_string());
+        let writer = &members[round % members.len()];
+        let wanted = round.to_string();
         let revision = put(&writer.client, "fresh", &wanted).await;
         for reader in members {
             let response = range(&reader.client, one("fresh")).await;

@@ -8,7 +8,8 @@ use crate::support::wait::comes_true;
 
 pub(super) async fn every_member_names_the_same_leader(cluster: &Cluster) {
     let leader = cluster.leader().await;
-    let (id, term) = (cluster.id(leader).await, cluster.term().await);
+    let id = cluster.id(leader).await;
+    let term = cluster.term().await;
     for node in 0..cluster.members.len() {
         let status = cluster.status(node).await;
         assert_eq!((status.leader, status.raft_term), (id, term));

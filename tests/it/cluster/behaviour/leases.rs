@@ -100,7 +100,8 @@ pub(super) async fn a_lease_outlives_its_leader_and_still_ends(cluster: &Cluster
     let client = &cluster.members[0].client;
     let mut watch = open(client, from("moved", 0)).await;
     let requested = Instant::now();
-    let (long, short) = (grant(client, LONG).await, grant(client, SHORT).await);
+    let long = grant(client, LONG).await;
+    let short = grant(client, SHORT).await;
     put_held(client, "moved", short).await;
     let moved = hand_over(cluster).await;
     let elected = Instant::now();

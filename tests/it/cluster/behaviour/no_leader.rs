@@ -58,7 +58,9 @@ async fn refuses(cluster: &Cluster, survivor: usize, lease: i64, strict: &mut Wa
     assert_eq!(refusal(refused), at_once);
     assert_eq!(value(&local(&client, one("silence")).await).as_deref(), Some("before"));
 
-    let (mut kv, mut reading, mut leases) = (client.kv(), client.kv(), client.lease());
+    let mut kv = client.kv();
+    let mut reading = client.kv();
+    let mut leases = client.lease();
     let mut listing = client.cluster();
     let time_to_live = LeaseTimeToLiveRequest { id: lease, keys: false };
     let (written, read, listed, left, watched) = tokio::join!(

@@ -49,7 +49,8 @@ fn check_whole(response: &WatchResponse, before: i64) -> i64 {
 
 /// Receives exactly `count` events.
 async fn events(watch: &mut WatchSession, count: usize) -> Vec<String> {
-    let (mut received, mut newest) = (Vec::new(), 0);
+    let mut received = Vec::new();
+    let mut newest = 0;
     while received.len() < count {
         let response = watch.next().await;
         assert!(!response.canceled, "{response:?}");
@@ -64,8 +65,10 @@ async fn events(watch: &mut WatchSession, count: usize) -> Vec<String> {
 async fn write_through_all(cluster: &Cluster, prefix: &str) -> Vec<String> {
     let mut expected = Vec::new();
     for (node, member) in cluster.members.iter().enumerate() {
-        let (client, key) = (&member.client, format!("{prefix}{node}"));
-        let (left, right) = (format!("{key}/l"), format!("{key}/r"));
+        let client = &member.client;
+        let key = format!("{prefix}{node}");
+        let left = format!("{key}/l");
+        let right = format!("{key}/r");
         let revision = put(client, &key, "1").await;
         let both = vec![put_op(&left, "2"), put_op(&right, "3")];
         txn(client, TxnRequest { success: both, ..TxnRequest::default() }).await;

@@ -82,7 +82,8 @@ impl Exclusion {
     pub(crate) fn start(cluster: &Cluster, round: &str, seed: u64) -> Self {
         let (stop, history) = Default::default();
         let shared = Arc::new(Shared { began: Instant::now(), stop, history });
-        let (mut clients, mut contended) = (JoinSet::new(), Vec::new());
+        let mut clients = JoinSet::new();
+        let mut contended = Vec::new();
         let mut random = Rng::with_seed(seed);
         for recipe in [Recipe::Lock, Recipe::Election] {
             let name = format!("{round}-{recipe:?}");

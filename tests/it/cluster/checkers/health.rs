@@ -56,7 +56,9 @@ pub(crate) struct Health {
 
 impl Health {
     pub(crate) fn start(cluster: &Cluster) -> Self {
-        let (began, mut probes, mut histories) = (Instant::now(), JoinSet::new(), Vec::new());
+        let began = Instant::now();
+        let mut probes = JoinSet::new();
+        let mut histories = Vec::new();
         for (number, member) in cluster.members.iter().enumerate() {
             let history = Arc::new(Mutex::new(History::default()));
             let client = cluster.another_client(number);
@@ -106,7 +108,8 @@ async fn probe(client: Client, address: String, began: Instant, history: Arc<Mut
     loop {
         let sent = began.elapsed();
         let span = move || Span { sent, received: began.elapsed() };
-        let (mut kv, writes) = (client.kv(), Arc::clone(&history));
+        let mut kv = client.kv();
+        let writes = Arc::clone(&history);
         requests.spawn(timeout(TIMEOUT, async move {
             // A learner is healthy while the cluster commits, but takes no writes itself.
             let result = kv.put(put("health", "")).await;
@@ -115,7 +118,8 @@ async fn probe(client: Client, address: String, began: Instant, history: Arc<Mut
             }
         }));
         for path in PATHS {
-            let (address, verdicts) = (address.clone(), Arc::clone(&history));
+            let address = address.clone();
+            let verdicts = Arc::clone(&history);
             requests.spawn(timeout(TIMEOUT, async move {
                 if is_good(&address, path).await.unwrap_or(false) {
                     verdicts.lock().unwrap().verdicts.push((path, span()));

@@ -111,7 +111,8 @@ impl Leases {
         let clients = stream::repeat(client.clone()).take(RENEWED - 1);
         let grants = clients.map(async |mut client| client.grant(RENEWED_TTL).await);
         renewed.extend(grants.buffer_unordered(RENEWED / 2).collect::<Vec<_>>().await);
-        let (mut renewer, mut abandoners) = (JoinSet::new(), JoinSet::new());
+        let mut renewer = JoinSet::new();
+        let mut abandoners = JoinSet::new();
         let client = client.with_timeout(STREAM_TIMEOUT);
         renewer.spawn(keep_renewing(client, renewed.clone(), Arc::clone(&shared)));
         abandoners.spawn(keep_abandoning(cluster.retrying_client(0), Arc::clone(&shared)));
@@ -202,10 +203,12 @@ async fn keep_abandoning(mut client: RetryingClient, shared: Arc<Shared>) {
 
 /// Grants a lease with a key, renews it halfway, and polls the key until it is gone or overdue.
 async fn abandon(client: &mut RetryingClient, began: Instant) -> Lapse {
-    let (renewed, request) = (began.elapsed(), LeaseGrantRequest { ttl: ABANDONED_TTL, id: 0 });
+    let renewed = began.elapsed();
+    let request = LeaseGrantRequest { ttl: ABANDONED_TTL, id: 0 };
     let grant = |client: Client| async move { client.lease().lease_grant(request).await };
     let granted = client.call(grant).await.unwrap();
-    let (id, ttl) = (granted.id, Duration::from_secs(granted.ttl.unsigned_abs()));
+    let id = granted.id;
+    let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
     let mut lapse = Lapse { ttl, renewed, is_renewal_pending: false, polls: Vec::new() };
     let key = format!("abandoned/{id:x}");
     let request = &PutRequest { lease: id, ..put(&key, "") };

@@ -43,7 +43,8 @@ async fn leader_transfer_on_stop_or_request_fails_no_write_twice() {
         for puts in &mut load {
             puts.progress(BETWEEN).await;
         }
-        let (leader, term) = (cluster.leader().await, cluster.term().await);
+        let leader = cluster.leader().await;
+        let term = cluster.term().await;
         successor(&cluster, leader, term, async || cluster.members[leader].signal("TERM")).await;
         cluster.members[leader].wait_end();
         let output = cluster.members[leader].output();
@@ -55,7 +56,8 @@ async fn leader_transfer_on_stop_or_request_fails_no_write_twice() {
         for puts in &mut load {
             puts.progress(BETWEEN).await;
         }
-        let (leader, term) = (cluster.leader().await, cluster.term().await);
+        let leader = cluster.leader().await;
+        let term = cluster.term().await;
         let wanted = cluster.follower().await;
         let target = cluster.id(wanted).await;
         let reported = async || move_leader(&cluster.members[leader].client, target).await.unwrap();

@@ -18,8 +18,8 @@ const WRITES: usize = 40;
 /// Kills a follower and deletes its data, or restores an older copy of it.
 async fn lose_data(cluster: &mut Cluster, workload: &Workload, keeps_copy: bool) -> usize {
     let victim = cluster.follower().await;
-    let (data, copy) =
-        (cluster.members[victim].data(), cluster.members[victim].home().join("copy"));
+    let data = cluster.members[victim].data();
+    let copy = cluster.members[victim].home().join("copy");
     if keeps_copy {
         cluster.kill(victim);
         assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());

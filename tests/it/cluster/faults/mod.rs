@@ -98,7 +98,8 @@ impl Trial {
         let (leader, took) = leader_soon(&self.cluster, &self.cluster.running(), name).await;
         let mut grants = 0;
         if let (Some((health, exclusion)), Some(leases)) = (checkers, &mut self.leases) {
-            let (health, leases) = (health.finish(&self.cluster), leases.verify(&self.cluster));
+            let health = health.finish(&self.cluster);
+            let leases = leases.verify(&self.cluster);
             (grants, ..) =
                 tokio::join!(exclusion.finish(), health, leases, workload.progress(AROUND));
         } else {

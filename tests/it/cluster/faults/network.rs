@@ -72,7 +72,8 @@ async fn a_leader_heard_or_hearing_only_one_way_is_replaced() {
             .await;
         trial
             .run_fault("half-deaf-follower", async |cluster, workload, _| {
-                let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+                let leader = cluster.leader().await;
+                let follower = cluster.follower().await;
                 cluster.network().cut(leader, follower);
                 workload.progress(MEANWHILE).await;
                 cluster.network().heal();
@@ -97,7 +98,8 @@ async fn serve_soon(cluster: &Cluster, members: &[usize]) {
         })
         .await;
     }
-    let (took, allowed) = (since.elapsed(), cluster.election_timeout() * WAIT);
+    let took = since.elapsed();
+    let allowed = cluster.election_timeout() * WAIT;
     assert!(took <= allowed, "clients of {members:?} waited for {took:?}");
 }
 
@@ -164,7 +166,8 @@ async fn connections_that_break_are_made_again() {
             .await;
         trial
             .run_fault("reset-leader", async |cluster, _, random| {
-                let (leader, length) = (cluster.leader().await, 300 + random.u64(..300));
+                let leader = cluster.leader().await;
+                let length = 300 + random.u64(..300);
                 cluster.network().reset(leader, Duration::from_millis(length)).await;
             })
             .await;

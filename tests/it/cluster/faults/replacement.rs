@@ -14,13 +14,15 @@ pub(super) async fn remove_and_add(
     leaving: usize,
     meanwhile: impl AsyncFnOnce(),
 ) {
-    let (through, id) = (others(cluster, leaving)[0], cluster.id(leaving).await);
+    let through = others(cluster, leaving)[0];
+    let id = cluster.id(leaving).await;
     remove_with_retries(cluster, through, id).await;
     let status = cluster.members[leaving].wait_end();
     assert_eq!(status.code(), Some(0), "{status}");
     meanwhile().await;
     std::fs::remove_dir_all(cluster.members[leaving].data()).unwrap();
-    let (client, url) = (cluster.client(through), cluster.members[leaving].peer_url());
+    let client = cluster.client(through);
+    let url = cluster.members[leaving].peer_url();
     let added = comes_true("the cluster to take a member", async || {
         accepted(add(&client, &[&url], false).await)
     })

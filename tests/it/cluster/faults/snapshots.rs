@@ -65,7 +65,8 @@ async fn a_member_that_missed_too_much_gets_a_snapshot() {
                 let away = falls_behind(cluster, workload).await;
                 cluster.restart(away).await;
                 let leader = cluster.leader().await;
-                let (id, sender) = (cluster.id(away).await, cluster.id(leader).await);
+                let id = cluster.id(away).await;
+                let sender = cluster.id(leader).await;
                 for (member, way, other) in [(away, "receive", sender), (leader, "send", id)] {
                     let counter = format!("etcd_network_snapshot_{way}_success");
                     let once = || (cluster.counted(member, &counter, other) > 0.0).then_some(());
@@ -167,7 +168,8 @@ async fn a_large_snapshot_is_streamed_in_bounded_memory() {
     });
     let peak = |member: usize| cluster.members[member].process.as_ref().unwrap().memory("VmHWM");
     // Linux reports the larger of a lazily recorded peak and the current size, so `VmHWM` can fall.
-    let (sender, receiver) = (peak(0).saturating_sub(before), peak(added.node));
+    let sender = peak(0).saturating_sub(before);
+    let receiver = peak(added.node);
     eprintln!("sender: {before} bytes and {sender} more; receiver: {receiver}");
     let state = MEGABYTES << 20;
     assert!(sender < state && receiver < state, "{sender} and {receiver} for {state}");
@@ -262,7 +264,8 @@ async fn a_member_that_is_killed_while_it_receives_a_snapshot_gets_another() {
     let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=1"];
     let plan = Plan::production().variable("STORAGE_SCALE", "256").flags(&flags);
     let mut cluster = Cluster::start(plan).await;
-    let (leader, away) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let away = cluster.follower().await;
     cluster.kill(away);
     let client = cluster.client(leader);
     let mut revision = 0;

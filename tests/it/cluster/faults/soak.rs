@@ -52,7 +52,8 @@ const WEIGHTS: [(u64, Fault); 11] = [
 /// Chooses the members that a fault hits: usually a minority, and half of the time led by the
 /// leader.
 async fn victims(cluster: &Cluster, random: &mut Rng) -> Vec<usize> {
-    let (leader, size) = (cluster.leader().await, cluster.members.len());
+    let leader = cluster.leader().await;
+    let size = cluster.members.len();
     let max = if random.chance(200) { size } else { size / 2 };
     let mut members = others(cluster, leader);
     members.sort_by_cached_key(|_| random.u64(..));
@@ -107,7 +108,8 @@ async fn play(fault: Fault, cluster: &mut Cluster, random: &mut Rng) {
             std::fs::remove_file(rules).unwrap();
         }
         Fault::MoveLeader => {
-            let (leader, target) = (cluster.leader().await, cluster.id(victims[0]).await);
+            let leader = cluster.leader().await;
+            let target = cluster.id(victims[0]).await;
             // The transfer may be refused; the checkers judge what follows either way.
             let moved = move_leader(&cluster.client(leader), target).await;
             eprintln!("the leader responds {moved:?}");
@@ -130,7 +132,8 @@ async fn play(fault: Fault, cluster: &mut Cluster, random: &mut Rng) {
 }
 
 fn disturb(fault: Fault, cluster: &Cluster, sides: (&[usize], &[usize]), random: &mut Rng) {
-    let (network, (victims, rest)) = (cluster.network(), sides);
+    let network = cluster.network();
+    let (victims, rest) = sides;
     match fault {
         Fault::Partition if rest.is_empty() => network.shape(Path { cut: true, ..Path::default() }),
         Fault::Partition => network.part(victims, rest),

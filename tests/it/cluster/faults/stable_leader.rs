@@ -80,7 +80,8 @@ async fn a_follower_cut_off_one_way_makes_no_election() {
     for (name, hears) in kinds.into_iter().cycle().take(2 * rounds()) {
         trial
             .run_fault(name, async |cluster, _, _| {
-                let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+                let leader = cluster.leader().await;
+                let follower = cluster.follower().await;
                 let (from, to) = if hears { (follower, leader) } else { (leader, follower) };
                 cluster.network().cut(from, to);
                 hold_for(AWAY).await;

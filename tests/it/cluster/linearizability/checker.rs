@@ -63,7 +63,8 @@ impl<'a> Search<'a> {
     fn succeeds(mut self) -> bool {
         let mut left = self.operations.iter().filter(|operation| operation.known()).count();
         let mut done = vec![0_u64; self.operations.len().div_ceil(64)];
-        let (mut seen, mut taken) = (HashSet::new(), Vec::new());
+        let mut seen = HashSet::new();
+        let mut taken = Vec::new();
         let mut held = None;
         let mut unseen: HashMap<Value, usize> = HashMap::new();
         for value in self.operations.iter().filter_map(Operation::saw) {
@@ -114,7 +115,8 @@ impl<'a> Search<'a> {
     /// Unlinks a call and its return from the list.
     fn take(&mut self, call: usize) {
         for position in [call, self.returns[self.moments[call].operation]] {
-            let (before, next) = (self.before[position], self.next[position]);
+            let before = self.before[position];
+            let next = self.next[position];
             self.next[before] = next;
             self.before[next] = before;
         }
@@ -123,7 +125,8 @@ impl<'a> Search<'a> {
     /// Undoes the last [`Self::take`].
     fn put_back(&mut self, call: usize) {
         for position in [self.returns[self.moments[call].operation], call] {
-            let (before, next) = (self.before[position], self.next[position]);
+            let before = self.before[position];
+            let next = self.next[position];
             self.next[before] = position;
             self.before[next] = position;
         }

@@ -59,14 +59,16 @@ type Reply = (Outcome, i64, Option<Option<Value>>);
 impl Worker {
     pub(super) async fn work(mut self, client: RetryingClient) -> History {
         let mut client = client.with_timeout(TIMEOUT);
-        let (mut history, mut newest) = (History::default(), 0);
+        let mut history = History::default();
+        let mut newest = 0;
         let mut seen = [Seen::default(); KEYS];
         while !self.shared.stopping() {
             let key = usize::try_from(self.random.u64(..KEYS as u64)).unwrap();
             let action = self.choose(seen[key]);
             client.switch_to(self.random.pick(&self.members));
             let called = self.shared.now();
-            let (worker, seen) = (&self, &mut seen[key]);
+            let worker = &self;
+            let seen = &mut seen[key];
             let call = |client| async move {
                 worker.execute(&client, key, action, seen).await.map(Response::new)
             };

@@ -79,7 +79,8 @@ impl Workload {
         let newest =
             range(&cluster.members[leader].client, one("x")).await.header.unwrap().revision;
         let members: Vec<usize> = cluster.running();
-        let (mut clients, mut watchers) = (JoinSet::new(), JoinSet::new());
+        let mut clients = JoinSet::new();
+        let mut watchers = JoinSet::new();
         let pinned = members.iter().flat_map(|node| [*node; PINNED]);
         let pinned = pinned.map(|node| vec![node]);
         let roaming = members.iter().map(|_| members.clone());
@@ -117,7 +118,8 @@ impl Workload {
         let history = within("the clients to end", self.clients.join_all()).await;
         let leader = cluster.leader().await;
         let client = &cluster.members[leader].client;
-        let (key, value) = (self.shared.last_key(), self.shared.now().to_string());
+        let key = self.shared.last_key();
+        let value = self.shared.now().to_string();
         comes_true("the last write", async || try_put(client, put(&key, &value)).await.ok()).await;
         let seen = within("the watchers to see everything", self.watchers.join_all()).await;
         let report =

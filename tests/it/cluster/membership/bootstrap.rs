@@ -22,7 +22,8 @@ fn flags(everybody: &str, state: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_initial_cluster_is_refused() {
     let mut cluster = Cluster::found(Plan::of(2));
-    let (own, other) = (cluster.entries([0]), cluster.entries([1]));
+    let own = cluster.entries([0]);
+    let other = cluster.entries([1]);
     let url = cluster.members[0].peer_url();
     refuses(
         &mut cluster,
@@ -77,7 +78,8 @@ async fn joining_needs_a_cluster_that_expects_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_has_heard_its_leader_need_not_fit_the_cluster_again() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
-    let (leader, leaving) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let leaving = cluster.follower().await;
     let added = cluster.add(leader, true).await;
     // The first record in its WAL is its vote for the leader.
     cluster.members[added.node].by = vec!["env".into(), "FAIL_POINT=wal-synced:1".into()];

@@ -20,7 +20,8 @@ fn stranger(cluster: &mut Cluster, token: &str) -> usize {
 async fn a_member_of_another_cluster_is_refused_and_causes_no_election() {
     let mut cluster = Cluster::start(Plan::of(3).steady().on_a_network()).await;
     put(&cluster.members[0].client, "ours", "1").await;
-    let (term, listed) = (cluster.term().await, cluster.list(0).await);
+    let term = cluster.term().await;
+    let listed = cluster.list(0).await;
     let stranger = stranger(&mut cluster, "another-token");
     cluster.launch(stranger);
     for (node, words) in [(0, "request cluster id mismatch"), (stranger, "cluster id mismatch")] {

@@ -69,7 +69,8 @@ async fn a_member_that_joins_late_gets_a_snapshot() {
     let added = cluster.add(leader, false).await;
     let began = Instant::now();
     cluster.restart(added.node).await;
-    let (took, new) = (began.elapsed(), added.node);
+    let took = began.elapsed();
+    let new = added.node;
     let timeout = request_timeout(&cluster);
     assert!(took < timeout, "it waited for an outcome that came inside the snapshot: {took:?}");
     comes_true("the state to be received", async || {
@@ -96,7 +97,8 @@ async fn a_member_that_joins_late_gets_a_snapshot() {
 async fn a_write_through_a_member_that_receives_a_snapshot_returns_soon() {
     let flags = ["--snapshot-count=50", "--experimental-snapshot-catchup-entries=10"];
     let cluster = Cluster::start(Plan::of(3).on_a_network().paced(100, 1_500).flags(&flags)).await;
-    let (leader, away) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let away = cluster.follower().await;
     let others: Vec<usize> = (0..3).filter(|node| *node != away).collect();
     for round in 0..3 {
         cluster.network().part(&[away], &others);
@@ -104,7 +106,8 @@ async fn a_write_through_a_member_that_receives_a_snapshot_returns_soon() {
             put(&cluster.members[leader].client, &format!("missed/{number}"), "1").await;
         }
         cluster.network().heal();
-        let (client, began) = (cluster.client(away), Instant::now());
+        let client = cluster.client(away);
+        let began = Instant::now();
         let key = format!("sent/{round}");
         let written = try_put(&client, session::put(&key, "1")).await;
         let took = began.elapsed();
@@ -123,7 +126,8 @@ async fn a_member_moves_to_another_peer_url() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let mover = cluster.follower().await;
     let through = cluster.leader().await;
-    let (id, client) = (cluster.id(mover).await, cluster.client(through));
+    let id = cluster.id(mover).await;
+    let client = cluster.client(through);
     let taken = cluster.members[through].peer_url();
     let exists = etcd_error(Code::FailedPrecondition, "Peer URLs already exists");
     assert_eq!(refusal(update(&client, id, &taken).await), exists);

@@ -101,7 +101,8 @@ async fn a_late_founder_takes_part_once_and_its_refusal_outlasts_the_others() {
 async fn a_peer_that_refuses_the_probe_holds_up_a_founding() {
     for response in ["HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n\r\n", "garbage\r\n"]
     {
-        let (mut cluster, peer) = (Cluster::found(Plan::of(1)), address::listener());
+        let mut cluster = Cluster::found(Plan::of(1));
+        let peer = address::listener();
         let other = format!("other=http://{}", peer.local_addr().unwrap());
         cluster.members[0].bootstrap =
             vec![format!("--initial-cluster={},{other}", cluster.entries([0]))];

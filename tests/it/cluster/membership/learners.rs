@@ -10,7 +10,8 @@ use crate::support::wait::comes_true;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_gets_a_vote_once_it_has_caught_up() {
     let mut cluster = Cluster::start(Plan::of(3).steady()).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let client = cluster.client(leader);
     for number in 0..200 {
         put(&client, &format!("key/{number}"), "v").await;

@@ -41,8 +41,10 @@ async fn takes_over(cluster: &mut Cluster, member: usize, old: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_data_was_deleted_exits_and_is_replaced_at_its_own_url() {
     let mut cluster = Cluster::start(Plan::production()).await;
-    let (leader, lost) = (cluster.leader().await, cluster.follower().await);
-    let (id, url) = (cluster.id(lost).await, cluster.members[lost].peer_url());
+    let leader = cluster.leader().await;
+    let lost = cluster.follower().await;
+    let id = cluster.id(lost).await;
+    let url = cluster.members[lost].peer_url();
     put(&cluster.members[leader].client, "kept", "1").await;
     let request = ReplaceRequest { id, peer_urls: vec![url.clone()] };
     let of_a_live_member = rpc(cluster.client(leader).members().replace(request)).await;
@@ -71,8 +73,10 @@ async fn a_member_whose_data_was_deleted_exits_and_is_replaced_at_its_own_url() 
 async fn a_member_put_back_from_an_older_copy_exits_and_is_replaced_with_its_first_flags() {
     // Only the leader that received the acknowledgements detects the loss, so avoid elections.
     let mut cluster = Cluster::start(Plan::production().paced(100, 3_000)).await;
-    let (leader, lost) = (cluster.leader().await, cluster.follower().await);
-    let (id, data) = (cluster.id(lost).await, cluster.members[lost].data());
+    let leader = cluster.leader().await;
+    let lost = cluster.follower().await;
+    let id = cluster.id(lost).await;
+    let data = cluster.members[lost].data();
     let copy = data.with_extension("copy");
     cluster.stop(lost);
     assert!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status().unwrap().success());

@@ -17,7 +17,8 @@ fn recorded(cluster: &Cluster, member: usize) -> Value {
 async fn a_sole_member_keeps_its_store_under_another_name_and_never_begins_empty() {
     let mut cluster = Cluster::start(Plan::of(1).flags(&[MEMBER_FILE])).await;
     put(&cluster.client(0), "k", "1").await;
-    let (data, home) = (cluster.members[0].data(), cluster.members[0].home().to_owned());
+    let data = cluster.members[0].data();
+    let home = cluster.members[0].home().to_owned();
     cluster.stop(0);
     for _ in 0..2 {
         cluster.launch_with(0, &["--name=renamed", "--data-dir="]);

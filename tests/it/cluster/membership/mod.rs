@@ -83,7 +83,8 @@ pub(super) async fn remove_with_retries(cluster: &Cluster, through: usize, id: u
 /// Waits until the members have been connected long enough for membership changes. It probes by
 /// adding a duplicate peer URL, which is always refused and so changes nothing.
 async fn wait_until_stable(cluster: &Cluster, through: usize) {
-    let (client, taken) = (cluster.client(through), cluster.members[through].peer_url());
+    let client = cluster.client(through);
+    let taken = cluster.members[through].peer_url();
     comes_true("the cluster to be quiet long enough", async || {
         let refused = refusal(add(&client, &[&taken], true).await);
         (refused.1 == "etcdserver: Peer URLs already exists").then_some(())

@@ -15,8 +15,10 @@ async fn a_cluster_that_has_just_met_is_not_changed() {
     cluster.launch(0);
     cluster.restart(1).await;
     cluster.wait_ready(0).await;
-    let (leader, other) = (cluster.leader().await, cluster.follower().await);
-    let (client, id) = (cluster.client(leader), cluster.id(other).await);
+    let leader = cluster.leader().await;
+    let other = cluster.follower().await;
+    let client = cluster.client(leader);
+    let id = cluster.id(other).await;
     // The last member comes after the election, which could use up the time in which it is new.
     cluster.restart(2).await;
     let unhealthy = etcd_error(Code::Unavailable, "unhealthy cluster");
@@ -36,8 +38,10 @@ async fn no_change_right_after_a_death_costs_the_quorum() {
         wait_until_stable(&cluster, leader).await;
         let dead = if round % 2 == 0 { cluster.follower().await } else { leader };
         let left: Vec<usize> = (0..3).filter(|node| *node != dead).collect();
-        let (through, other) = (left[round / 2], left[1 - round / 2]);
-        let (client, alive) = (cluster.client(through), cluster.id(other).await);
+        let through = left[round / 2];
+        let other = left[1 - round / 2];
+        let client = cluster.client(through);
+        let alive = cluster.id(other).await;
         cluster.kill(dead);
         assert_eq!(refusal(remove(&client, alive).await), unhealthy, "round {round}");
         assert_eq!(refusal(add(&client, &[FREE], false).await), unhealthy, "round {round}");
@@ -51,11 +55,13 @@ async fn no_change_right_after_a_death_costs_the_quorum() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_is_added_to_five_of_which_one_has_just_died() {
     let mut cluster = Cluster::start(Plan::of(5)).await;
-    let (leader, dead) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let dead = cluster.follower().await;
     wait_until_stable(&cluster, leader).await;
     cluster.kill(dead);
     let new = cluster.prepare();
-    let (client, url) = (cluster.client(leader), cluster.members[new].peer_url());
+    let client = cluster.client(leader);
+    let url = cluster.members[new].peer_url();
     // Retry: four connected members satisfied the wait above, and the fifth may have connected
     // later.
     let added = comes_true("the addition", async || add(&client, &[&url], false).await.ok()).await;

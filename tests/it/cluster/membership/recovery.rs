@@ -9,8 +9,8 @@ async fn force_new_cluster_keeps_ids_and_data() {
     let client = cluster.client(0);
     put(&client, "kept", "1").await;
     let before = cluster.same_everywhere().await;
-    let (id, cluster_id) =
-        (cluster.id(0).await, cluster.status(0).await.header.unwrap().cluster_id);
+    let id = cluster.id(0).await;
+    let cluster_id = cluster.status(0).await.header.unwrap().cluster_id;
     // Stop gracefully, so that the commit index is stored: the Go etcd drops the entries after it.
     [1, 2, 0].into_iter().for_each(|node| cluster.stop(node));
 

@@ -79,8 +79,10 @@ async fn members_are_added_one_after_the_other_is_there() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_a_member_away_nobody_is_added_and_only_that_one_may_go() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
-    let (leader, away) = (cluster.leader().await, cluster.follower().await);
-    let (id, kept) = (cluster.id(away).await, cluster.id(3 - leader - away).await);
+    let leader = cluster.leader().await;
+    let away = cluster.follower().await;
+    let id = cluster.id(away).await;
+    let kept = cluster.id(3 - leader - away).await;
     let client = cluster.client(leader);
     // Add and remove a learner, which waits until all members have been connected for long enough.
     let fourth = cluster.add(leader, true).await;
@@ -108,7 +110,8 @@ async fn without_the_strict_check_what_is_possible_is_done() {
     let mut cluster = Cluster::start(Plan::of(4).flags(&["--strict-reconfig-check=false"])).await;
     let away = cluster.follower().await;
     let leader = cluster.leader().await;
-    let (local, remote) = (cluster.id(leader).await, cluster.id(away).await);
+    let local = cluster.id(leader).await;
+    let remote = cluster.id(away).await;
     cluster.kill(away);
     let connected =
         format!(r#"etcd_network_active_peers{{Local="{local:x}",Remote="{remote:x}"}}"#);
@@ -117,7 +120,8 @@ async fn without_the_strict_check_what_is_possible_is_done() {
     })
     .await;
     let new = cluster.prepare();
-    let (client, url) = (cluster.client(leader), cluster.members[new].peer_url());
+    let client = cluster.client(leader);
+    let url = cluster.members[new].peer_url();
     let added = add(&client, &[&url], false).await.unwrap();
     assert_eq!(added.members.len(), 5);
     cluster.joins(new, &added.members);

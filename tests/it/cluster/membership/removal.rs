@@ -23,15 +23,18 @@ pub(super) fn exits_cleanly(cluster: &mut Cluster, node: usize) {
 pub(super) fn hands_over_first(cluster: &Cluster, node: usize) {
     let output = cluster.members[node].output();
     let line = |text: &str| output.iter().position(|line| line.contains(text));
-    let (handed, removed) = (line("leadership transfer finished"), line(REMOVED));
+    let handed = line("leadership transfer finished");
+    let removed = line(REMOVED);
     assert!(handed.is_some() && handed < removed, "{}", output.join("\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_follower_ends_by_itself_and_comes_back_only_as_somebody_new() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
-    let (leader, leaving) = (cluster.leader().await, cluster.follower().await);
-    let (client, id) = (cluster.client(leader), cluster.id(leaving).await);
+    let leader = cluster.leader().await;
+    let leaving = cluster.follower().await;
+    let client = cluster.client(leader);
+    let id = cluster.id(leaving).await;
     put(&client, "before", "1").await;
     let left = remove_with_retries(&cluster, leader, id).await;
     assert!(left.len() == 2 && left.iter().all(|entry| entry.id != id), "{left:?}");
@@ -65,7 +68,8 @@ async fn a_removed_follower_ends_by_itself_and_comes_back_only_as_somebody_new()
 async fn a_removed_leader_ends_by_itself_and_another_one_leads() {
     let mut cluster = Cluster::start(Plan::of(3).steady()).await;
     let leaving = cluster.leader().await;
-    let (through, id) = (cluster.follower().await, cluster.id(leaving).await);
+    let through = cluster.follower().await;
+    let id = cluster.id(leaving).await;
     put(&cluster.members[leaving].client, "before", "1").await;
     let left = remove_with_retries(&cluster, through, id).await;
     assert_eq!(left.len(), 2, "{left:?}");
@@ -90,7 +94,8 @@ async fn a_removed_leader_ends_by_itself_and_another_one_leads() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_removed_while_down_exits_when_it_restarts() {
     let mut cluster = Cluster::start(Plan::of(3).steady()).await;
-    let (leader, leaving) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let leaving = cluster.follower().await;
     let id = cluster.id(leaving).await;
     cluster.kill(leaving);
     remove_with_retries(&cluster, leader, id).await;

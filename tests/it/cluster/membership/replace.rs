@@ -52,7 +52,8 @@ async fn done(cluster: &Cluster, through: usize, replacement: &Replacement) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_member_is_replaced_once_the_new_one_has_caught_up() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
-    let (leader, dead) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let dead = cluster.follower().await;
     let third = (0..3).find(|node| ![leader, dead].contains(node)).unwrap();
     let old = cluster.id(dead).await;
     for number in 0..200 {
@@ -90,7 +91,8 @@ async fn a_dead_member_is_replaced_once_the_new_one_has_caught_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_is_replaced_and_another_one_leads() {
     let mut cluster = Cluster::start(Plan::of(3).steady().with_mutual_tls()).await;
-    let (leader, through) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let through = cluster.follower().await;
     put(&cluster.members[leader].client, "before", "1").await;
     let old = cluster.id(leader).await;
     let replacement = begin(&mut cluster, through, old).await;
@@ -122,7 +124,8 @@ async fn the_only_member_is_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replacement_outlives_the_leader_that_began_it() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
-    let (leader, leaving) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let leaving = cluster.follower().await;
     let old = cluster.id(leaving).await;
     let replacement = begin(&mut cluster, leader, old).await;
     cluster.kill(leader);
@@ -146,9 +149,12 @@ async fn a_leader_is_replaced_right_after_its_death() {
         comes_true("leadership to move", moved).await;
         wait_until_stable(&cluster, member).await;
     }
-    let (leader, through) = (cluster.leader().await, cluster.follower().await);
-    let (old, node) = (cluster.id(leader).await, cluster.prepare());
-    let (client, url) = (cluster.client(through), cluster.members[node].peer_url());
+    let leader = cluster.leader().await;
+    let through = cluster.follower().await;
+    let old = cluster.id(leader).await;
+    let node = cluster.prepare();
+    let client = cluster.client(through);
+    let url = cluster.members[node].peer_url();
     cluster.kill(leader);
     let added = replace(&client, old, &url).await.unwrap();
     cluster.joins(node, &added.members);
@@ -169,7 +175,8 @@ async fn a_leader_that_dies_between_the_two_configurations_leaves_the_rest_to_th
     for node in 0..3 {
         cluster.wait_ready(node).await;
     }
-    let (leader, leaving) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let leaving = cluster.follower().await;
     let old = cluster.id(leaving).await;
     let replacement = begin(&mut cluster, leader, old).await;
     cluster.restart(replacement.node).await;
@@ -187,9 +194,11 @@ async fn a_leader_that_dies_between_the_two_configurations_leaves_the_rest_to_th
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replacements_that_make_no_sense_are_refused() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let client = cluster.client(leader);
-    let (id, leaders) = (cluster.id(follower).await, cluster.members[leader].peer_url());
+    let id = cluster.id(follower).await;
+    let leaders = cluster.members[leader].peer_url();
     let free = "http://127.0.0.1:1";
     let unknown = etcd_error(Code::NotFound, "member not found");
     assert_eq!(refusal(replace(&client, 1, free).await), unknown);

@@ -212,7 +212,8 @@ fn wait_for_keys(server: &Server, prefix: &str, count: usize) {
 /// before it watches its predecessor, etcd's `etcdctl` may leave its key behind.
 fn enqueue(program: &Kind, server: &Server, text: &str, prefix: &str) -> Process {
     let watches = || server.metric("grpc_server_started_total{grpc_method=\"Watch\"");
-    let (keys_before, watches_before) = (keys(server, prefix).len(), watches());
+    let keys_before = keys(server, prefix).len();
+    let watches_before = watches();
     let process = start(program, server, text);
     wait_for_keys(server, prefix, keys_before + 1);
     if *program != Kind::Ours {
@@ -352,7 +353,8 @@ fn lease_and_lock_bugs_of_etcd_are_fixed() {
         let id = granted(&run(program, &server, &[], &line("lease grant 600"))).unwrap();
         run_owned(program, &server, &format!("lease revoke {id} -w protobuf"))
     };
-    let (theirs, ours) = (revoked(&real), revoked(&Kind::Ours));
+    let theirs = revoked(&real);
+    let ours = revoked(&Kind::Ours);
     assert!(
         theirs.contains("Some(4)\nError: marshal unsupported"),
         "fixed in etcd meanwhile? {theirs}"
@@ -369,7 +371,8 @@ fn lease_and_lock_bugs_of_etcd_are_fixed() {
     // In etcd, a command under two nested locks gets the outer lock's variables.
     let nested = |program: &Kind| {
         let path = program.program("etcdctl");
-        let (path, address) = (path.display(), server.address());
+        let path = path.display();
+        let address = server.address();
         let inner = format!("{path} --endpoints={address} lock in /usr/bin/env");
         run_owned(program, &server, &format!("lock out -- {inner}"))
     };

@@ -23,7 +23,8 @@ fn make_mirror_matches_etcd() {
             ("--prefix=a/ --dest-prefix=z/", "z/3\nthree"),
             ("--prefix=a/ --no-dest-prefix", "3\nthree"),
         ] {
-            let (source, copy) = (Server::start(server), Server::start(server));
+            let source = Server::start(server);
+            let copy = Server::start(server);
             run_all(&source, &["put a/1 one", "put a/a/2 two", "put b elsewhere"]);
             let text = format!("make-mirror {flags} {}", copy.address());
             let mut mirror = start(program, &source, &text);

@@ -107,16 +107,19 @@ fn assert_alike(mismatches: &[String]) {
 #[ignore = "needs real etcd"]
 fn etcdctl_output_matches_etcd_for_every_program_and_server() {
     let dir = reference::folder();
-    let (real, ours) = (Kind::Reference(dir), Kind::Ours);
+    let real = Kind::Reference(dir);
+    let ours = Kind::Ours;
     let pairs = [(&real, &real), (&ours, &real), (&real, &ours), (&ours, &ours)];
-    let (mut parts, mut met) = (Vec::new(), Vec::new());
+    let mut parts = Vec::new();
+    let mut met = Vec::new();
     let newer = if reference::level() == Level::V3_7 { tables::GROUPS_3_7 } else { &[] };
     for group in tables::GROUPS.iter().chain(newer) {
         let start =
             |kind: &Kind| Server::start_with(kind, "http", &["--bcrypt-cost=4"]).with_versions();
         let plays = play_all(&pairs, group, start, &[]);
         let mut compare = |index: usize, original: usize, got: usize| {
-            let (original, got) = (&plays[original].1[index], &plays[got].1[index]);
+            let original = &plays[original].1[index];
+            let got = &plays[got].1[index];
             parts.extend(mismatches(&group[index], original, got, &mut met));
         };
         for (index, table) in group.iter().enumerate() {
@@ -136,7 +139,8 @@ fn etcdctl_output_matches_etcd_for_every_program_and_server() {
     }
     assert_alike(&parts);
     for one in differences::intended() {
-        let (arguments, reason) = (one.arguments, one.reason);
+        let arguments = one.arguments;
+        let reason = one.reason;
         assert!(met.contains(&arguments), "no difference any more: {arguments} ({reason})");
     }
 }
@@ -145,7 +149,8 @@ fn etcdctl_output_matches_etcd_for_every_program_and_server() {
 #[ignore = "needs real etcd"]
 fn nospace_alarms_print_as_in_etcd() {
     let dir = reference::folder();
-    let (real, ours) = (Kind::Reference(dir), Kind::Ours);
+    let real = Kind::Reference(dir);
+    let ours = Kind::Ours;
     let pairs = [(&real, &real), (&ours, &real), (&real, &ours), (&ours, &ours)];
     let start = |kind: &Kind| {
         Server::start_with(kind, "http", &["--quota-backend-bytes=1"]).with_versions()
@@ -198,7 +203,8 @@ fn etcdctl_output_matches_etcd_over_mutual_tls() {
     });
     for other in 1..pairs.len() {
         for (index, table) in tables::ENCRYPTED.iter().enumerate() {
-            let (expected, got) = (&plays[0].1[index], &plays[other].1[index]);
+            let expected = &plays[0].1[index];
+            let got = &plays[other].1[index];
             parts.extend(mismatches(table, expected, got, &mut Vec::new()));
         }
         let table = Table { name: "strangers", ..Table::SCRIPT };

@@ -109,7 +109,8 @@ fn alike(expected: &Record, got: &Record) -> bool {
         parts.sort_unstable();
         parts
     };
-    let (expected, got) = (&expected.0, &got.0);
+    let expected = &expected.0;
+    let got = &got.0;
     expected.code == got.code
         && parts(&expected.out) == parts(&got.out)
         && parts(&expected.err) == parts(&got.err)
@@ -121,8 +122,8 @@ pub(super) fn query_both(
     server: &Server,
     real: &Kind,
 ) -> (Vec<Record>, Vec<Record>) {
-    let (mut original, mut ours) =
-        (Runner::new(real, server, &[]), Runner::new(&Kind::Ours, server, &[]));
+    let mut original = Runner::new(real, server, &[]);
+    let mut ours = Runner::new(&Kind::Ours, server, &[]);
     let put = |line: &Line| {
         let mut pair = (original.line(line, None), ours.line(line, None));
         for _ in 1..ATTEMPTS {

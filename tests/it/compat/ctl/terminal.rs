@@ -6,7 +6,8 @@ use crate::support::server::{Kind, Server};
 use crate::support::terminal::Terminal;
 
 fn start(program: &Kind, server: &Server, words: &str) -> Terminal {
-    let (path, address) = (program.program("etcdctl"), server.address());
+    let path = program.program("etcdctl");
+    let address = server.address();
     let level = level_flag(program).unwrap_or_default();
     Terminal::start(
         &format!("{} {level} --endpoints={address} {words}", path.display()),

@@ -24,7 +24,8 @@ fn split_fixed(printed: &str) -> (Vec<&str>, Vec<&str>) {
 #[ignore = "needs real etcd"]
 fn etcdctl_output_matches_etcd_on_three_members() {
     let dir = reference::folder();
-    let (real, ours) = (Kind::Reference(dir), Kind::Ours);
+    let real = Kind::Reference(dir);
+    let ours = Kind::Ours;
     let Some(expected) = play(&real, &real) else { return };
     for part in ["Leadership transferred from LEADER to FOLLOWER\n", "\nmoved\n"] {
         assert!(expected.contains(part), "{part}: {expected}");

@@ -69,7 +69,8 @@ fn is_beside_code(name: &str) -> bool {
 
 #[test]
 fn every_quirk_has_a_reason_and_evidence() {
-    let (played, tests) = (played(), tests());
+    let played = played();
+    let tests = tests();
     for trap in ALL.iter().copied().flatten() {
         let Trap { what, reason, evidence, .. } = trap;
         assert!(!reason.is_empty(), "{what}");
@@ -98,7 +99,8 @@ fn fixed_quirks_are_still_present_in_etcd() {
     for trap in ALL.iter().copied().flatten() {
         let Both(line, theirs, ours) = trap.evidence else { continue };
         let outcome = |program: &Kind| run(program, &server, &[], &line);
-        let (original, mended) = (outcome(&real), outcome(&Kind::Ours));
+        let original = outcome(&real);
+        let mended = outcome(&Kind::Ours);
         if reference::level() == Level::V3_7 && trap.what.ends_with("(3.5)") {
             // etcd 3.7 has fixed it too, so the two must agree.
             assert_eq!(original, mended, "{}", trap.what);

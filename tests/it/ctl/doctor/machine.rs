@@ -67,7 +67,8 @@ impl Machine {
 #[test]
 fn a_default_installation_a_stopped_issuer_and_a_stale_snapshot() {
     let machine = Machine::install();
-    let (operator, mut issuer) = (&machine.operator, machine.start(&machine.issuer));
+    let operator = &machine.operator;
+    let mut issuer = machine.start(&machine.issuer);
     let _server = machine.start(&machine.server);
     let report = operator.until("a healthy member with an issuer", |report| {
         report["status"] == "ok" && report["checked"].to_string().contains("issuers")
@@ -156,8 +157,11 @@ fn a_service_that_does_not_start_is_explained_from_its_files() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_machine_of_a_dead_member_shows_the_cluster_and_its_lost_data() {
     let mut cluster = Cluster::start(Plan::of(3).steady()).await;
-    let (operator, member) = (Operator::of(&cluster, 2), &cluster.members[2]);
-    let (client, peer, data) = (member.client_url(), member.peer_url(), member.data());
+    let operator = Operator::of(&cluster, 2);
+    let member = &cluster.members[2];
+    let client = member.client_url();
+    let peer = member.peer_url();
+    let data = member.data();
     // As on the first machine of a packaged cluster, only the member file knows the others.
     let list = eventually("the member list", || {
         serde_json::from_str::<Value>(&operator.run("etcdctl member list -w json").out).ok()
@@ -190,7 +194,8 @@ async fn the_machine_of_a_dead_member_shows_the_cluster_and_its_lost_data() {
 
 #[test]
 fn an_archive_whose_agent_has_stopped() {
-    let (server, clock) = (Server::start(&Kind::Ours), ClockOffset::new());
+    let server = Server::start(&Kind::Ours);
+    let clock = ClockOffset::new();
     let mut operator = Operator::new(&server.url(), &[]);
     operator.healthy();
     for (name, value) in clock.environment() {

@@ -11,7 +11,8 @@ use crate::support::wait::{LIMIT, comes_true, eventually};
 async fn dead_members_broken_links_and_a_lost_quorum_in_production() {
     let mut cluster = Cluster::start(Plan::production()).await;
     let leader = cluster.leader().await;
-    let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let one = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let operator = Operator::of(&cluster, leader);
     let report = comes_true("a healthy report without an election", async || {
         let before = (cluster.term().await, cluster.log_index(leader).await);
@@ -142,7 +143,8 @@ async fn a_member_that_cannot_be_checked_and_one_that_is_corrupt() {
 #[test]
 fn a_pod_that_does_not_serve_finds_the_others_by_their_names() {
     let mut operator = Operator::new("unix://etcd-0:2379", &[]);
-    let (client, peer) = ("unix://etcd-1:2379", format!("http://{}", address::reserve()));
+    let client = "unix://etcd-1:2379";
+    let peer = format!("http://{}", address::reserve());
     let _other = Process::start(&mut operator.shell(&format!(
         "exec etcd --name=etcd-1 --listen-client-urls={client} --advertise-client-urls={client} \
          --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} --initial-cluster=etcd-1={peer}"

@@ -45,8 +45,8 @@ impl Operator {
         for name in ["systemctl", "journalctl"] {
             install(&script, &operator.path(name));
         }
-        let (home, etcdctl) =
-            (operator.path("").display().to_string(), Kind::Ours.program("etcdctl"));
+        let home = operator.path("").display().to_string();
+        let etcdctl = Kind::Ours.program("etcdctl");
         operator
             .set("PATH", &format!("{home}:{}:/usr/bin:/bin", etcdctl.parent().unwrap().display()));
         operator.set("HOME", &home);

@@ -86,7 +86,8 @@ impl Host {
 #[test]
 fn broken_settings_a_lost_disk_and_a_lost_machine() {
     let [first, second, third, spare] = [(); 4].map(|()| Host::new());
-    let (_first, _issuer) = (first.found(""), first.start_issuer());
+    let _first = first.found("");
+    let _issuer = first.start_issuer();
     let at_issuer = format!("--issuer={}", first.issuer);
     let [_second, mut member] = [(&second, "m2"), (&third, "m3")].map(|(host, name)| {
         let create = format!("etcd cert token create --role=member --name={name} {at_issuer}");
@@ -115,12 +116,14 @@ fn broken_settings_a_lost_disk_and_a_lost_machine() {
 
 #[test]
 fn a_certificate_is_renewed_and_a_ca_replaced() {
-    let (mut host, clock) = (Host::new(), ClockOffset::new());
+    let mut host = Host::new();
+    let clock = ClockOffset::new();
     for (name, value) in clock.environment() {
         host.operator.set(&name, &value);
     }
     // The issuer does not run yet, so the member cannot renew its certificates.
-    let (_member, operator) = (host.found("--ca-ttl=100d"), &host.operator);
+    let _member = host.found("--ca-ttl=100d");
+    let operator = &host.operator;
     clock.set(65 * DAY);
     let overdue = operator.finds("certificate", "server.crt expires in");
     assert_eq!(overdue["severity"], "warning");
@@ -140,7 +143,8 @@ fn a_certificate_is_renewed_and_a_ca_replaced() {
 fn a_plaintext_port_gets_certificates() {
     let mut host = Host::new();
     fs::remove_file(host.operator.path("etcd.service")).unwrap();
-    let (client, peer) = (host.client.clone(), host.peer.replace("https", "http"));
+    let client = host.client.clone();
+    let peer = host.peer.replace("https", "http");
     // This name resolves nowhere, and nothing dials it: the member is found at its endpoint.
     let server = format!(
         "exec etcd --listen-client-urls={client} --advertise-client-urls=https://member.invalid:2379 \

@@ -85,7 +85,8 @@ async fn open_ports_and_refused_clients() {
 async fn a_bundle_holds_no_key_value_password_or_token() {
     let flags = ["--bcrypt-cost=4", "--warning-apply-duration=1ns", "--log-level=debug"];
     let cluster = Cluster::start(Plan::of(1).with_mutual_tls().flags(&flags).token("SECRET")).await;
-    let (mut operator, url) = (Operator::of(&cluster, 0), cluster.members[0].client_url());
+    let mut operator = Operator::of(&cluster, 0);
+    let url = cluster.members[0].client_url();
     operator.succeed("etcdctl limit set prefix SECRET/ --quota=1000");
     operator.succeed("etcdctl put SECRET/key SECRET");
     operator.run("etcdctl put SECRET/large $(printf %02000d 0)");

@@ -60,7 +60,8 @@ fn real_etcd_is_checked_as_far_as_it_shows_and_commits_nothing() {
     let operator = Operator::new(&server.url(), &[]);
     let committed = || server.metric("etcd_server_proposals_committed_total");
     let report = eventually("a report that commits nothing", || {
-        let (before, report) = (committed(), operator.healthy());
+        let before = committed();
+        let report = operator.healthy();
         (committed() == before).then_some(report)
     });
     assert_has(&report["checked"], "quota");
@@ -73,7 +74,8 @@ fn real_etcd_is_checked_as_far_as_it_shows_and_commits_nothing() {
 async fn a_full_and_a_slow_disk() {
     let plan = Plan::production().members(1).variable("STORAGE_SCALE", "256");
     let mut cluster = Cluster::start(plan.variable("ETCD_HARDEN_PROCESS", "false")).await;
-    let (operator, rules) = (Operator::of(&cluster, 0), cluster.members[0].home().join("rules"));
+    let operator = Operator::of(&cluster, 0);
+    let rules = cluster.members[0].home().join("rules");
     fs::write(&rules, "write spare.tmp 28").unwrap();
     eventually("a full disk", || {
         operator.run("head -c 10000 /dev/urandom | etcdctl put key");

@@ -19,8 +19,10 @@ impl Relay {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).enable_all().build().unwrap();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-        let (address, server) = (listener.local_addr().unwrap().to_string(), server.to_owned());
-        let (count, handle) = (Arc::new(watch::channel(0).0), runtime.handle().clone());
+        let address = listener.local_addr().unwrap().to_string();
+        let server = server.to_owned();
+        let count = Arc::new(watch::channel(0).0);
+        let handle = runtime.handle().clone();
         runtime.spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let server = TcpStream::connect(&server).await.unwrap();
@@ -37,10 +39,12 @@ async fn relay(
     marker: &str,
     count: Arc<watch::Sender<usize>>,
 ) -> std::io::Result<()> {
-    let ((mut requests, mut to_client), (mut responses, mut to_server)) =
-        (client.split(), server.split());
+    let (mut requests, mut to_client) = client.split();
+    let (mut responses, mut to_server) = server.split();
     let upstream = async {
-        let (mut chunk, mut sent, mut known) = ([0; 4096], Vec::new(), 0);
+        let mut chunk = [0; 4096];
+        let mut sent = Vec::new();
+        let mut known = 0;
         while let length @ 1.. = requests.read(&mut chunk).await? {
             sent.extend_from_slice(&chunk[..length]);
             let found =
@@ -51,7 +55,8 @@ async fn relay(
         Ok(())
     };
     let downstream = async {
-        let (mut chunk, mut count) = ([0; 4096], count.subscribe());
+        let mut chunk = [0; 4096];
+        let mut count = count.subscribe();
         while let length @ 1.. = responses.read(&mut chunk).await? {
             count.wait_for(|count| *count != 1).await.unwrap();
             to_client.write_all(&chunk[..length]).await?;

@@ -7,7 +7,8 @@ use crate::support::server::{Kind, Server};
 fn twice(tool: &Tool, flags: &str, code: i32) -> String {
     let line = format!("undo /p/ --yes {flags}");
     let first = tool.run(line.trim());
-    let (revision, second) = (tool.revision(), tool.run(line.trim()));
+    let revision = tool.revision();
+    let second = tool.run(line.trim());
     assert_eq!([first.code, second.code], [Some(code); 2], "{first:?} {second:?}");
     assert!(second.out.ends_with(" to change.\n"), "{second:?}");
     assert_eq!(tool.revision(), revision, "{second:?}");
@@ -107,7 +108,8 @@ fn an_undo_succeeds_under_quotas_that_its_result_fits() {
     for (name, bytes) in [("a/1", 100), ("a/2", 100), ("z/1", 1)] {
         tool.txn(&puts(name, 100, bytes));
     }
-    let (target, before) = (tool.revision(), tool.state());
+    let target = tool.revision();
+    let before = tool.state();
     tool.ok("del /p/a/ --prefix");
     tool.txn(&puts("z/1", 100, 100));
     tool.txn(&puts("z/2", 100, 90));

@@ -69,7 +69,8 @@ fn start_load(cluster: &Cluster) -> JoinSet<()> {
         ["/registry/pods/", "/registry/leases/", "/registry/events/"].into_iter().enumerate()
     {
         let mut watch = WatchSession::over(&client(cluster, "kube-apiserver", member));
-        let (key, range_end) = (prefix.into(), requests::end(prefix));
+        let key = prefix.into();
+        let range_end = requests::end(prefix);
         tasks.spawn(async move {
             watch.send(opening(WatchCreateRequest { key, range_end, ..Default::default() })).await;
             while watch.receive().await.is_ok() {}
@@ -103,7 +104,8 @@ async fn the_load_of_kubernetes_is_shown_by_resource_type_and_certificate() {
 }
 
 fn svg(screen: &Screen) -> String {
-    let (width, height) = (SIZE.0 * CELL.0 + 2 * MARGIN, SIZE.1 * CELL.1 + 2 * MARGIN);
+    let width = SIZE.0 * CELL.0 + 2 * MARGIN;
+    let height = SIZE.1 * CELL.1 + 2 * MARGIN;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-size=\"15\" \
          font-family=\"DejaVu Sans Mono, Menlo, Consolas, monospace\">\n\
@@ -112,11 +114,13 @@ fn svg(screen: &Screen) -> String {
     for row in 0..SIZE.1 {
         let cells: Vec<&Cell> =
             (0..SIZE.0).map(|column| screen.cell(row, column).unwrap()).collect();
-        let (mut x, y) = (usize::from(MARGIN), MARGIN + row * CELL.1);
+        let mut x = usize::from(MARGIN);
+        let y = MARGIN + row * CELL.1;
         for run in cells.chunk_by(|a, b| a.inverse() == b.inverse()) {
             let width = run.len() * usize::from(CELL.0);
             if run[0].inverse() {
-                let (height, fill) = (CELL.1, color(run[0]));
+                let height = CELL.1;
+                let fill = color(run[0]);
                 let _ = writeln!(
                     svg,
                     r#"<rect x="{x}" y="{y}" width="{width}" height="{height}" fill="{fill}"/>"#
@@ -133,7 +137,9 @@ fn svg(screen: &Screen) -> String {
 fn draw_words(svg: &mut String, cells: &[&Cell], mut x: usize, top: u16) {
     let is_blank = |cell: &Cell| cell.contents().trim().is_empty();
     for word in cells.chunk_by(|a, b| is_blank(a) == is_blank(b)) {
-        let (first, width, y) = (word[0], word.len() * usize::from(CELL.0), top + 14);
+        let first = word[0];
+        let width = word.len() * usize::from(CELL.0);
+        let y = top + 14;
         if !is_blank(first) {
             let text: String = word.iter().map(|cell| cell.contents()).collect();
             let text = text.replace('&', "&amp;").replace('<', "&lt;");

@@ -91,7 +91,8 @@ fn without_nulls(fields: &[u8]) -> Vec<u8> {
 fn sign_again(home: &Path, ca: &str, name: &str, options: &str, encode: fn(&[u8]) -> Vec<u8>) {
     let certificate = read(&home.join(format!("good/{ca}-{name}.crt")));
     let parts: Vec<_> = der::each(der::read(&certificate).unwrap().1).collect();
-    let (usual, other) = (parts[1].1, encode(parts[1].1));
+    let usual = parts[1].1;
+    let other = encode(parts[1].1);
     let fields = der::each(parts[0].1)
         .flat_map(|(tag, content)| field(tag, if content == usual { &other } else { content }));
     let signed = field(der::SEQUENCE, &fields.collect::<Vec<_>>());

@@ -43,7 +43,8 @@ done
 fn play(kind: &Kind, more: &str) -> Option<String> {
     let validity = Validity::starting(unix_time(), Duration::from_secs(86_400));
     let ca = Ca::root("ca", validity, Key::generate().unwrap()).unwrap();
-    let (common_name, hosts) = ("peer".to_owned(), vec!["*.peers.test".to_owned()]);
+    let common_name = "peer".to_owned();
+    let hosts = vec!["*.peers.test".to_owned()];
     let peer = ca.issue(&Leaf { common_name, hosts, purpose: Purpose::Peer, validity }).unwrap();
     let files = [
         ("ca.crt", ca.certificate()),

@@ -31,7 +31,8 @@ fn chunk(watch: &mut KeepAlive) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_watch_message_is_one_chunk_also_through_the_proxy() {
     let cluster = Cluster::start(Plan::of(1)).await;
-    let (home, proxied) = (tempfile::tempdir().unwrap(), address::reserve().to_string());
+    let home = tempfile::tempdir().unwrap();
+    let proxied = address::reserve().to_string();
     let mut command = Command::new(Kind::Ours.program("etcd"));
     command.env_clear().current_dir(home.path()).args([
         "--proxy=on".to_owned(),

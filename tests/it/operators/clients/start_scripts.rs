@@ -23,8 +23,10 @@ fn verdict(cluster: &Cluster, member: usize) -> &'static str {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_member_logs_whether_it_was_removed_meanwhile() {
     let mut cluster = Cluster::start(Plan::production()).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (client, id) = (cluster.client(leader), cluster.id(follower).await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let client = cluster.client(leader);
+    let id = cluster.id(follower).await;
     cluster.kill(follower);
     cluster.launch(follower);
     assert_eq!(verdict(&cluster, follower), ACCEPTED);

@@ -30,7 +30,8 @@ fn version(address: &str) -> [String; 3] {
 
 /// Checks every report of member 0: its release, cluster version and storage version.
 async fn assert_reports(cluster: &Cluster, expected: [&str; 3], on_peer_port: &str) {
-    let ([release, current, storage], member) = (expected, &cluster.members[0]);
+    let [release, current, storage] = expected;
+    let member = &cluster.members[0];
     assert_eq!(version(&member.client_address()), expected);
     let peer = member.peer_url().replace("http://", "");
     assert_eq!(version(&peer), ["3.5.33", on_peer_port, "3.5.0"]);

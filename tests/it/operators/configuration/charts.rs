@@ -15,7 +15,8 @@ async fn an_ipv4_address_may_be_in_brackets_in_every_url() {
     let entries: Vec<_> = cluster.members.iter().map(|member| bracketed(&member.entry())).collect();
     for index in 0..3 {
         let member = &mut cluster.members[index];
-        let (client, peer) = (bracketed(&member.client_url()), bracketed(&member.peer_url()));
+        let client = bracketed(&member.client_url());
+        let peer = bracketed(&member.peer_url());
         // Both spellings of an address match.
         let advertised = if index == 0 { member.peer_url() } else { peer.clone() };
         member.bootstrap.extend([

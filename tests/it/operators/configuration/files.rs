@@ -66,7 +66,8 @@ fn an_ignored_security_key_is_applied() {
 
 #[test]
 fn a_server_with_an_ignored_ca_file_demands_certificates_with_the_allowed_name() {
-    let (host, pki) = (Host::new(), Pki::new());
+    let host = Host::new();
+    let pki = Pki::new();
     let [cert, key, ca] =
         ["server.crt", "server.key", "ca.crt"].map(|name| pki.file(name).display().to_string());
     pki.issue("other", etcd::certs::Purpose::Client, &[], crate::support::pki::valid());

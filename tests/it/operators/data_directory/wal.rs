@@ -77,7 +77,8 @@ fn a_dump_shows_requests_by_raft_index_with_escaped_keys_and_values_only_on_requ
     assert!(!dump("-w json").contains("private") && !dump("-w simple").contains("private"));
     assert_eq!(dump("--values").matches(r#"value="private""#).count(), 3);
 
-    let (index, term) = (&of("Put")["index"], &of("Put")["term"]);
+    let index = &of("Put")["index"];
+    let term = &of("Put")["term"];
     let line = format!(r#"index={index} term={term} type=Put key="\xff\x00\n\"" value_size=7"#);
     assert_eq!(dump(&format!("--start-index={index} --end-index={index}")), line + "\n");
     assert_eq!(dump("--start-index=1000000"), "");
@@ -189,7 +190,8 @@ async fn the_wal_of_a_cluster_member_shows_the_members_and_the_user_of_a_write()
     let mut cluster = Cluster::start(Plan::production()).await;
     put(&cluster.client(0), "k", "v").await;
     cluster.kill(0);
-    let (host, data) = (Host::new(), cluster.members[0].data());
+    let host = Host::new();
+    let data = cluster.members[0].data();
     let run = |words| block_in_place(|| output(&host, &format!("{words}={}", data.display())));
     assert!(run("verify --data-dir").contains("the WAL is intact"));
     let lines = json_lines(&run("dump -w json --data-dir"));

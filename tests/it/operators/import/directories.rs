@@ -85,7 +85,9 @@ fn of_several_directories_the_most_advanced_is_taken() {
 /// Appends a record to the first segment of a Go etcd's WAL.
 fn append_record(data_dir: &Path, kind: u8, data: &[u8]) {
     let path = data_dir.join("member/wal/0000000000000000-0000000000000000.wal");
-    let (mut log, mut at, mut crc) = (fs::read(&path).unwrap(), 0, 0);
+    let mut log = fs::read(&path).unwrap();
+    let mut at = 0;
+    let mut crc = 0;
     while let word @ 1.. = u64::from_le_bytes(log[at..at + 8].try_into().unwrap()) {
         // Skip the length (8 bytes), the type field (2) and the tag of the checksum (1).
         crc = prost::encoding::decode_varint(&mut &log[at + 11..]).unwrap() as u32;

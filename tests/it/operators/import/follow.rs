@@ -49,7 +49,8 @@ impl Follower {
     }
 
     fn serve(mut self) -> (Server, String) {
-        let (status, said) = (self.process.wait_end(), self.process.output().join("\n"));
+        let status = self.process.wait_end();
+        let said = self.process.output().join("\n");
         assert!(status.success(), "{said}");
         (serve(self.home), said)
     }
@@ -58,7 +59,8 @@ impl Follower {
 #[test]
 #[ignore = "needs real etcd"]
 fn keys_come_along_over_tls_with_those_written_after_the_freeze() {
-    let (plain, tls) = (reserve().to_string(), format!("https://{}", reserve()));
+    let plain = reserve().to_string();
+    let tls = format!("https://{}", reserve());
     let mut old = Server::start_with(
         &Kind::Reference(reference::patched()),
         "http",
@@ -73,7 +75,8 @@ fn keys_come_along_over_tls_with_those_written_after_the_freeze() {
     let mut follower = Follower::start(&tls, &["--insecure-skip-tls-verify"]).ready();
     send(&plain, "DELETE", "_d?recursive=true", "");
     send(&plain, "PUT", "_d/_e/f", "value=hidden");
-    let (plain, is_noticed) = (&plain, AtomicBool::new(false));
+    let plain = &plain;
+    let is_noticed = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
             eventually("the end of the writes", || {
@@ -87,7 +90,8 @@ fn keys_come_along_over_tls_with_those_written_after_the_freeze() {
         follower.process.wait_line("the wait for clients", waits);
         is_noticed.store(true, Ordering::Relaxed);
     });
-    let (expected, last) = (nodes(plain), index(plain));
+    let expected = nodes(plain);
+    let last = index(plain);
     let (ours, said) = follower.serve();
     old.process.kill();
     assert_eq!(nodes(ours.address()), expected);
@@ -109,7 +113,8 @@ fn what_cannot_be_read_or_carried_is_refused_before_the_freeze() {
     assert_says(&follow(&[]).refusal(), "name all of them with --v2-hidden");
     assert_says(&follow(&["--v2-hidden=/_typo"]).refusal(), "\"/_typo\", which the old cluster");
     guard(&old.address);
-    let (hidden, root) = ("--v2-hidden=/dir/_hidden", "--v2-user=root:pw");
+    let hidden = "--v2-hidden=/dir/_hidden";
+    let root = "--v2-user=root:pw";
     assert_says(&follow(&[hidden]).refusal(), "users of API version 2 guard the old cluster");
     let lost = "v2 users 1, v2 roles 1, v2 authentication enabled";
     assert_says(&follow(&[hidden, root]).refusal(), lost);

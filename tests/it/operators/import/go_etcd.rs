@@ -47,7 +47,8 @@ impl GoEtcd {
         let all = peers.iter().enumerate().map(|(n, peer)| format!("m{n}=http://{peer}"));
         let all = all.collect::<Vec<_>>().join(",");
         let launch = |(number, peer): (usize, &SocketAddr)| {
-            let (home, address) = (TempDir::new().unwrap(), reserve().to_string());
+            let home = TempDir::new().unwrap();
+            let address = reserve().to_string();
             let peer_url = format!("http://{peer}");
             let mut command = Command::new(release.join("etcd"));
             command.env_clear().current_dir(home.path()).args([

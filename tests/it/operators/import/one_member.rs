@@ -60,7 +60,8 @@ async fn every_release_is_converted_and_its_files_are_kept() {
         cluster.etcdctl(0, &["user", "add", "u:pw"]);
         let before = facts(&cluster).await;
         cluster.kill(0);
-        let (data, home) = (cluster.members[0].data(), cluster.members[0].home().to_owned());
+        let data = cluster.members[0].data();
+        let home = cluster.members[0].home().to_owned();
         let wal = if has_wal_dir { home.join("log") } else { data.join("member/wal") };
         let files = checksums([data.join("member/snap"), wal]);
 
@@ -83,14 +84,16 @@ async fn every_release_is_converted_and_its_files_are_kept() {
 #[ignore = "needs real etcd"]
 async fn a_restore_by_the_go_tool_replaces_our_member_again_and_again() {
     let mut cluster = Cluster::start(sole(&[])).await;
-    let (client, home) = (cluster.client(0), cluster.members[0].home().to_owned());
+    let client = cluster.client(0);
+    let home = cluster.members[0].home().to_owned();
     put(&client, "k", "saved").await;
     cluster.etcdctl(0, &["snapshot", "save", home.join("s.db").to_str().unwrap()]);
     let key = format!("--encryption-key={}", hardened::key_file(&home, 1));
     for (release, flags) in [(reference::folder(), &[][..]), (reference::newest(), &[&*key])] {
         put(&client, "k", "later").await;
         cluster.kill(0);
-        let (entry, url) = (cluster.members[0].entry(), cluster.members[0].peer_url());
+        let entry = cluster.members[0].entry();
+        let url = cluster.members[0].peer_url();
         let script = format!(
             "\"$0\" snapshot restore s.db --data-dir=new --name=m0 --initial-cluster={entry} \
              --initial-advertise-peer-urls={url} && rm -r data/member && mv new/member data && rmdir new"
@@ -129,7 +132,8 @@ async fn a_kill_at_any_step_lets_neither_program_begin_empty() {
         let mut cluster = go_cluster(&release, sole(flags)).await;
         let client = cluster.client(0);
         put(&client, "k", "1").await;
-        let (mut written, mut go_failed) = (0, false);
+        let mut written = 0;
+        let mut go_failed = false;
         for step in 1.. {
             cluster.kill(0);
             // Undoing a step passes the fail point too, so a start first cleans up.
@@ -223,7 +227,8 @@ async fn a_write_that_only_old_permission_rules_allow_is_never_dropped() {
             cluster.etcdctl(0, &line.split(' ').collect::<Vec<_>>());
         }
         cluster.stop(0);
-        let (data, options) = (cluster.members[0].data(), cluster.options());
+        let data = cluster.members[0].data();
+        let options = cluster.options();
         let before = fs::read(data.join("member/snap/db")).unwrap();
         let log_in = async || {
             let user = Some(("app".to_owned(), "pw".to_owned()));

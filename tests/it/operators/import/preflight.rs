@@ -102,7 +102,8 @@ fn a_member_of_each_release_passes_running_and_stopped_and_stays_as_it_is() {
 fn settings_keys_and_data_that_a_start_would_refuse_are_named() {
     let mut old = GoEtcd::start(&reference::folder(), &[]);
     old.process.kill();
-    let (data, pki) = (old.data(), Pki::new());
+    let data = old.data();
+    let pki = Pki::new();
     let invalid = of_directory(&data, &["--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA"]);
     invalid.refuses("- none of the cipher suites");
     assert_says(invalid.section("Not checked:"), "certificates and data");
@@ -133,8 +134,10 @@ fn settings_keys_and_data_that_a_start_would_refuse_are_named() {
 fn the_settings_come_from_the_units_of_debian_and_centos() {
     let mut old = GoEtcd::start(&reference::folder(), &[]);
     old.process.kill();
-    let (units, data) = (TempDir::new().unwrap(), old.data());
-    let (home, file) = (data.parent().unwrap().display(), units.path().join("etcd.yml"));
+    let units = TempDir::new().unwrap();
+    let data = old.data();
+    let home = data.parent().unwrap().display();
+    let file = units.path().join("etcd.yml");
     let of_unit = |lines: &str| {
         let unit = format!("[Service]\nWorkingDirectory={home}\n{lines}\n");
         fs::write(units.path().join("etcd.service"), unit).unwrap();
@@ -214,7 +217,8 @@ fn secure_cluster(release: &Path, pki: &Pki, home: &Path) -> Vec<(Process, Strin
 #[ignore = "needs real etcd"]
 fn a_cluster_with_mutual_tls_and_users_gets_the_list_of_stricter_rules() {
     for release in [reference::folder(), reference::newest()] {
-        let (pki, home) = (Pki::new(), TempDir::new().unwrap());
+        let pki = Pki::new();
+        let home = TempDir::new().unwrap();
         let mut members = secure_cluster(&release, &pki, home.path());
         for line in
             ["user add root:secret", "role add root", "user grant-role root root", "auth enable"]

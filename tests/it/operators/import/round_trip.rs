@@ -46,7 +46,9 @@ async fn watcher(mut client: RetryingClient, mut revision: i64, seen: watch::Sen
             Ok(Response::new(client))
         };
         let mut stream = WatchSession::over(&client.call(read).await.unwrap());
-        let (key, range_end, start_revision) = ("w/".into(), requests::end("w/"), revision + 1);
+        let key = "w/".into();
+        let range_end = requests::end("w/");
+        let start_revision = revision + 1;
         stream
             .send(opening(WatchCreateRequest {
                 key,
@@ -83,7 +85,8 @@ async fn renewer(mut client: RetryingClient, id: i64, seen: watch::Sender<Seen>)
 
 /// Waits until every client has made progress, and the watcher has seen all writes before that.
 async fn clients_go_on(seen: &watch::Sender<Seen>, clients: &mut JoinSet<()>) {
-    let (written, renewals) = (seen.borrow().written + 5, seen.borrow().renewals);
+    let written = seen.borrow().written + 5;
+    let renewals = seen.borrow().renewals;
     let is_far = |seen: &Seen| {
         let has_all = (0..written).all(|number| seen.watched.contains(&format!("w/{number}")));
         has_all && seen.written >= written && seen.renewals > renewals
@@ -111,8 +114,10 @@ async fn move_in_and_back(release: &Path) {
         client.kv().put(PutRequest { lease, ..put("held", "1") }).await
     };
     client.call(held).await.unwrap();
-    let (before, members) = (cluster.same_everywhere().await, identities(&cluster).await);
-    let (seen, mut clients) = (watch::Sender::new(Seen::default()), JoinSet::new());
+    let before = cluster.same_everywhere().await;
+    let members = identities(&cluster).await;
+    let seen = watch::Sender::new(Seen::default());
+    let mut clients = JoinSet::new();
     clients.spawn(writer(cluster.retrying_client(0), seen.clone()));
     clients.spawn(watcher(cluster.retrying_client(1), before.revision, seen.clone()));
     clients.spawn(renewer(cluster.retrying_client(2), lease, seen.clone()));
@@ -154,7 +159,8 @@ async fn move_in_and_back(release: &Path) {
     assert_eq!(identities(&cluster).await, members);
     cluster.same_everywhere().await;
     assert_eq!(cluster.hash(0, moved.revision).await, moved);
-    let (root, written) = (cluster.client(0), seen.borrow().written);
+    let root = cluster.client(0);
+    let written = seen.borrow().written;
     let keys = requests::range(&root, requests::prefix("w/")).await.kvs;
     let has = |number: usize| keys.iter().any(|kv| kv.key == format!("w/{number}"));
     assert!((0..written).all(has) && get(&root, "held").await.is_some());

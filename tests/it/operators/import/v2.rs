@@ -33,7 +33,8 @@ pub(super) fn index(address: &str) -> i64 {
 pub(super) fn nodes(address: &str) -> BTreeMap<String, Value> {
     let tops = PATHS.iter().chain(&["", "_d/_e"]);
     let tops = tops.map(|path| get(address, &format!("{path}?recursive=true"))["node"].clone());
-    let (mut unread, mut found): (Vec<Value>, _) = (tops.collect(), BTreeMap::new());
+    let mut unread: Vec<Value> = tops.collect();
+    let mut found = BTreeMap::new();
     while let Some(mut node) = unread.pop() {
         let Some(fields) = node.as_object_mut() else { continue };
         unread.extend(fields.remove("nodes").iter().flat_map(|it| it.as_array().unwrap().clone()));
@@ -91,7 +92,8 @@ pub(super) fn assert_goes_on(address: &str, last: i64) {
     assert_eq!(get(address, &format!("queue?wait=true&waitIndex={last}"))["errorCode"], 401);
     let old = get(address, "queue")["node"]["nodes"][0].clone();
     let new = send(address, "POST", "queue", "value=new")["node"].clone();
-    let (old_key, new_key) = (old["key"].as_str().unwrap(), new["key"].as_str().unwrap());
+    let old_key = old["key"].as_str().unwrap();
+    let new_key = new["key"].as_str().unwrap();
     assert!(new_key > old_key && new["modifiedIndex"].as_i64().unwrap() > last, "{old} {new}");
     let event = get(address, &format!("queue?wait=true&recursive=true&waitIndex={}", last + 1));
     assert_eq!(event["node"], new);
@@ -109,14 +111,17 @@ pub(super) fn assert_goes_on(address: &str, last: i64) {
 /// The v2 part of the summary that the tools should print for these nodes.
 pub(super) fn counted(nodes: &BTreeMap<String, Value>) -> String {
     let having = |field: &str| nodes.values().filter(|node| node.get(field).is_some()).count();
-    let (keys, directories, ttls) = (having("value"), having("dir"), having("expiration"));
+    let keys = having("value");
+    let directories = having("dir");
+    let ttls = having("expiration");
     format!("v2 keys {keys}, v2 directories {directories}, v2 TTLs {ttls}")
 }
 
 /// Makes an accepted membership change, which advances the v2 index, and a refused one.
 fn change_members(old: &GoEtcd) {
     let id = old.ctl("member list");
-    let (id, url) = (id.split(',').next().unwrap(), &old.peer_url);
+    let id = id.split(',').next().unwrap();
+    let url = &old.peer_url;
     old.ctl(&format!("member update {id} --peer-urls={url}"));
     assert!(!try_etcdctl(&old.address, &format!("member update 1234 --peer-urls={url}")).0);
 }
@@ -144,7 +149,8 @@ fn keys_directories_ttls_and_indexes_come_along() {
         send(&old.address, "PUT", "queue", "dir=true");
         send(&old.address, "PUT", "queue", "dir=true&prevExist=true&ttl=5000");
         send(&old.address, "POST", "queue", "value=old");
-        let (expected, last) = (nodes(&old.address), index(&old.address));
+        let expected = nodes(&old.address);
+        let last = index(&old.address);
         old.process.kill();
 
         let (mut ours, said) = import(&old.data(), &[]);

@@ -30,8 +30,10 @@ fn a_backup_of_a_running_member_has_every_write_acknowledged_before_it() {
     // Small buffers and segments, so that the files change while they are copied.
     let server =
         Server::start_in(&Kind::Ours, "http", &["--enable-v2"], &[("STORAGE_SCALE", "64")]);
-    let (acknowledged, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let (address, data) = (server.address(), server.home().join("data"));
+    let acknowledged = AtomicUsize::new(0);
+    let is_done = AtomicBool::new(false);
+    let address = server.address();
+    let data = server.home().join("data");
     let copies = std::thread::scope(|scope| {
         scope.spawn(|| {
             for number in (1..=3000).take_while(|_| !is_done.load(Ordering::SeqCst)) {
@@ -66,9 +68,10 @@ fn a_backup_takes_a_separate_log_and_overwrites_nothing() {
     let mut server = Server::start_with(&Kind::Ours, "http", &["--enable-v2", "--wal-dir=log"]);
     assert_eq!(send_form(server.address(), "PUT", "/v2/keys/count", "value=7").status, 201);
     server.process.kill();
-    let (data, home) = (server.home().join("data"), tempfile::tempdir().unwrap());
-    let (log, target) =
-        (format!("--wal-dir={}", server.home().join("log").display()), home.path().join("data"));
+    let data = server.home().join("data");
+    let home = tempfile::tempdir().unwrap();
+    let log = format!("--wal-dir={}", server.home().join("log").display());
+    let target = home.path().join("data");
     for (ended, why) in [
         (backup(&server.home().join("none"), &target, &[]), "none"),
         (backup(&data, &target, &[]), "wal"),

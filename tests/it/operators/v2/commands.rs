@@ -21,7 +21,8 @@ index() { etcdctl -o extended "$@" | sed -n 's/^Modified-Index: //p'; }
 
 /// Puts `N` for indexes and TTLs: the Go etcd uses up some indexes for itself, and time passes.
 fn mask_numbers(text: &str) -> String {
-    let (mut masked, mut rest) = (String::new(), text);
+    let mut masked = String::new();
+    let mut rest = text;
     while let Some(next) = rest.chars().next() {
         let before = ["[", "Index: ", "Index\":", "!= ", "TTL: ", "\"ttl\":"];
         if ('1'..='9').contains(&next) && before.iter().any(|before| masked.ends_with(before)) {
@@ -37,7 +38,8 @@ fn mask_numbers(text: &str) -> String {
 
 fn play_transcript(client: &Kind, server: &Kind) {
     restore_sigint();
-    let (address, closed) = (reserve().to_string(), reserve().to_string());
+    let address = reserve().to_string();
+    let closed = reserve().to_string();
     let [listen, advertise] =
         ["listen", "advertise"].map(|flag| format!("--{flag}-client-urls=http://{address}"));
     let server = Server::start_with(server, "http", &["--enable-v2", &listen, &advertise]);

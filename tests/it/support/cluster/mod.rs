@@ -142,7 +142,8 @@ impl Cluster {
     /// Waits until a member serves and knows a leader. Panics with its output if it exits instead.
     pub(crate) async fn wait_ready(&mut self, member: usize) {
         let member = &mut self.members[member];
-        let (name, client) = (member.name.clone(), member.client.clone());
+        let name = member.name.clone();
+        let client = member.client.clone();
         comes_true(&format!("{name} to serve"), async || {
             if member.has_ended() {
                 panic!("{name} ended instead of serving\n{}", member.output().join("\n"));

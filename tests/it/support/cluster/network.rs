@@ -98,7 +98,8 @@ impl Network {
     pub(super) fn attach(&mut self, member: usize, listener: TcpListener, target: SocketAddr) {
         listener.set_nonblocking(true).unwrap();
         let listener = tokio::net::TcpListener::from_std(listener).unwrap();
-        let (rules, busy) = (self.rules.subscribe(), Arc::clone(&self.busy));
+        let rules = self.rules.subscribe();
+        let busy = Arc::clone(&self.busy);
         let link = Link { to: member, target, rules, busy };
         self.proxies.spawn(link.listen(listener, self.broken.clone(), Arc::clone(&self.processes)));
     }
@@ -198,7 +199,8 @@ impl Link {
         broken: watch::Sender<()>,
         processes: Processes,
     ) {
-        let (address, to) = (listener.local_addr().unwrap(), self.to);
+        let address = listener.local_addr().unwrap();
+        let to = self.to;
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
@@ -221,7 +223,8 @@ impl Link {
                 continue;
             };
             let Ok((stream, _)) = accepted else { continue };
-            let (link, mut broken) = (self.clone(), broken.subscribe());
+            let link = self.clone();
+            let mut broken = broken.subscribe();
             let processes = Arc::clone(&processes);
             connections.spawn(async move {
                 tokio::select! {
@@ -278,7 +281,8 @@ fn reset_on_close(stream: &TcpStream) {
 
 /// The member whose process made this connection.
 async fn caller(stream: &TcpStream, processes: &Mutex<BTreeMap<usize, u32>>) -> Option<usize> {
-    let (near, far) = (stream.local_addr().ok()?, stream.peer_addr().ok()?);
+    let near = stream.local_addr().ok()?;
+    let far = stream.peer_addr().ok()?;
     for _ in 0..LOOKUP_ATTEMPTS {
         let known = processes.lock().unwrap().clone();
         match owner::of_connection(near, far, &known) {
@@ -373,7 +377,9 @@ impl Way {
                 tokio::time::sleep(again).await;
                 again *= 2;
             }
-            let (from, to, made) = (self.from, self.to, self.made);
+            let from = self.from;
+            let to = self.to;
+            let made = self.made;
             let open = self.rules.wait_for(|rules| rules.open(from, to, made)).await.is_ok();
             if !open || chunk.is_empty() {
                 break;

@@ -51,7 +51,8 @@ impl Plan {
     /// Three members as they are deployed: mutual TLS from `etcd cert`, authentication, default timers, 2 to 50 ms
     /// each way between members, and syncs of 3 ms. The file `rules` in a member's folder adds faults to its disk.
     pub(crate) fn production() -> Self {
-        let (delay, jitter) = (Duration::from_millis(2), Duration::from_millis(48));
+        let delay = Duration::from_millis(2);
+        let jitter = Duration::from_millis(48);
         let path = Path { delay, jitter, ..Path::default() };
         Self { production: true, path, ..Self::of(3) }
             .with_mutual_tls()

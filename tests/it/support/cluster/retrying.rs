@@ -156,7 +156,8 @@ impl RetryingClient {
         lease: i64,
         value: &str,
     ) -> Result<CampaignResponse, Status> {
-        let (name, value) = (name.to_owned().into(), value.to_owned().into());
+        let name = name.to_owned().into();
+        let value = value.to_owned().into();
         let request = CampaignRequest { name, lease, value };
         self.attempt(|client| async move { client.election().campaign(request).await }).await
     }

@@ -43,7 +43,8 @@ pub(crate) async fn oldest(
     let found = if is_quick && backend.reader.count(queue) <= MAX_INLINE_KEYS {
         read_oldest(&backend.reader, queue, at)
     } else {
-        let (reader, queue) = (backend.reader.clone(), queue.clone());
+        let reader = backend.reader.clone();
+        let queue = queue.clone();
         let read = spawn_blocking(move || read_oldest(&reader, &queue, at)).await;
         read.map_err(|error| errors::internal(&error))?
     };

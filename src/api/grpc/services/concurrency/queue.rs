@@ -125,7 +125,8 @@ impl Waiter {
     }
 
     async fn write(&mut self, value: Option<Bytes>) -> Result<(i64, Attempt), Status> {
-        let (shared, credentials) = (Arc::clone(&self.shared), self.caller.credentials().clone());
+        let shared = Arc::clone(&self.shared);
+        let credentials = self.caller.credentials().clone();
         let pending = Box::pin(attempt(shared, credentials, self.claim.write(value)));
         let written = self.pending.insert(pending).await;
         self.pending = None;
@@ -171,7 +172,8 @@ impl Waiter {
         if backend.reader.count(&self.claim.queue) <= MAX_INLINE_KEYS {
             return Ok(self.claim.position(&backend.reader));
         }
-        let (reader, mut claim) = (backend.reader.clone(), self.claim.clone());
+        let reader = backend.reader.clone();
+        let mut claim = self.claim.clone();
         let found = spawn_blocking(move || (claim.position(&reader), claim)).await;
         let (position, claim) = found.map_err(|error| errors::internal(&error))?;
         self.claim = claim;

@@ -115,8 +115,8 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         }
     }
     steps.extend(set.make(&pki, lives.leaf, force)?);
-    let (layout, is_roots) =
-        (pki.layout().clone(), pki.owner().is_some_and(|owner| owner.uid == 0));
+    let layout = pki.layout().clone();
+    let is_roots = pki.owner().is_some_and(|owner| owner.uid == 0);
     // The units that `--now` starts need the lock.
     drop(pki);
     if let Some(Configured { machine, settings }) = &configured {
@@ -161,7 +161,8 @@ struct Configured {
 impl Configured {
     /// `None` if only certificates are wanted.
     fn of(layout: &Layout, args: &Args, context: &Context) -> Result<Option<Self>, CommandError> {
-        let (given, address) = (args.get(&CONFIG_OUT), context::address(args)?);
+        let given = args.get(&CONFIG_OUT);
+        let address = context::address(args)?;
         if given.is_none() && address.is_none() && !args.on(&NOW) {
             return Ok(None);
         }
@@ -377,7 +378,8 @@ pub(in crate::cli::cert) fn flags(layout: &Layout) -> Vec<String> {
     for (prefix, purpose, crl) in
         [("", Purpose::Server, "client-crl-file"), ("peer-", Purpose::Peer, "peer-crl-file")]
     {
-        let (pair, side) = (layout.pair(purpose, ""), purpose.side());
+        let pair = layout.pair(purpose, "");
+        let side = purpose.side();
         flags.push(format!("--{prefix}cert-file={}", pair.certificate.display()));
         flags.push(format!("--{prefix}key-file={}", pair.key.display()));
         flags.push(format!("--{prefix}client-cert-auth"));

@@ -58,7 +58,8 @@ impl<'a> Enrolment<'a> {
         for (purpose, hosts) in wanted {
             let key = key(token, layout, *purpose, force || new_keys, owner)?;
             let validity = Validity::starting(context.now, Duration::from_secs(60));
-            let (common_name, hosts) = (token.name.clone(), hosts.clone());
+            let common_name = token.name.clone();
+            let hosts = hosts.clone();
             requests.push(CertificateRequest {
                 key,
                 leaf: Leaf { common_name, hosts, purpose: *purpose, validity },
@@ -109,7 +110,9 @@ impl<'a> Enrolment<'a> {
     }
 
     fn write_certificates(&self) -> Result<Vec<Step>, CommandError> {
-        let (layout, trust, owner) = (self.layout, &self.enrolled.trust, self.owner);
+        let layout = self.layout;
+        let trust = &self.enrolled.trust;
+        let owner = self.owner;
         let issuer = self.issuers()?.to_text();
         let mut files = vec![
             (layout.root(), &trust.root, "root certificate: what clients trust"),
@@ -123,7 +126,8 @@ impl<'a> Enrolment<'a> {
                 (layout.revocations(Side::Peer), &trust.peer_revocations, "revoked members"),
             ]);
         }
-        let (mut new, mut steps) = (Vec::new(), Vec::new());
+        let mut new = Vec::new();
+        let mut steps = Vec::new();
         for (path, text, what) in files {
             steps.push(step(&path, text, what)?);
             new.push(New::public(&path, text, owner));

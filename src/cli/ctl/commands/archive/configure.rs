@@ -31,8 +31,9 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
 
 async fn configure(parsed: &Parsed) -> Result<(), Failure> {
     let values = &parsed.values;
-    let (keep, recipients, is_plain) =
-        (keep(values)?, recipients(values)?, values.get(&NO_ENCRYPTION));
+    let keep = keep(values)?;
+    let recipients = recipients(values)?;
+    let is_plain = values.get(&NO_ENCRYPTION);
     if is_plain && !recipients.is_empty() {
         return Err(Failure::bad_args("give --encrypt-to or --no-encryption, not both"));
     }
@@ -41,7 +42,8 @@ async fn configure(parsed: &Parsed) -> Result<(), Failure> {
             Failure::bad_args(format!("--cluster-id: {text:?} is not a hexadecimal ID"))
         })
     });
-    let (cluster, sets_keys) = (cluster.transpose()?, is_plain || !recipients.is_empty());
+    let cluster = cluster.transpose()?;
+    let sets_keys = is_plain || !recipients.is_empty();
     let changes = sets_keys || cluster.is_some() || keep != Keep::default();
     let store = store(values)?;
     let mut settings = match Settings::read(&store).await {

@@ -35,10 +35,13 @@ async fn run(parsed: &Parsed) -> Result<(), Failure> {
     let [path] = parsed.arguments.as_slice() else {
         return Err(Failure::bad_args("archive export needs one argument, the new snapshot file"));
     };
-    let (target, source) = (target(&parsed.values)?, source(&parsed.values)?);
+    let target = target(&parsed.values)?;
+    let source = source(&parsed.values)?;
     let path = PathBuf::from(path);
     let exported = export::export(&source, (target, path.clone()), interrupt_flag()?, reporter());
     let point = exported.await.map_err(failed)?;
-    let (revision, time, path) = (point.revision, display(point.time), path.display());
+    let revision = point.revision;
+    let time = display(point.time);
+    let path = path.display();
     show(format!("Exported revision {revision} as of {time} to {path}, not encrypted\n").as_bytes())
 }

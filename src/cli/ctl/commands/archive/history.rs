@@ -62,8 +62,10 @@ async fn history(parsed: &mut Parsed, environment: &Environment) -> Result<(), F
         timeline: values.non_empty(&TIMELINE).map(str::to_owned),
         scratch: std::env::temp_dir(),
     };
-    let (only_deletions, printed) = (values.get(&DELETIONS), Arc::new(Mutex::new(None)));
-    let (outcome, mut timeline) = (Arc::clone(&printed), None);
+    let only_deletions = values.get(&DELETIONS);
+    let printed = Arc::new(Mutex::new(None));
+    let outcome = Arc::clone(&printed);
+    let mut timeline = None;
     let print = move |change: Change<'_>| {
         if only_deletions && change.event.r#type() != EventType::Delete {
             return ControlFlow::Continue(());
@@ -108,7 +110,8 @@ fn query(parsed: &Parsed) -> Result<Query, Failure> {
 
 fn simple(change: &Change<'_>) -> String {
     let kv = change.event.kv.clone().unwrap_or_default();
-    let (kind, time) = (change.event.r#type(), display(change.time));
+    let kind = change.event.r#type();
+    let time = display(change.time);
     let mut line = format!("{} {time} {} {}", change.revision, kind.as_str_name(), quote(&kv.key));
     line.extend((kind == EventType::Put).then(|| format!(", {} bytes", kv.value.len())));
     line.extend((kv.lease != 0).then(|| format!(", lease {}", hex_id(kv.lease))));

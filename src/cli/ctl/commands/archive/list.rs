@@ -64,8 +64,10 @@ fn simple(catalog: &Catalog) -> String {
         out.extend(catalog.gap_before(timeline).map(|(from, to)| {
             format!("  gap: no timeline covers {} to {}\n", display(from), display(to))
         }));
-        let (id, bytes) = (timeline.id, size(timeline.bytes()));
-        let (snapshots, segments) = (timeline.snapshots.len(), timeline.segments.len());
+        let id = timeline.id;
+        let bytes = size(timeline.bytes());
+        let snapshots = timeline.snapshots.len();
+        let segments = timeline.segments.len();
         let state = if timeline.is_encrypted() { "encrypted" } else { "not encrypted" };
         out += &format!(
             "Timeline {id}: {snapshots} snapshots, {segments} segments, {bytes}, {state}\n"
@@ -91,7 +93,8 @@ fn agent(heartbeat: &Heartbeat) -> String {
     let mut out = if timeline.is_empty() {
         format!("Agent {agent:?}{state} has archived nothing yet\n")
     } else {
-        let (age, time) = (display_length(Time::now().since(*time)), display(*time));
+        let age = display_length(Time::now().since(*time));
+        let time = display(*time);
         format!(
             "Agent {agent:?}{state} has archived every change up to {time} ({age} ago), revision {revision}\n"
         )
@@ -122,8 +125,10 @@ fn table(catalog: &Catalog, level: Level) -> String {
     let mut rows = Vec::new();
     for timeline in &catalog.timelines {
         let row = |state: &str, from: Position, to: Position| {
-            let (id, state) = (timeline.id.to_string(), state.to_owned());
-            let (first, last) = (from.revision.to_string(), to.revision.to_string());
+            let id = timeline.id.to_string();
+            let state = state.to_owned();
+            let first = from.revision.to_string();
+            let last = to.revision.to_string();
             vec![id, state, first, last, display(from.time), display(to.time)]
         };
         rows.extend(catalog.gap_before(timeline).map(|(from, to)| {
@@ -172,7 +177,8 @@ fn timeline_json(timeline: &Timeline) -> Value {
     let spans = timeline.spans();
     let gaps = spans.iter().filter_map(|span| span.gap).map(|gap| between(gap.from, gap.to));
     let snapshots = timeline.snapshots.iter().map(|snapshot| {
-        let (revision, time) = (snapshot.name.revision, display(snapshot.name.time));
+        let revision = snapshot.name.revision;
+        let time = display(snapshot.name.time);
         json!({"revision": revision, "time": time, "object": snapshot.name.path(timeline.id)})
     });
     json!({

@@ -29,7 +29,9 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
 
 async fn prune(parsed: &Parsed) -> Result<(), Failure> {
     let values = &parsed.values;
-    let (keep, store, is_dry) = (keep(values)?, store(values)?, values.get(&DRY_RUN));
+    let keep = keep(values)?;
+    let store = store(values)?;
+    let is_dry = values.get(&DRY_RUN);
     let mut settings = Settings::read(&store).await.map_err(failed)?;
     settings.set_retention(keep);
     let discarded = match values.given(&TIMELINE) {

@@ -40,9 +40,12 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
 
 async fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let values = &parsed.values;
-    let (target, bump, source) = (target(values)?, bump(values)?, source(values)?);
+    let target = target(values)?;
+    let bump = bump(values)?;
+    let source = source(values)?;
     let (identity, members) = new_cluster(parsed).await?;
-    let (added, has_others) = (added(&members), members.len() > 1);
+    let added = added(&members);
+    let has_others = members.len() > 1;
     let stop = interrupt_flag()?;
     let (data_dir, dir) = begin_output_dir(parsed, &master_keys(values)?, &stop)?;
     let uses_scratch_dir = values.non_empty(&SCRATCH_DIR).is_some();
@@ -54,7 +57,8 @@ async fn restore(parsed: &Parsed) -> Result<(), Failure> {
          cluster {}",
         identity.member, identity.cluster
     );
-    let (time, dir) = (display(point.time), data_dir.display());
+    let time = display(point.time);
+    let dir = data_dir.display();
     let mut out = format!("Restored revision {} as of {time} into {dir}\n", point.revision);
     if bump > 0 {
         out += &format!("The member starts at revision {revision}\n");

@@ -63,19 +63,23 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         ));
     }
     let session = Session::prepare(&mut parsed.values, environment).await?;
-    let (store, settings) = (store(&parsed.values)?, settings(&parsed.values, &session)?);
+    let store = store(&parsed.values)?;
+    let settings = settings(&parsed.values, &session)?;
     let mut signals = Signals::listen_to_stops()
         .map_err(|error| Failure::new(Exit::Error, format!("cannot listen to signals: {error}")))?;
-    let (registry, progress) = (Registry::new(), Mutex::new(Progress::new()));
+    let registry = Registry::new();
+    let progress = Mutex::new(Progress::new());
     registry.watch_process();
     let monitor =
         Arc::new(Monitor::new(&registry, move |event| report(&mut progress.lock(), event)));
-    let (supervisor, max_lag) = (Supervisor::new(), settings.flush_interval + MAX_LAG);
+    let supervisor = Supervisor::new();
+    let max_lag = settings.flush_interval + MAX_LAG;
     if let Some(address) = parsed.values.non_empty(&LISTEN_METRICS) {
         let served = serve_metrics(address, (&monitor, max_lag), &supervisor).await;
         served.map_err(|why| Failure::bad_args(format!("--listen-metrics={address}: {why}")))?;
     }
-    let (agent, stop) = (Agent::new(settings, store, monitor), Stop::new());
+    let agent = Agent::new(settings, store, monitor);
+    let stop = Stop::new();
     let stopping = async {
         signals.next().await;
         stop.stop();
@@ -138,7 +142,8 @@ async fn serve_metrics(
     let bound = transport::bind_all(&[url], BindOptions::default()).await;
     let bound = bound.map_err(|error| error.to_string())?.pop().ok_or("nothing was bound")?;
     let _ = writeln!(stderr(), "serves metrics at {}/metrics", bound.url());
-    let (monitor, checked) = (Arc::clone(monitor), Arc::clone(monitor));
+    let checked = Arc::clone(monitor);
+    let monitor = Arc::clone(monitor);
     let health = move || {
         let (status, body) = match checked.check_health(max_lag) {
             Ok(()) => (StatusCode::OK, json!({"health": "true", "reason": ""})),

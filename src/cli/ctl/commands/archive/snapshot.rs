@@ -30,7 +30,8 @@ async fn snapshot(parsed: &Parsed) -> Result<(), Failure> {
     let values = &parsed.values;
     let taken = request::snapshot(&store(values)?, values.get(&AGENT_TIMEOUT)).await;
     let (timeline, name) = taken.map_err(failed)?;
-    let (revision, time) = (name.revision, display(name.time));
+    let revision = name.revision;
+    let time = display(name.time);
     show(
         format!("Saved a snapshot of revision {revision} as of {time} in timeline {timeline}\n")
             .as_bytes(),

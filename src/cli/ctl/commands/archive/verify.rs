@@ -41,7 +41,8 @@ async fn verify(parsed: &Parsed) -> Result<(), Failure> {
     let since = parsed.values.given(&SINCE).map(|text| moment::parse(text, Time::now()));
     let since = since.transpose().map_err(|why| Failure::bad_args(format!("--since: {why}")))?;
     // The age is that of the listing, however long the verification takes.
-    let (source, began) = (source(&parsed.values)?, Time::now());
+    let source = source(&parsed.values)?;
+    let began = Time::now();
     let verified =
         verify::verify(&source, since.unwrap_or_default(), interrupt_flag()?, reporter()).await;
     let Verified { snapshots, hashes, failures, end } = verified.map_err(failed)?;
@@ -53,7 +54,8 @@ async fn verify(parsed: &Parsed) -> Result<(), Failure> {
         );
         return Err(Failure::new(Exit::Error, text));
     };
-    let (age, ahead) = (began.since(end.time), end.time.since(Time::now()));
+    let age = began.since(end.time);
+    let ahead = end.time.since(Time::now());
     let relative = if ahead > MAX_SKEW {
         format!("{} ahead of this machine's clock", display_length(ahead))
     } else {

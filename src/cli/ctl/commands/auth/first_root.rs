@@ -31,7 +31,8 @@ pub(super) fn check_certificate(session: &Session) -> Result<(), Failure> {
 /// Adds root and enables authentication. Undoes both if the caller is not root then.
 pub(super) async fn enable(session: &Session) -> Result<(), Failure> {
     let secret = random::<24>().map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
-    let (name, password) = (ROOT.to_owned(), hex(&secret));
+    let name = ROOT.to_owned();
+    let password = hex(&secret);
     let user = Some((name.clone(), password.clone()));
     let by_password = Client::lazy(&Options { user, token: None, ..session.usable_options() });
     let by_password = by_password.map_err(|error| client_failure(&error))?;

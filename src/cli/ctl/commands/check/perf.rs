@@ -144,7 +144,8 @@ mod tests {
         let outcome = |writes: u64, took: Duration| {
             let mut latencies = Latencies::default();
             (0..writes).for_each(|_| latencies.record(took));
-            let (errors, took) = (BTreeMap::new(), Duration::from_secs(1));
+            let errors = BTreeMap::new();
+            let took = Duration::from_secs(1);
             Outcome { latencies, errors, took, stopped: None }
         };
         let quick = Duration::from_millis(2);

@@ -46,11 +46,13 @@ impl Workload {
         let failed = |text: String| Failure::new(Exit::Error, text);
         let mut signals = listen_to_stops()?;
         let begun = Instant::now();
-        let (next, done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+        let next = Arc::new(AtomicU64::new(0));
+        let done = Arc::new(AtomicU64::new(0));
         let mut writers = JoinSet::new();
         for _ in 0..self.clients {
             let client = session.new_connection()?;
-            let (next, done) = (Arc::clone(&next), Arc::clone(&done));
+            let next = Arc::clone(&next);
+            let done = Arc::clone(&done);
             writers.spawn(self.writer(client, next, done, begun).run());
         }
         let mut outcome = Outcome::default();
@@ -71,7 +73,8 @@ impl Workload {
                     next.store(self.pairs, Ordering::Relaxed);
                 }
                 _ = tick.tick() => {
-                    let (done, pairs) = (done.load(Ordering::Relaxed), self.pairs);
+                    let done = done.load(Ordering::Relaxed);
+                    let pairs = self.pairs;
                     let percent = (done * 100).checked_div(pairs).unwrap_or(100);
                     progress.update(|| format!("{done} / {pairs} writes ({percent} %)"));
                 }
@@ -129,7 +132,8 @@ struct Writer {
 
 impl Writer {
     async fn run(self) -> (Latencies, BTreeMap<String, u64>) {
-        let (mut latencies, mut errors) = (Latencies::default(), BTreeMap::new());
+        let mut latencies = Latencies::default();
+        let mut errors = BTreeMap::new();
         let mut kv = self.client.kv();
         loop {
             let number = self.next.fetch_add(1, Ordering::Relaxed);

@@ -237,7 +237,8 @@ impl Source {
 
 pub(super) fn check(backups: &[Backup], has_service: bool, report: &mut Report) {
     let is_fresh = |it: &Backup| it.found.as_ref().is_ok_and(|found| it.source.is_fresh(found));
-    let (has_fresh, mut has_any) = (backups.iter().any(is_fresh), false);
+    let has_fresh = backups.iter().any(is_fresh);
+    let mut has_any = false;
     for Backup { source, found } in backups {
         let name = source.name();
         let found = match found {

@@ -144,7 +144,9 @@ fn works(survey: &Survey, seen: &[Seen<'_>], member: &Member) -> bool {
 fn tolerance(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     let voters: Vec<&Member> = survey.members.iter().filter(|it| !it.is_learner).collect();
     let working: Vec<_> = voters.iter().filter(|member| works(survey, seen, member)).collect();
-    let (count, total, needed) = (working.len(), voters.len(), voters.len() / 2 + 1);
+    let count = working.len();
+    let total = voters.len();
+    let needed = voters.len() / 2 + 1;
     let mut hosts = BTreeMap::<String, usize>::new();
     for member in working {
         *hosts.entry(host(member)).or_default() += 1;
@@ -184,7 +186,8 @@ fn tolerance(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         match (survey.probe_of(member.id), works(survey, seen, member)) {
             (None, false) => report.add(down(survey, member, severity, count >= needed)),
             (None, true) => {
-                let (name, why) = (name_of(member), attempts(survey, member).join("; "));
+                let name = name_of(member);
+                let why = attempts(survey, member).join("; ");
                 let why = if why.is_empty() { "it has no client URL yet" } else { &why };
                 report.unchecked(format!("the member {name}, which only the others reach: {why}"));
                 report.is_incomplete = true;
@@ -219,7 +222,9 @@ fn attempts(survey: &Survey, member: &Member) -> Vec<String> {
 
 /// A member can be replaced only while the others have a quorum.
 fn down(survey: &Survey, member: &Member, severity: Severity, has_quorum: bool) -> Finding {
-    let (name, host, seen) = (name_of(member), host(member), survey.seen());
+    let name = name_of(member);
+    let host = host(member);
+    let seen = survey.seen();
     let finding = Finding::new(severity, "member-down", format!("The member {name} is down."))
         .evidence(attempts(survey, member))
         .evidence(member.name.is_empty().then(|| "it was added, and has never started".to_owned()));
@@ -342,7 +347,8 @@ pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) ->
     }
     if let Some(pods) = &survey.pods {
         // The cluster refuses a removal that costs the quorum, but Kubernetes deletes any volume.
-        let (seen, voters) = (survey.seen(), survey.members.iter().filter(|it| !it.is_learner));
+        let seen = survey.seen();
+        let voters = survey.members.iter().filter(|it| !it.is_learner);
         let others = voters.clone().filter(|it| it.id != id && works(survey, &seen, it));
         if 2 * others.count() <= voters.count() {
             let text = format!("Once the others are a quorum without {name}, it can be replaced.");
@@ -383,7 +389,8 @@ fn disagreement(values: &[(&str, String)]) -> Option<String> {
 }
 
 fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
-    let (mut versions, mut by_setting) = (Vec::new(), BTreeMap::<String, Vec<_>>::new());
+    let mut versions = Vec::new();
+    let mut by_setting = BTreeMap::<String, Vec<_>>::new();
     for Seen { name, probe, .. } in seen.iter().filter(|seen| !seen.probe.metrics.is_empty()) {
         versions.extend(version(probe).map(|version| (name.as_str(), version)));
         for (setting, value) in settings(probe) {

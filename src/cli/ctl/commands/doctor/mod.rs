@@ -67,7 +67,8 @@ struct Deadlines {
 
 impl Deadlines {
     fn starting_now(limit: Duration) -> Self {
-        let (now, limit) = (Instant::now(), limit.min(Duration::from_secs(86_400)));
+        let now = Instant::now();
+        let limit = limit.min(Duration::from_secs(86_400));
         let at = |percent: u32| now + limit * percent / 100;
         Self { login: at(25), members: at(60), second_sample: at(70), end: at(90) }
     }
@@ -80,7 +81,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         return Err(Failure::unsupported(values.text(&WRITE_OUT)));
     }
     // The check of the service changes the working directory.
-    let (bundle, backup_dir) = (absolute(values, &BUNDLE)?, absolute(values, &BACKUP_DIR)?);
+    let bundle = absolute(values, &BUNDLE)?;
+    let backup_dir = absolute(values, &BACKUP_DIR)?;
     let mut sources = backups::given(values.non_empty(&ARCHIVE), backup_dir, environment)?;
     let limit = values.get(&COMMAND_TIMEOUT);
     let session = timeout(limit, Session::unconnected(values, format)).await;
@@ -101,7 +103,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         backups::advise_for_pods(&mut sources, pods);
     }
     let silent = service.as_ref().filter(|service| !service.responds(&survey));
-    let (cluster, wants_log) = (survey.cluster, bundle.is_some() && service.is_some());
+    let cluster = survey.cluster;
+    let wants_log = bundle.is_some() && service.is_some();
     let ((), backups, start, log) = join!(
         survey.complete(service.as_ref(), deadlines),
         backups::read(sources, cluster, deadlines.end),
@@ -137,7 +140,8 @@ fn absolute(values: &Values, flag: &Flag<String>) -> Result<Option<PathBuf>, Fai
 
 fn save(path: &Path, contents: &str) -> Result<(), Failure> {
     crate::files::create_private(path, contents.as_bytes()).map_err(|error| {
-        let (path, why) = (path.display(), io_error(&error));
+        let path = path.display();
+        let why = io_error(&error);
         Failure::bad_args(format!("cannot create {path}: {why}; give --bundle a new file"))
     })?;
     eprintln!("The bundle is in {}.", path.display());

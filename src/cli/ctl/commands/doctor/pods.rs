@@ -25,7 +25,8 @@ impl Pods {
     /// From the variables of a member's container, if one of the endpoints is that member.
     pub(super) fn of_container(environment: &Environment, endpoints: &[String]) -> Option<Self> {
         let variable = |name: &str| environment.get(name).filter(|value| !value.is_empty());
-        let (statefulset, name) = (variable("ETCD_STATEFULSET")?, variable("ETCD_NAME")?);
+        let statefulset = variable("ETCD_STATEFULSET")?;
+        let name = variable("ETCD_NAME")?;
         let url = Url::parse(variable("ETCD_ADVERTISE_CLIENT_URLS")?.split(',').next()?).ok()?;
         let is_own = |endpoint: &String| {
             let parsed =

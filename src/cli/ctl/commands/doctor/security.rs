@@ -128,7 +128,8 @@ fn client_certificates(survey: &Survey, seen: &[Seen<'_>], now: f64) -> Option<F
 }
 
 fn issuers(seen: &[Seen<'_>], report: &mut Report) {
-    let (mut down, mut is_any_up) = (BTreeMap::<String, Vec<String>>::new(), false);
+    let mut down = BTreeMap::<String, Vec<String>>::new();
+    let mut is_any_up = false;
     for Seen { name, probe, .. } in seen {
         for sample in probe.metrics.all("etcd_rs_tls_issuer_up") {
             report.checked("issuers (as of the members' last polls)");
@@ -166,7 +167,8 @@ fn issuers(seen: &[Seen<'_>], report: &mut Report) {
 
 /// What a counter counts, if that is refusals of clients.
 fn refusal(sample: &Sample) -> Option<String> {
-    let (reason, code) = (sample.label("reason"), sample.label("grpc_code"));
+    let reason = sample.label("reason");
+    let code = sample.label("grpc_code");
     match sample.name.as_str() {
         "etcd_rs_client_refusals_total" => Some(format!("requests for the reason {reason}")),
         // Load balancers test a port by connecting and closing.
@@ -184,7 +186,8 @@ fn refusal(sample: &Sample) -> Option<String> {
 }
 
 fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
-    let (mut evidence, mut is_ongoing) = (Vec::new(), false);
+    let mut evidence = Vec::new();
+    let mut is_ongoing = false;
     for Seen { name, probe, .. } in seen.iter().filter(|seen| !seen.probe.metrics.is_empty()) {
         report.checked("refused clients");
         if probe.earlier.is_empty() {

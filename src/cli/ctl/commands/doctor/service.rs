@@ -99,7 +99,8 @@ impl LocalService {
     }
 
     pub(super) async fn examine(&self, deadline: Instant) -> Start {
-        let (launch, runtime) = (self.launch.clone(), Handle::current());
+        let launch = self.launch.clone();
+        let runtime = Handle::current();
         let unchecked = |why: &str| (Vec::new(), Membership::Unchecked(why.to_owned()));
         let is_wrapped = self.is_wrapped;
         let files = blocking(deadline, move || match launch {
@@ -229,7 +230,8 @@ fn explain(start: &Start, report: &mut Report) {
             report.unchecked(format!("this machine's data and membership: {error}"));
         }
         Membership::Broken(error) => {
-            (finding, has_cause) = (finding.evidence([error.clone()]), true)
+            finding = finding.evidence([error.clone()]);
+            has_cause = true;
         }
         Membership::Mendable(repair) => {
             let finding = finding.evidence([format!("`etcd rejoin` finds: {repair}")]);

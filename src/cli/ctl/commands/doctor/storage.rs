@@ -95,7 +95,8 @@ struct Usage<'a> {
 
 impl<'a> Usage<'a> {
     fn of(seen: &'a Seen<'a>) -> Option<Self> {
-        let (probe, status) = (seen.probe, seen.probe.status.as_ref()?);
+        let probe = seen.probe;
+        let status = seen.probe.status.as_ref()?;
         // The Go etcd counts the free pages of its file as well.
         let used = if probe.is_ours() { status.db_size_in_use } else { status.db_size } as f64;
         let quota = probe.metrics.value("etcd_server_quota_backend_bytes")?;
@@ -116,7 +117,8 @@ impl<'a> Usage<'a> {
     }
 
     fn describe(&self) -> String {
-        let (used, quota) = (byte_size(self.used as u64), byte_size(self.quota as u64));
+        let used = byte_size(self.used as u64);
+        let quota = byte_size(self.quota as u64);
         format!("{} uses {used} of {quota} ({:.0}%)", self.seen.name, self.share() * 100.0)
     }
 
@@ -155,7 +157,8 @@ fn quota(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
 }
 
 fn history(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
-    let (probe, kept) = (usage.seen.probe, usage.revision - usage.compacted);
+    let probe = usage.seen.probe;
+    let kept = usage.revision - usage.compacted;
     let retention = probe.setting("auto-compaction-retention");
     // A client such as Kubernetes may do the compactions.
     if retention.is_some_and(|retention| retention != "0") || usage.compacted > kept {

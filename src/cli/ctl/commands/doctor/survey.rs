@@ -114,7 +114,8 @@ impl Probe {
         // The Go etcd commits an entry to respond to this call.
         let reads_auth = self.is_ours() && self.has_leader;
         let revision = revision.filter(|_| self.status.as_ref().is_some_and(|it| !it.is_learner));
-        let (mut maintenance, mut auth) = (client.maintenance(), client.auth());
+        let mut maintenance = client.maintenance();
+        let mut auth = client.auth();
         let hash = async {
             let request = HashKvRequest { revision: revision? };
             Some(call(deadlines.end, maintenance.hash_kv(request)).await)
@@ -132,7 +133,9 @@ impl Probe {
         };
         let stopped = refusing(issuers, deadlines.end.min(Instant::now() + SAMPLE_INTERVAL));
         let (hash, is_auth_enabled, stopped, ()) = join!(hash, auth, stopped, sample);
-        (self.hash, self.is_auth_enabled, self.stopped_issuers) = (hash, is_auth_enabled, stopped);
+        self.hash = hash;
+        self.is_auth_enabled = is_auth_enabled;
+        self.stopped_issuers = stopped;
     }
 
     pub(super) fn responds(&self) -> bool {
@@ -235,7 +238,8 @@ impl Survey {
             Ok(login) => login.err().map(|status| describe(&status)),
             Err(_) => Some(LATE.to_owned()),
         };
-        let (mut survey, given) = (Self { login_failure, ..Self::default() }, session.endpoints());
+        let mut survey = Self { login_failure, ..Self::default() };
+        let given = session.endpoints();
         // A pod that waits leaves connections open, so the others are tried at the same time.
         let pods = Pods::of_container(environment, given);
         let mut guessed = pods.as_ref().map(Pods::other_client_urls).unwrap_or_default();
@@ -258,7 +262,8 @@ impl Survey {
     /// Probes the endpoints, and the members that they list as soon as those are known.
     async fn visit(&mut self, session: &Session, mut next: Vec<String>, deadline: Instant) {
         let mut visited: Vec<String> = self.probes.iter().map(|it| it.endpoint.clone()).collect();
-        let (mut running, mut newest) = (FuturesUnordered::new(), 0);
+        let mut running = FuturesUnordered::new();
+        let mut newest = 0;
         loop {
             for endpoint in next {
                 if !visited.contains(&endpoint) {

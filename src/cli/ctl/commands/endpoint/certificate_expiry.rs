@@ -32,7 +32,9 @@ fn tls_url(client: &Client) -> Option<&Url> {
 /// one.
 pub(in crate::cli::ctl) async fn served(client: &Client) -> Option<CertificateInfo> {
     let url = tls_url(client)?;
-    let (host, address, material) = (url.host(), url.authority.as_str(), client.material());
+    let host = url.host();
+    let address = url.authority.as_str();
+    let material = client.material();
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned()).ok()?;
     let connecting = tokio::time::timeout(TIMEOUT, TcpStream::connect(address));

@@ -33,7 +33,8 @@ pub(in crate::cli::ctl) static COMMAND: Command = Command {
 
 async fn encryption(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     let session = Session::open(&mut parsed.values, environment).await?;
-    let (mut all, mut failed) = (Vec::new(), false);
+    let mut all = Vec::new();
+    let mut failed = false;
     for endpoint in target_endpoints(&session, parsed).await? {
         match master_key_id(&session, &endpoint).await {
             Ok(id) => all.push((endpoint, id)),

@@ -155,7 +155,8 @@ fn bounds(values: &Values, flags: [&Flag<i64>; 2], name: &str) -> Result<(i64, i
 }
 
 fn sorting(values: &Values) -> Result<(SortOrder, SortTarget), Failure> {
-    let (order, target) = (values.text(&ORDER), values.text(&SORT_BY));
+    let order = values.text(&ORDER);
+    let target = values.text(&SORT_BY);
     let bad = |what, value| Failure::new(Exit::BadFeature, format!("bad sort {what} {value}"));
     let order = match order.to_uppercase().as_str() {
         "" => SortOrder::None,

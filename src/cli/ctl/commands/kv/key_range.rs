@@ -31,7 +31,8 @@ pub(in crate::cli::ctl) fn range(
     key: &OsString,
     end: Option<&OsString>,
 ) -> Result<(Bytes, Bytes), Failure> {
-    let (prefix, from) = (values.get(&PREFIX), values.get(&FROM_KEY));
+    let prefix = values.get(&PREFIX);
+    let from = values.get(&FROM_KEY);
     let key = bytes(key);
     match end {
         Some(_) if prefix || from => Err(Failure::bad_args(

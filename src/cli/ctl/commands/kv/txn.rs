@@ -102,7 +102,8 @@ fn compare(line: &[u8]) -> Result<Compare, Failure> {
     let target = String::from_utf8_lossy(target);
     let mut found = Operands::default();
     if found.scan(operands.get(1..).unwrap_or_default()).is_none() {
-        let (key, value) = (go_formats::quote(&found.key), go_formats::quote(&found.value));
+        let key = go_formats::quote(&found.key);
+        let value = go_formats::quote(&found.value);
         let operator = &found.operator;
         return Err(malformed(&format!("; got {target}({key}) {operator} {value}")));
     }
@@ -188,7 +189,8 @@ fn operation(level: Level, line: &[u8]) -> Result<RequestOp, Failure> {
     let known: Vec<Spec> = known.filter(|flag| flag.name != STREAM.name).copied().collect();
     let parsed = args::parse(words, &known)
         .map_err(|why| invalid(format!("invalid txn request: {text} ({why})")))?;
-    let (values, arguments) = (&parsed.values, &parsed.arguments);
+    let values = &parsed.values;
+    let arguments = &parsed.arguments;
     let request = match name {
         "get" => Request::RequestRange(get_request(values, arguments)?),
         "del" => Request::RequestDeleteRange(del_request(level, values, arguments)?),

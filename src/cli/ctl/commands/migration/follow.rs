@@ -73,7 +73,8 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     let mut report =
         Report { progress: Progress::new(), last: None, endpoints: session.endpoints() };
     let client = session.client.clone().requiring_leader();
-    let (progress, warn) = (|step| report.update(step), |text: &str| eprintln!("{text}"));
+    let progress = |step| report.update(step);
+    let warn = |text: &str| eprintln!("{text}");
     let followed = live::follow(client, new, founders, &v2, &stop, (progress, &warn)).await;
     drop(report);
     let followed = followed.map_err(failed)?;

@@ -68,7 +68,8 @@ async fn check_followers(session: &Session, limit: Duration) -> Result<(), Failu
 }
 
 fn describe(Followers { ready, missing }: &Followers) -> String {
-    let (count, size) = (ready.len(), ready.len() + missing.len());
+    let count = ready.len();
+    let size = ready.len() + missing.len();
     let text = format!("followers that are ready: {count} of {size}");
     if missing.is_empty() {
         return text;

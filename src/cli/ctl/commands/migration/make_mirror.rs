@@ -135,7 +135,8 @@ struct KeyMapping {
 
 impl KeyMapping {
     fn read(values: &Values) -> Result<Self, Failure> {
-        let (prefix, wanted) = (values.text(&PREFIX), values.text(&DEST_PREFIX));
+        let prefix = values.text(&PREFIX);
+        let wanted = values.text(&DEST_PREFIX);
         let none = values.get(&NO_DEST_PREFIX);
         if none && !wanted.is_empty() {
             let text =
@@ -258,7 +259,8 @@ impl Mirror {
                 }
             };
             let responses = responses.ok_or_else(|| Status::unavailable("the stream ended"))?;
-            let (mut events, mut end) = (Vec::new(), Ok(None));
+            let mut events = Vec::new();
+            let mut end = Ok(None);
             for response in responses {
                 end = response.map(|mut response| {
                     events.append(&mut response.events);
@@ -284,7 +286,8 @@ impl Mirror {
     /// Copies events, keeping those of one revision in one transaction up to `--max-txn-ops`.
     async fn apply(&mut self, events: Vec<Event>) -> Result<(), Failure> {
         let mut success: Vec<RequestOp> = Vec::new();
-        let (mut groups, mut revision) = (Vec::new(), 0);
+        let mut groups = Vec::new();
+        let mut revision = 0;
         for event in events {
             let kind = event.r#type();
             let Some(pair) = event.kv else { continue };
@@ -333,7 +336,8 @@ impl Mirror {
 /// How many leading groups of operations fit into one transaction, which may write each key only
 /// once. At least 1.
 fn mergeable(groups: &[Vec<RequestOp>], max_ops: usize) -> usize {
-    let (mut keys, mut bytes) = (HashSet::new(), 0);
+    let mut keys = HashSet::new();
+    let mut bytes = 0;
     let mut fits = |op: &RequestOp| {
         bytes += op.encoded_len();
         let key = match &op.request {

@@ -148,7 +148,8 @@ async fn save(session: &Session, path: &Path, recipients: &Recipients) -> Result
         [("msg", "fetched snapshot"), ("endpoint", &endpoint), ("size", &fetched), ("took", &took)];
     log("info", &fields);
     std::fs::rename(&partial.path, path).map_err(|error| {
-        let (from, to) = (&shown, path.display());
+        let from = &shown;
+        let to = path.display();
         interrupted(format!("could not rename {from} to {to} ({error})"))
     })?;
     partial.is_renamed = true;

@@ -25,7 +25,8 @@ pub(super) fn cap_busiest(summary: &Summary, order: Order) -> (&'static str, Str
         let own = if kind == "user" { &other.user } else { &other.certificate };
         own == name
     };
-    let (word, rate) = (shell_word(name), half_rate(peak(summary, &is_capped), order));
+    let word = shell_word(name);
+    let rate = half_rate(peak(summary, &is_capped), order);
     let command = if name.starts_with('-') {
         format!("etcdctl limit set {rate} -- {kind} {word}")
     } else {

@@ -18,7 +18,8 @@ pub(super) fn render(summary: &Summary, limit: usize) -> String {
         entries.into_iter().map(|entry| with_rates(names(entry), entry.rates)).collect()
     };
     let key = |entry: &Entry| {
-        let (key, text) = (STANDARD.encode(&entry.name), escape(&entry.name));
+        let key = STANDARD.encode(&entry.name);
+        let text = escape(&entry.name);
         json!({ "key": key, "text": text, "truncated": entry.is_truncated })
     };
     let client = |entry: &Entry| {

@@ -65,7 +65,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let request = request(&parsed.values, limit)?;
     let limit = (limit > 0).then_some(limit as usize);
     let session = Session::open(&mut parsed.values, environment).await?;
-    let (values, format) = (&parsed.values, session.output.format);
+    let values = &parsed.values;
+    let format = session.output.format;
     if matches!(format, Format::Fields | Format::Protobuf) {
         return Err(Failure::unsupported(values.text(&WRITE_OUT)));
     }
@@ -92,13 +93,16 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
 }
 
 fn request(values: &Values, limit: u32) -> Result<ActivityRequest, Failure> {
-    let (interval, separator) = (values.get(&INTERVAL), values.get(&SEPARATOR));
+    let interval = values.get(&INTERVAL);
+    let separator = values.get(&SEPARATOR);
     if !INTERVALS.contains(&interval) {
-        let (min, max) = (INTERVALS.start(), INTERVALS.end());
+        let min = INTERVALS.start();
+        let max = INTERVALS.end();
         return Err(Failure::bad_args(format!("--interval must be from {min:?} to {max:?}")));
     }
     if !SEPARATOR_BYTES.contains(&separator.len()) {
-        let (min, max) = (SEPARATOR_BYTES.start(), SEPARATOR_BYTES.end());
+        let min = SEPARATOR_BYTES.start();
+        let max = SEPARATOR_BYTES.end();
         return Err(Failure::bad_args(format!("--separator must have from {min} to {max} bytes")));
     }
     Ok(ActivityRequest {
@@ -111,7 +115,9 @@ fn request(values: &Values, limit: u32) -> Result<ActivityRequest, Failure> {
 
 fn number(values: &Values, flag: &Flag<u64>, range: &RangeInclusive<u32>) -> Result<u32, Failure> {
     u32::try_from(values.get(flag)).ok().filter(|value| range.contains(value)).ok_or_else(|| {
-        let (name, min, max) = (flag.name, range.start(), range.end());
+        let name = flag.name;
+        let min = range.start();
+        let max = range.end();
         Failure::bad_args(format!("--{name} must be from {min} to {max}"))
     })
 }

@@ -65,7 +65,8 @@ impl Panel {
 
 /// The whole report as plain text, with at most `limit` rows in each list.
 pub(super) fn print(summary: &Summary, limit: usize) -> String {
-    let (members, traffic) = (membership(summary), totals(summary));
+    let members = membership(summary);
+    let traffic = totals(summary);
     let mut text = format!("{members}   {traffic}\n{}\n", watchers_and_leases(summary));
     for panel in Panel::ALL {
         let table = panel.table(summary, Detail { width: PRINTED_WIDTH, limit, order: None });
@@ -97,7 +98,9 @@ pub(super) fn totals(summary: &Summary) -> String {
 }
 
 pub(super) fn watchers_and_leases(summary: &Summary) -> String {
-    let (watchers, slow, leases) = (summary.watchers, summary.slow_watchers, &summary.leases);
+    let watchers = summary.watchers;
+    let slow = summary.slow_watchers;
+    let leases = &summary.leases;
     let [granted, renewed, expired] = [leases.granted, leases.renewed, leases.expired].map(count);
     format!(
         "watchers {watchers} ({slow} slow)   \
@@ -135,7 +138,8 @@ fn members(all: &[MemberRow], detail: Detail) -> Table {
 
 /// A member's tone, its state in a word, and its URL or what is wrong.
 fn describe(member: &MemberRow) -> (Tone, &'static str, &str) {
-    let (role, url) = (member.role().unwrap_or_default(), member.url.as_str());
+    let role = member.role().unwrap_or_default();
+    let url = member.url.as_str();
     match &member.state {
         State::Connecting => (Tone::Faint, "connecting", url),
         State::Reporting(_) => match member.position.unwrap_or_default().leader {
@@ -227,7 +231,8 @@ fn watchers(summary: &Summary, detail: Detail) -> Table {
 }
 
 fn watched(watcher: &SlowWatcher) -> String {
-    let (key, end) = (&watcher.key, &watcher.range_end);
+    let key = &watcher.key;
+    let end = &watcher.range_end;
     if end.is_empty() {
         escape(key)
     } else if prefix_end(key).as_ref() == Some(end) {

@@ -161,13 +161,15 @@ impl Probe {
 
     /// Learners refuse this, and another member's list does as well, so errors are ignored.
     async fn fetch_members(&self) {
-        let (mut cluster, request) = (self.client.cluster(), MemberListRequest::default());
+        let mut cluster = self.client.cluster();
+        let request = MemberListRequest::default();
         let listed = within(self.timeout, cluster.member_list(request)).await;
         if let Ok(listed) = listed.map(Response::into_inner) {
             let mut observed = self.observed.borrow_mut();
             // A gRPC proxy may respond without a member's header.
             if let Some(header) = listed.header.filter(|header| header.member_id != 0) {
-                let (cluster, member) = (header.cluster_id, header.member_id);
+                let cluster = header.cluster_id;
+                let member = header.member_id;
                 observed.position.get_or_insert(Position {
                     cluster,
                     member,
@@ -181,7 +183,8 @@ impl Probe {
 
     fn set(&self, state: State) {
         let mut observed = self.observed.borrow_mut();
-        (observed.state, observed.is_changed) = (state, true);
+        observed.state = state;
+        observed.is_changed = true;
         observed.updated_at = Some(Instant::now());
     }
 }

@@ -73,10 +73,12 @@ impl View {
 }
 
 pub(super) fn draw(buffer: &mut Buffer, summary: &Summary, view: &View) {
-    let (width, height) = (buffer.area.width.into(), usize::from(buffer.area.height));
+    let width = buffer.area.width.into();
+    let height = usize::from(buffer.area.height);
     let mut screen = Screen { buffer, summary, view, width };
     screen.title();
-    let (mut top, mut bottom) = (1, height.saturating_sub(1));
+    let mut top = 1;
+    let mut bottom = height.saturating_sub(1);
     if height > 1 {
         screen.footer(bottom);
     }
@@ -144,7 +146,8 @@ impl Screen<'_> {
     }
 
     fn footer(&mut self, y: usize) {
-        let (mut x, pause) = (0, if self.view.is_paused { " go on  " } else { " pause  " });
+        let mut x = 0;
+        let pause = if self.view.is_paused { " go on  " } else { " pause  " };
         for (key, action) in [("q", " quit  "), ("p", pause), ("s", " sort  "), ("Tab", "")] {
             x = self.put(x, y, key, self.accent(Modifier::BOLD));
             x = self.put(x, y, action, Style::new());
@@ -162,14 +165,15 @@ impl Screen<'_> {
         let fits = command.is_empty() || width(sentence) + 1 + width(&command) <= self.width;
         let top = below - if fits { 1 } else { 2 };
         let end = self.put(0, top, sentence, Style::new());
-        let (x, style) =
-            (if fits { end + 1 } else { 0 }, Style::new().add_modifier(Modifier::BOLD));
+        let x = if fits { end + 1 } else { 0 };
+        let style = Style::new().add_modifier(Modifier::BOLD);
         self.put(x, below - 1, &shorten(&command, self.width), style);
         top
     }
 
     fn panels(&mut self, mut y: usize, height: usize) {
-        let (mut bands, mut needs) = (Vec::new(), Vec::new());
+        let mut bands = Vec::new();
+        let mut needs = Vec::new();
         for band in self.view.bands(self.summary, self.width) {
             let mut tables = Vec::new();
             for (panel, (x, width)) in band.iter().zip(self.columns(band.len())) {

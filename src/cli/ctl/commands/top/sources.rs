@@ -142,7 +142,8 @@ impl<'a> Sources<'a> {
 
     /// Keeps one call open to each member, however many URLs lead to it.
     fn start_and_stop_probes(&mut self) {
-        let (mut covered, mut needed) = (Vec::new(), Vec::new());
+        let mut covered = Vec::new();
+        let mut needed = Vec::new();
         for source in &self.all {
             let member = source.position().map(|position| position.member);
             needed.push(!covered.contains(&member));
@@ -196,17 +197,19 @@ impl<'a> Sources<'a> {
                 row.name.clone_from(&report.name);
             }
             if matches!(state, State::Reporting(_) | State::Unsupported) {
-                (row.position, row.lag) = (source.position(), source.lag);
+                row.position = source.position();
+                row.lag = source.lag;
             }
-            (row.url, row.state) = (source.url.clone(), state);
+            row.url = source.url.clone();
+            row.state = state;
         }
         row
     }
 
     /// What a source says about a member, if anything.
     fn of(&self, member: &Member, source: &Source) -> Option<State> {
-        let (state, is_advertised) =
-            (self.state(source), member.client_ur_ls.contains(&source.url));
+        let state = self.state(source);
+        let is_advertised = member.client_ur_ls.contains(&source.url);
         match source.position() {
             Some(position) if position.member == member.id => Some(state),
             Some(_) if is_advertised && state.is_reachable() => Some(State::Down(format!(

@@ -78,15 +78,16 @@ pub(super) struct List(BTreeMap<(Bytes, String, String), Entry>);
 
 impl List {
     fn add(&mut self, entry: Entry) {
-        let (key, rates) =
-            ((entry.name.clone(), entry.user.clone(), entry.certificate.clone()), entry.rates);
+        let key = (entry.name.clone(), entry.user.clone(), entry.certificate.clone());
+        let rates = entry.rates;
         let sum = self.0.entry(key).or_insert(Entry { rates: Rates::default(), ..entry });
         sum.rates.add(rates);
     }
 
     fn add_named(&mut self, report: &ActivityResponse, all: &[NamedTraffic]) {
         for one in all {
-            let (name, rates) = (one.name.clone(), Rates::of(report, one.traffic.as_ref()));
+            let name = one.name.clone();
+            let rates = Rates::of(report, one.traffic.as_ref());
             self.add(Entry { name, is_truncated: one.truncated, rates, ..Entry::default() });
         }
     }

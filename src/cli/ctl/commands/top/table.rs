@@ -65,7 +65,8 @@ impl Table {
     }
 
     fn widths(&self, lines: usize, min: usize, max: usize) -> Vec<usize> {
-        let (mut widths, mut texts) = (Vec::new(), Vec::new());
+        let mut widths = Vec::new();
+        let mut texts = Vec::new();
         for (kind, cells) in &self.columns {
             let widest = cells.iter().take(lines).map(|cell| width(cell)).max().unwrap_or(0);
             if *kind == Kind::Text {

@@ -44,12 +44,14 @@ pub(super) async fn run(sources: &mut Sources<'_>, view: View) -> Result<(), Fai
 }
 
 async fn interact(sources: &mut Sources<'_>, mut view: View) -> io::Result<End> {
-    let (mut signals, mut quit) = (Signals::listen()?, signal(SignalKind::quit())?);
+    let mut signals = Signals::listen()?;
+    let mut quit = signal(SignalKind::quit())?;
     let mut terminal = Terminal::take()?;
     let mut events = read_events()?;
     let mut ticks = tokio::time::interval(sources.interval());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (mut summary, mut has_reports) = (sources.summary(), false);
+    let mut summary = sources.summary();
+    let mut has_reports = false;
     loop {
         terminal.show(&summary, &view)?;
         // Members report at different moments; the numbers change once in an interval.
@@ -130,7 +132,8 @@ impl Terminal {
         let known = terminal::size().ok().filter(|(columns, rows)| *columns > 0 && *rows > 0);
         let (columns, rows) = known.unwrap_or(DEFAULT_SIZE);
         let area = Rect::new(0, 0, columns.min(MAX_SIZE.0), rows.min(MAX_SIZE.1));
-        let (mut next, mut bytes) = (Buffer::empty(area), Vec::<u8>::new());
+        let mut next = Buffer::empty(area);
+        let mut bytes = Vec::<u8>::new();
         draw(&mut next, summary, view);
         let mut backend = CrosstermBackend::new(&mut bytes);
         if self.shown.area != area {

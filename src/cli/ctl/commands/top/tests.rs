@@ -120,7 +120,8 @@ fn the_advice_is_one_safe_command_or_says_why_there_is_none() {
 #[test]
 fn no_name_reaches_the_output_as_control_characters() {
     let summary = summary_with(HOSTILE);
-    let (printed, json) = (panels::print(&summary, 10), super::json::render(&summary, 10));
+    let printed = panels::print(&summary, 10);
+    let json = super::json::render(&summary, 10);
     assert!(printed.contains(r"a\x1b]0;x"), "{printed}");
     let parsed: Value = serde_json::from_str(&json).unwrap();
     assert_eq!(parsed["clients"][0]["user"], HOSTILE);
@@ -154,7 +155,8 @@ fn every_panel_is_on_a_screen_of_80_by_24() {
 
 #[test]
 fn every_view_is_drawn_at_any_size() {
-    let (summary, mut view) = (summary_with(&"鍵".repeat(40)), View::new(None, true));
+    let summary = summary_with(&"鍵".repeat(40));
+    let mut view = View::new(None, true);
     for panel in [None, Some(Panel::Members), Some(Panel::Clients), Some(Panel::Watchers)] {
         view.panel = panel;
         for columns in [0, 1, 2, 11, 30, 71, 72, 160] {

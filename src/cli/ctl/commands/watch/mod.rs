@@ -96,7 +96,8 @@ async fn interactive(session: Arc<Session>, preset: &Preset) -> Result<(), Failu
             }
             Some("watch") => {
                 let Some(spec) = interactive_watch(&line, &words, preset)? else { continue };
-                let (session, progress) = (Arc::clone(&session), progress_requests.subscribe());
+                let session = Arc::clone(&session);
+                let progress = progress_requests.subscribe();
                 watches.spawn(async move { Watcher::new(&session, spec, progress).run().await });
             }
             Some("progress") => {

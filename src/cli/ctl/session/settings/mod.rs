@@ -107,7 +107,8 @@ pub(in crate::cli::ctl) fn emulated_version(
     environment: &Environment,
     root: &Path,
 ) -> Result<Level, Failure> {
-    let (key, name) = (EMULATED_VERSION.name, variable(EMULATED_VERSION.name));
+    let key = EMULATED_VERSION.name;
+    let name = variable(EMULATED_VERSION.name);
     let from_variable = environment.get(&name).filter(|text| !text.is_empty());
     let mut stack = Stack::default();
     stack.merge(file::read_all(environment, root).0);

@@ -243,7 +243,8 @@ impl Source {
             .chunks_exact(8)
             .map(|word| word.iter().rev().fold(0_u64, |word, byte| (word << 8) | u64::from(*byte)));
         let mut word = || words.next().unwrap_or_default();
-        let (revision, floor) = (word().cast_signed(), word().cast_signed());
+        let revision = word().cast_signed();
+        let floor = word().cast_signed();
         let totals = Totals { live: word(), keys: word(), key_bytes: word(), records: word() };
         Ok(Header { magic, revision, floor, totals })
     }
@@ -289,7 +290,8 @@ impl Source {
             let plain = cipher.decrypt(&self.header.context(), &block);
             block = plain.map_err(|_| self.damaged("a block fails authentication"))?;
         }
-        (self.left, self.block) = (block.len(), block);
+        self.left = block.len();
+        self.block = block;
         self.entry.key.clear();
         Ok(true)
     }
@@ -320,8 +322,9 @@ impl Eq for Source {}
 /// Parses arbitrary bytes as a block's entries, skipping the checksum; for fuzzing.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn read_unchecked(block: &[u8]) {
-    let (mut bulk, mut reader, mut entry) =
-        (BulkLoader::new(), Reader::new(block), Entry::default());
+    let mut bulk = BulkLoader::new();
+    let mut reader = Reader::new(block);
+    let mut entry = Entry::default();
     while let Some(slot) = reader.entry(&mut entry).and_then(|()| entry.slot()) {
         bulk.push(&entry.key, slot);
     }

@@ -107,7 +107,9 @@ fn blocks_missing_doubled_or_exchanged_are_found_though_each_is_sound() {
         rest = after;
     }
     assert!(blocks.len() > 2);
-    let (first, second, tail) = (blocks[0], blocks[1], blocks[2..].concat());
+    let first = blocks[0];
+    let second = blocks[1];
+    let tail = blocks[2..].concat();
     for wrong in [[second, first], [first, first], [first, &[]], [&[], &[]]] {
         fs::write(&path, [header, wrong[0], wrong[1], &tail].concat()).unwrap();
         assert!(matches!(load(&path, None), Err(CheckpointError::Damaged { .. })));
@@ -148,7 +150,8 @@ fn format_three_is_what_it_always_was() {
 /// Writes a full checkpoint at revision 100 and increments up to 200, 300 and 400. Returns the
 /// dump of the index at each. Keys are added, overwritten, deleted and recreated in all of them.
 fn chain(path: &Path) -> Vec<Vec<String>> {
-    let (mut index, mut dumps) = (Index::new(), Vec::new());
+    let mut index = Index::new();
+    let mut dumps = Vec::new();
     let mut rng = fastrand::Rng::with_seed(7);
     for revision in 1..=400 {
         for sub in 0..3 {
@@ -235,7 +238,8 @@ fn an_encrypted_checkpoint_loads_only_with_its_key() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("checkpoint");
     let [key, other] = [1, 2].map(|byte| Cipher::new(&[byte; 32]).unwrap());
-    let (index, stamp) = (sample(60), Stamp { revision: 9, compacted: -1 });
+    let index = sample(60);
+    let stamp = Stamp { revision: 9, compacted: -1 };
     write(&index.root(), stamp, &path, Some(&key)).unwrap();
     let (back, read) = load(&path, Some(&key)).unwrap().unwrap();
     assert_eq!((back.root().totals, read), (index.root().totals, stamp));

@@ -163,8 +163,8 @@ async fn uncommitted_requests_have_the_same_effect_in_the_go_etcd() {
 
         (0..2).for_each(|member| launch_go(&mut cluster, member, &release));
         let as_root = |member: usize, line: &str| {
-            let (address, line) =
-                (cluster.members[member].client_address(), format!("{line} --user=root:pw"));
+            let address = cluster.members[member].client_address();
+            let line = format!("{line} --user=root:pw");
             eventually(&line, || Some(try_etcdctl(&address, &line)).filter(|it| it.0)).1
         };
         assert_eq!([0, 1].map(|member| as_root(member, "user list")), ["late\nroot\n"; 2]);

@@ -41,9 +41,11 @@ async fn fill(cluster: &mut Cluster) -> (i64, u64) {
 async fn every_release_goes_on_with_the_same_data_and_ids() {
     for release in releases() {
         let mut cluster = Cluster::start(Plan::of(1).flags(&["--bcrypt-cost=4"])).await;
-        let (client, address) = (cluster.client(0), cluster.members[0].client_address());
+        let client = cluster.client(0);
+        let address = cluster.members[0].client_address();
         let (lease, removed) = fill(&mut cluster).await;
-        let (members, hash) = (cluster.list(0).await, cluster.hash(0, 0).await);
+        let members = cluster.list(0).await;
+        let hash = cluster.hash(0, 0).await;
         let before = cluster.status(0).await;
         etcdctl(&address, "auth enable");
         let login = AuthenticateRequest { name: "root".into(), password: "pw".into() };

@@ -17,7 +17,8 @@ use crate::types::url::Url;
 impl Member<'_> {
     /// The hosts that the server's and the peer certificate must name.
     fn hosts(&self) -> Result<[(Purpose, Vec<String>); 2], CommandError> {
-        let (member, more) = (self.wanted()?.member, context::sans(self.args, &SAN)?);
+        let member = self.wanted()?.member;
+        let more = context::sans(self.args, &SAN)?;
         let hosts = |urls: &[Url]| urls.iter().filter_map(named_host).chain(more.clone()).collect();
         Ok([
             (Purpose::Server, hosts(&member.advertise_client_urls)),
@@ -51,8 +52,10 @@ impl Member<'_> {
     /// Gets an administrator's certificate, unless a good one is here. A failure is a warning, since
     /// the member keeps asking for one.
     pub(super) fn request_admin(&mut self, issuers: &IssuerAddress) -> Result<(), CommandError> {
-        let (layout, path) = (&self.machine.layout, self.machine.layout.admin().certificate);
-        let (signing, now) = (certificates_in(&layout.ca(Side::Client)), self.context.seconds());
+        let layout = &self.machine.layout;
+        let path = self.machine.layout.admin().certificate;
+        let signing = certificates_in(&layout.ca(Side::Client));
+        let now = self.context.seconds();
         let lists = read(&layout.revocations(Side::Client))?.unwrap_or_default();
         let lists = RevocationList::all_from_pem("", lists.as_bytes()).unwrap_or_default();
         let mark = member_mark(self.settings.get(NAME).unwrap_or_default());

@@ -53,8 +53,9 @@ impl<'a> Member<'a> {
         context: &'a Context,
     ) -> Result<Self, CommandError> {
         args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-        let (layout, given, force) =
-            (context::layout(args)?, args.get(&CONFIG_OUT), args.on(&FORCE));
+        let layout = context::layout(args)?;
+        let given = args.get(&CONFIG_OUT);
+        let force = args.on(&FORCE);
         let machine = match token {
             Some(_) => Machine::to_configure(layout, given, force, context)?,
             None if force => {
@@ -91,7 +92,8 @@ impl<'a> Member<'a> {
     /// Takes the addresses from the flags. Otherwise the present ones stay, unless they are
     /// `localhost` on a machine that joins, or are no longer this machine's.
     fn choose_addresses(&mut self) -> Result<(), CommandError> {
-        let (present, args) = (&self.present, self.args);
+        let present = &self.present;
+        let args = self.args;
         let peers = &present.member.initial_advertise_peer_urls;
         let is_new = self.token.is_some() && peers.iter().all(|url| url.host() == "localhost");
         let has_moved = present.member.listen_peer_urls.iter().any(is_foreign);
@@ -145,7 +147,8 @@ impl<'a> Member<'a> {
 
     fn with_token(mut self, may_replace: bool) -> Result<Report, CommandError> {
         let Some(token) = self.token.clone() else { return Ok(self.finish()) };
-        let (layout, force) = (self.machine.layout.clone(), self.args.on(&FORCE));
+        let layout = self.machine.layout.clone();
+        let force = self.args.on(&FORCE);
         let store = stored_identity(&self.present).filter(|_| self.machine.is_set_up());
         let is_same_ca =
             certificates_in(&layout.root()).iter().any(|root| sha256(&root.spki) == token.root);
@@ -260,12 +263,10 @@ impl<'a> Member<'a> {
 
     /// Has the issuer add the member as a learner, retrying until the timeout.
     fn register(&mut self, token: &Token) -> Result<(), CommandError> {
-        let (client, timeout) = (
-            EnrolClient::of(&IssuerAddress::of(token)),
-            self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?,
-        );
-        let (peer_urls, deadline) =
-            (self.wanted()?.member.initial_advertise_peer_urls, Instant::now() + timeout);
+        let client = EnrolClient::of(&IssuerAddress::of(token));
+        let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
+        let peer_urls = self.wanted()?.member.initial_advertise_peer_urls;
+        let deadline = Instant::now() + timeout;
         let mut last_reason = String::new();
         let initial_cluster = context::block_on(async {
             loop {
@@ -302,9 +303,11 @@ impl<'a> Member<'a> {
     /// Brings the member and the cluster to agree. The service is stopped only if that needs it, and
     /// started if it ran or `start` is set.
     fn mend(&mut self, start: bool) -> Result<(), CommandError> {
-        let (wanted, is_managed) = (self.wanted()?, self.machine.is_managed());
+        let wanted = self.wanted()?;
+        let is_managed = self.machine.is_managed();
         let has_tls = wanted.peer_tls.cert_file.is_some();
-        let (tls, metrics) = (wanted.peer_tls.clone(), Metrics::new(&Registry::new()));
+        let tls = wanted.peer_tls.clone();
+        let metrics = Metrics::new(&Registry::new());
         let credentials = has_tls
             .then(|| Credentials::open_for_peers(tls, wanted.tls.clone(), metrics))
             .transpose()?;
@@ -313,7 +316,8 @@ impl<'a> Member<'a> {
         let changed = self.machine.changed(&self.settings)?;
         let restarts = repair.is_needed()
             || changed.iter().any(|key| ![INITIAL_CLUSTER, INITIAL_STATE].contains(key));
-        let (was_active, is_checked) = (is_managed && systemctl::is_active(), repair.is_checked());
+        let was_active = is_managed && systemctl::is_active();
+        let is_checked = repair.is_checked();
         if restarts && !is_checked {
             if was_active {
                 let hint = "Its settings stay as they are; repeat the command when the others have a quorum.";
