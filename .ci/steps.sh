@@ -1,0 +1,91 @@
+# Runs the steps of `run`, each whatever became of the ones before, and sums them up.
+# shellcheck shell=bash
+
+# The caller's folder for the logs of one run.
+declare run
+failed_steps=()
+current=""
+
+# For a command whose failure does not keep the rest of its step from running. The step fails at its end.
+check() { # COMMAND...
+  "$@" && return
+  say "FAILED: $*"
+  has_failed=yes
+}
+
+# For a check that needs what this machine cannot reach. The verdict counts these lines.
+not_checked() { say "NOT CHECKED: $*"; }
+
+run_step() { # STEP
+  local log=$run/step-$1.log
+  local began=$SECONDS
+  local code
+  local outcome=passed
+  current=$1
+  printf '\n==== %s ====\n' "$1"
+  # Not `if` or `||`: in a condition, `set -e` would not apply to the step either.
+  set +e
+  (
+    set -e
+    has_failed=""
+    "step_$1"
+    [[ -z $has_failed ]]
+  ) 2>&1 8>&- | tee "$log" 8>&-
+  code=$?
+  set -e
+  if [[ ${CI:-} == true ]] && grep -aq '^SKIPPED: ' "$log"; then
+    say "FAILED: with CI=true a skip is a failure" | tee --append "$log"
+    code=1
+  fi
+  if [[ $code != 0 ]]; then
+    outcome=FAILED
+    failed_steps+=("$1")
+  fi
+  printf '==== %s: %s in %d s ====\n' "$1" "$outcome" "$((SECONDS - began))"
+  printf '%14s %s %5d s%s\n' "$1" "$outcome" "$((SECONDS - began))" "$(count_tests "$log")" >>"$run/summary"
+  current=""
+}
+
+report_interruption() {
+  [[ -n $current ]] || return 0
+  printf '\n==== interrupted in the step %s; failed before it: %s ====\n' "$current" "${failed_steps[*]:-none}" >&2
+}
+
+count_tests() { # LOG
+  awk '/^test result:/ { passed += $4; failed += $6; ignored += $8 }
+    END { if (passed + failed) printf "  %d tests passed, %d failed, %d ignored", passed, failed, ignored }' "$1"
+}
+
+# The lines in which Cargo, libtest and our scripts name what has failed, or else the log's last line.
+failures_in() { # LOG
+  awk 'function report(text) { if (!seen[text]++) print text; found = 1 }
+    /^failures:$/ { count = 0 }
+    /^    [^ ]/ { tests[count++] = substr($0, 5) }
+    /^test result: FAILED/ { for (i = 0; i < count; i++) report("test " tests[i]) }
+    /^(FAILED: |(FAIL|LOST|ERROR):? |error: could not |Diff in |\.ci\/[a-z-]+: |[a-z0-9]+: FAILED: )/ { report($0) }
+    NF { last = $0 }
+    END { if (!found) print (last ? last : "the step printed nothing") }' "$1"
+}
+
+count_lines() { cat "$run"/step-*.log | grep -ac "^$1: " || true; } # PREFIX
+
+# Fails if a step has.
+summarise() {
+  local verdict="all passed"
+  local gaps=""
+  local kind count step
+  for kind in SKIPPED "NOT CHECKED"; do
+    count=$(count_lines "$kind")
+    [[ $count == 0 ]] || gaps+=", $count $kind"
+  done
+  [[ -z $gaps ]] || verdict=passed
+  [[ ${#failed_steps[@]} == 0 ]] || verdict="FAILED: ${failed_steps[*]}"
+  printf '\n==== %s%s (%d s) ====\n' "$verdict" "$gaps" "$SECONDS"
+  cat "$run/summary"
+  grep -ahE '^(SKIPPED|NOT CHECKED): ' "$run"/step-*.log || true
+  for step in "${failed_steps[@]}"; do
+    printf '\nFailures of the step %s:\n' "$step"
+    failures_in "$run/step-$step.log" | sed 's/^/  /'
+  done
+  [[ ${#failed_steps[@]} == 0 ]]
+}
