@@ -8,6 +8,8 @@
 . packaging/lib/twice.sh
 # shellcheck source=.ci/cache.sh
 . .ci/cache.sh
+# shellcheck source=.ci/releases.sh
+. .ci/releases.sh
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # The caller's folder for the logs and locks of one run.
@@ -229,17 +231,22 @@ get_postgres() {
   apt_install "${libraries[@]}" && "$postgres/postgres" --version
 }
 
-# With a build directory of its own: in a shared one, Cargo would confuse that commit's crate with this checkout's.
+# Builds the daemon of COMMIT with its own crate unoptimised. Cargo tells two checkouts of a crate apart only by their
+# versions; if those differ, it shares this checkout's compiled dependencies.
 build_commit() { # FOLDER COMMIT
   local sources=$target/earlier
-  rm -rf "$sources" && mkdir -p "$sources" && git archive "$2" | tar -xm -C "$sources" &&
-    (cd "$sources" && ETCD_GIT_SHA=${2:0:12} in_target "$sources/target" cargo build --locked --bins) &&
-    install -D --target-directory="$1" "$sources"/target/debug/etcd{,ctl,utl} && rm -rf "$sources"
+  local build_dir=${CARGO_BUILD_BUILD_DIR:-$target}
+  rm -rf "$sources" && mkdir -p "$sources" && git archive "$2" | tar -xm -C "$sources" || return 1
+  if grep -qxF "$(grep -m 1 '^version = ' Cargo.toml)" "$sources/Cargo.toml"; then build_dir=$sources/target; fi
+  env --chdir="$sources" ETCD_GIT_SHA="${2:0:12}" CARGO_INCREMENTAL=0 CARGO_TARGET_DIR="$sources/target" \
+    CARGO_BUILD_BUILD_DIR="$build_dir" cargo build --locked --bin etcd --config profile.dev.package.etcd.opt-level=0 &&
+    install -D --strip --target-directory="$1" "$sources/target/debug/etcd" && rm -rf "$sources"
 }
 
-# The release from which the step upgrade starts.
-get_earlier() {
+get_release() { # FOLDER COMMIT
   [[ -z ${ETCD_EARLIER_DIR:-} ]] || return 0
   local commit
-  commit=$(git rev-parse --verify "${EARLIER_COMMIT:-e857114f}^{commit}") && cached "$cache/earlier" build_commit "$commit"
+  commit=$(git rev-parse --verify "${EARLIER_COMMIT:-$2}") && cached "$1" build_commit "$commit"
 }
+get_previous_release() { get_release "$cache/release-previous" "$(previous_commit)"; }
+get_oldest_release() { get_release "$cache/release-oldest" "$oldest_commit"; }

@@ -23,7 +23,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The test of updates builds the previous version's packages.
+          # The tests of upgrades build the previous release's daemon and packages.
           fetch-depth: 0
           persist-credentials: false
       - name: Prepare the container

@@ -1,8 +1,6 @@
 # The version numbers, and the update of a running service from the previous version.
 # shellcheck shell=bash disable=SC2154 # run sets the variables
 
-changelog_versions() { sed -n 's/^## \([0-9.]*\)$/\1/p' "$source/CHANGELOG.md"; }
-
 check_version() {
   check "the changelog begins with this version" test "$(changelog_versions | sed -n 1p)" = "${version#*+}"
   check "its versions descend" sort --check --unique --reverse --version-sort <(changelog_versions)
@@ -11,24 +9,11 @@ check_version() {
     "etcd:${version/+/_}"
 }
 
-# The last commit with another version. That is HEAD while a new number is not committed yet.
-previous_commit() {
-  local commit manifest
-  [[ -e $source/.git ]] || return 1
-  for commit in HEAD "$(git -C "$source" log -1 --first-parent --format=%H -G'^version = ' -- Cargo.toml)^"; do
-    manifest=$(git -C "$source" show "$commit:Cargo.toml" 2>/dev/null) || return 1
-    if ! grep -qxF "version = \"${version#*+}\"" <<<"$manifest"; then
-      git -C "$source" rev-parse "$commit"
-      return
-    fi
-  done
-  return 1
-}
-
 previous_sources() { # FOLDER
   local commit
   mkdir "$1"
-  if commit=$(previous_commit); then
+  commit=$(previous_commit)
+  if git -C "$source" cat-file -e "$commit" 2>/dev/null; then
     say "the previous version is that of commit $commit"
     git -C "$source" archive "$commit" | tar -C "$1" -x
   else

@@ -1,16 +1,23 @@
 //! A cluster of an earlier release is upgraded one member at a time under load, and taken back.
 
+use std::path::Path;
+use std::process::Command;
+
 use etcd::storage::history_file::HistoryFile;
 use etcd::types::history::HistoryId;
 
 use super::linearizability::Workload;
 use crate::support::cluster::requests::{move_leader, put};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::server::Kind;
 use crate::support::wait::comes_true;
 
 /// The wrapper command that runs the daemon of `ETCD_EARLIER_DIR` instead of this build's.
 fn earlier_release() -> Vec<String> {
     let earlier = std::env::var("ETCD_EARLIER_DIR").unwrap() + "/etcd";
+    let version = |program: &Path| Command::new(program).arg("--version").output().unwrap().stdout;
+    let own = Kind::Ours.program("etcd");
+    assert_ne!(version(earlier.as_ref()), version(&own), "{earlier} is no other release");
     // The shell gets the path of this build's daemon as `$1`, and drops it.
     ["sh", "-c", "shift; exec \"$0\" \"$@\"", &earlier].map(String::from).to_vec()
 }

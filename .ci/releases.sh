@@ -1,0 +1,23 @@
+# The releases from which the tests upgrade.
+# shellcheck shell=bash
+
+# A release is the last commit that had its version when it reached main. Git does not tell which that was, because
+# the number may be raised in the middle of a change.
+declare -A commit_of=(
+  [0.7.0]=ac612432b34cb07d160f769b7c0bddf37096e7a9
+)
+# shellcheck disable=SC2034 # for the scripts that source this one
+oldest_commit=e857114f54211aee5601ad715657d53d7ab86663
+
+changelog_versions() { sed -n 's/^## \([0-9.]*\)$/\1/p' "$(dirname "${BASH_SOURCE[0]}")/../CHANGELOG.md"; }
+
+# The commit of the changelog's second version.
+previous_commit() {
+  local version
+  version=$(changelog_versions | sed -n 2p)
+  if [[ -z ${commit_of[$version]:-} ]]; then
+    echo ".ci/releases.sh: the previous release is $version, whose commit is not listed; add it to commit_of" >&2
+    return 1
+  fi
+  echo "${commit_of[$version]}"
+}
