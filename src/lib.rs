@@ -8,8 +8,9 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | 14 | `bin/`: the three programs; `fuzzing`: every decoder, for tests alone |
-//! | 13 | `cli` command-line tools |
+//! | 15 | `bin/`: the three programs; `fuzzing`: every decoder, for tests alone |
+//! | 14 | `ctl` the commands of etcdctl |
+//! | 13 | `cli` the commands of etcd and etcdutl, and what all three programs share |
 //! | 12 | `undo` reverts changes in a running cluster |
 //! | 11 | `archive` continuous backup |
 //! | 10 | `server` builds and stops a node |
@@ -47,14 +48,22 @@ pub mod server;
 
 // These modules are public only for the binaries, tests and benchmarks, which are separate crates.
 #[doc(hidden)]
+pub mod args;
+#[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
 pub mod certs;
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
 pub mod failpoint;
+#[doc(hidden)]
+pub mod files;
 #[cfg(all(any(test, fuzzing), feature = "tools"))]
 #[doc(hidden)]
 pub mod fuzzing;
+#[doc(hidden)]
+pub mod migration;
 #[doc(hidden)]
 pub mod state;
 #[doc(hidden)]
@@ -69,17 +78,13 @@ pub mod transport;
 pub mod types;
 
 mod api;
-mod args;
 mod audit;
-mod backup;
 mod bootstrap;
 mod consensus;
 mod export;
-mod files;
 mod issuer;
 mod lessor;
 mod maintenance;
-mod migration;
 mod open_file_limit;
 mod proxy;
 mod statefulset;
@@ -87,8 +92,12 @@ mod systemd;
 mod tokens;
 mod watch;
 
-// Only `etcdctl` and `etcdutl` use these modules.
-#[cfg(feature = "tools")]
+// These modules belong to `bin/etcdctl.rs`. They are here only for their unit tests and fuzz
+// targets, which use the test support of the lower layers.
+#[cfg(all(any(test, fuzzing), feature = "tools"))]
 mod archive;
-#[cfg(feature = "tools")]
+#[cfg(all(any(test, fuzzing), feature = "tools"))]
+#[doc(hidden)]
+pub mod ctl;
+#[cfg(all(any(test, fuzzing), feature = "tools"))]
 mod undo;

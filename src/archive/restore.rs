@@ -15,7 +15,7 @@ use super::replay::{Limit, Replay, Replayed};
 use super::scratch::scratch_file;
 use crate::backup::contents::Contents;
 use crate::backup::{BackupError, fill as snapshot};
-use crate::consensus::{Member, RestorePoint};
+use crate::backup::{Member, RestorePoint};
 use crate::proto::etcdserverpb::AlarmType;
 use crate::state::{self, LoadedRecords, Machine, Maintenance, Reader, StateError, StateMetadata};
 use crate::storage::StorageError;

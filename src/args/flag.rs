@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::types::go_formats::{self, syntax};
 
-pub(crate) const HELP: Flag<bool> = Flag::new("help", "show this help").short('h');
+pub const HELP: Flag<bool> = Flag::new("help", "show this help").short('h');
 
 /// Declares typed flags as constants, and a list of all of them for the parser and the help:
 ///
@@ -18,6 +18,8 @@ pub(crate) const HELP: Flag<bool> = Flag::new("help", "show this help").short('h
 /// ```
 ///
 /// The optional `+ [...]` adds flags declared elsewhere. The constants get the list's visibility.
+#[doc(hidden)]
+#[macro_export]
 macro_rules! flags {
     ($visibility:vis $list:ident $(+ [$($shared:path),* $(,)?])?;
      $($flag:ident: $type:ty = $name:expr, $help:expr $(, $option:ident($value:expr))*;)*) => {
@@ -26,11 +28,11 @@ macro_rules! flags {
         $visibility const $list: &[$crate::args::Spec] = &[$($($shared.spec,)*)? $($flag.spec),*];
     };
 }
-pub(crate) use flags;
+pub use flags;
 
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Takes no separate value: `--flag`, `--flag=true` or `--flag=false`.
     Bool,
     String,
@@ -43,22 +45,22 @@ pub(crate) enum Kind {
 
 /// A flag without its Rust type, so that different flags fit in one list.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Spec {
+pub struct Spec {
     /// The flag's long name, without the leading dashes.
-    pub(crate) name: &'static str,
-    pub(crate) short: Option<char>,
-    pub(crate) kind: Kind,
+    pub name: &'static str,
+    pub short: Option<char>,
+    pub kind: Kind,
     /// The flag's default value, spelt as Go prints it (see [`Spec::check`]).
-    pub(crate) default: &'static str,
+    pub default: &'static str,
     /// What the help prints after the name to stand for the value: `string`, `FILE`.
-    pub(crate) placeholder: &'static str,
-    pub(crate) help: &'static str,
+    pub placeholder: &'static str,
+    pub help: &'static str,
 }
 
 impl Spec {
     /// Validates a value and returns it as Go prints it: `0x10` becomes `16`, `T` becomes `true`.
     /// The error is the message of Go's `strconv` or `time` package.
-    pub(crate) fn check(&self, value: &str) -> Result<String, String> {
+    pub fn check(&self, value: &str) -> Result<String, String> {
         match self.kind {
             Kind::Bool => go_formats::parse_bool(value).map(|value| value.to_string()),
             Kind::Int => go_formats::parse_int(value, 0).map(|value| value.to_string()),
@@ -71,14 +73,14 @@ impl Spec {
 
 /// A flag whose value is read as a `T`.
 #[derive(Debug)]
-pub(crate) struct Flag<T> {
-    pub(crate) spec: Spec,
+pub struct Flag<T> {
+    pub spec: Spec,
     value: PhantomData<fn() -> T>,
 }
 
 impl<T: Value> Flag<T> {
     /// A flag that defaults to Go's zero value of its type.
-    pub(crate) const fn new(name: &'static str, help: &'static str) -> Self {
+    pub const fn new(name: &'static str, help: &'static str) -> Self {
         let (default, placeholder) = match T::KIND {
             Kind::Bool => ("false", ""),
             Kind::String => ("", "string"),
@@ -91,17 +93,17 @@ impl<T: Value> Flag<T> {
         Self { spec, value: PhantomData }
     }
 
-    pub(crate) const fn default(mut self, canonical: &'static str) -> Self {
+    pub const fn default(mut self, canonical: &'static str) -> Self {
         self.spec.default = canonical;
         self
     }
 
-    pub(crate) const fn short(mut self, letter: char) -> Self {
+    pub const fn short(mut self, letter: char) -> Self {
         self.spec.short = Some(letter);
         self
     }
 
-    pub(crate) const fn placeholder(mut self, text: &'static str) -> Self {
+    pub const fn placeholder(mut self, text: &'static str) -> Self {
         self.spec.placeholder = text;
         self
     }
@@ -116,7 +118,7 @@ impl<T> Deref for Flag<T> {
 }
 
 /// A Rust type that a flag can have.
-pub(crate) trait Value {
+pub trait Value {
     const KIND: Kind;
 
     /// Converts a flag value that [`Spec::check`] has validated.

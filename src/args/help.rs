@@ -6,7 +6,7 @@ use super::flag::{HELP, Kind, Spec};
 
 /// How the first column is padded to the width of its longest entry.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Padding {
+pub enum Padding {
     /// Pads a help column with spaces, followed by a gap of this many more.
     Spaces(usize),
     /// Pads a help column with tabs, up to the next tab stop of eight, like Go's `text/tabwriter`.
@@ -14,7 +14,7 @@ pub(crate) enum Padding {
 }
 
 /// One line per row, each starting with `indent`.
-pub(crate) fn columns(
+pub fn columns(
     indent: &str,
     padding: Padding,
     rows: impl IntoIterator<Item = (String, String)>,
@@ -35,18 +35,18 @@ pub(crate) fn columns(
 }
 
 /// `-w, --write-out`, or the long name alone with spaces for the missing letter.
-pub(crate) fn flag_names(flag: &Spec) -> String {
+pub fn flag_names(flag: &Spec) -> String {
     let short = flag.short.map_or_else(|| "    ".to_owned(), |letter| format!("-{letter}, "));
     format!("{short}--{}", flag.name)
 }
 
 /// A flag's help text. As in cobra, that of `--help` names the command.
-pub(crate) fn flag_help(flag: &Spec, command: &str) -> String {
+pub fn flag_help(flag: &Spec, command: &str) -> String {
     if flag.name == HELP.name { format!("help for {command}") } else { flag.help.to_owned() }
 }
 
 /// The flags of `command` in pflag's layout: names and value type, help, and a non-zero default.
-pub(crate) fn flag_table(flags: &[Spec], command: &str) -> String {
+pub fn flag_table(flags: &[Spec], command: &str) -> String {
     let rows = flags.iter().map(|flag| {
         let default = match (flag.default, flag.kind) {
             ("", _) => String::new(),
@@ -62,10 +62,7 @@ pub(crate) fn flag_table(flags: &[Spec], command: &str) -> String {
 }
 
 /// [`flag_table`] in alphabetical order.
-pub(crate) fn sorted_flag_table<'a>(
-    flags: impl IntoIterator<Item = &'a Spec>,
-    command: &str,
-) -> String {
+pub fn sorted_flag_table<'a>(flags: impl IntoIterator<Item = &'a Spec>, command: &str) -> String {
     let mut flags: Vec<Spec> = flags.into_iter().copied().collect();
     flags.sort_by_key(|flag| flag.name);
     flag_table(&flags, command)

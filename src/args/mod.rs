@@ -5,12 +5,13 @@
 //! [`flags!`] and reads them from [`Values`] through the same constants.
 
 mod flag;
-pub(crate) mod help;
-pub(crate) mod secret;
-pub(crate) mod suggest;
+pub mod help;
+pub mod secret;
+pub mod suggest;
 mod tokenizer;
 mod values;
 
-pub(crate) use flag::{Flag, HELP, Kind, Spec, flags};
-pub(crate) use tokenizer::{Dialect, FlagSet, SyntaxErrorKind, Token, Tokenizer, is_flag};
-pub(crate) use values::{Parsed, Values, parse};
+pub use flag::{Flag, HELP, Kind, Spec, flags};
+pub(crate) use tokenizer::is_flag;
+pub use tokenizer::{Dialect, FlagSet, SyntaxErrorKind, Token, Tokenizer};
+pub use values::{Parsed, Values, parse};

@@ -36,7 +36,7 @@ const MARKERS: [&str; 3] = ["-----BEGIN", "LS0tLS1CRUdJTi", "AGE-SECRET-KEY-"];
 const MIN_ENCODED_BYTES: usize = 24;
 
 /// Fails, without repeating `value`, if the flag takes a path and `value` is a secret instead.
-pub(crate) fn check(flag: &str, value: &str) -> Result<(), String> {
+pub fn check(flag: &str, value: &str) -> Result<(), String> {
     check_in(Path::new(""), flag, value)
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn check_in(directory: &Path, flag: &str, value: &str) -> Result<(), 
 }
 
 /// Whether `text`, or an item of the list that it is, has the form of a key and names no file.
-pub(crate) fn is_key(directory: &Path, text: &str) -> bool {
+pub fn is_key(directory: &Path, text: &str) -> bool {
     let is_encoded_key = |item: &str| match item.rsplit_once(':') {
         // The name of a credential may look random, but has no padding.
         Some((_, name)) => name.ends_with('=') && is_random(name),

@@ -1,7 +1,7 @@
 //! "Did you mean" suggestions for misspelt commands, flags and configuration keys.
 
 /// The candidate closest to `word`, ignoring case, if no more than a third of it differs.
-pub(crate) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_ascii_lowercase();
     known
         .map(|candidate| (edit_distance(&word, &candidate.to_ascii_lowercase(), 1), candidate))
@@ -12,7 +12,7 @@ pub(crate) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> O
 
 /// The commands that cobra suggests for `word`: those it is a prefix of, or within a Levenshtein
 /// distance of 2.
-pub(crate) fn commands<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+pub fn commands<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     known.filter(|name| name.starts_with(word) || edit_distance(word, name, 2) <= 2).collect()
 }
 

@@ -6,7 +6,7 @@ use super::flag::{Kind, Spec};
 
 /// The Go flag library whose command-line syntax and error messages apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub enum Dialect {
     /// The standard `flag` package: `-name` and `--name` are the same.
     Go,
     /// spf13/pflag: `--name`, and one-letter flags that can be joined, as in `-pwjson`.
@@ -14,7 +14,7 @@ pub(crate) enum Dialect {
 }
 
 /// The flags that a command accepts.
-pub(crate) trait FlagSet {
+pub trait FlagSet {
     type Flag;
 
     fn by_name(&self, name: &str) -> Option<Self::Flag>;
@@ -44,7 +44,7 @@ impl FlagSet for [Spec] {
 }
 
 #[derive(Debug)]
-pub(crate) enum Token<F> {
+pub enum Token<F> {
     /// A parsed flag. `name` is as typed, without dashes; `value` has not been validated.
     Flag {
         flag: F,
@@ -57,7 +57,7 @@ pub(crate) enum Token<F> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SyntaxErrorKind {
+pub enum SyntaxErrorKind {
     /// Invalid flag syntax, such as `---x` or `--=x`.
     Malformed,
     UnknownFlag,
@@ -66,13 +66,13 @@ pub(crate) enum SyntaxErrorKind {
 
 /// A word that cannot be read as a flag. The tokenizer can continue with the next word.
 #[derive(Debug)]
-pub(crate) struct SyntaxError {
-    pub(crate) kind: SyntaxErrorKind,
-    pub(crate) word: OsString,
+pub struct SyntaxError {
+    pub kind: SyntaxErrorKind,
+    pub word: OsString,
     /// The flag's name as typed, without dashes.
-    pub(crate) name: String,
+    pub name: String,
     /// The error message, worded as by Go's `flag` or pflag.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 /// Whether a word looks like a flag. A single dash is an argument.
@@ -83,7 +83,7 @@ pub(crate) fn is_flag(word: &OsStr) -> bool {
 /// Yields one token at a time, so that the caller decides where flags end and may change the set
 /// of flags after a subcommand's name.
 #[derive(Debug)]
-pub(crate) struct Tokenizer<'a> {
+pub struct Tokenizer<'a> {
     dialect: Dialect,
     words: std::slice::Iter<'a, OsString>,
     /// The letters not yet parsed of joined one-letter flags such as `-pw`.
@@ -91,16 +91,16 @@ pub(crate) struct Tokenizer<'a> {
 }
 
 impl<'a> Tokenizer<'a> {
-    pub(crate) fn new(dialect: Dialect, words: &'a [OsString]) -> Self {
+    pub fn new(dialect: Dialect, words: &'a [OsString]) -> Self {
         Self { dialect, words: words.iter(), letters: String::new() }
     }
 
     /// The command-line words that have not been read yet.
-    pub(crate) fn rest(&self) -> &'a [OsString] {
+    pub fn rest(&self) -> &'a [OsString] {
         self.words.as_slice()
     }
 
-    pub(crate) fn next_token<S: FlagSet + ?Sized>(
+    pub fn next_token<S: FlagSet + ?Sized>(
         &mut self,
         flags: &S,
     ) -> Option<Result<Token<S::Flag>, SyntaxError>> {

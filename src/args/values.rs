@@ -9,16 +9,16 @@ use super::tokenizer::{Dialect, Token, Tokenizer};
 use crate::types::go_formats;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Parsed {
-    pub(crate) values: Values,
+pub struct Parsed {
+    pub values: Values,
     /// The positional arguments, byte for byte: keys need not be UTF-8.
-    pub(crate) arguments: Vec<OsString>,
+    pub arguments: Vec<OsString>,
     /// How many arguments precede `--`; `None` if there is no `--`.
-    pub(crate) before_dashes: Option<usize>,
+    pub before_dashes: Option<usize>,
 }
 
 /// Parses as pflag does, with its error messages: flags may be anywhere before `--`.
-pub(crate) fn parse(words: &[OsString], flags: &[Spec]) -> Result<Parsed, String> {
+pub fn parse(words: &[OsString], flags: &[Spec]) -> Result<Parsed, String> {
     let mut parsed = Parsed { values: Values::new(flags), ..Parsed::default() };
     let mut tokens = Tokenizer::new(Dialect::Pflag, words);
     while let Some(token) = tokens.next_token(flags) {
@@ -39,32 +39,32 @@ pub(crate) fn parse(words: &[OsString], flags: &[Spec]) -> Result<Parsed, String
 ///
 /// Reading a flag that the command has not declared is a bug, and panics in debug builds.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Values {
+pub struct Values {
     given: BTreeMap<&'static str, String>,
     /// The default value of every declared flag, by name.
     defaults: BTreeMap<&'static str, String>,
 }
 
 impl Values {
-    pub(crate) fn new(flags: &[Spec]) -> Self {
+    pub fn new(flags: &[Spec]) -> Self {
         let mut values = Self::default();
         values.declare(flags);
         values
     }
 
     /// Adds flags. The first declaration of a name sets its default.
-    pub(crate) fn declare(&mut self, flags: &[Spec]) {
+    pub fn declare(&mut self, flags: &[Spec]) {
         for flag in flags {
             self.defaults.entry(flag.name).or_insert_with(|| flag.default.to_owned());
         }
     }
 
-    pub(crate) fn declares(&self, flag: &Spec) -> bool {
+    pub fn declares(&self, flag: &Spec) -> bool {
         self.defaults.contains_key(flag.name)
     }
 
     /// Validates and stores a value, appending if the flag is a list. The error is pflag's message.
-    pub(crate) fn set(&mut self, flag: &Spec, value: &str) -> Result<(), String> {
+    pub fn set(&mut self, flag: &Spec, value: &str) -> Result<(), String> {
         secret::check(flag.name, value)?;
         let checked = flag.check(value).map_err(|reason| {
             let short = flag.short.map(|letter| format!("-{letter}, ")).unwrap_or_default();
@@ -80,37 +80,37 @@ impl Values {
     }
 
     /// Stores a flag value that is already validated, replacing any earlier one.
-    pub(crate) fn put(&mut self, flag: &Spec, checked: String) {
+    pub fn put(&mut self, flag: &Spec, checked: String) {
         self.given.insert(flag.name, checked);
     }
 
     /// Replaces a flag's default with a validated value. The flag still counts as not given.
-    pub(crate) fn set_default(&mut self, flag: &Spec, checked: String) {
+    pub fn set_default(&mut self, flag: &Spec, checked: String) {
         self.defaults.insert(flag.name, checked);
     }
 
-    pub(crate) fn get<T: Value>(&self, flag: &Flag<T>) -> T {
+    pub fn get<T: Value>(&self, flag: &Flag<T>) -> T {
         T::from_checked(self.text(flag))
     }
 
     /// The flag's value or default in canonical form.
-    pub(crate) fn text(&self, flag: &Spec) -> &str {
+    pub fn text(&self, flag: &Spec) -> &str {
         let default = self.defaults.get(flag.name).map_or(flag.default, String::as_str);
         self.given(flag).unwrap_or(default)
     }
 
     /// The flag's value in canonical form, if it was given explicitly.
-    pub(crate) fn given(&self, flag: &Spec) -> Option<&str> {
+    pub fn given(&self, flag: &Spec) -> Option<&str> {
         debug_assert!(self.declares(flag), "the command does not declare --{}", flag.name);
         self.given.get(flag.name).map(String::as_str)
     }
 
-    pub(crate) fn is_given(&self, flag: &Spec) -> bool {
+    pub fn is_given(&self, flag: &Spec) -> bool {
         self.given(flag).is_some()
     }
 
     /// A string flag's value or default; `None` if that is empty.
-    pub(crate) fn non_empty(&self, flag: &Flag<String>) -> Option<&str> {
+    pub fn non_empty(&self, flag: &Flag<String>) -> Option<&str> {
         Some(self.text(flag)).filter(|text| !text.is_empty())
     }
 }

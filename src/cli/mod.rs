@@ -1,17 +1,23 @@
-//! The command-line tools.
+//! The commands of `etcd` and `etcdutl`, and what they share with `etcdctl`.
 
 pub mod cert;
-mod command;
+pub mod command;
 pub mod config;
-#[cfg(feature = "tools")]
-pub mod ctl;
 pub mod daemon;
 pub mod grpc_proxy;
 pub mod preflight;
-mod srv_endpoints;
+#[cfg(feature = "tools")]
+pub mod print;
+pub mod srv_endpoints;
 pub mod tcp_gateway;
 #[cfg(feature = "tools")]
-mod usage_flags;
-mod user_certificate;
+pub mod usage_flags;
+pub mod user_certificate;
 #[cfg(feature = "tools")]
 pub mod utl;
+
+/// What `etcdctl doctor` shares with `etcd rejoin`.
+#[cfg(feature = "tools")]
+pub mod rejoin {
+    pub use crate::bootstrap::{RejoinError, diagnose, standings};
+}

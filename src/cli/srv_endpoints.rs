@@ -5,15 +5,15 @@ use std::path::Path;
 use crate::client::{Resolver, Service};
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::cli) struct Discovered {
-    pub(in crate::cli) endpoints: Vec<String>,
+pub struct Discovered {
+    pub endpoints: Vec<String>,
     /// The name to verify in server certificates; `None` for the host of each endpoint.
-    pub(in crate::cli) server_name: Option<String>,
+    pub server_name: Option<String>,
 }
 
 /// Looks up the client endpoints of `domain`; `None` if it is empty. Fails if there are no SRV
 /// records, or only plaintext ones and those are not allowed.
-pub(in crate::cli) async fn discover(
+pub async fn discover(
     domain: &str,
     service_name: &str,
     allow_plaintext: bool,

@@ -8,14 +8,13 @@ use crate::proto::load::UsageRequest;
 use crate::state::usage::{MAX_DEPTH, MAX_LIMIT, MAX_SEPARATOR_BYTES};
 
 /// The default reaches Kubernetes' deepest resource types, `/registry/GROUP/TYPE/`.
-pub(in crate::cli) const DEPTH: Flag<u64> =
-    Flag::new("depth", "levels below the prefix").default("4");
-pub(in crate::cli) const LIMIT: Flag<u64> =
+pub const DEPTH: Flag<u64> = Flag::new("depth", "levels below the prefix").default("4");
+pub const LIMIT: Flag<u64> =
     Flag::new("limit", "maximum entries below each prefix, and in each list of keys").default("10");
-pub(in crate::cli) const SEPARATOR: Flag<String> =
+pub const SEPARATOR: Flag<String> =
     Flag::new("separator", "text that ends a level in a key").default("/");
 
-pub(in crate::cli) fn request(values: &Values, prefix: Bytes) -> Result<UsageRequest, Failure> {
+pub fn request(values: &Values, prefix: Bytes) -> Result<UsageRequest, Failure> {
     Ok(UsageRequest {
         prefix,
         depth: number(values, &DEPTH, 0, MAX_DEPTH)?,
@@ -26,11 +25,11 @@ pub(in crate::cli) fn request(values: &Values, prefix: Bytes) -> Result<UsageReq
 }
 
 /// Whether the user left the extent of the output to the tool.
-pub(in crate::cli) fn is_brief(values: &Values) -> bool {
+pub fn is_brief(values: &Values) -> bool {
     !values.is_given(&DEPTH) && !values.is_given(&LIMIT)
 }
 
-pub(in crate::cli) fn separator(values: &Values) -> Result<Bytes, Failure> {
+pub fn separator(values: &Values) -> Result<Bytes, Failure> {
     let separator = values.text(&SEPARATOR);
     if (1..=MAX_SEPARATOR_BYTES).contains(&separator.len()) {
         return Ok(Bytes::copy_from_slice(separator.as_bytes()));

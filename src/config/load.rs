@@ -79,23 +79,25 @@ pub fn check_file(path: &str) -> Checked {
 }
 
 /// The arguments, environment and working directory that a server is started with.
+#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Launch {
+pub struct Launch {
     /// The arguments after the program's name.
-    pub(crate) args: Vec<OsString>,
-    pub(crate) variables: Vec<(String, String)>,
+    pub args: Vec<OsString>,
+    pub variables: Vec<(String, String)>,
     /// `PATH:LINE` of each variable that a systemd unit or environment file sets.
     pub(crate) sources: BTreeMap<String, String>,
     /// The server's working directory; empty for that of this process.
-    pub(crate) directory: PathBuf,
+    pub directory: PathBuf,
 }
 
+#[doc(hidden)]
 impl Launch {
-    pub(crate) fn new(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> Self {
+    pub fn new(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> Self {
         Self { args: args.to_vec(), variables: env.into_iter().collect(), ..Self::default() }
     }
 
-    pub(crate) fn variable(&self, name: &str) -> Option<&str> {
+    pub fn variable(&self, name: &str) -> Option<&str> {
         self.variables.iter().rfind(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
@@ -111,7 +113,7 @@ impl Launch {
     }
 
     /// Loads the server's configuration from these arguments and variables; see [`load`].
-    pub(crate) fn load(&self) -> Result<Loaded, Exit> {
+    pub fn load(&self) -> Result<Loaded, Exit> {
         let service = discovery_service::flags(&self.args)?;
         let CommandLine { entries: flags, rest, help } =
             flags::parse(service.unwrap_or(&self.args)).map_err(|error| Exit::misuse(&error))?;
@@ -155,7 +157,7 @@ impl Launch {
 
     /// What is valid of a configuration that does not load. No server may start with it.
     #[cfg(feature = "tools")]
-    pub(crate) fn load_unchecked(&self) -> Config {
+    pub fn load_unchecked(&self) -> Config {
         let file = self.file().as_deref().map(file::read).unwrap_or_default();
         let entries = [file.entries, self.environment().entries, self.flags()].concat();
         let mut stack = settings::defaults().with(&entries);
@@ -164,12 +166,12 @@ impl Launch {
     }
 
     /// The configuration file that the server reads, if any.
-    pub(crate) fn file(&self) -> Option<String> {
+    pub fn file(&self) -> Option<String> {
         self.file_path(&self.environment().entries, &self.flags())
     }
 
     /// Whether the server reads the configuration file at `path`.
-    pub(crate) fn reads(&self, path: &str) -> bool {
+    pub fn reads(&self, path: &str) -> bool {
         let used = self.file().and_then(|used| std::fs::canonicalize(used).ok());
         used.is_some() && used == std::fs::canonicalize(path).ok()
     }

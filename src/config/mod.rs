@@ -33,12 +33,14 @@ mod overrides;
 mod pki;
 mod schema;
 mod settings;
-pub(crate) mod stack;
+#[doc(hidden)]
+pub mod stack;
 mod systemd_unit;
 #[cfg(test)]
 mod tests;
 mod value;
-pub(crate) mod yaml;
+#[doc(hidden)]
+pub mod yaml;
 
 pub use exit::Exit;
 pub use help::help;
@@ -60,7 +62,9 @@ pub use settings::statefulset::StatefulSet;
 pub use settings::tls::{Tls, TlsLimits, TlsVersion};
 
 pub(crate) use flags::server_flags;
-pub(crate) use load::Launch;
+#[doc(hidden)]
+pub use load::Launch;
 pub(crate) use member_file::{MemberFile, RecordedMember};
 pub(crate) use settings::cipher_suites::supported as supported_suite;
-pub(crate) use systemd_unit::Service;
+#[doc(hidden)]
+pub use systemd_unit::Service;

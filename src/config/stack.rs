@@ -11,7 +11,7 @@ use figment::{Error, Figment, Metadata, Profile, Provider, Source};
 
 /// The kind of source that a value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Layer {
+pub enum Layer {
     File,
     Environment,
     Flag,
@@ -35,25 +35,25 @@ impl Layer {
 /// Where a value was set. Displays as `file PATH:LINE`, `environment NAME`, `flag --NAME` or
 /// `follows from WHAT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Origin {
-    pub(crate) layer: Layer,
-    pub(crate) location: String,
+pub struct Origin {
+    pub layer: Layer,
+    pub location: String,
 }
 
 impl Origin {
-    pub(crate) fn file(path: impl fmt::Display, line: usize) -> Self {
+    pub fn file(path: impl fmt::Display, line: usize) -> Self {
         Self { layer: Layer::File, location: format!("{path}:{line}") }
     }
 
-    pub(crate) fn variable(name: &str) -> Self {
+    pub fn variable(name: &str) -> Self {
         Self { layer: Layer::Environment, location: name.to_owned() }
     }
 
-    pub(crate) fn flag(name: &str) -> Self {
+    pub fn flag(name: &str) -> Self {
         Self { layer: Layer::Flag, location: format!("--{name}") }
     }
 
-    pub(crate) fn derived(from: impl fmt::Display) -> Self {
+    pub fn derived(from: impl fmt::Display) -> Self {
         Self { layer: Layer::Derived, location: from.to_string() }
     }
 
@@ -72,17 +72,17 @@ impl fmt::Display for Origin {
 
 /// One value that the user gave for a setting, with its origin.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// The setting's current name.
-    pub(crate) key: &'static str,
+    pub key: &'static str,
     /// The name that the user wrote: the key, an older alias, or a path in the file.
-    pub(crate) spelling: String,
-    pub(crate) value: Value,
-    pub(crate) origin: Origin,
+    pub spelling: String,
+    pub value: Value,
+    pub origin: Origin,
 }
 
 impl Entry {
-    pub(crate) fn new(key: &'static str, value: impl Into<Value>, origin: Origin) -> Self {
+    pub fn new(key: &'static str, value: impl Into<Value>, origin: Origin) -> Self {
         Self { key, spelling: key.to_owned(), value: value.into(), origin }
     }
 }
@@ -107,24 +107,24 @@ impl Provider for Entry {
 
 /// Layered settings: defaults with the user's values merged on top; the last value of a key wins.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stack(Figment);
+pub struct Stack(Figment);
 
 impl Stack {
-    pub(crate) fn new(defaults: Dict) -> Self {
+    pub fn new(defaults: Dict) -> Self {
         Self(Figment::from(Serialized::defaults(defaults)))
     }
 
-    pub(crate) fn merge(&mut self, entries: impl IntoIterator<Item = Entry>) {
+    pub fn merge(&mut self, entries: impl IntoIterator<Item = Entry>) {
         self.0 = entries.into_iter().fold(std::mem::take(&mut self.0), Figment::merge);
     }
 
     /// A copy of these layered settings with `entries` merged on top.
-    pub(crate) fn with(&self, entries: &[Entry]) -> Self {
+    pub fn with(&self, entries: &[Entry]) -> Self {
         Self(entries.iter().fold(self.0.clone(), Figment::merge))
     }
 
     /// The effective value of every setting, after all sources are merged.
-    pub(crate) fn values(&self) -> Dict {
+    pub fn values(&self) -> Dict {
         let data = self.0.data().ok();
         data.and_then(|mut data| data.remove(&Profile::Default)).unwrap_or_default()
     }
@@ -139,12 +139,12 @@ impl Stack {
     }
 
     /// Where the effective value of the setting `key` was set; `None` if it is the default.
-    pub(crate) fn origin(&self, key: &str) -> Option<Origin> {
+    pub fn origin(&self, key: &str) -> Option<Origin> {
         self.origins(key).last().map(|(_, origin)| origin)
     }
 
     /// Where the setting `key` was set, as text for messages, or `default`.
-    pub(crate) fn describe(&self, key: &str) -> String {
+    pub fn describe(&self, key: &str) -> String {
         self.origin(key).map_or_else(|| "default".to_owned(), |origin| origin.to_string())
     }
 }

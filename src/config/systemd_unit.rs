@@ -14,8 +14,9 @@ const UNIT_PATH: &str = "/etc/systemd/system:/run/systemd/system:/usr/local/lib/
                          /usr/lib/systemd/system:/lib/systemd/system";
 
 /// An installed unit: `etcd.service`, unless another is named.
-pub(crate) struct Service {
-    pub(crate) unit: PathBuf,
+pub struct Service {
+    /// The path of the unit file.
+    pub unit: PathBuf,
     directories: Vec<PathBuf>,
 }
 
@@ -29,11 +30,12 @@ struct Directive {
 impl Service {
     /// Finds the unit, unless it is missing or masked. `unit_path` is systemd's
     /// `SYSTEMD_UNIT_PATH`.
-    pub(crate) fn find(unit_path: Option<&str>) -> Option<Self> {
+    pub fn find(unit_path: Option<&str>) -> Option<Self> {
         Self::find_unit(UNIT, unit_path)
     }
 
-    pub(crate) fn find_unit(name: &str, unit_path: Option<&str>) -> Option<Self> {
+    /// Like [`Self::find`], for the unit `name`.
+    pub fn find_unit(name: &str, unit_path: Option<&str>) -> Option<Self> {
         let path = match unit_path {
             Some(path) if !path.ends_with(':') => path.to_owned(),
             first => format!("{}{UNIT_PATH}", first.unwrap_or_default()),
@@ -47,13 +49,13 @@ impl Service {
 
     /// Whether a target wants the unit `name`, as after `systemctl enable`.
     #[cfg(feature = "tools")]
-    pub(crate) fn is_enabled(&self, name: &str) -> bool {
+    pub fn is_enabled(&self, name: &str) -> bool {
         let wants = ["multi-user.target.wants", "timers.target.wants"];
         self.directories.iter().any(|at| wants.iter().any(|of| at.join(of).join(name).exists()))
     }
 
     /// The server's arguments and environment, with a warning if `ExecStart` runs another program.
-    pub(crate) fn launch(&self) -> Result<(Launch, Option<String>), String> {
+    pub fn launch(&self) -> Result<(Launch, Option<String>), String> {
         let mut directives = Vec::new();
         for path in std::iter::once(self.unit.clone()).chain(self.drop_ins()) {
             directives.extend(directives_of(&path, &read(&path, false)?));

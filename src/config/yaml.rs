@@ -16,14 +16,14 @@ const MAX_ALIASED: usize = 1 << 20;
 const MAX_REPAIRS: usize = 1000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Node {
+pub struct Node {
     /// The line number in the YAML file, starting at 1.
-    pub(crate) line: usize,
-    pub(crate) content: Content,
+    pub line: usize,
+    pub content: Content,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Content {
+pub enum Content {
     /// A string, number, boolean or null, not yet interpreted.
     Scalar {
         text: String,
@@ -37,7 +37,7 @@ pub(crate) enum Content {
 
 impl Node {
     /// Whether the value is YAML's null: empty, `~` or `null`.
-    pub(crate) fn is_null(&self) -> bool {
+    pub fn is_null(&self) -> bool {
         matches!(&self.content, Content::Scalar { text, plain: true }
             if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
     }
@@ -66,10 +66,10 @@ impl Node {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct YamlError {
+pub struct YamlError {
     /// The line number in the YAML file, starting at 1.
-    pub(crate) line: usize,
-    pub(crate) text: String,
+    pub line: usize,
+    pub text: String,
 }
 
 impl YamlError {
@@ -85,7 +85,7 @@ impl From<ScanError> for YamlError {
 }
 
 /// Parses a file that must have at most one document. An empty file is an empty map.
-pub(crate) fn parse(text: &str) -> Result<Node, YamlError> {
+pub fn parse(text: &str) -> Result<Node, YamlError> {
     match first_document(text)? {
         (document, None) => Ok(document),
         (_, Some(line)) => {

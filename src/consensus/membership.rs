@@ -40,6 +40,7 @@ pub fn term_of(log_id: &[u8]) -> io::Result<u64> {
 /// A cluster member as recorded in the Raft membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
+    /// Unique within the cluster, and never used again after a removal.
     pub id: MemberId,
     /// The name from `--initial-cluster`. The name that a member publishes is in the state machine.
     pub name: String,

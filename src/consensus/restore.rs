@@ -67,6 +67,7 @@ impl RestorePoint {
         LogId::new_term_index(self.term, self.position.saturating_sub(1))
     }
 
+    /// Encodes the ID of the last applied entry as the state machine stores it.
     pub fn log_id(&self) -> Bytes {
         encode_log_id(self.id())
     }

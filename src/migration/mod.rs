@@ -1,15 +1,15 @@
 //! Moves from the Go etcd: builds our data directories from its data directories, and from running
 //! clusters.
 
-pub mod carried;
-pub mod conversion;
+pub(crate) mod carried;
+pub(crate) mod conversion;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
-pub mod go;
-pub mod import;
+pub(crate) mod go;
+pub(crate) mod import;
 #[cfg(feature = "tools")]
 pub mod live;
 mod replay;
 #[cfg(feature = "tools")]
-pub mod revert;
+pub(crate) mod revert;
 mod source;

@@ -118,7 +118,7 @@ pub enum StorageError {
 
 impl StorageError {
     /// Returns a `map_err` adapter that adds the operation and the path to an I/O error.
-    pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+    pub fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| Self::Io { what, path, source }
     }

@@ -23,7 +23,7 @@ use super::Connection;
 const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// A streaming response body that owns and drives its connection.
-pub(crate) struct ResponseBody {
+pub struct ResponseBody {
     body: Incoming,
     /// Drives the connection; its errors are dropped, as hyper reports them through the body too.
     connection: Fuse<BoxFuture<'static, ()>>,
@@ -52,7 +52,7 @@ impl Body for ResponseBody {
 
 /// Sends a request and returns as soon as the response headers have arrived. The protocol is
 /// HTTP/2 if the request has that version, and HTTP/1.1 otherwise.
-pub(crate) async fn send<B>(
+pub async fn send<B>(
     connection: Connection,
     request: Request<B>,
 ) -> Result<Response<ResponseBody>, String>
@@ -82,7 +82,7 @@ where
 }
 
 /// Reads a response to its end; fails if the body exceeds `max_bytes`.
-pub(crate) async fn read_body(
+pub async fn read_body(
     response: Response<ResponseBody>,
     max_bytes: usize,
 ) -> Result<Response<Vec<u8>>, String> {

@@ -15,7 +15,7 @@ mod handshake_timer;
 pub(crate) mod hosts;
 mod http1;
 mod http2;
-pub(crate) mod http_client;
+pub mod http_client;
 mod identity;
 mod limits;
 mod metrics;

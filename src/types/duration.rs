@@ -25,7 +25,7 @@ const UNITS: [(&[&str], i128); 9] = [
 
 /// Parses `7d`, `1d12h`, `1.5h`, `2 weeks` or any Go duration that is not negative. A day is 24 hours
 /// and a year 365 days; the limit is 1,000 years.
-pub(crate) fn parse(text: &str) -> Result<Duration, String> {
+pub fn parse(text: &str) -> Result<Duration, String> {
     let trimmed = text.trim();
     sum(trimmed.strip_prefix('+').unwrap_or(trimmed)).ok_or_else(|| {
         format!("{text:?} is not a length of time: write it as 90s, 10m, 1h30m, 7d or '2 weeks'")
@@ -52,7 +52,7 @@ fn sum(text: &str) -> Option<Duration> {
 }
 
 /// The longest start of `text` whose characters match, and the rest without leading spaces.
-pub(crate) fn split_while(text: &str, matches: fn(char) -> bool) -> (&str, &str) {
+pub fn split_while(text: &str, matches: fn(char) -> bool) -> (&str, &str) {
     let (start, rest) = text.split_at(text.find(|c| !matches(c)).unwrap_or(text.len()));
     (start, rest.trim_start())
 }

@@ -8,12 +8,12 @@ use std::time::Duration;
 use syntax::NumberError;
 
 /// A text in double quotes as Go's `%q` writes it; bytes that are not UTF-8 become `\x..`.
-pub(crate) fn quote(bytes: &[u8]) -> String {
+pub fn quote(bytes: &[u8]) -> String {
     format!("\"{}\"", escape(bytes).replace('"', "\\\""))
 }
 
 /// Bytes as text that is safe on a terminal: as [`quote`], but without the quotes.
-pub(crate) fn escape(bytes: &[u8]) -> String {
+pub fn escape(bytes: &[u8]) -> String {
     let mut out = String::new();
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
@@ -52,7 +52,7 @@ fn push_escaped(out: &mut String, character: char) {
 /// Scans a quoted string at the start of `text`, like Go's `%q`: in double quotes with escapes, or
 /// in backquotes without. Returns the string and the rest of the input. Invalid UTF-8 is kept,
 /// where Go would replace it.
-pub(crate) fn scan_quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+pub fn scan_quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let (quote, mut rest) = text.split_first()?;
     if *quote == b'`' {
         let end = rest.iter().position(|byte| *byte == b'`')?;
@@ -112,7 +112,7 @@ fn unescape<'a>(text: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
 }
 
 /// Formats a lease ID as etcdctl does (`%016x`).
-pub(crate) fn hex_id(id: i64) -> String {
+pub fn hex_id(id: i64) -> String {
     let sign = if id < 0 { "-" } else { "" };
     // Go's `%016x` counts the sign towards the width.
     format!("{sign}{:0width$x}", id.unsigned_abs(), width = 16 - sign.len())
@@ -128,7 +128,7 @@ fn is_printable(character: char) -> bool {
 }
 
 /// A duration as Go prints it: `3.348641ms`, `1m0.5s`, `0s`.
-pub(crate) fn duration(value: Duration) -> String {
+pub fn duration(value: Duration) -> String {
     syntax::show_duration(i64::try_from(value.as_nanos()).unwrap_or(i64::MAX))
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Go's `strconv.ParseInt` for 64 bits, with its error messages. With base 0 a prefix such as `0x`
 /// sets the base.
-pub(crate) fn parse_int(text: &str, base: u32) -> Result<i64, String> {
+pub fn parse_int(text: &str, base: u32) -> Result<i64, String> {
     let value = match (base, text.strip_prefix('-')) {
         (0, _) => syntax::integer(text),
         (_, Some(digits)) => in_base(digits, base).map(|magnitude| -magnitude),
@@ -152,7 +152,7 @@ pub(crate) fn parse_int(text: &str, base: u32) -> Result<i64, String> {
 }
 
 /// Go's `strconv.ParseUint` for 64 bits, with its error messages.
-pub(crate) fn parse_uint(text: &str, base: u32) -> Result<u64, String> {
+pub fn parse_uint(text: &str, base: u32) -> Result<u64, String> {
     let value = match base {
         0 => syntax::unsigned(text),
         _ => in_base(text, base).map(i128::unsigned_abs),
@@ -183,7 +183,7 @@ pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
 }
 
 /// Formats an operating system error as Go does.
-pub(crate) fn io_error(error: &std::io::Error) -> String {
+pub fn io_error(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => return "no such file or directory".to_owned(),
         std::io::ErrorKind::PermissionDenied => return "permission denied".to_owned(),

@@ -4,10 +4,10 @@ pub mod byte_size;
 pub mod certificate;
 pub mod clock;
 pub mod der;
-pub(crate) mod duration;
+pub mod duration;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
-pub(crate) mod go_formats;
+pub mod go_formats;
 pub mod hash;
 pub mod hex;
 pub mod history;

@@ -28,7 +28,7 @@ pub fn set_commit(commit: Option<&'static str>) {
 }
 
 /// The commit that the program was built from, or etcd's words for an unknown one.
-pub(crate) fn commit() -> &'static str {
+pub fn commit() -> &'static str {
     COMMIT.get().copied().unwrap_or("Not provided")
 }
 

@@ -26,7 +26,7 @@ const LIBRARIES: [(&str, &[&str]); 3] = [
 
 /// The prefix of etcd's error texts, and the paths that may contain it outside tests: the API, and
 /// the tools that recognise these errors.
-const WIRE: (&str, [&str; 2]) = ("etcdserver: ", ["api/errors/", "cli/"]);
+const WIRE: (&str, [&str; 3]) = ("etcdserver: ", ["api/errors/", "cli/", "ctl/"]);
 
 type Layers = BTreeMap<String, u32>;
 

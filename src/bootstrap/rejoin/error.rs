@@ -5,6 +5,7 @@ use crate::storage::StorageError;
 use crate::types::identity::IdentityError;
 use crate::types::ids::{ClusterId, MemberId};
 
+#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum RejoinError {
     #[error(transparent)]

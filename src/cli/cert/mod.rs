@@ -14,6 +14,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use command::{help, parse, print, warn_of_variables};
+pub use commands::GROUP;
 use report::{CommandError, Output, USAGE_EXIT_CODE};
 
 use super::command::Command;
@@ -83,7 +84,6 @@ pub(crate) fn described(bytes: &[u8]) {
 }
 
 fn unknown(name: &str) -> String {
-    let known: Vec<&str> =
-        commands::GROUP.subcommands().iter().map(|command| command.name()).collect();
+    let known: Vec<&str> = GROUP.subcommands().iter().map(|command| command.name()).collect();
     format!("there is no command {name:?}; there are {}", known.join(", "))
 }

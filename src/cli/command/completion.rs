@@ -8,7 +8,7 @@ use crate::cli::command::output::show_help;
 use crate::cli::command::{Arguments, Command, Run, Tool};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Shell {
+pub enum Shell {
     Bash,
     Zsh,
     Fish,
@@ -21,7 +21,7 @@ flags! { FLAGS;
     NO_DESCRIPTIONS: bool = "no-descriptions", "complete names without their descriptions";
 }
 
-pub(in crate::cli) const fn script(tool: &'static Tool, shell: Shell) -> Command {
+pub const fn script(tool: &'static Tool, shell: Shell) -> Command {
     let (path, about, run): (_, _, Run) = match shell {
         Shell::Bash => {
             ("completion bash", "Generates the completion script for bash", |command, parsed, _| {

@@ -12,7 +12,7 @@ use crate::types::version::Level;
 
 /// Finds the command and parses its flags. Returns `None` after printing the help, if the command
 /// line has `--help` or names only a command group such as `member`.
-pub(in crate::cli) fn resolve(
+pub fn resolve(
     tool: &'static Tool,
     level: Level,
     arguments: &[OsString],
@@ -49,11 +49,7 @@ fn usage_error(command: &Command, level: Level, error: String) -> Failure {
 }
 
 /// Implements the `help` command: prints the help of the command that `topic` names.
-pub(in crate::cli) fn explain(
-    tool: &'static Tool,
-    level: Level,
-    topic: &[OsString],
-) -> Result<(), Failure> {
+pub fn explain(tool: &'static Tool, level: Level, topic: &[OsString]) -> Result<(), Failure> {
     match (find(tool, topic), tool.find("")) {
         (Found::Command(command, _), _) => show_help(&(tool.help)(command, level)),
         (Found::Unknown(_), root) => {
@@ -65,7 +61,7 @@ pub(in crate::cli) fn explain(
 }
 
 /// Prints the error of a failed command, and returns the exit code.
-pub(in crate::cli) fn finish(result: Result<(), Failure>) -> ExitCode {
+pub fn finish(result: Result<(), Failure>) -> ExitCode {
     let Err(failure) = result else { return ExitCode::SUCCESS };
     if let Some(message) = failure.message {
         eprintln!("Error: {message}");

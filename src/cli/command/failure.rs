@@ -2,11 +2,11 @@
 
 use tonic::{Code, Status};
 
-use crate::api::errors::as_go_prints;
+pub use crate::api::errors::as_go_prints;
 
 /// The exit codes of etcd's tools (`pkg/cobrautl/error.go`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Exit {
+pub enum Exit {
     /// The general exit code, as for a request that failed.
     Error,
     /// The client could not be created or could not connect.
@@ -27,7 +27,7 @@ pub(in crate::cli) enum Exit {
 }
 
 impl Exit {
-    pub(in crate::cli) fn code(self) -> u8 {
+    pub fn code(self) -> u8 {
         match self {
             Self::Error => 1,
             Self::BadConnection => 2,
@@ -43,33 +43,33 @@ impl Exit {
 
 /// A command's non-zero exit code and error message.
 #[derive(Debug)]
-pub(in crate::cli) struct Failure {
-    pub(in crate::cli) exit: Exit,
+pub struct Failure {
+    pub exit: Exit,
     /// The text to print on standard error after `Error: `; `None` if it was reported already.
-    pub(in crate::cli) message: Option<String>,
+    pub message: Option<String>,
 }
 
 impl Failure {
-    pub(in crate::cli) fn new(exit: Exit, message: impl Into<String>) -> Self {
+    pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, message: Some(message.into()) }
     }
 
-    pub(in crate::cli) fn bad_args(message: impl Into<String>) -> Self {
+    pub fn bad_args(message: impl Into<String>) -> Self {
         Self::new(Exit::BadArgs, message)
     }
 
-    pub(in crate::cli) fn silent(exit: Exit) -> Self {
+    pub fn silent(exit: Exit) -> Self {
         Self { exit, message: None }
     }
 
-    pub(in crate::cli) fn unsupported(format: &str) -> Self {
+    pub fn unsupported(format: &str) -> Self {
         Self::new(Exit::BadFeature, format!("{format} not supported as output format"))
     }
 }
 
 /// Formats a gRPC error as etcd's Go client does: etcd's own messages alone, others with their
 /// status code.
-pub(in crate::cli) fn describe(status: &Status) -> String {
+pub fn describe(status: &Status) -> String {
     let message = status.message();
     match status.code() {
         Code::DeadlineExceeded => "context deadline exceeded".to_owned(),

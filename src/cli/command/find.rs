@@ -5,14 +5,14 @@ use std::ffi::OsString;
 use super::{Command, Tool};
 use crate::args::{FlagSet, HELP, Kind, Spec, is_flag, suggest};
 
-pub(in crate::cli) enum Found {
+pub enum Found {
     /// A command, and the command line without the command's name.
     Command(&'static Command, Vec<OsString>),
     /// No command matches the first positional argument, which this holds.
     Unknown(String),
 }
 
-pub(in crate::cli) fn find(tool: &'static Tool, arguments: &[OsString]) -> Found {
+pub fn find(tool: &'static Tool, arguments: &[OsString]) -> Found {
     let Some(mut command) = tool.find("") else { return Found::Unknown(String::new()) };
     let mut words = arguments.to_vec();
     while command.run.is_none() {
@@ -76,7 +76,7 @@ fn complete(typed: &str, known: &[&'static Command]) -> Option<&'static Command>
 }
 
 /// cobra's error for an unknown command, with its suggestions.
-pub(in crate::cli) fn unknown(tool: &Tool, word: &str) -> String {
+pub fn unknown(tool: &Tool, word: &str) -> String {
     let mut text = format!("unknown command \"{word}\" for \"{}\"", tool.name);
     let known = tool.find("").map(Command::subcommands).unwrap_or_default();
     let visible = known.into_iter().filter(|command| !command.hidden);
@@ -87,63 +87,4 @@ pub(in crate::cli) fn unknown(tool: &Tool, word: &str) -> String {
         text.push_str(&format!("\n\nDid you mean this?\n\t{}\n", suggested.join("\n\t")));
     }
     text
-}
-
-#[cfg(feature = "tools")]
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cli::ctl::ETCDCTL;
-    use crate::cli::utl::ETCDUTL;
-
-    fn find(line: &str) -> (String, Vec<String>) {
-        let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
-        match super::find(&ETCDCTL, &words) {
-            Found::Command(command, words) => {
-                let words = words.iter().map(|word| word.to_string_lossy().into_owned());
-                (command.path.to_owned(), words.collect())
-            }
-            Found::Unknown(word) => (unknown(&ETCDCTL, &word), Vec::new()),
-        }
-    }
-
-    #[test]
-    fn commands_are_found_after_flags_and_by_prefix() {
-        assert_eq!(find("--endpoints x -w json get a").0, "get");
-        assert_eq!(find("--endpoints=x --hex p a b").1, ["--endpoints=x", "--hex", "a", "b"]);
-        assert_eq!(find("end --cluster heal").0, "endpoint health");
-        assert_eq!(find("endpoint bogus").0, "endpoint");
-        assert_eq!(find("-wjson g a").0, "get");
-        assert_eq!(find("memb li -w table").0, "member list");
-        assert_eq!(find("member re 1").0, "member", "remove or replace");
-        assert_eq!([find("u list").0, find("un a").0], ["user list", "undo"]);
-        assert_eq!(find("man").0, "man");
-        assert_eq!(find("follow --data-dir x").0, "follow");
-        assert_eq!(find("--debug").0, "");
-        assert_eq!(find("-h get").0, "get");
-    }
-
-    #[test]
-    fn every_command_is_found_by_its_name() {
-        for tool in [&ETCDCTL, &ETCDUTL] {
-            for command in tool.commands {
-                let words: Vec<OsString> = command.path.split(' ').map(OsString::from).collect();
-                let words = if command.path.is_empty() { Vec::new() } else { words };
-                match super::find(tool, &words) {
-                    Found::Command(found, rest) => {
-                        assert_eq!((found.path, rest.len()), (command.path, 0));
-                    }
-                    Found::Unknown(word) => panic!("{}: unknown {word}", command.path),
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn an_unknown_command_gets_suggestions() {
-        assert_eq!(find("nonsense").0, "unknown command \"nonsense\" for \"etcdctl\"");
-        assert!(find("gte").0.ends_with("Did you mean this?\n\tget\n"));
-        assert_eq!(find("rm").0, "unknown command \"rm\" for \"etcdctl\"");
-        assert!(find("lss").0.ends_with("\tls\n"));
-    }
 }

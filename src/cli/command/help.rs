@@ -8,7 +8,7 @@ use crate::args::help::{Padding, columns, sorted_flag_table};
 const MIN_NAME_WIDTH: usize = 11;
 
 /// The description of a command, followed by its [`usage`].
-pub(in crate::cli) fn render(command: &Command) -> String {
+pub fn render(command: &Command) -> String {
     match command.description {
         "" => usage(command),
         description => format!("{description}\n\n{}", usage(command)),
@@ -16,7 +16,7 @@ pub(in crate::cli) fn render(command: &Command) -> String {
 }
 
 /// The usage line, examples, subcommands and flags. Also printed after a command-line error.
-pub(in crate::cli) fn usage(command: &Command) -> String {
+pub fn usage(command: &Command) -> String {
     let tool = command.tool.name;
     let is_root = command.path.is_empty();
     let is_group = command.run.is_none();

@@ -52,7 +52,7 @@ const NEEDS: [(&str, &[&str], &[&str]); 2] = [
 
 /// `typed` has the flags of the command line alone. A variable is there for other commands too, so
 /// only that of a global flag gets a warning.
-pub(in crate::cli) fn warn(command: &Command, typed: &Values, environment: &Environment) {
+pub fn warn(command: &Command, typed: &Values, environment: &Environment) {
     if !is_own(command) {
         return;
     }

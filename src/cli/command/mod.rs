@@ -1,13 +1,13 @@
 //! The command framework of `etcdctl`, `etcdutl` and `etcd`, which behaves like Go's cobra library.
 
-pub(in crate::cli) mod completion;
-pub(in crate::cli) mod dispatch;
-pub(in crate::cli) mod failure;
-pub(in crate::cli) mod find;
-pub(in crate::cli) mod help;
-pub(in crate::cli) mod ignored_flags;
-pub(in crate::cli) mod output;
-pub(in crate::cli) mod variables;
+pub mod completion;
+pub mod dispatch;
+pub mod failure;
+pub mod find;
+pub mod help;
+pub mod ignored_flags;
+pub mod output;
+pub mod variables;
 
 use failure::Failure;
 
@@ -15,64 +15,64 @@ use crate::args::{Parsed, Spec};
 use crate::config::server_flags;
 use crate::types::version::Level;
 
-pub(in crate::cli) type Environment = std::collections::BTreeMap<String, String>;
+pub type Environment = std::collections::BTreeMap<String, String>;
 
 /// A program with subcommands.
-pub(in crate::cli) struct Tool {
-    pub(in crate::cli) name: &'static str,
+pub struct Tool {
+    pub name: &'static str,
     /// All commands and groups, in the order in which etcd's tool suggests them.
-    pub(in crate::cli) commands: &'static [&'static Command],
+    pub commands: &'static [&'static Command],
     /// Flags that every command accepts.
-    pub(in crate::cli) global: &'static [Spec],
-    pub(in crate::cli) help: fn(&Command, Level) -> String,
+    pub global: &'static [Spec],
+    pub help: fn(&Command, Level) -> String,
     /// Prints a command's usage after a command-line error.
-    pub(in crate::cli) show_usage: fn(&Command, Level) -> Result<(), Failure>,
+    pub show_usage: fn(&Command, Level) -> Result<(), Failure>,
     /// Advice to print after the error for an unknown command.
-    pub(in crate::cli) hint: fn(&str) -> Option<&'static str>,
+    pub hint: fn(&str) -> Option<&'static str>,
 }
 
 impl Tool {
-    pub(in crate::cli) fn find(&self, path: &str) -> Option<&'static Command> {
+    pub fn find(&self, path: &str) -> Option<&'static Command> {
         self.commands.iter().copied().find(|command| command.path == path)
     }
 }
 
 /// The function that implements a command.
-pub(in crate::cli) type Run = fn(&Command, &mut Parsed, &Environment) -> Result<(), Failure>;
+pub type Run = fn(&Command, &mut Parsed, &Environment) -> Result<(), Failure>;
 
 /// A command, or a group of subcommands.
-pub(in crate::cli) struct Command {
-    pub(in crate::cli) tool: &'static Tool,
+pub struct Command {
+    pub tool: &'static Tool,
     /// The command's name without the program's, such as `endpoint health`; empty for the root.
-    pub(in crate::cli) path: &'static str,
+    pub path: &'static str,
     /// The command's arguments, as its usage line shows them.
-    pub(in crate::cli) usage: &'static str,
+    pub usage: &'static str,
     /// The command's one-line summary in the help.
-    pub(in crate::cli) about: &'static str,
+    pub about: &'static str,
     /// A longer description for the help; may be empty.
-    pub(in crate::cli) description: &'static str,
+    pub description: &'static str,
     /// Example command lines, without the tool's name. An indented line continues the one before.
-    pub(in crate::cli) example: &'static str,
-    pub(in crate::cli) flags: &'static [Spec],
+    pub example: &'static str,
+    pub flags: &'static [Spec],
     /// Flags of this command that its subcommands accept as well.
-    pub(in crate::cli) inherited: &'static [Spec],
+    pub inherited: &'static [Spec],
     /// Whether the command accepts the flags of the server too.
-    pub(in crate::cli) takes_server_flags: bool,
+    pub takes_server_flags: bool,
     /// Flags that must be given.
-    pub(in crate::cli) required: &'static [Spec],
-    pub(in crate::cli) arguments: Arguments,
+    pub required: &'static [Spec],
+    pub arguments: Arguments,
     /// Whether the command is left out of all help texts, and found only by its full name.
-    pub(in crate::cli) hidden: bool,
+    pub hidden: bool,
     /// The fewest letters that abbreviate the name. Fewer go on meaning a command of etcd's.
-    pub(in crate::cli) min_prefix: usize,
+    pub min_prefix: usize,
     /// The function that runs the command; `None` for a group of subcommands, and for a command of
     /// `etcd` that parses its own command line.
-    pub(in crate::cli) run: Option<Run>,
+    pub run: Option<Run>,
 }
 
 /// The check of positional arguments that cobra makes before it runs a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Arguments {
+pub enum Arguments {
     /// No check: the command validates its arguments itself.
     Any,
     None,
@@ -83,7 +83,7 @@ pub(in crate::cli) enum Arguments {
 
 impl Command {
     /// A command without flags or handler, as the base for struct update syntax.
-    pub(in crate::cli) const fn new(
+    pub const fn new(
         tool: &'static Tool,
         path: &'static str,
         usage: &'static str,
@@ -108,7 +108,7 @@ impl Command {
     }
 
     /// Checks the required flags and the number of arguments, with cobra's error messages.
-    pub(in crate::cli) fn check(&self, parsed: &Parsed) -> Result<(), String> {
+    pub fn check(&self, parsed: &Parsed) -> Result<(), String> {
         let missing = self.required.iter().filter(|flag| !parsed.values.is_given(flag));
         let missing: Vec<String> = missing.map(|flag| format!("\"{}\"", flag.name)).collect();
         if !missing.is_empty() {
@@ -134,18 +134,18 @@ impl Command {
         }
     }
 
-    pub(in crate::cli) fn parent(&self) -> Option<&'static Self> {
+    pub fn parent(&self) -> Option<&'static Self> {
         let (group, _) = self.path.rsplit_once(' ')?;
         self.tool.find(group)
     }
 
     /// The last word of the command's path.
-    pub(in crate::cli) fn name(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         self.path.rsplit(' ').next().unwrap_or(self.path)
     }
 
     /// The lines of the examples, with the tool's name.
-    pub(in crate::cli) fn examples(&self) -> Vec<String> {
+    pub fn examples(&self) -> Vec<String> {
         let complete = |line: &str| {
             if line.starts_with(' ') {
                 line.to_owned()
@@ -157,14 +157,14 @@ impl Command {
     }
 
     /// The direct subcommands and subgroups, in the order of the command table.
-    pub(in crate::cli) fn subcommands(&self) -> Vec<&'static Self> {
+    pub fn subcommands(&self) -> Vec<&'static Self> {
         let group = |path: &'static str| path.rsplit_once(' ').map_or("", |(group, _)| group);
         let below = |other: &&Self| !other.path.is_empty() && group(other.path) == self.path;
         self.tool.commands.iter().copied().filter(below).collect()
     }
 
     /// All visible runnable commands below this one, at any depth, in alphabetical order.
-    pub(in crate::cli) fn children(&self) -> Vec<&'static Self> {
+    pub fn children(&self) -> Vec<&'static Self> {
         let start = if self.path.is_empty() { String::new() } else { format!("{} ", self.path) };
         let below = |command: &&Self| {
             command.run.is_some() && command.path.starts_with(&start) && !command.hidden
@@ -175,7 +175,7 @@ impl Command {
     }
 
     /// The command's own, inherited and global flags, and the server's if it takes them; without `--help`.
-    pub(in crate::cli) fn all_flags(&self) -> Vec<Spec> {
+    pub fn all_flags(&self) -> Vec<Spec> {
         let inherited = self.parent().map_or(&[][..], |parent| parent.inherited);
         let global = self.tool.global;
         let mut flags = [self.flags, self.inherited, inherited, global].concat();

@@ -3,7 +3,7 @@ use std::io::Write;
 use super::failure::{Exit, Failure};
 
 /// Writes to standard output. A closed pipe, as after `| head`, ends the command.
-pub(in crate::cli) fn show(text: &[u8]) -> Result<(), Failure> {
+pub fn show(text: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     out.write_all(text).and_then(|()| out.flush()).map_err(|error| match error.kind() {
         std::io::ErrorKind::BrokenPipe => Failure::silent(Exit::BrokenPipe),
@@ -12,7 +12,7 @@ pub(in crate::cli) fn show(text: &[u8]) -> Result<(), Failure> {
 }
 
 /// Writes to standard output, ignoring a closed pipe.
-pub(in crate::cli) fn show_help(text: &str) -> Result<(), Failure> {
+pub fn show_help(text: &str) -> Result<(), Failure> {
     match show(text.as_bytes()) {
         Err(Failure { exit: Exit::BrokenPipe, .. }) => Ok(()),
         result => result,

@@ -44,13 +44,13 @@ const COMMAND_LINE_ONLY: [&str; 11] = [
 ];
 
 /// Whether etcd's tool lacks the command. Those that it has ignore the variables of their flags.
-pub(in crate::cli) fn is_own(command: &Command) -> bool {
+pub fn is_own(command: &Command) -> bool {
     is_among(command, &OWN)
 }
 
 /// Whether the flag gives a key. etcd has none of these, so every command obeys their variables:
 /// one that was ignored would leave data in plaintext.
-pub(in crate::cli) fn is_key(flag: &Spec) -> bool {
+pub fn is_key(flag: &Spec) -> bool {
     ["encrypt-to", "encryption-key", "encryption-old-keys", "identity"].contains(&flag.name)
 }
 
@@ -60,14 +60,14 @@ pub(super) fn is_among(command: &Command, lines: &[&str]) -> bool {
     lines.iter().any(|known| line.starts_with(&format!("{known} ")))
 }
 
-pub(in crate::cli) fn name(tool: &str, flag: &str) -> String {
+pub fn name(tool: &str, flag: &str) -> String {
     format!("{tool}_{flag}").to_uppercase().replace('-', "_")
 }
 
 /// Sets the command's flags that `has_variable` selects, unless they are given, and returns the
 /// remaining variables. One that cannot be obeyed is an error: a command must not run with other
 /// settings than were meant.
-pub(in crate::cli) fn apply(
+pub fn apply(
     command: &Command,
     has_variable: impl Fn(&Spec) -> bool,
     values: &mut Values,

@@ -58,7 +58,7 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
 /// Why a start would refuse the settings of `launch` or the files that they name, and the
 /// configuration if it is valid. Changes to the server's working directory.
 #[cfg(feature = "tools")]
-pub(super) fn start_refusals(launch: Launch) -> (Vec<String>, Option<crate::config::Config>) {
+pub fn start_refusals(launch: Launch) -> (Vec<String>, Option<crate::config::Config>) {
     let source = Source { launch, description: String::new(), process: None };
     if let Err(reason) = source.enter() {
         return (vec![reason], None);

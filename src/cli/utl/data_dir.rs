@@ -8,28 +8,27 @@ use crate::cli::utl::encryption::master_keys;
 use crate::storage::StorageError;
 use crate::storage::datadir::DataDir;
 
-pub(in crate::cli) const DATA_DIR: Flag<String> =
-    Flag::new("data-dir", "data directory (required)");
-pub(in crate::cli) const WAL_DIR: Flag<String> =
+pub const DATA_DIR: Flag<String> = Flag::new("data-dir", "data directory (required)");
+pub const WAL_DIR: Flag<String> =
     Flag::new("wal-dir", "WAL directory, if it is not in the data directory");
 
 /// A flag's value as a path; `None` if it is empty.
-pub(in crate::cli) fn path(parsed: &Parsed, flag: &Spec) -> Option<PathBuf> {
+pub fn path(parsed: &Parsed, flag: &Spec) -> Option<PathBuf> {
     Some(parsed.values.text(flag)).filter(|text| !text.is_empty()).map(PathBuf::from)
 }
 
 /// The data directory, and the WAL directory if the command has that flag and it is given.
-pub(in crate::cli) fn directory(parsed: &Parsed) -> (PathBuf, Option<PathBuf>) {
+pub fn directory(parsed: &Parsed) -> (PathBuf, Option<PathBuf>) {
     let wal_dir = if parsed.values.declares(&WAL_DIR) { path(parsed, &WAL_DIR) } else { None };
     (path(parsed, &DATA_DIR).unwrap_or_default(), wal_dir)
 }
 
-pub(in crate::cli) fn failed(error: &StorageError) -> Failure {
+pub fn failed(error: &StorageError) -> Failure {
     Failure::new(Exit::Error, error.to_string())
 }
 
 /// Opens and locks the data directory of a stopped member.
-pub(in crate::cli) fn open(parsed: &Parsed) -> Result<DataDir, Failure> {
+pub fn open(parsed: &Parsed) -> Result<DataDir, Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let keys = master_keys(&parsed.values)?;
     DataDir::open_existing_with(&data_dir, wal_dir.as_deref(), &keys)

@@ -9,19 +9,19 @@ use crate::config::{Encryption, KeySource};
 use crate::storage::encryption::MasterKeys;
 use crate::storage::key_sources;
 
-pub(in crate::cli) const KEY: Flag<String> = Flag::new(
+pub const KEY: Flag<String> = Flag::new(
     "encryption-key",
     "master key of the data directory: a key file, credential:NAME or kms:SOCKET",
 );
-pub(in crate::cli) const OLD_KEYS: Flag<Vec<String>> =
+pub const OLD_KEYS: Flag<Vec<String>> =
     Flag::new("encryption-old-keys", "earlier master keys, which only decrypt");
-pub(in crate::cli) const IDENTITY: Flag<Vec<String>> =
+pub const IDENTITY: Flag<Vec<String>> =
     Flag::new("identity", "files with the age private keys of an encrypted backup");
-pub(in crate::cli) const ENCRYPT_TO: Flag<Vec<String>> =
+pub const ENCRYPT_TO: Flag<Vec<String>> =
     Flag::new("encrypt-to", "age public keys (age1...) to encrypt to");
 
 /// Loads [`KEY`], and [`OLD_KEYS`] if the command has that flag.
-pub(in crate::cli) fn master_keys(values: &Values) -> Result<MasterKeys, Failure> {
+pub fn master_keys(values: &Values) -> Result<MasterKeys, Failure> {
     // An empty value is what an unset shell variable leaves, and must not mean plaintext.
     if values.given(&KEY) == Some("") {
         return Err(Failure::bad_args(
@@ -37,12 +37,12 @@ pub(in crate::cli) fn master_keys(values: &Values) -> Result<MasterKeys, Failure
     key_sources::load(&settings).map_err(|error| Failure::new(Exit::Error, error.to_string()))
 }
 
-pub(in crate::cli) fn identities(values: &Values) -> Result<Identities, Failure> {
+pub fn identities(values: &Values) -> Result<Identities, Failure> {
     let paths: Vec<PathBuf> = values.get(&IDENTITY).into_iter().map(PathBuf::from).collect();
     Identities::read(&paths).map_err(Failure::bad_args)
 }
 
-pub(in crate::cli) fn recipients(values: &Values) -> Result<Recipients, Failure> {
+pub fn recipients(values: &Values) -> Result<Recipients, Failure> {
     let keys = values.get(&ENCRYPT_TO);
     // As from `--encrypt-to=$KEY` with an unset variable, which must not turn encryption off.
     if keys.is_empty() && values.is_given(&ENCRYPT_TO) {

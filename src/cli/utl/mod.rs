@@ -1,11 +1,11 @@
 //! `etcdutl`: works on files, without a server.
 
 mod commands;
-pub(in crate::cli) mod data_dir;
-pub(in crate::cli) mod encryption;
+pub mod data_dir;
+pub mod encryption;
 mod global_flags;
-pub(in crate::cli) mod new_cluster;
-pub(in crate::cli) mod offline;
+pub mod new_cluster;
+pub mod offline;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -15,10 +15,10 @@ use super::command::failure::Failure;
 use super::command::{Environment, Tool, help, ignored_flags, variables};
 use crate::args::Spec;
 use crate::types::version::Level;
-pub(in crate::cli) use commands::snapshot::{restore, restore_flags, snapshot_status};
-pub(in crate::cli) use commands::stopped_member::defrag;
+pub use commands::snapshot::{restore, restore_flags, snapshot_status};
+pub use commands::stopped_member::defrag;
 
-pub(in crate::cli) static ETCDUTL: Tool = Tool {
+pub static ETCDUTL: Tool = Tool {
     name: "etcdutl",
     commands: commands::COMMANDS,
     global: global_flags::GLOBAL,

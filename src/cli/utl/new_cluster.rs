@@ -15,28 +15,28 @@ use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
 use crate::types::url::Url;
 
-pub(in crate::cli) const ADVERTISE: Flag<String> =
+pub const ADVERTISE: Flag<String> =
     Flag::new("initial-advertise-peer-urls", "peer URLs of this member, as the cluster knows them")
         .default("http://localhost:2380");
-pub(in crate::cli) const INITIAL_CLUSTER: Flag<String> =
+pub const INITIAL_CLUSTER: Flag<String> =
     Flag::new("initial-cluster", "initial cluster configuration: all members")
         .default("default=http://localhost:2380");
-pub(in crate::cli) const TOKEN: Flag<String> =
+pub const TOKEN: Flag<String> =
     Flag::new("initial-cluster-token", "initial cluster token; another one makes another cluster")
         .default("etcd-cluster");
-pub(in crate::cli) const NAME: Flag<String> =
+pub const NAME: Flag<String> =
     Flag::new("name", "human-readable name of this member").default("default");
-pub(in crate::cli) const NEW_WAL_DIR: Flag<String> =
+pub const NEW_WAL_DIR: Flag<String> =
     Flag::new("wal-dir", "WAL directory (DATA-DIR/member/wal if not given)");
-pub(in crate::cli) const BUMP_REVISION: Flag<u64> =
+pub const BUMP_REVISION: Flag<u64> =
     Flag::new("bump-revision", "how much to increase the latest revision");
-pub(in crate::cli) const MARK_COMPACTED: Flag<bool> =
+pub const MARK_COMPACTED: Flag<bool> =
     Flag::new("mark-compacted", "mark the latest revision as compacted; needs --bump-revision");
-pub(in crate::cli) const OUTPUT_DIR: Flag<String> =
+pub const OUTPUT_DIR: Flag<String> =
     Flag::new("data-dir", "output data directory (NAME.etcd if not given)");
 
 /// The number of revisions that a restore skips; zero for none.
-pub(in crate::cli) fn bump(values: &Values) -> Result<i64, Failure> {
+pub fn bump(values: &Values) -> Result<i64, Failure> {
     let bump = values.get(&BUMP_REVISION);
     let bump = i64::try_from(bump).map_err(|_| {
         Failure::bad_args(format!("--bump-revision={bump} is more than a revision can be"))
@@ -50,7 +50,7 @@ pub(in crate::cli) fn bump(values: &Values) -> Result<i64, Failure> {
 }
 
 /// Starts to fill the data directory of a restore, and returns its path too.
-pub(in crate::cli) fn begin_output_dir(
+pub fn begin_output_dir(
     parsed: &Parsed,
     keys: &MasterKeys,
     stop: &Arc<AtomicBool>,
@@ -65,16 +65,14 @@ pub(in crate::cli) fn begin_output_dir(
 }
 
 /// Computes the IDs of this member and its cluster, and the initial members, from the flags.
-pub(in crate::cli) async fn new_cluster(
-    parsed: &Parsed,
-) -> Result<(Identity, Vec<Member>), Failure> {
+pub async fn new_cluster(parsed: &Parsed) -> Result<(Identity, Vec<Member>), Failure> {
     let failure = |text| Failure::new(Exit::Error, text);
     let founders = bootstrap::founders(&cluster_config(parsed).map_err(failure)?).await;
     founders.map_err(|error| failure(error.to_string()))
 }
 
 /// Formats an "added member" line with name, ID and peer URLs for each member of a new cluster.
-pub(in crate::cli) fn added(members: &[Member]) -> String {
+pub fn added(members: &[Member]) -> String {
     let added = members.iter().map(|member| {
         let name = &member.name;
         let id = member.id;

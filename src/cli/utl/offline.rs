@@ -15,7 +15,7 @@ use crate::storage::datadir::cancel_lock_waits_on;
 use crate::types::go_formats::io_error;
 
 /// Runs a command under umask 077: the files that it creates hold all keys, like a data directory.
-pub(in crate::cli) fn with_private_umask(
+pub fn with_private_umask(
     work: impl FnOnce(&Parsed) -> Result<(), Failure>,
     parsed: &Parsed,
 ) -> Result<(), Failure> {
@@ -24,7 +24,7 @@ pub(in crate::cli) fn with_private_umask(
 }
 
 /// Converts a backup error into a failure, with Go's wording for operating system errors.
-pub(in crate::cli) fn backup_failure(error: BackupError) -> Failure {
+pub fn backup_failure(error: BackupError) -> Failure {
     let text = match error {
         BackupError::Open { what, path, source } => {
             format!("{what} {}: {}", path.display(), io_error(&source))
@@ -35,7 +35,7 @@ pub(in crate::cli) fn backup_failure(error: BackupError) -> Failure {
 }
 
 /// Prints the summary of `etcdutl import` and `etcdctl follow`.
-pub(in crate::cli) fn print_carried(carried: &Carried) {
+pub fn print_carried(carried: &Carried) {
     if carried.v2 != V2Counts::default() {
         eprintln!("start the new members with --enable-v2 to serve the keys of API version 2");
     }
@@ -44,7 +44,7 @@ pub(in crate::cli) fn print_carried(carried: &Carried) {
 
 /// Returns a flag that SIGINT and SIGTERM set. The command then removes its unfinished output and
 /// exits.
-pub(in crate::cli) fn interrupt_flag() -> Result<Arc<AtomicBool>, Failure> {
+pub fn interrupt_flag() -> Result<Arc<AtomicBool>, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(|error| {

@@ -21,7 +21,7 @@ use std::fmt::Write as _;
 use crate::cli::command::Command;
 use crate::cli::daemon::ETCD;
 
-pub(in crate::cli) static GROUP: Command = Command {
+pub static GROUP: Command = Command {
     description: "\
 One directory (--pki-dir, else ETCD_PKI_DIR, else /etc/etcd/pki) holds everything:
 

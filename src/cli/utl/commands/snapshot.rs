@@ -17,8 +17,8 @@ use crate::backup::status::{self, Status};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::{show, show_help};
 use crate::cli::command::{Arguments, Command};
-use crate::cli::ctl::print::fields::field;
-use crate::cli::ctl::print::{Format, table};
+use crate::cli::print::fields::field;
+use crate::cli::print::{Format, table};
 use crate::cli::utl::data_dir::{WAL_DIR, failed, path};
 use crate::cli::utl::encryption::{
     ENCRYPT_TO, IDENTITY, KEY, OLD_KEYS, identities, master_keys, recipients,
@@ -87,7 +87,7 @@ const SKIP_HASH_CHECK: Flag<bool> =
 
 /// The flags of `snapshot restore`. `etcdctl` has the same ones, with another default for
 /// `--initial-memory-map-size`.
-pub(in crate::cli) const fn restore_flags(memory_map_size: &'static str) -> [Spec; 13] {
+pub const fn restore_flags(memory_map_size: &'static str) -> [Spec; 13] {
     [
         BUMP_REVISION.spec,
         OUTPUT_DIR.spec,
@@ -119,7 +119,7 @@ pub(super) static RESTORE: Command = Command {
     ..command("snapshot restore", "<filename> [flags]", "Restores a snapshot to a data directory")
 };
 
-pub(in crate::cli) fn restore(parsed: &Parsed) -> Result<(), Failure> {
+pub fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let file = argument(parsed, "snapshot restore")?;
     let values = &parsed.values;
     let bump = bump(values)?;
@@ -159,7 +159,7 @@ pub(super) static STATUS: Command = Command {
 /// etcd 3.5 counts the records of all buckets. etcd 3.7 counts the live keys, and adds the storage
 /// version, which is empty for a file of etcd 3.5. A version that the file has is printed at both
 /// levels, as by our earlier releases.
-pub(in crate::cli) fn snapshot_status(parsed: &Parsed, level: Level) -> Result<(), Failure> {
+pub fn snapshot_status(parsed: &Parsed, level: Level) -> Result<(), Failure> {
     let path = argument(parsed, "snapshot status")?;
     let format = Format::parse(parsed.values.text(&WRITE_OUT))?;
     let contents = open(&path, parsed)?;

@@ -112,7 +112,7 @@ pub(super) static DEFRAG: Command = Command {
     ..command("defrag", "[flags]", "Defragments the storage in a data directory")
 };
 
-pub(in crate::cli) fn defrag(parsed: &Parsed) -> Result<(), Failure> {
+pub fn defrag(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let dir = data_dir.display();
     let keys = master_keys(&parsed.values)?;

@@ -1,0 +1,28 @@
+//! Output of the `downgrade` commands.
+
+use prost::Message;
+
+use super::json::{Object, text};
+use super::{Format, json};
+use crate::cli::command::failure::Failure;
+use crate::cli::print::Output;
+use crate::proto::etcdserverpb::DowngradeResponse;
+
+pub fn downgrade(
+    output: Output,
+    response: &DowngradeResponse,
+    sentence: &str,
+) -> Result<Vec<u8>, Failure> {
+    match output.format {
+        Format::Simple => Ok(format!("{sentence}\n").into_bytes()),
+        Format::Json => {
+            let object = Object::default()
+                .always("header", json::header(response.header.as_ref()))
+                .unless_empty("version", text(&response.version), response.version.is_empty());
+            Ok((object.end() + "\n").into_bytes())
+        }
+        Format::Protobuf => Ok(response.encode_to_vec()),
+        Format::Fields => Err(Failure::unsupported("fields")),
+        Format::Table => Err(Failure::unsupported("table")),
+    }
+}

@@ -1,0 +1,71 @@
+//! `archive configure`: shows or changes the settings that an archive keeps.
+
+use super::flags::{
+    ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, failed, keep, offline, recipients, store,
+};
+use crate::archive::ArchiveError;
+use crate::archive::names::Heartbeat;
+use crate::archive::settings::{Keep, Settings};
+use crate::args::{Parsed, flags};
+use crate::cli::command::failure::Failure;
+use crate::cli::command::output::show;
+use crate::cli::command::{Arguments, Command};
+use crate::ctl::commands::command;
+
+flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS];
+    CLUSTER_ID: String = "cluster-id", "hexadecimal ID of the cluster that the archive belongs to from now on";
+    NO_ENCRYPTION: bool = "no-encryption", "let agents without --encrypt-to write to an encrypted archive";
+}
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    arguments: Arguments::None,
+    run: Some(|_, parsed, environment| offline(environment, configure(parsed))),
+    description: "An archive stores settings for encryption, retention and its cluster, which every agent and command\n\
+                  obeys. This command applies the given flags and prints the settings. An agent that starts with\n\
+                  --keep-for or --keep-snapshots stores its own values again, and so does one with --encrypt-to\n\
+                  after --no-encryption.",
+    example: "archive configure --archive /backup/etcd --keep-for 90d",
+    ..command("archive configure", "[flags]", "Shows or changes an archive's settings")
+};
+
+async fn configure(parsed: &Parsed) -> Result<(), Failure> {
+    let values = &parsed.values;
+    let keep = keep(values)?;
+    let recipients = recipients(values)?;
+    let is_plain = values.get(&NO_ENCRYPTION);
+    if is_plain && !recipients.is_empty() {
+        return Err(Failure::bad_args("give --encrypt-to or --no-encryption, not both"));
+    }
+    let cluster = values.given(&CLUSTER_ID).map(|text| {
+        u64::from_str_radix(text, 16).map_err(|_| {
+            Failure::bad_args(format!("--cluster-id: {text:?} is not a hexadecimal ID"))
+        })
+    });
+    let cluster = cluster.transpose()?;
+    let sets_keys = is_plain || !recipients.is_empty();
+    let changes = sets_keys || cluster.is_some() || keep != Keep::default();
+    let store = store(values)?;
+    let mut settings = match Settings::read(&store).await {
+        Err(ArchiveError::Damaged { .. }) if changes => Settings::infer(&store).await,
+        read => read,
+    }
+    .map_err(failed)?;
+    settings.set_retention(keep);
+    if sets_keys {
+        settings.set_keys(&recipients);
+    }
+    if let Some(id) = cluster {
+        settings.set_cluster(id);
+    }
+    if changes {
+        settings.write(&store).await.map_err(failed)?;
+    }
+    if is_plain && let Ok(Some(Heartbeat { agent, released: false, .. })) = store.heartbeat().await
+    {
+        eprintln!(
+            "warning: the agent {agent:?} has not stopped; with --encrypt-to it turns encryption on again"
+        );
+    }
+    show(format!("The archive is {settings}\n").as_bytes())
+}

@@ -1,0 +1,47 @@
+//! `archive export`: restores a revision or a time to a snapshot file.
+
+use std::path::PathBuf;
+
+use super::flags::{
+    ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, offline, source, target,
+};
+use super::report::reporter;
+use crate::archive::export;
+use crate::archive::moment::display;
+use crate::args::{Parsed, flags};
+use crate::cli::command::Command;
+use crate::cli::command::failure::Failure;
+use crate::cli::command::output::show;
+use crate::cli::utl::offline::interrupt_flag;
+use crate::ctl::commands::command;
+
+flags! { FLAGS + [ARCHIVE, TO_REVISION, TO_TIME, TIMELINE, IDENTITY, SCRATCH_DIR]; }
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    run: Some(|_, parsed, environment| offline(environment, run(parsed))),
+    description: "Writes a new snapshot file with the history up to --to-revision or --to-time, or else up to the\n\
+                  newest change. `etcdutl snapshot restore` reads it, as does the Go etcd's. The file is not\n\
+                  encrypted. --scratch-dir needs room for a snapshot and a data directory.",
+    example: "archive export before.db --archive /backup/etcd --to-time '10m ago'",
+    ..command(
+        "archive export",
+        "<filename> [flags]",
+        "Restores a revision or a time to a snapshot file",
+    )
+};
+
+async fn run(parsed: &Parsed) -> Result<(), Failure> {
+    let [path] = parsed.arguments.as_slice() else {
+        return Err(Failure::bad_args("archive export needs one argument, the new snapshot file"));
+    };
+    let target = target(&parsed.values)?;
+    let source = source(&parsed.values)?;
+    let path = PathBuf::from(path);
+    let exported = export::export(&source, (target, path.clone()), interrupt_flag()?, reporter());
+    let point = exported.await.map_err(failed)?;
+    let revision = point.revision;
+    let time = display(point.time);
+    let path = path.display();
+    show(format!("Exported revision {revision} as of {time} to {path}, not encrypted\n").as_bytes())
+}

@@ -1,0 +1,47 @@
+//! `archive keygen`: makes the key pair of an encrypted archive.
+
+use std::io;
+use std::path::Path;
+
+use crate::args::{Parsed, flags};
+use crate::backup::encryption;
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::output::show;
+use crate::ctl::commands::command;
+use crate::files::create_private;
+use crate::types::go_formats::io_error;
+
+flags! { FLAGS;
+    POST_QUANTUM: bool = "post-quantum",
+        "make an ML-KEM-768 hybrid key; its public key has 2,000 characters";
+}
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    run: Some(|_, parsed, _| keygen(parsed)),
+    description: "Writes a private key in the age format to a new file, and prints its public key for --encrypt-to.\n\
+                  Keep the file away from the cluster, and keep a copy: without it nothing can be restored.",
+    example: "archive keygen archive.key",
+    ..command("archive keygen", "<filename> [flags]", "Makes a key pair to encrypt backups with")
+};
+
+fn keygen(parsed: &Parsed) -> Result<(), Failure> {
+    let [path] = parsed.arguments.as_slice() else {
+        return Err(Failure::bad_args(
+            "archive keygen needs one argument, the file of the new key",
+        ));
+    };
+    let pair = encryption::generate(parsed.values.get(&POST_QUANTUM))
+        .map_err(|why| Failure::new(Exit::BadFeature, why))?;
+    create_private(Path::new(path), pair.identity.as_bytes()).map_err(|error| {
+        let why = match error.kind() {
+            io::ErrorKind::AlreadyExists => {
+                "it exists, and may be the only key to a backup: choose another name".to_owned()
+            }
+            _ => io_error(&error),
+        };
+        Failure::new(Exit::Error, format!("cannot create {path:?}: {why}"))
+    })?;
+    show(format!("{}\n", pair.recipient).as_bytes())
+}

@@ -1,0 +1,31 @@
+//! The `archive` commands: continuous backup, and restores from it.
+
+pub(super) mod configure;
+pub(super) mod export;
+pub(super) mod flags;
+pub(super) mod history;
+pub(super) mod keygen;
+pub(super) mod list;
+pub(super) mod prune;
+mod report;
+pub(super) mod restore;
+pub(super) mod run;
+pub(super) mod snapshot;
+pub(super) mod verify;
+
+use crate::args::Spec;
+use crate::cli::command::Command;
+use crate::ctl::commands::command;
+
+pub(super) static GROUP: Command = command(
+    "archive",
+    "<subcommand> [flags]",
+    "Continuous backup, and restores to any revision or time",
+);
+
+/// The flags that describe an archive and its agent. Their variables apply to every command that has
+/// the flag, and no other command warns of them.
+pub(in crate::ctl) fn settings() -> impl Iterator<Item = &'static Spec> {
+    static IDENTITY: Spec = flags::IDENTITY.spec;
+    run::COMMAND.flags.iter().chain([&IDENTITY])
+}

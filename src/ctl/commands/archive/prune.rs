@@ -1,0 +1,52 @@
+//! `archive prune`: applies the retention once.
+
+use super::flags::{ARCHIVE, KEEP_FOR, KEEP_SNAPSHOTS, failed, keep, offline, store};
+use crate::archive::names::Time;
+use crate::archive::retention::{self, Pruned};
+use crate::archive::settings::Settings;
+use crate::args::{Parsed, flags};
+use crate::cli::command::failure::Failure;
+use crate::cli::command::output::show;
+use crate::cli::command::{Arguments, Command};
+use crate::ctl::commands::command;
+use crate::types::byte_size::byte_size as size;
+
+flags! { FLAGS + [ARCHIVE, KEEP_FOR, KEEP_SNAPSHOTS];
+    DRY_RUN: bool = "dry-run", "count what would be deleted, and delete nothing";
+    TIMELINE: String = "timeline", "also delete this whole timeline, given by its name or a prefix of it";
+}
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    arguments: Arguments::None,
+    run: Some(|_, parsed, environment| offline(environment, prune(parsed))),
+    description: "Deletes the snapshots and changes that the retention no longer needs, as `archive run` does by itself.\n\
+                  It may run beside the agent, and be interrupted at any point. --keep-for and --keep-snapshots\n\
+                  apply to this run only; `archive configure` changes the archive's settings.",
+    example: "archive prune --archive /backup/etcd --keep-for 36h --dry-run",
+    ..command("archive prune", "[flags]", "Deletes old snapshots and changes")
+};
+
+async fn prune(parsed: &Parsed) -> Result<(), Failure> {
+    let values = &parsed.values;
+    let keep = keep(values)?;
+    let store = store(values)?;
+    let is_dry = values.get(&DRY_RUN);
+    let mut settings = Settings::read(&store).await.map_err(failed)?;
+    settings.set_retention(keep);
+    let discarded = match values.given(&TIMELINE) {
+        Some("") => {
+            return Err(Failure::bad_args("--timeline is empty: name one, or leave it out"));
+        }
+        Some(prefix) => Some(retention::discardable(&store, prefix).await.map_err(failed)?),
+        None => None,
+    };
+    let rule = (settings.retention(), discarded);
+    let pruned = retention::prune(&store, rule, Time::now(), is_dry).await;
+    let Pruned { snapshots, segments, bytes } = pruned.map_err(failed)?;
+    let verb = if is_dry { "Would delete" } else { "Deleted" };
+    show(
+        format!("{verb} {snapshots} snapshots and {segments} segments, {}\n", size(bytes))
+            .as_bytes(),
+    )
+}

@@ -1,0 +1,75 @@
+//! `archive restore`: makes a data directory from an archive.
+
+use super::flags::{
+    ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, offline, source, target,
+};
+use super::report::reporter;
+use crate::archive::history::Target;
+use crate::archive::moment::display;
+use crate::archive::restore::{self, NewMember, Restored};
+use crate::args::{Parsed, flags};
+use crate::cli::command::failure::Failure;
+use crate::cli::command::output::show;
+use crate::cli::command::{Arguments, Command};
+use crate::cli::utl::encryption::{KEY, master_keys};
+use crate::cli::utl::new_cluster::{
+    ADVERTISE, BUMP_REVISION, INITIAL_CLUSTER, MARK_COMPACTED, NAME, NEW_WAL_DIR, OUTPUT_DIR,
+    TOKEN, added, begin_output_dir, bump, new_cluster,
+};
+use crate::cli::utl::offline::interrupt_flag;
+use crate::ctl::commands::command;
+
+flags! { FLAGS + [
+    ARCHIVE, TO_REVISION, TO_TIME, TIMELINE, IDENTITY, SCRATCH_DIR, OUTPUT_DIR, NEW_WAL_DIR, NAME,
+    INITIAL_CLUSTER, ADVERTISE, TOKEN, BUMP_REVISION, MARK_COMPACTED, KEY,
+];}
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    arguments: Arguments::None,
+    run: Some(|_, parsed, environment| offline(environment, restore(parsed))),
+    description: "Makes the data directory of a member of a new cluster, with the history up to --to-revision or\n\
+                  --to-time, or else up to the newest change. For a cluster of several members, run it once for\n\
+                  each with the same --initial-cluster and the flags that the first run prints.\n\n\
+                  The snapshot is downloaded to the disk of the data directory, unless --scratch-dir is given.\n\n\
+                  Clients that remember revisions, as Kubernetes does, need --bump-revision 1000000000\n\
+                  --mark-compacted if anything was written after that moment.",
+    example: "archive restore --archive /backup/etcd --to-time '10m ago' --data-dir /var/lib/etcd",
+    ..command("archive restore", "[flags]", "Restores a revision or a time to a data directory")
+};
+
+async fn restore(parsed: &Parsed) -> Result<(), Failure> {
+    let values = &parsed.values;
+    let target = target(values)?;
+    let bump = bump(values)?;
+    let source = source(values)?;
+    let (identity, members) = new_cluster(parsed).await?;
+    let added = added(&members);
+    let has_others = members.len() > 1;
+    let stop = interrupt_flag()?;
+    let (data_dir, dir) = begin_output_dir(parsed, &master_keys(values)?, &stop)?;
+    let uses_scratch_dir = values.non_empty(&SCRATCH_DIR).is_some();
+    let member = NewMember { dir, identity, members, bump, uses_scratch_dir };
+    let restored = restore::restore(&source, target, member, stop, reporter()).await;
+    let Restored { point, revision, base, changes, identity, exact } = restored.map_err(failed)?;
+    eprintln!(
+        "{added}applied {changes} changes to the snapshot of revision {base}; the directory is of member {} of \
+         cluster {}",
+        identity.member, identity.cluster
+    );
+    let time = display(point.time);
+    let dir = data_dir.display();
+    let mut out = format!("Restored revision {} as of {time} into {dir}\n", point.revision);
+    if bump > 0 {
+        out += &format!("The member starts at revision {revision}\n");
+    }
+    if has_others {
+        let flag = match exact {
+            Target::Time(time) => format!(" --to-time={}", display(time)),
+            Target::Revision(revision) => format!(" --to-revision={revision}"),
+            Target::Newest => String::new(),
+        };
+        out += &format!("Restore the other members with --timeline={}{flag}\n", point.timeline);
+    }
+    show(out.as_bytes())
+}

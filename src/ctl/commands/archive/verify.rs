@@ -1,0 +1,72 @@
+//! `archive verify`: proves that an archive can be restored.
+
+use std::time::Duration;
+
+use super::flags::{ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, failed, offline, source};
+use super::report::reporter;
+use crate::archive::moment::{self, display, display_length};
+use crate::archive::names::Time;
+use crate::archive::verify::{self, Verified};
+use crate::args::{Parsed, flags};
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::output::show;
+use crate::cli::command::{Arguments, Command};
+use crate::cli::utl::offline::interrupt_flag;
+use crate::ctl::commands::command;
+use crate::types::duration;
+
+flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR];
+    MAX_AGE: String = "max-age", "fail if the newest moment that can be restored is older than this, such as 1h";
+    SINCE: String = "since", "verify only the snapshots from this time on, or else the newest, and the changes after them";
+}
+
+/// An archive that ends further in the future than this has no known age.
+const MAX_SKEW: Duration = Duration::from_secs(60);
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    arguments: Arguments::None,
+    run: Some(|_, parsed, environment| offline(environment, verify(parsed))),
+    description: "Reads every object, restores each snapshot with the changes after it, and compares the result with\n\
+                  hashes that the cluster reported. It fails on damage, on a gap and on a different hash,\n\
+                  and prints where the archive ends. Only with --max-age does it fail on an archive that has stopped.\n\
+                  --scratch-dir needs room for a snapshot and a data directory.",
+    example: "archive verify --archive /backup/etcd --identity archive.key",
+    ..command("archive verify", "[flags]", "Checks an archive by restoring it")
+};
+
+async fn verify(parsed: &Parsed) -> Result<(), Failure> {
+    let max_age = parsed.values.given(&MAX_AGE).map(duration::parse).transpose();
+    let max_age = max_age.map_err(|why| Failure::bad_args(format!("--max-age: {why}")))?;
+    let since = parsed.values.given(&SINCE).map(|text| moment::parse(text, Time::now()));
+    let since = since.transpose().map_err(|why| Failure::bad_args(format!("--since: {why}")))?;
+    // The age is that of the listing, however long the verification takes.
+    let source = source(&parsed.values)?;
+    let began = Time::now();
+    let verified =
+        verify::verify(&source, since.unwrap_or_default(), interrupt_flag()?, reporter()).await;
+    let Verified { snapshots, hashes, failures, end } = verified.map_err(failed)?;
+    let mut counts = format!("snapshots restored {snapshots}, hashes equal {hashes}");
+    counts.extend(since.map(|since| format!("; what is before {} was skipped", display(since))));
+    let Some(end) = end.filter(|_| failures == 0 && snapshots > 0) else {
+        let text = format!(
+            "the archive did not pass: failures {failures}, {counts}; `etcdctl archive list` shows the spans"
+        );
+        return Err(Failure::new(Exit::Error, text));
+    };
+    let age = began.since(end.time);
+    let ahead = end.time.since(Time::now());
+    let relative = if ahead > MAX_SKEW {
+        format!("{} ahead of this machine's clock", display_length(ahead))
+    } else {
+        format!("{} ago", display_length(age))
+    };
+    let ends = format!("ends at revision {}, {} ({relative})", end.revision, display(end.time));
+    if max_age.is_some_and(|max_age| age > max_age || ahead > MAX_SKEW) {
+        let text = format!(
+            "the archive is intact, but not within --max-age: it {ends}; check that its agent runs"
+        );
+        return Err(Failure::new(Exit::Error, text));
+    }
+    show(format!("The archive {ends}\nVerified: {counts}\n").as_bytes())
+}

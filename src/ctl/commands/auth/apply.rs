@@ -1,0 +1,159 @@
+//! `auth apply`: makes users and roles match a file, and enables authentication.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::file::{self, AuthFile, MARK, same_keys};
+use super::{ROOT, enable_with_root, first_root};
+use crate::args::Parsed;
+use crate::cli::command::Command;
+use crate::cli::command::failure::Failure;
+use crate::cli::command::output::show;
+use crate::ctl::commands::command;
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::proto::authpb::{Permission, UserAddOptions};
+use crate::proto::etcdserverpb::{
+    AuthRoleAddRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest, AuthRoleListRequest,
+    AuthRoleRevokePermissionRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserDeleteRequest,
+    AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
+};
+use crate::types::go_formats::io_error;
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
+    description: "The file is YAML or JSON, such as\n\
+                  {roles: {app: [{prefix: app/, access: readwrite}]}, users: {alice: [app]}}\n\n\
+                  Its roles get exactly these permissions, and its users exactly these roles. New users have no\n\
+                  password, and log in by certificate. Users that an earlier file named and this one does not are\n\
+                  deleted; root and other users stay as they are. After an interruption, run the command again.",
+    example: "auth apply users.yaml",
+    ..command(
+        "auth apply",
+        "<file> [flags]",
+        "Makes users and roles match a file, and enables authentication",
+    )
+};
+
+async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let [path] = parsed.arguments.as_slice() else {
+        return Err(Failure::bad_args("auth apply requires a file as its argument"));
+    };
+    let wanted = read(Path::new(path))?;
+    let session = Session::open(&mut parsed.values, environment).await?;
+    let mut auth = session.client.auth();
+    let is_enabled = session.request(auth.auth_status(AuthStatusRequest {})).await?.enabled;
+    let users = session.request(auth.user_list(AuthUserListRequest {})).await?.users;
+    let roles = session.request(auth.role_list(AuthRoleListRequest {})).await?.roles;
+    let has_root = users.iter().any(|user| user == ROOT);
+    if !has_root {
+        first_root::check_certificate(&session)?;
+    }
+    for user in users.iter().filter(|user| *user != ROOT && !wanted.users.contains_key(*user)) {
+        delete_if_marked(&session, user).await?;
+    }
+    let named = wanted.roles.iter().map(|(role, all)| (role.as_str(), all.as_slice()));
+    for (role, permissions) in named.chain([(MARK, [].as_slice())]) {
+        if !roles.iter().any(|known| known == role) {
+            session.request(auth.role_add(AuthRoleAddRequest { name: role.to_owned() })).await?;
+            report(&format!("Role {role} created"))?;
+        }
+        set_permissions(&session, role, permissions).await?;
+    }
+    for (user, roles) in &wanted.users {
+        if !users.contains(user) {
+            add_user(&session, user).await?;
+        }
+        set_roles(&session, user, roles).await?;
+    }
+    if !has_root {
+        first_root::enable(&session).await?;
+        report("User root created")?;
+    } else if !is_enabled {
+        enable_with_root(&session).await?;
+    }
+    report("Users and roles match the file, and authentication is enabled")
+}
+
+fn read(path: &Path) -> Result<AuthFile, Failure> {
+    let name = path.display();
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| Failure::bad_args(format!("open {name}: {}", io_error(&error))))?;
+    file::parse(&text)
+        .map_err(|error| Failure::bad_args(format!("{name}:{}: {}", error.line, error.text)))
+}
+
+fn report(line: &str) -> Result<(), Failure> {
+    show(format!("{line}\n").as_bytes())
+}
+
+async fn roles_of(session: &Session, user: &str) -> Result<Vec<String>, Failure> {
+    let request = AuthUserGetRequest { name: user.to_owned() };
+    Ok(session.request(session.client.auth().user_get(request)).await?.roles)
+}
+
+async fn delete_if_marked(session: &Session, user: &str) -> Result<(), Failure> {
+    if !roles_of(session, user).await?.iter().any(|role| role == MARK) {
+        return Ok(());
+    }
+    let request = AuthUserDeleteRequest { name: user.to_owned() };
+    session.request(session.client.auth().user_delete(request)).await?;
+    report(&format!("User {user} deleted"))
+}
+
+async fn add_user(session: &Session, user: &str) -> Result<(), Failure> {
+    let request = AuthUserAddRequest {
+        name: user.to_owned(),
+        options: Some(UserAddOptions { no_password: true }),
+        ..AuthUserAddRequest::default()
+    };
+    session.request(session.client.auth().user_add(request)).await?;
+    report(&format!("User {user} created"))
+}
+
+/// Grants before it revokes, so that access which both states allow is never interrupted.
+async fn set_permissions(
+    session: &Session,
+    role: &str,
+    wanted: &[Permission],
+) -> Result<(), Failure> {
+    let mut auth = session.client.auth();
+    let request = AuthRoleGetRequest { role: role.to_owned() };
+    let held = session.request(auth.role_get(request)).await?.perm;
+    let mut is_changed = false;
+    // A grant replaces the permission for the same keys.
+    for missing in wanted.iter().filter(|one| !held.contains(one)) {
+        let perm = Some(missing.clone());
+        let request = AuthRoleGrantPermissionRequest { name: role.to_owned(), perm };
+        session.request(auth.role_grant_permission(request)).await?;
+        is_changed = true;
+    }
+    for surplus in held.into_iter().filter(|one| !wanted.iter().any(|it| same_keys(it, one))) {
+        let Permission { key, range_end, .. } = surplus;
+        let request = AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
+        session.request(auth.role_revoke_permission(request)).await?;
+        is_changed = true;
+    }
+    if is_changed { report(&format!("Role {role} updated")) } else { Ok(()) }
+}
+
+/// Grants the mark first, so that an interrupted run leaves no unmarked user with permissions.
+async fn set_roles(
+    session: &Session,
+    user: &str,
+    wanted: &BTreeSet<String>,
+) -> Result<(), Failure> {
+    let mut auth = session.client.auth();
+    let held = roles_of(session, user).await?;
+    let all = [MARK].into_iter().chain(wanted.iter().map(String::as_str));
+    for role in all.filter(|role| !held.iter().any(|one| one == role)) {
+        let request = AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
+        session.request(auth.user_grant_role(request)).await?;
+        report(&format!("Role {role} is granted to user {user}"))?;
+    }
+    for role in held.iter().filter(|role| *role != MARK && !wanted.contains(*role)) {
+        let request = AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.clone() };
+        session.request(auth.user_revoke_role(request)).await?;
+        report(&format!("Role {role} is revoked from user {user}"))?;
+    }
+    Ok(())
+}

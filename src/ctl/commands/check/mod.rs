@@ -1,0 +1,172 @@
+//! `etcdctl check perf` and `check datascale`: load tests that write under a dedicated key prefix.
+
+pub(super) mod datascale;
+mod latencies;
+pub(super) mod perf;
+mod server_memory;
+mod workload;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tonic::{Code, Status};
+
+use crate::args::{Flag, Values};
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::output::show;
+use crate::ctl::commands::command;
+use crate::ctl::commands::kv::key_range::open_range;
+use crate::ctl::global_flags::COMMAND_TIMEOUT;
+use crate::ctl::session::Session;
+use crate::ctl::session::resume::is_retryable;
+use crate::proto::etcdserverpb::{
+    CompactionRequest, DefragmentRequest, DeleteRangeRequest, DeleteRangeResponse, RangeRequest,
+};
+use crate::tasks::Signals;
+use crate::types::go_formats;
+
+const LOAD: Flag<String> =
+    Flag::new("load", "workload: s (small), m (medium), l (large) or xl (xLarge)").default("s");
+
+const AUTO_COMPACT: Flag<bool> = Flag::new("auto-compact", "compact the history after the test");
+
+const AUTO_DEFRAG: Flag<bool> = Flag::new("auto-defrag", "defragment the members after the test");
+
+/// How long a check may go on after a signal, unless `--command-timeout` is given; also the
+/// timeout of each retry of its cleanup.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(in crate::ctl) static GROUP: Command =
+    command("check", "<subcommand> [flags]", "Checks how a cluster performs");
+
+/// The values of `--load`, each with its short and long name.
+const LOADS: [[&str; 2]; 4] = [["s", "small"], ["m", "medium"], ["l", "large"], ["xl", "xLarge"]];
+
+pub(in crate::ctl) fn load<T: Copy>(values: &Values, loads: [T; 4]) -> Result<T, Failure> {
+    let wanted = values.text(&LOAD);
+    let found = LOADS.iter().zip(loads).find(|(names, _)| names.contains(&wanted));
+    found
+        .map(|(_, load)| load)
+        .ok_or_else(|| Failure::new(Exit::BadFeature, format!("unknown load option {wanted}")))
+}
+
+/// Fails if there are keys under `prefix`, because the cleanup would delete them. etcd quotes the
+/// suggested command in `check perf` but not in `check datascale`, hence `quote`.
+pub(in crate::ctl) async fn require_empty_prefix(
+    session: &Session,
+    prefix: &str,
+    quote: &str,
+) -> Result<(), Failure> {
+    let (key, range_end) = range(prefix);
+    let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
+    let response = session.request(session.client.kv().range(request)).await?;
+    if response.kvs.is_empty() {
+        return Ok(());
+    }
+    let quoted = go_formats::quote(prefix.as_bytes());
+    let command = format!("{quote}etcdctl del --prefix {prefix}{quote}");
+    let text = format!("prefix {quoted} has keys. Delete with {command} first");
+    Err(Failure::new(Exit::InvalidInput, text))
+}
+
+fn range(prefix: &str) -> (Bytes, Bytes) {
+    open_range(Bytes::copy_from_slice(prefix.as_bytes()), true, false)
+}
+
+/// Runs `check`, which writes under `prefix` and cleans up, also after a signal. Its calls wait for
+/// an unreachable cluster without end, so it is abandoned some time after the first signal, or at
+/// the third: [`workload::Workload::write`] acts on the first two.
+pub(in crate::ctl) async fn interruptible<T>(
+    values: &Values,
+    prefix: &str,
+    check: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let mut signals = listen_to_stops()?;
+    let is_given = values.is_given(&COMMAND_TIMEOUT);
+    let timeout = if is_given { values.get(&COMMAND_TIMEOUT) } else { CLEANUP_TIMEOUT };
+    let abandoned = async {
+        let first = signals.next().await;
+        let two_more = async {
+            signals.next().await;
+            signals.next().await;
+        };
+        let _ = tokio::time::timeout(timeout, two_more).await;
+        first
+    };
+    tokio::select! {
+        biased;
+        signal = abandoned => {
+            let text = format!("{}: {}", signal.name(), unfinished_cleanup(prefix));
+            Err(Failure::new(Exit::Interrupted, text))
+        }
+        ended = check => ended,
+    }
+}
+
+fn unfinished_cleanup(prefix: &str) -> String {
+    let quoted = go_formats::quote(prefix.as_bytes());
+    format!(
+        "the cleanup did not finish, so prefix {quoted} may have keys. \
+         Delete with 'etcdctl del --prefix {prefix}'"
+    )
+}
+
+fn listen_to_stops() -> Result<Signals, Failure> {
+    Signals::listen_to_stops()
+        .map_err(|error| Failure::new(Exit::Error, format!("cannot listen to signals: {error}")))
+}
+
+/// Deletes the written keys, then compacts and defragments if the flags say so.
+pub(in crate::ctl) async fn clean_up(
+    session: &Session,
+    values: &Values,
+    prefix: &str,
+) -> Result<(), Failure> {
+    let deleted = delete_keys(session, prefix).await.map_err(|status| {
+        eprintln!("warning: {}", unfinished_cleanup(prefix));
+        Failure::new(Exit::Error, describe(&status))
+    })?;
+    if values.get(&AUTO_COMPACT) {
+        let revision = deleted.header.map_or(0, |header| header.revision);
+        show(format!("Compacting with revision {revision}\n").as_bytes())?;
+        let request = CompactionRequest { revision, physical: true };
+        session.request(session.client.kv().compact(request)).await?;
+        show(format!("Compacted with revision {revision}\n").as_bytes())?;
+    }
+    if values.get(&AUTO_DEFRAG) {
+        for endpoint in session.endpoints() {
+            let quoted = go_formats::quote(endpoint.as_bytes());
+            show(format!("Defragmenting {quoted}\n").as_bytes())?;
+            let client = session.at(endpoint)?;
+            let request = DefragmentRequest {};
+            let ended = session.call(&client, client.maintenance().defragment(request)).await;
+            ended.map_err(|status| Failure::new(Exit::Error, describe(&status)))?;
+            show(format!("Defragmented {quoted}\n").as_bytes())?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the keys under `prefix`, at the next endpoint if one fails. The client does not repeat
+/// deletes by itself; this one is safe to repeat, since only the check writes there.
+async fn delete_keys(session: &Session, prefix: &str) -> Result<DeleteRangeResponse, Status> {
+    let client = &session.client;
+    let delete = async || {
+        let (key, range_end) = range(prefix);
+        let request = DeleteRangeRequest { key, range_end, prev_kv: false };
+        session.call(client, client.kv().delete_range(request)).await
+    };
+    let is_transient =
+        |status: &Status| is_retryable(status) || status.code() == Code::DeadlineExceeded;
+    let mut deleted = delete().await;
+    for _ in 1..session.endpoints().len() {
+        if !deleted.as_ref().is_err_and(is_transient) {
+            break;
+        }
+        client.move_on();
+        // Without a timeout the call would wait for ever if no endpoint can be reached.
+        deleted = tokio::time::timeout(CLEANUP_TIMEOUT, delete()).await.unwrap_or(deleted);
+    }
+    deleted
+}

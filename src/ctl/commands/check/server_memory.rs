@@ -1,0 +1,20 @@
+//! Reads the resident memory of the first endpoint's server from its `/metrics`.
+
+use crate::cli::command::failure::{Exit, Failure};
+use crate::client::Client;
+
+const NAME: &str = "process_resident_memory_bytes ";
+
+pub(in crate::ctl) async fn memory(client: &Client) -> Result<u64, Failure> {
+    let endpoint = client.endpoints().first().map_or("", |endpoint| endpoint.text.as_str());
+    let to_failure = |why: String| {
+        let text = format!("cannot read the memory of {endpoint} from its /metrics: {why}");
+        Failure::new(Exit::Error, text)
+    };
+    let text = client.page("/metrics").await.map_err(to_failure)?;
+    let value = text.lines().find_map(|line| line.strip_prefix(NAME));
+    let value = value.and_then(|value| value.trim().parse::<f64>().ok());
+    value
+        .map(|bytes| bytes as u64)
+        .ok_or_else(|| to_failure(format!("there is no {}", NAME.trim())))
+}

@@ -1,0 +1,74 @@
+//! The `etcdctl defrag` command.
+
+use std::time::Instant;
+
+use crate::args::{Parsed, flags};
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::output::show;
+use crate::cli::utl;
+use crate::cli::utl::encryption::KEY;
+use crate::cli::utl::offline::with_private_umask;
+use crate::ctl::commands::command;
+use crate::ctl::commands::endpoint::{CLUSTER, target_endpoints};
+use crate::ctl::progress::Progress;
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::proto::etcdserverpb::DefragmentRequest;
+use crate::types::go_formats;
+use crate::types::version::Level;
+
+flags! { FLAGS + [CLUSTER, KEY];
+    DATA_DIR: String = "data-dir", "data directory to defragment, of a member that does not run";
+}
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    run: Some(|_, parsed, environment| block_on(defrag(parsed, environment))),
+    description: "Returns the space of deleted data to the file system, one member after the other. A\n\
+                  member of the Go etcd serves no requests meanwhile.",
+    example: "defrag --cluster",
+    ..command("defrag", "[flags]", "Defragments the storage of the members at --endpoints")
+};
+
+async fn defrag(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    if !parsed.values.text(&DATA_DIR).is_empty() {
+        eprintln!("Use `etcdutl defrag` instead: etcd 3.6 has --data-dir there alone.\n");
+        return with_private_umask(utl::defrag, parsed);
+    }
+    if parsed.values.is_given(&KEY) {
+        return Err(Failure::bad_args(
+            "--encryption-key needs --data-dir: a running member has its key",
+        ));
+    }
+    let session = Session::open(&mut parsed.values, environment).await?;
+    let endpoints = target_endpoints(&session, parsed).await?;
+    let mut failed = false;
+    for (index, endpoint) in endpoints.iter().enumerate() {
+        let mut progress = Progress::new();
+        let number = index + 1;
+        progress.update(|| format!("defragmenting {endpoint} ({number} of {})", endpoints.len()));
+        let client = session.at(endpoint)?;
+        let mut maintenance = client.maintenance();
+        let begun = Instant::now();
+        let ended = session.call(&client, maintenance.defragment(DefragmentRequest {})).await;
+        drop(progress);
+        let took = go_formats::duration(begun.elapsed());
+        let (took, before_error) = match session.output.level {
+            Level::V3_5 => (String::new(), ""),
+            Level::V3_7 => (format!(". took {took}"), "."),
+        };
+        match ended {
+            Ok(_) => {
+                show(format!("Finished defragmenting etcd member[{endpoint}]{took}\n").as_bytes())?
+            }
+            Err(status) => {
+                failed = true;
+                let why = describe(&status);
+                eprintln!(
+                    "Failed to defragment etcd member[{endpoint}]{took}{before_error} ({why})"
+                );
+            }
+        }
+    }
+    if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+}

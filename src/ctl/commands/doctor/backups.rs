@@ -1,0 +1,306 @@
+//! The age of the last backup that can be restored, in an archive or a directory of snapshots.
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use futures::future::join_all;
+use tokio::time::{Instant, timeout_at};
+
+use super::pods::Pods;
+use super::report::{Finding, Report, Severity};
+use super::{MAX_HASHED_BYTES, blocking};
+use crate::archive::ArchiveError;
+use crate::archive::catalog::Catalog;
+use crate::archive::moment::display_length;
+use crate::archive::names::Time;
+use crate::archive::store::Store;
+use crate::backup::BackupError;
+use crate::backup::contents::Contents;
+use crate::cli::command::failure::Failure;
+use crate::config::Service;
+use crate::ctl::commands::archive::flags::failed;
+use crate::ctl::commands::top::advice::shell_word;
+use crate::ctl::session::Environment;
+use crate::types::go_formats::io_error;
+
+/// As in the alert `EtcdArchiveStalled`.
+const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);
+/// The timer runs daily, up to an hour late, and a snapshot may take another hour.
+const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(26 * 3600);
+const LATE: &str = "it could not be read in time";
+
+enum Location {
+    Archive(Store),
+    Snapshots(PathBuf),
+    /// A unit whose settings cannot be used, and why.
+    Unknown(&'static str, String),
+}
+
+pub(super) struct Source {
+    location: Location,
+    /// Whether a flag names it or its unit is enabled, so that it must hold a recent backup.
+    is_expected: bool,
+    /// The command that makes a new backup.
+    command: String,
+}
+
+#[derive(Default)]
+pub(super) struct Inventory {
+    /// The age of the last backup that can be restored, and what it is.
+    newest: Option<(Duration, String)>,
+    damage: Vec<String>,
+    unchecked: Option<String>,
+}
+
+pub(super) struct Backup {
+    source: Source,
+    /// An error says why nothing is known.
+    found: Result<Inventory, String>,
+}
+
+/// The sources that `--archive` and `--backup-dir` name.
+pub(super) fn given(
+    archive: Option<&str>,
+    directory: Option<PathBuf>,
+    environment: &Environment,
+) -> Result<Vec<Source>, Failure> {
+    let mut sources = Vec::new();
+    if let Some(archive) = archive {
+        let location = Location::Archive(Store::open_with(archive, environment).map_err(failed)?);
+        let command = format!("etcdctl archive run --archive {}", shell_word(archive));
+        sources.push(Source { location, is_expected: true, command });
+    }
+    if let Some(directory) = directory {
+        let word = shell_word(&directory.to_string_lossy());
+        let command = format!("etcdctl snapshot save {word}/etcd-$(date -u +%Y%m%dT%H%M%SZ).db");
+        sources.push(Source {
+            location: Location::Snapshots(directory),
+            is_expected: true,
+            command,
+        });
+    }
+    Ok(sources)
+}
+
+/// The chart runs the archive's agent as a Deployment.
+pub(super) fn advise_for_pods(sources: &mut [Source], pods: &Pods) {
+    for source in sources.iter_mut().filter(|it| matches!(it.location, Location::Archive(_))) {
+        source.command = pods.restart_archive();
+    }
+}
+
+/// The sources of the package's units.
+pub(super) fn of_units(environment: &Environment) -> Vec<Source> {
+    let units = [
+        (
+            "etcd-archive.service",
+            "etcd-archive.service",
+            "systemctl enable etcd-archive && systemctl restart etcd-archive",
+        ),
+        (
+            "etcd-backup.service",
+            "etcd-backup.timer",
+            "systemctl enable --now etcd-backup.timer && systemctl start etcd-backup",
+        ),
+    ];
+    let source = |(unit, trigger, command): (&'static str, &str, &str)| {
+        let unit_path = environment.get("SYSTEMD_UNIT_PATH").map(String::as_str);
+        let service = Service::find_unit(unit, unit_path)?;
+        let location = service.launch().and_then(|(launch, _)| {
+            if unit == trigger {
+                let variables = launch.variables.iter().cloned().collect();
+                let archive = launch.variable("ETCDCTL_ARCHIVE").unwrap_or_default();
+                let store = Store::open_with(archive, &variables);
+                store.map(Location::Archive).map_err(|error| error.to_string())
+            } else {
+                let directory = launch.variable("BACKUP_DIR").ok_or("it has no BACKUP_DIR")?;
+                Ok(Location::Snapshots(launch.directory.join(directory)))
+            }
+        });
+        let location = location.unwrap_or_else(|why| Location::Unknown(unit, why));
+        Some(Source {
+            location,
+            is_expected: service.is_enabled(trigger),
+            command: command.to_owned(),
+        })
+    };
+    units.into_iter().filter_map(source).collect()
+}
+
+pub(super) async fn read(
+    sources: Vec<Source>,
+    cluster: Option<u64>,
+    deadline: Instant,
+) -> Vec<Backup> {
+    let read = async |source: Source| {
+        let found = match &source.location {
+            Location::Archive(store) => {
+                let read = timeout_at(deadline, archive(store, cluster)).await;
+                read.unwrap_or_else(|_| Err(LATE.to_owned()))
+            }
+            Location::Snapshots(directory) => snapshots(directory.clone(), deadline).await,
+            Location::Unknown(_, why) => Err(why.clone()),
+        };
+        Backup { source, found }
+    };
+    join_all(sources.into_iter().map(read)).await
+}
+
+async fn archive(store: &Store, cluster: Option<u64>) -> Result<Inventory, String> {
+    let catalog = match Catalog::read(store).await {
+        Ok(catalog) => catalog,
+        Err(ArchiveError::NotAnArchive { .. }) => return Ok(Inventory::default()),
+        Err(error) => return Err(error.to_string()),
+    };
+    let own = catalog.timelines.iter().filter(|timeline| {
+        cluster.is_none_or(|cluster| cluster == timeline.id.cluster)
+            && !catalog.is_abandoned(timeline)
+    });
+    let last =
+        own.flat_map(|timeline| timeline.spans()).map(|span| span.to).max_by_key(|to| to.time);
+    let mut damage = catalog.damage;
+    let obstacle = catalog.heartbeat.map(|heartbeat| heartbeat.obstacle);
+    damage.extend(obstacle.filter(|obstacle| !obstacle.is_empty()));
+    Ok(Inventory {
+        newest: last.map(|to| (Time::now().since(to.time), format!("revision {}", to.revision))),
+        damage,
+        unchecked: last.map(|_| {
+            format!(
+                "the contents of the objects in {}: `etcdctl archive verify` reads them",
+                store.location()
+            )
+        }),
+    })
+}
+
+/// The snapshots of a directory with their times and sizes, newest first.
+fn list(directory: &Path) -> Result<Vec<(SystemTime, u64, PathBuf)>, String> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(|error| io_error(&error))?,
+    };
+    let files = entries.flatten().map(|entry| entry.path()).filter_map(|path| {
+        let is_snapshot =
+            [".db", ".db.age"].iter().any(|end| path.to_string_lossy().ends_with(end));
+        let file = fs::metadata(&path).ok().filter(|file| is_snapshot && file.is_file())?;
+        Some((file.modified().ok()?, file.len(), path))
+    });
+    let mut files: Vec<_> = files.collect();
+    files.sort_by(|one, other| other.cmp(one));
+    Ok(files)
+}
+
+async fn snapshots(directory: PathBuf, deadline: Instant) -> Result<Inventory, String> {
+    let mut found = Inventory::default();
+    for (time, bytes, path) in blocking(deadline, move || list(&directory)).await.ok_or(LATE)?? {
+        let name = path.display().to_string();
+        let verify = move || {
+            let file = File::open(&path).map_err(BackupError::io("open", &path))?;
+            Contents::read(file, &path, true).map(drop)
+        };
+        let is_readable = bytes <= MAX_HASHED_BYTES && !name.ends_with(".age");
+        let verified = if is_readable { blocking(deadline, verify).await } else { None };
+        match verified {
+            Some(Ok(())) => {}
+            None | Some(Err(BackupError::Open { .. })) => {
+                found.unchecked =
+                    Some(format!("whether {name} is whole: `etcdutl snapshot status` reads it"));
+            }
+            Some(Err(error)) => {
+                found.damage.push(format!("{name} cannot be restored: {error}"));
+                continue;
+            }
+        }
+        found.newest = Some((time.elapsed().unwrap_or_default(), name));
+        break;
+    }
+    Ok(found)
+}
+
+impl Source {
+    fn name(&self) -> String {
+        match &self.location {
+            Location::Archive(store) => store.location().to_owned(),
+            Location::Snapshots(directory) => directory.display().to_string(),
+            Location::Unknown(unit, _) => (*unit).to_owned(),
+        }
+    }
+
+    fn is_fresh(&self, found: &Inventory) -> bool {
+        let is_archive = matches!(self.location, Location::Archive(_));
+        let limit = if is_archive { MAX_ARCHIVE_AGE } else { MAX_SNAPSHOT_AGE };
+        found.newest.as_ref().is_some_and(|(age, _)| *age <= limit)
+    }
+}
+
+pub(super) fn check(backups: &[Backup], has_service: bool, report: &mut Report) {
+    let is_fresh = |it: &Backup| it.found.as_ref().is_ok_and(|found| it.source.is_fresh(found));
+    let has_fresh = backups.iter().any(is_fresh);
+    let mut has_any = false;
+    for Backup { source, found } in backups {
+        let name = source.name();
+        let found = match found {
+            Ok(found) => found,
+            Err(why) => {
+                report.unchecked(format!("the backups of {name}: {why}"));
+                report.is_incomplete |= source.is_expected;
+                has_any = true;
+                continue;
+            }
+        };
+        // What a unit has left before it was turned off matters only if there is nothing newer.
+        let is_left = found.newest.is_some() && (!has_fresh || source.is_fresh(found));
+        if source.is_expected || is_left {
+            has_any = true;
+            judge(source, found, report);
+        }
+    }
+    if has_any {
+        return;
+    }
+    report.unchecked("backups that are kept elsewhere: give --archive or --backup-dir");
+    if let Some(backup) = backups.last().filter(|_| has_service) {
+        let finding = Finding::new(Severity::Note, "no-backup", "This machine makes no backups.");
+        report.add(finding.remedy("Unless another does, turn them on:", &backup.source.command));
+    }
+}
+
+fn judge(source: &Source, found: &Inventory, report: &mut Report) {
+    let name = source.name();
+    let newest = found.newest.as_ref().map(|(age, what)| (display_length(*age), what));
+    report.checked(match &newest {
+        Some((age, _)) => format!("backups in {name} (the last is {age} old)"),
+        None => format!("backups in {name}"),
+    });
+    if let Some(unchecked) = &found.unchecked {
+        report.unchecked(unchecked);
+    }
+    if matches!(source.location, Location::Snapshots(_)) {
+        report.unchecked(format!("whether the backups in {name} are copied to another machine"));
+    }
+    let summary = match &newest {
+        None => format!("{name} holds no backup of this cluster that can be restored."),
+        Some((age, _)) if !source.is_fresh(found) => {
+            format!("The last backup in {name} is {age} old.")
+        }
+        Some(_) if !found.damage.is_empty() => format!("A backup in {name} cannot be restored."),
+        Some(_) => return,
+    };
+    let evidence = newest.map_or_else(
+        || "nothing restorable was found there".to_owned(),
+        |(age, what)| format!("the last that can be restored is {what}, of {age} ago"),
+    );
+    let finding = Finding::new(Severity::Warning, "backup", summary)
+        .evidence(found.damage.iter().cloned().chain([evidence]))
+        .remedy("Make a new one:", &source.command);
+    report.add(if source.command.starts_with("systemctl") {
+        finding.remedy(
+            "If that fails, the log says why:",
+            "journalctl -u etcd-backup -u etcd-archive -n 20",
+        )
+    } else {
+        finding
+    });
+}

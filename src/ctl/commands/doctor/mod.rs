@@ -1,0 +1,157 @@
+//! `doctor`: gathers facts about a cluster and this machine under one deadline, and turns them into
+//! findings. It makes only calls that commit nothing.
+
+mod backups;
+mod bundle;
+mod members;
+mod metrics;
+mod pods;
+mod report;
+mod security;
+mod service;
+mod storage;
+mod survey;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures::join;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::archive::flags::ARCHIVE;
+use crate::args::{Flag, Parsed, Values, flags};
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::output::show;
+use crate::cli::command::{Arguments, Command};
+use crate::cli::print::Format;
+use crate::ctl::commands::command;
+use crate::ctl::global_flags::{COMMAND_TIMEOUT, ENDPOINTS, WRITE_OUT};
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::types::clock::unix_time;
+use crate::types::go_formats::io_error;
+use report::Report;
+use service::LocalService;
+use survey::Survey;
+
+/// Larger stores and snapshots are not hashed: the work would outlast the command.
+const MAX_HASHED_BYTES: u64 = 512 << 20;
+const NO_ENDPOINTS: &str = "the endpoints were not found in time";
+
+flags! { FLAGS + [ARCHIVE];
+    BACKUP_DIR: String = "backup-dir", "directory of snapshots; by default that of etcd-backup.service";
+    BUNDLE: String = "bundle", "also write what a bug report needs to this new file";
+}
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    arguments: Arguments::None,
+    min_prefix: 3,
+    run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
+    description: "Says how many machines may fail now, and lists what is wrong, worst first, with the evidence\n\
+                  and the command that mends it. On a member's machine it also checks the backups, and says\n\
+                  why the service does not start. It changes nothing, and ends within --command-timeout.\n\n\
+                  The exit code is 2 for a critical finding, 1 for a warning, 3 if there is neither but a\n\
+                  member could not be checked, and otherwise 0.",
+    example: "doctor\ndoctor -w json\ndoctor --bundle report.json",
+    ..command("doctor", "[flags]", "Finds what is wrong with a cluster, and says how to mend it")
+};
+
+/// The moments by which the steps must end, as shares of `--command-timeout`.
+#[derive(Clone, Copy)]
+struct Deadlines {
+    login: Instant,
+    members: Instant,
+    second_sample: Instant,
+    end: Instant,
+}
+
+impl Deadlines {
+    fn starting_now(limit: Duration) -> Self {
+        let now = Instant::now();
+        let limit = limit.min(Duration::from_secs(86_400));
+        let at = |percent: u32| now + limit * percent / 100;
+        Self { login: at(25), members: at(60), second_sample: at(70), end: at(90) }
+    }
+}
+
+async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let format = Session::resolve(&mut parsed.values, environment)?;
+    let values = &parsed.values;
+    if !matches!(format, Format::Simple | Format::Json) {
+        return Err(Failure::unsupported(values.text(&WRITE_OUT)));
+    }
+    // The check of the service changes the working directory.
+    let bundle = absolute(values, &BUNDLE)?;
+    let backup_dir = absolute(values, &BACKUP_DIR)?;
+    let mut sources = backups::given(values.non_empty(&ARCHIVE), backup_dir, environment)?;
+    let limit = values.get(&COMMAND_TIMEOUT);
+    let session = timeout(limit, Session::unconnected(values, format)).await;
+    let deadlines = Deadlines::starting_now(limit);
+    let service = LocalService::find(environment, values.is_given(&ENDPOINTS));
+    let mut survey = match session {
+        Ok(Ok(session)) => Survey::take(&session, service.as_ref(), environment, deadlines).await,
+        Ok(Err(failure)) => {
+            Survey::without_client(failure.message.unwrap_or_default(), environment)
+        }
+        Err(_) => Survey::without_client(NO_ENDPOINTS.to_owned(), environment),
+    };
+    let service = service.filter(|service| service.belongs_to(&survey));
+    if service.is_some() && sources.is_empty() {
+        sources = backups::of_units(environment);
+    }
+    if let Some(pods) = &survey.pods {
+        backups::advise_for_pods(&mut sources, pods);
+    }
+    let silent = service.as_ref().filter(|service| !service.responds(&survey));
+    let cluster = survey.cluster;
+    let wants_log = bundle.is_some() && service.is_some();
+    let ((), backups, start, log) = join!(
+        survey.complete(service.as_ref(), deadlines),
+        backups::read(sources, cluster, deadlines.end),
+        async { Some(silent?.examine(deadlines.end).await) },
+        async {
+            if wants_log { service::journal("debug", 2000, deadlines.end).await } else { None }
+        },
+    );
+    let mut report = Report::default();
+    if survey.pods.is_none() {
+        service::check(service.as_ref(), start.as_ref(), &mut report);
+    }
+    members::check(&survey, &mut report);
+    storage::check(&survey, &mut report);
+    security::check(&survey, unix_time().as_secs_f64(), &mut report);
+    backups::check(&backups, service.is_some(), &mut report);
+    report.sort();
+    let text = if format == Format::Json { format!("{}\n", report.json()) } else { report.text() };
+    show(text.as_bytes())?;
+    if let Some(path) = bundle {
+        save(&path, &bundle::contents(&report, &survey, service.as_ref(), log.as_deref()))?;
+    }
+    match report.exit_code() {
+        0 => Ok(()),
+        code => Err(Failure::silent(Exit::Child(code))),
+    }
+}
+
+fn absolute(values: &Values, flag: &Flag<String>) -> Result<Option<PathBuf>, Failure> {
+    let path = values.given(flag).map(std::path::absolute).transpose();
+    path.map_err(|error| Failure::bad_args(format!("--{}: {error}", flag.name)))
+}
+
+fn save(path: &Path, contents: &str) -> Result<(), Failure> {
+    crate::files::create_private(path, contents.as_bytes()).map_err(|error| {
+        let path = path.display();
+        let why = io_error(&error);
+        Failure::bad_args(format!("cannot create {path}: {why}; give --bundle a new file"))
+    })?;
+    eprintln!("The bundle is in {}.", path.display());
+    Ok(())
+}
+
+/// Runs work that may hang on a disk or another program. `None` if it has not ended in time.
+async fn blocking<T: Send + 'static>(
+    deadline: Instant,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    timeout_at(deadline, tokio::task::spawn_blocking(work)).await.ok()?.ok()
+}

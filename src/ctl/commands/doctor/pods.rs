@@ -1,0 +1,123 @@
+//! The members as pods of a StatefulSet, which are mended with `kubectl` and the chart's values.
+
+use super::report::Finding;
+use crate::ctl::commands::top::advice::shell_word;
+use crate::ctl::session::Environment;
+use crate::proto::etcdserverpb::Member;
+use crate::types::url::Url;
+
+/// How many pods are tried before any has listed the members.
+const GUESSED_PODS: u32 = 5;
+
+pub(super) struct Pods {
+    statefulset: String,
+    /// Known only inside a pod.
+    namespace: Option<String>,
+    /// The pod in which the command runs, and its client URL.
+    own: Option<(String, Url)>,
+}
+
+impl Pods {
+    pub(super) fn named(statefulset: &str) -> Self {
+        Self { statefulset: statefulset.to_owned(), namespace: None, own: None }
+    }
+
+    /// From the variables of a member's container, if one of the endpoints is that member.
+    pub(super) fn of_container(environment: &Environment, endpoints: &[String]) -> Option<Self> {
+        let variable = |name: &str| environment.get(name).filter(|value| !value.is_empty());
+        let statefulset = variable("ETCD_STATEFULSET")?;
+        let name = variable("ETCD_NAME")?;
+        let url = Url::parse(variable("ETCD_ADVERTISE_CLIENT_URLS")?.split(',').next()?).ok()?;
+        let is_own = |endpoint: &String| {
+            let parsed =
+                Url::parse(endpoint).or_else(|_| Url::parse(&format!("http://{endpoint}")));
+            parsed.is_ok_and(|it| it.is_local() || it.authority == url.authority)
+        };
+        endpoints.iter().any(is_own).then(|| Self {
+            namespace: variable("POD_NAMESPACE").cloned(),
+            own: Some((name.clone(), url)),
+            ..Self::named(statefulset)
+        })
+    }
+
+    /// The client URLs that the other pods have, if they exist.
+    pub(super) fn other_client_urls(&self) -> Vec<String> {
+        let Some((own, url)) = &self.own else { return Vec::new() };
+        let pods = (0..GUESSED_PODS).map(|ordinal| format!("{}-{ordinal}", self.statefulset));
+        let url = url.to_string();
+        pods.map(|pod| url.replacen(own, &pod, 1)).filter(|other| *other != url).collect()
+    }
+
+    /// The pod in which the command runs, or a placeholder.
+    pub(super) fn own(&self) -> &str {
+        self.own.as_ref().map_or("POD", |(name, _)| name)
+    }
+
+    /// A member that has never started has no name, but its peer URL begins with its pod's.
+    pub(super) fn of_member(member: &Member) -> String {
+        let url = member.peer_ur_ls.first().and_then(|url| Url::parse(url).ok());
+        let pod = url.as_ref().and_then(|url| url.host().split('.').next());
+        pod.filter(|_| member.name.is_empty()).unwrap_or(&member.name).to_owned()
+    }
+
+    fn command(&self, program: &str, words: &str) -> String {
+        // The current namespace may have another cluster with the same names.
+        let namespace = self.namespace.as_deref().unwrap_or("NAMESPACE");
+        format!("{program} -n {} {words}", shell_word(namespace))
+    }
+
+    /// `kubectl WORDS`, followed by the name of the StatefulSet with a suffix.
+    fn kubectl(&self, words: &str, suffix: &str) -> String {
+        let name = shell_word(&format!("{}{suffix}", self.statefulset));
+        self.command("kubectl", &format!("{words} {name}"))
+    }
+
+    pub(super) fn list(&self) -> String {
+        let selector = shell_word(&format!("app.kubernetes.io/name={}", self.statefulset));
+        self.command("kubectl", &format!("get pods -o wide -l {selector}"))
+    }
+
+    pub(super) fn log(&self, pod: &str) -> String {
+        self.command("kubectl", &format!("logs {}", shell_word(pod)))
+    }
+
+    /// Changes a variable of all members, which restart in turn.
+    pub(super) fn set(&self, setting: &str) -> String {
+        let words = format!("upgrade RELEASE CHART --reuse-values --set-string settings.{setting}");
+        self.command("helm", &words)
+    }
+
+    pub(super) fn restart_archive(&self) -> String {
+        self.kubectl("rollout restart deployment", "-archive")
+    }
+
+    /// Adds how to learn why a pod does not serve.
+    pub(super) fn explain(&self, finding: Finding, pod: &str) -> Finding {
+        let describe = self.command("kubectl", &format!("describe pod {}", shell_word(pod)));
+        finding
+            .remedy("A pod that waits or exits says why in its log:", self.log(pod))
+            .remedy("If it has not been started, its events say why:", describe)
+    }
+
+    /// The command that gives a pod an empty volume, on which it replaces its old member.
+    pub(super) fn replace(&self, pod: &str) -> String {
+        let claim = format!("delete pvc {} --wait=false", shell_word(&format!("data-{pod}")));
+        let pod = format!("delete pod {}", shell_word(pod));
+        [claim, pod].map(|words| self.command("kubectl", &words)).join(" && ")
+    }
+
+    /// Adds what to do without a quorum.
+    pub(super) fn recover(&self, finding: Finding) -> Finding {
+        let patch = self.kubectl("patch configmap", "-cluster");
+        finding.remedy("Start the pods that are down. This lists them:", self.list()).remedy(
+            "If a majority of the volumes is lost, restore the archive, or go on with the data of the POD that logs the highest log-term, then log-index. Writes that had not reached it are lost:",
+            format!("{patch} -p 'data: {{recover-from: POD}}'"),
+        )
+    }
+
+    /// Adds what to do about pods that differ, although they have one template.
+    pub(super) fn finish_rollout(&self, finding: Finding) -> Finding {
+        let status = self.kubectl("rollout status statefulset", "");
+        finding.remedy("A rollout is not complete. This says what it waits for:", status)
+    }
+}

@@ -1,0 +1,100 @@
+//! `endpoint encryption`: the master key that each member's data is under.
+
+use serde_json::json;
+use tonic::{Code, Response};
+
+use crate::args::Parsed;
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::output::show;
+use crate::cli::print::{Format, table};
+use crate::client::Client;
+use crate::ctl::commands::command;
+use crate::ctl::commands::endpoint::target_endpoints;
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::proto::members::EncryptionRequest;
+use crate::types::ids::MemberId;
+
+/// The start of the member's line in `/metrics`, up to the key's ID.
+const METRIC: &str = "etcd_rs_encryption_at_rest{master_key_id=\"";
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    run: Some(|_, parsed, environment| block_on(encryption(parsed, environment))),
+    description: "Prints for each endpoint whether its store is encrypted, and the ID of the master key.\n\
+                  A member rewrites its store before it serves, so no data in it is encrypted with an old key.\n\
+                  Backups and stores that were set aside are not checked.",
+    example: "endpoint encryption --cluster -w table",
+    ..command(
+        "endpoint encryption",
+        "[flags]",
+        "Prints which master key encrypts each endpoint's data",
+    )
+};
+
+async fn encryption(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let session = Session::open(&mut parsed.values, environment).await?;
+    let mut all = Vec::new();
+    let mut failed = false;
+    for endpoint in target_endpoints(&session, parsed).await? {
+        match master_key_id(&session, &endpoint).await {
+            Ok(id) => all.push((endpoint, id)),
+            Err(why) => {
+                failed = true;
+                eprintln!("Failed to get the master key of endpoint {endpoint} ({why})");
+            }
+        }
+    }
+    let rows = all.iter().map(|(endpoint, id)| match id {
+        Some(id) => vec![endpoint.clone(), "encrypted".to_owned(), id.escape_debug().to_string()],
+        None => vec![endpoint.clone(), "plaintext".to_owned(), "-".to_owned()],
+    });
+    let text = match session.output.format {
+        Format::Simple => rows.map(|row| row.join(", ") + "\n").collect(),
+        Format::Table => {
+            let headers = ["endpoint", "data", "master key id"];
+            table::draw(session.output.level, &headers, &rows.collect::<Vec<_>>())
+        }
+        Format::Json => {
+            let all = all.iter().map(|(at, id)| json!({ "endpoint": at, "master_key_id": id }));
+            format!("{}\n", serde_json::Value::from_iter(all))
+        }
+        Format::Fields => return Err(Failure::unsupported("fields")),
+        Format::Protobuf => return Err(Failure::unsupported("protobuf")),
+    };
+    show(text.as_bytes())?;
+    if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+}
+
+/// `None` if the member's data is in plaintext.
+async fn master_key_id(session: &Session, endpoint: &str) -> Result<Option<String>, String> {
+    let message = |failure: Failure| failure.message.unwrap_or_default();
+    let client = session.at(endpoint).map_err(message)?;
+    let response = session.within(client.members().encryption(EncryptionRequest {})).await;
+    let response = response.map_err(|late| client.last_dial_error().unwrap_or(message(late)))?;
+    let id = match response.map(Response::into_inner) {
+        Ok(response) => {
+            if response.is_proxied {
+                let member = MemberId(response.header.unwrap_or_default().member_id);
+                eprintln!(
+                    "{endpoint} is a proxy, so only member {member} was asked: give the members' \
+                     own addresses as --endpoints to see all of them"
+                );
+            }
+            response.master_key_id
+        }
+        Err(status) if status.code() == Code::Unimplemented => {
+            session.within(from_metrics(&client)).await.map_err(message)??
+        }
+        Err(status) => return Err(describe(&status)),
+    };
+    Ok((!id.is_empty()).then_some(id))
+}
+
+/// Earlier releases name their master key only among their metrics.
+async fn from_metrics(client: &Client) -> Result<String, String> {
+    let page = client.page("/metrics").await.map_err(|why| {
+        format!("it is a Go etcd or an earlier release, and GET /metrics failed: {why}")
+    })?;
+    let id = page.lines().find_map(|line| Some(line.strip_prefix(METRIC)?.rsplit_once("\"}")?.0));
+    Ok(id.ok_or("it has no encryption at rest: a Go etcd or an earlier release")?.to_owned())
+}

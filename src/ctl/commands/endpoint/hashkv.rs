@@ -1,0 +1,42 @@
+//! `endpoint hashkv`.
+
+use crate::args::{Flag, Parsed};
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::output::show;
+use crate::cli::print::endpoints::hashes;
+use crate::ctl::commands::command;
+use crate::ctl::commands::endpoint::target_endpoints;
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::proto::etcdserverpb::HashKvRequest;
+
+const REV: Flag<i64> = Flag::new("rev", "maximum revision to hash; 0 is the newest");
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: &[REV.spec],
+    run: Some(|_, parsed, environment| block_on(hash(parsed, environment))),
+    description: "Members that hold the same data print the same hash for the same revision.",
+    example: "endpoint hashkv --cluster --rev=1000",
+    ..command("endpoint hashkv", "[flags]", "Prints the KV history hash of each endpoint")
+};
+
+async fn hash(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let session = Session::open(&mut parsed.values, environment).await?;
+    let revision = parsed.values.get(&REV);
+    let mut all = Vec::new();
+    let mut last = None;
+    for endpoint in target_endpoints(&session, parsed).await? {
+        let client = session.at(&endpoint)?;
+        let request = HashKvRequest { revision };
+        match session.call(&client, client.maintenance().hash_kv(request)).await {
+            Ok(response) => all.push((endpoint, response)),
+            Err(status) => {
+                let why = describe(&status);
+                eprintln!("Failed to get the hash of endpoint {endpoint} ({why})");
+                last = Some(why);
+            }
+        }
+    }
+    show(hashes(session.output, &all)?.as_bytes())?;
+    last.map_or(Ok(()), |why| Err(Failure::new(Exit::Error, why)))
+}

@@ -1,0 +1,96 @@
+//! `endpoint health`.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use tokio::task::JoinSet;
+use tonic::{Code, Status};
+
+use crate::args::Parsed;
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::output::show;
+use crate::cli::print::{Format, Health, render_health};
+use crate::client::Client;
+use crate::ctl::commands::command;
+use crate::ctl::commands::endpoint::target_endpoints;
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
+use crate::types::go_formats;
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    run: Some(|_, parsed, environment| block_on(health(parsed, environment))),
+    description: "Reads a key through each endpoint. The exit code is 1 if one of them is unhealthy.",
+    example: "endpoint health --cluster",
+    ..command("endpoint health", "[flags]", "Checks the health of the endpoints")
+};
+
+/// The key whose linearizable read tests the endpoint. It need not exist.
+const PROBE: &[u8] = b"health";
+
+async fn health(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    // Do not log in yet: a failed login must be reported per endpoint.
+    let session = Session::prepare(&mut parsed.values, environment).await?;
+    let endpoints = target_endpoints(&session, parsed).await?;
+    let session = std::sync::Arc::new(session);
+    let mut probes = JoinSet::new();
+    for endpoint in endpoints {
+        let session = std::sync::Arc::clone(&session);
+        probes.spawn(async move { probe(&session, endpoint).await });
+    }
+    // Results are listed in the order of completion, as by etcd's `etcdctl`.
+    let mut all = Vec::new();
+    while let Some(one) = probes.join_next().await {
+        all.extend(one.ok());
+    }
+    show(render_health(session.output, &all)?.as_bytes())?;
+    let mut sick = all.iter().filter(|one| !one.healthy).peekable();
+    if sick.peek().is_none() {
+        return Ok(());
+    }
+    if session.output.format == Format::Simple {
+        for Health { endpoint, error, .. } in sick {
+            eprintln!("{endpoint} is unhealthy: failed to commit proposal: {error}");
+        }
+    }
+    Err(Failure::new(Exit::Error, "unhealthy cluster"))
+}
+
+async fn probe(session: &Session, endpoint: String) -> Health {
+    let client = match session.log_in_at(&endpoint).await {
+        Ok(client) => client,
+        Err(failure) => {
+            let error = failure.message.unwrap_or_default();
+            return Health { endpoint, healthy: false, took: String::new(), error };
+        }
+    };
+    let begun = Instant::now();
+    let error = check(session, &client).await.err().unwrap_or_default();
+    let took = go_formats::duration(Instant::now().duration_since(begun));
+    Health { endpoint, healthy: error.is_empty(), took, error }
+}
+
+async fn check(session: &Session, client: &Client) -> Result<(), String> {
+    let request = RangeRequest { key: Bytes::from_static(PROBE), ..RangeRequest::default() };
+    match session.call(client, client.kv().range(request)).await {
+        Ok(_) => {}
+        // A read is denied permission only after consensus, so the cluster is healthy.
+        Err(status) if is_denied(&status) => {}
+        Err(status) => return Err(describe(&status)),
+    }
+    let response = session.call(client, client.maintenance().alarm(AlarmRequest::default())).await;
+    let alarms = response.map_err(|_| "Unable to fetch the alarm list".to_owned())?.alarms;
+    if alarms.is_empty() {
+        return Ok(());
+    }
+    let names = alarms.iter().map(|alarm| match alarm.alarm() {
+        AlarmType::Nospace => "NOSPACE ",
+        AlarmType::Corrupt => "CORRUPT ",
+        AlarmType::None => "UNKNOWN ",
+    });
+    Err(format!("Active Alarm(s): {}", names.collect::<String>()))
+}
+
+fn is_denied(status: &Status) -> bool {
+    status.code() == Code::PermissionDenied && status.message() == "etcdserver: permission denied"
+}

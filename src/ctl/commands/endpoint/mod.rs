@@ -1,0 +1,46 @@
+//! `endpoint health`, `status`, `hashkv` and `encryption`, which query each endpoint separately.
+
+pub(super) mod certificate_expiry;
+pub(super) mod encryption;
+pub(super) mod hashkv;
+pub(super) mod health;
+pub(super) mod status;
+
+use crate::args::{Flag, Parsed};
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::ctl::commands::command;
+use crate::ctl::session::Session;
+use crate::proto::etcdserverpb::MemberListRequest;
+
+pub(super) const CLUSTER: Flag<bool> =
+    Flag::new("cluster", "use all endpoints from the member list of the cluster");
+
+pub(in crate::ctl) static GROUP: Command = Command {
+    inherited: &[CLUSTER.spec],
+    ..command("endpoint", "<subcommand> [flags]", "Health, status and hashes of endpoints")
+};
+
+/// The endpoints to query: `--endpoints`, or with `--cluster` the client URLs of all members.
+pub(in crate::ctl) async fn target_endpoints(
+    session: &Session,
+    parsed: &Parsed,
+) -> Result<Vec<String>, Failure> {
+    if parsed.values.get(&CLUSTER) {
+        members(session).await
+    } else {
+        Ok(session.endpoints().to_vec())
+    }
+}
+
+async fn members(session: &Session) -> Result<Vec<String>, Failure> {
+    let request = MemberListRequest { linearizable: true };
+    let mut cluster = session.client.cluster();
+    let response =
+        session.call(&session.client, cluster.member_list(request)).await.map_err(|status| {
+            let why = describe(&status);
+            let text = format!("failed to fetch endpoints from etcd cluster member list: {why}");
+            Failure::new(Exit::Error, text)
+        })?;
+    Ok(response.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
+}

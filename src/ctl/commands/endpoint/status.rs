@@ -1,0 +1,48 @@
+//! `endpoint status`.
+
+use crate::args::Parsed;
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::output::show;
+use crate::cli::print::Format;
+use crate::cli::print::endpoints::{ServerStatus, statuses};
+use crate::ctl::commands::command;
+use crate::ctl::commands::endpoint::{certificate_expiry, target_endpoints};
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::proto::etcdserverpb::StatusRequest;
+use crate::types::version::Level;
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    run: Some(|_, parsed, environment| block_on(status(parsed, environment))),
+    description: "Prints for each endpoint: endpoint, ID, version, db size, is leader, is learner, raft\n\
+                  term, raft index, raft applied index, errors. The table also shows when the\n\
+                  certificate of a server reached by TLS expires. With --emulated-version=3.7 the\n\
+                  columns are the sixteen of etcd 3.7.",
+    example: "endpoint status --cluster -w table",
+    ..command("endpoint status", "[flags]", "Prints the status of the endpoints")
+};
+
+async fn status(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let session = Session::open(&mut parsed.values, environment).await?;
+    let mut all = Vec::new();
+    let mut failed = false;
+    for endpoint in target_endpoints(&session, parsed).await? {
+        let client = session.at(&endpoint)?;
+        match session.call(&client, client.maintenance().status(StatusRequest {})).await {
+            Ok(status) => {
+                let expiry = match (session.output.format, session.output.level) {
+                    (Format::Table, Level::V3_5) => certificate_expiry::describe(&client).await,
+                    _ => None,
+                };
+                all.push(ServerStatus { endpoint, status, expiry });
+            }
+            Err(status) => {
+                failed = true;
+                let why = describe(&status);
+                eprintln!("Failed to get the status of endpoint {endpoint} ({why})");
+            }
+        }
+    }
+    show(statuses(session.output, &all)?.as_bytes())?;
+    if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+}

@@ -1,0 +1,64 @@
+//! The commands that describe the program itself: `help`, `options`, `version` and `completion`.
+
+use crate::cli::command::Command;
+use crate::cli::command::completion::{Shell, script};
+use crate::cli::command::dispatch::explain;
+use crate::cli::command::failure::Failure;
+use crate::cli::command::output::show_help;
+use crate::ctl::commands::command;
+use crate::ctl::global_flags::level;
+use crate::ctl::{ETCDCTL, help_3_5, help_3_7};
+use crate::types::version::Level;
+
+pub(super) static HELP: Command = Command {
+    run: Some(|command, parsed, _| explain(command.tool, level(&parsed.values), &parsed.arguments)),
+    example: "help member add",
+    ..command("help", "[command] [flags]", "Shows the help of a command")
+};
+
+pub(super) static OPTIONS: Command = Command {
+    run: Some(|_, parsed, _| match level(&parsed.values) {
+        Level::V3_5 => show_help(&help_3_5::options()),
+        Level::V3_7 => show_help(&help_3_7::options()),
+    }),
+    example: "options",
+    ..command("options", "[flags]", "Lists the global flags")
+};
+
+pub(super) static VERSION: Command = Command {
+    run: Some(|_, parsed, _| version(level(&parsed.values))),
+    description: "Prints the release of etcd whose commands, texts and formats these are, and the version\n\
+                  of the API. --emulated-version selects them.",
+    example: "version",
+    ..command("version", "[flags]", "Prints the version")
+};
+
+fn version(level: Level) -> Result<(), Failure> {
+    let release = level.release();
+    let api = level.minor();
+    show_help(&format!("etcdctl version: {release}\nAPI version: {api}\n"))
+}
+
+pub(super) static COMPLETION: Command =
+    command("completion", "[flags]", "Generates completion scripts for shells");
+
+pub(super) static BASH: Command = Command {
+    usage: "",
+    description: "To have it in every new shell:\n\n    etcdctl completion bash > \
+                  /etc/bash_completion.d/etcdctl",
+    example: "completion bash > ~/.local/share/bash-completion/completions/etcdctl",
+    ..script(&ETCDCTL, Shell::Bash)
+};
+
+pub(super) static ZSH: Command = Command {
+    description: "The file must lie in a directory of $fpath.",
+    example: "completion zsh > /usr/share/zsh/site-functions/_etcdctl",
+    ..script(&ETCDCTL, Shell::Zsh)
+};
+
+pub(super) static FISH: Command = Command {
+    example: "completion fish > ~/.config/fish/completions/etcdctl.fish",
+    ..script(&ETCDCTL, Shell::Fish)
+};
+
+pub(super) static POWERSHELL: Command = script(&ETCDCTL, Shell::Pwsh);

@@ -1,0 +1,38 @@
+//! `etcdctl compaction`: discards the key history before a revision.
+
+use crate::args::{Flag, Parsed};
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::output::show;
+use crate::ctl::commands::command;
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::proto::etcdserverpb::CompactionRequest;
+use crate::types::go_formats;
+
+const PHYSICAL: Flag<bool> =
+    Flag::new("physical", "wait until the old revisions are physically removed");
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: &[PHYSICAL.spec],
+    run: Some(|_, parsed, environment| block_on(compaction(parsed, environment))),
+    example: "compaction 1000",
+    description: "Older revisions can no longer be read or watched.\n\
+                  The current value of every key stays. `endpoint status -w json` shows revisions.",
+    ..command(
+        "compaction",
+        "[options] <revision> [flags]",
+        "Compacts the event history up to a revision",
+    )
+};
+
+async fn compaction(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let [revision] = parsed.arguments.as_slice() else {
+        return Err(Failure::bad_args("compaction command needs 1 argument"));
+    };
+    let revision = go_formats::parse_int(&revision.to_string_lossy(), 10)
+        .map_err(|why| Failure::new(Exit::Error, why))?;
+    let session = Session::open(&mut parsed.values, environment).await?;
+    let request = CompactionRequest { revision, physical: parsed.values.get(&PHYSICAL) };
+    session.request(session.client.kv().compact(request)).await?;
+    show(format!("compacted revision {revision}\n").as_bytes())
+}

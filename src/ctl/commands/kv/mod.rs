@@ -1,0 +1,9 @@
+//! The commands that read and write keys.
+
+pub(super) mod compaction;
+pub(super) mod del;
+pub(super) mod get;
+pub(in crate::ctl) mod interactive_words;
+pub(super) mod key_range;
+pub(super) mod put;
+pub(in crate::ctl) mod txn;

@@ -1,0 +1,83 @@
+//! The `etcdctl put` command.
+
+use std::ffi::OsString;
+use std::io::Read;
+
+use bytes::Bytes;
+
+use crate::args::{Parsed, Values, flags};
+use crate::cli::command::Command;
+use crate::cli::command::failure::Failure;
+use crate::cli::print::KvResponse;
+use crate::ctl::commands::command;
+use crate::ctl::commands::kv::key_range::bytes;
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::proto::etcdserverpb::PutRequest;
+use crate::types::go_formats;
+
+flags! { pub(super) FLAGS;
+    IGNORE_LEASE: bool = "ignore-lease", "update the key with its current lease";
+    IGNORE_VALUE: bool = "ignore-value", "update the key with its current value";
+    LEASE: String = "lease", "lease ID (in hexadecimal) to attach to the key", default("0");
+    PREV_KV: bool = "prev-kv", "print the previous key-value pair";
+}
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    run: Some(|_, parsed, environment| block_on(put(parsed, environment))),
+    example: "put /config/colour green",
+    description: "Writes a key. Without a value on the command line it is read from standard input\n\
+                  to the end, as in\n\n    etcdctl put key < file\n\nA value that begins with a dash \
+                  goes behind two dashes:\n\n    etcdctl put key -- -1",
+    ..command(
+        "put",
+        "[options] <key> <value> (<value> can also be given from stdin) [flags]",
+        "Puts a key into the store",
+    )
+};
+
+pub(in crate::ctl) const PUT_ARGUMENTS: &str =
+    "put command needs 1 argument and input from stdin or 2 arguments";
+
+async fn put(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let request = put_request(&parsed.values, &parsed.arguments)?;
+    let session = Session::open(&mut parsed.values, environment).await?;
+    session.check_size(&request)?;
+    let response = session.request(session.client.kv().put(request)).await?;
+    session.print(&KvResponse::Put(&response))
+}
+
+pub(in crate::ctl) fn put_request(
+    values: &Values,
+    arguments: &[OsString],
+) -> Result<PutRequest, Failure> {
+    let Some(key) = arguments.first() else { return Err(Failure::bad_args(PUT_ARGUMENTS)) };
+    let ignore_value = values.get(&IGNORE_VALUE);
+    let value = match arguments.get(1) {
+        Some(_) if ignore_value => {
+            let text = "put command needs only 1 argument when 'ignore-value' is set";
+            return Err(Failure::bad_args(text));
+        }
+        None if ignore_value => Bytes::new(),
+        Some(value) => bytes(value),
+        None => piped_value()?,
+    };
+    let lease = go_formats::parse_int(values.text(&LEASE), 16)
+        .map_err(|why| Failure::bad_args(format!("bad lease ID ({why}), expecting ID in Hex")))?;
+    Ok(PutRequest {
+        key: bytes(key),
+        value,
+        lease,
+        prev_kv: values.get(&PREV_KV),
+        ignore_value,
+        ignore_lease: values.get(&IGNORE_LEASE),
+    })
+}
+
+fn piped_value() -> Result<Bytes, Failure> {
+    let mut value = Vec::new();
+    match std::io::stdin().lock().read_to_end(&mut value) {
+        Ok(read) if read > 0 => Ok(Bytes::from(value)),
+        _ => Err(Failure::bad_args(PUT_ARGUMENTS)),
+    }
+}

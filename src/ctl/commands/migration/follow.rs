@@ -1,0 +1,179 @@
+//! `follow`: builds a new data directory from a running cluster.
+
+use std::io::{Write, stdout};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use rustix::fs::Mode;
+use rustix::process::umask;
+
+use crate::args::{Parsed, Values, flags};
+use crate::backup::BackupError;
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::output::show;
+use crate::cli::command::{Arguments, Command};
+use crate::cli::utl::encryption::{KEY, master_keys};
+use crate::cli::utl::new_cluster::{
+    ADVERTISE, INITIAL_CLUSTER, NAME, NEW_WAL_DIR, TOKEN, added, new_cluster,
+};
+use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried};
+use crate::ctl::commands::command;
+use crate::ctl::progress::Progress;
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::migration::live;
+use crate::migration::live::{Followed, Step, V2Options};
+use crate::storage::StorageError;
+use crate::storage::new_data_dir::NewDataDir;
+use crate::types::byte_size::byte_size as size;
+
+flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR, KEY];
+    DATA_DIR: String = "data-dir", "new data directory (required)";
+    DROP_V2: bool = "drop-v2", "leave keys, users and roles of API version 2 behind";
+    DROP_V2_AUTH: bool = "drop-v2-auth",
+        "leave users and roles of API version 2 behind instead of refusing";
+    V2_ENDPOINTS: Vec<String> = "v2-endpoints", "where members serve HTTP, if not at --endpoints";
+    V2_HIDDEN: Vec<String> = "v2-hidden",
+        "paths of all hidden keys and directories of API version 2";
+    V2_USER: String = "v2-user", "root:PASSWORD of API version 2, if its authentication is enabled";
+}
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    arguments: Arguments::None,
+    run: Some(|_, parsed, environment| block_on(follow(parsed, environment))),
+    description: "Fills a new data directory from a cluster of the Go etcd, or of this one, that keeps serving. It\n\
+                  copies the history, revisions, leases, users, roles and keys of API version 2. It prints\n\
+                  \"Ready at revision N\" on standard output, follows every change, and ends when `etcdctl freeze`\n\
+                  stops the writes: start the new member then.\n\n\
+                  For a cluster of several members, run it once for each, with the same --initial-cluster.",
+    example: "follow --endpoints=https://10.0.0.1:2379 --data-dir=/var/lib/etcd/new",
+    ..command("follow", "[flags]", "Takes over a running cluster without a long pause")
+};
+
+/// Minimum interval between progress lines that stay on standard error.
+const REPORT: Duration = Duration::from_secs(10);
+
+async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let path = |flag| parsed.values.non_empty(flag).map(PathBuf::from);
+    let Some(data_dir) = path(&DATA_DIR) else {
+        return Err(Failure::bad_args("follow needs --data-dir, the new data directory"));
+    };
+    let wal = path(&NEW_WAL_DIR);
+    let unusable = |error: StorageError| Failure::new(Exit::Error, error.to_string());
+    NewDataDir::mark(&data_dir, wal.as_deref()).map_err(unusable)?;
+    let session = Session::open(&mut parsed.values, environment).await?;
+    let founders = new_cluster(parsed).await?;
+    let added = added(&founders.1);
+    let v2 = v2_options(&parsed.values, &session)?;
+    let stop = interrupt_flag()?;
+    // The new data directory holds all keys, so only its owner may read it, as with a server's.
+    let _inherited = umask(Mode::from_raw_mode(0o077));
+    let keys = master_keys(&parsed.values)?;
+    let new = NewDataDir::begin_with(&data_dir, wal.as_deref(), &keys).map_err(unusable)?;
+    let mut report =
+        Report { progress: Progress::new(), last: None, endpoints: session.endpoints() };
+    let client = session.client.clone().requiring_leader();
+    let progress = |step| report.update(step);
+    let warn = |text: &str| eprintln!("{text}");
+    let followed = live::follow(client, new, founders, &v2, &stop, (progress, &warn)).await;
+    drop(report);
+    let followed = followed.map_err(failed)?;
+    eprint!("{added}");
+    summarize(&followed, &data_dir)
+}
+
+fn v2_options(values: &Values, session: &Session) -> Result<V2Options, Failure> {
+    if values.get(&DROP_V2) {
+        let unused = [V2_ENDPOINTS.spec, V2_HIDDEN.spec, V2_USER.spec];
+        if let Some(flag) = unused.iter().find(|flag| values.is_given(flag)) {
+            let text = format!("--{} has no effect with --drop-v2: give one of them", flag.name);
+            return Err(Failure::bad_args(text));
+        }
+        return Ok(V2Options::default());
+    }
+    let named = values.get(&V2_ENDPOINTS);
+    let endpoints = if named.is_empty() { session.endpoints() } else { &named };
+    let credentials = values.given(&V2_USER).map(|text| {
+        let pair = text.split_once(':').map(|(user, password)| (user.into(), password.into()));
+        pair.ok_or_else(|| Failure::bad_args("--v2-user takes USER:PASSWORD"))
+    });
+    Ok(V2Options {
+        members: endpoints.iter().map(|endpoint| session.at(endpoint)).collect::<Result<_, _>>()?,
+        credentials: credentials.transpose()?,
+        drop_auth: values.get(&DROP_V2_AUTH),
+        hidden: values.is_given(&V2_HIDDEN).then(|| values.get(&V2_HIDDEN)),
+    })
+}
+
+fn summarize(followed: &Followed, data_dir: &Path) -> Result<(), Failure> {
+    if !followed.dropped.is_empty() {
+        eprintln!("left behind: {}", followed.dropped);
+    }
+    if let Some(index) = followed.v2_index {
+        eprintln!(
+            "API version 2 came along up to index {index}; the old cluster still accepts its writes, which would be \
+             lost: stop the old members before its clients go on"
+        );
+    }
+    print_carried(&followed.carried);
+    show(
+        format!(
+            "Took over revision {} with {} leases and {} users into {}\n",
+            followed.revision,
+            followed.leases,
+            followed.users,
+            data_dir.display()
+        )
+        .as_bytes(),
+    )
+}
+
+pub(super) fn failed(error: BackupError) -> Failure {
+    match error {
+        BackupError::Interrupted => Failure::new(Exit::Interrupted, error.to_string()),
+        error => backup_failure(error),
+    }
+}
+
+/// Reports progress: continuously on a terminal, and as a log line every [`REPORT`].
+struct Report<'a> {
+    progress: Progress,
+    last: Option<Instant>,
+    endpoints: &'a [String],
+}
+
+impl Report<'_> {
+    fn update(&mut self, step: Step) {
+        let text = match step {
+            Step::FoundV2(counts) => format!(
+                "found {counts}; a freeze does not stop writes of API version 2: stop its clients before the freeze"
+            ),
+            Step::WaitsForV2 => {
+                "waits for writes of API version 2 to end: stop its clients".to_owned()
+            }
+            Step::Receives { bytes, all } => format!("receives {} of {}", size(bytes), size(all)),
+            Step::Builds => "builds the new data directory".to_owned(),
+            Step::Follows { revision, newest } => {
+                format!("is at revision {revision} of {newest}")
+            }
+            Step::Ready { revision } => format!(
+                "the history up to revision {revision} is the same here: `etcdctl freeze --endpoints={}` hands over",
+                self.endpoints.join(",")
+            ),
+            Step::Completes => "the old cluster writes nothing more; completes the rest".to_owned(),
+        };
+        let now = Instant::now();
+        let is_frequent = matches!(step, Step::Receives { .. } | Step::Follows { .. });
+        if is_frequent && self.last.is_some_and(|last| now.duration_since(last) < REPORT) {
+            return self.progress.update(|| text);
+        }
+        self.last = Some(now);
+        // Dropping the old `Progress` clears its line on the terminal.
+        self.progress = Progress::new();
+        eprintln!("{text}");
+        if let Step::Ready { revision } = step {
+            // A script may have closed standard output; the migration must go on regardless.
+            let _ = writeln!(stdout(), "Ready at revision {revision}");
+        }
+    }
+}

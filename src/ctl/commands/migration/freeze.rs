@@ -1,0 +1,79 @@
+//! `freeze`: makes a cluster read-only, so that `follow` can finish the migration.
+
+use std::time::Duration;
+
+use super::follow::failed;
+use crate::args::{Parsed, flags};
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::output::show;
+use crate::ctl::commands::command;
+use crate::ctl::global_flags::COMMAND_TIMEOUT;
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::migration::live::{self, ANNOUNCEMENT_TTL, Followers, RollCall};
+
+flags! { FLAGS;
+    FORCE: bool = "force", "do not check that the followers are ready";
+}
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    run: Some(|_, parsed, environment| block_on(freeze(parsed, environment))),
+    description: "Makes a cluster refuse all writes until `etcdctl alarm disarm`. Reads and watches continue, and no\n\
+                  lease expires. Every `etcdctl follow` of this cluster then completes its data directory.\n\n\
+                  If the cluster has followers, the follower of each new member must report that it is ready\n\
+                  within --command-timeout. Otherwise the cluster keeps accepting writes.\n\n\
+                  The Go etcd still accepts writes of API version 2: stop those clients first.",
+    example: "freeze --endpoints=https://10.0.0.1:2379",
+    ..command("freeze", "[flags]", "Stops writes to a cluster so that its followers can take over")
+};
+
+async fn freeze(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    if !parsed.arguments.is_empty() {
+        return Err(Failure::bad_args("freeze accepts no arguments"));
+    }
+    let session = Session::open(&mut parsed.values, environment).await?;
+    if parsed.values.get(&FORCE) {
+        eprintln!("the followers were not checked");
+    } else {
+        check_followers(&session, parsed.values.get(&COMMAND_TIMEOUT)).await?;
+    }
+    let revision = session.within(live::freeze(&session.client)).await?.map_err(failed)?;
+    show(format!("Writes stopped at revision {revision}\n").as_bytes())?;
+    eprintln!("`etcdctl alarm disarm` lets this cluster write again");
+    Ok(())
+}
+
+async fn check_followers(session: &Session, limit: Duration) -> Result<(), Failure> {
+    let Some(call) = session.within(RollCall::begin(&session.client)).await?.map_err(failed)?
+    else {
+        eprintln!("the cluster refuses writes already; its followers were not checked");
+        return Ok(());
+    };
+    let clusters = call.end(limit).await.map_err(failed)?;
+    if clusters.is_empty() {
+        eprintln!("no follower is known: no new cluster is ready to take over");
+    }
+    clusters.iter().for_each(|followers| eprintln!("{}", describe(followers)));
+    if clusters.iter().all(|followers| followers.missing.is_empty()) {
+        return Ok(());
+    }
+    let text = format!(
+        "not all followers are ready, so the writes go on: run `etcdctl follow` with the same \
+         --initial-cluster for each new member, and wait for its line \"Ready at revision\". An \
+         abandoned move is forgotten {ANNOUNCEMENT_TTL} seconds after its last follower; --force \
+         skips this check"
+    );
+    Err(Failure::new(Exit::Error, text))
+}
+
+fn describe(Followers { ready, missing }: &Followers) -> String {
+    let count = ready.len();
+    let size = ready.len() + missing.len();
+    let text = format!("followers that are ready: {count} of {size}");
+    if missing.is_empty() {
+        return text;
+    }
+    let numbers: Vec<String> = missing.iter().map(u8::to_string).collect();
+    format!("{text}; not ready: number {} of the new members, sorted by name", numbers.join(", "))
+}

@@ -1,0 +1,66 @@
+//! The `snapshot` commands. `restore` and `status` run the code of `etcdutl`.
+
+pub(super) mod save;
+
+use std::path::Path;
+
+use crate::args::{Parsed, Spec};
+use crate::cli::command::Command;
+use crate::cli::command::failure::Failure;
+use crate::cli::utl;
+use crate::cli::utl::encryption::IDENTITY;
+use crate::cli::utl::offline::with_private_umask;
+use crate::ctl::commands::command;
+use crate::ctl::global_flags::level;
+use crate::ctl::session::Environment;
+use crate::ctl::session::settings::Settings;
+
+pub(super) static GROUP: Command =
+    command("snapshot", "<subcommand> [flags]", "Snapshots of a member");
+
+/// Runs a command that etcd 3.6 moved to `etcdutl`.
+fn run_deprecated(
+    work: impl FnOnce(&Parsed) -> Result<(), Failure>,
+    command: &Command,
+    parsed: &mut Parsed,
+    environment: &Environment,
+) -> Result<(), Failure> {
+    eprintln!("Deprecated: Use `etcdutl {}` instead.\n", command.path);
+    Settings::resolve(&mut parsed.values, environment, Path::new("/"))?;
+    with_private_umask(work, parsed)
+}
+
+static FLAGS: &[Spec] = &utl::restore_flags("0");
+
+pub(super) static RESTORE: Command = Command {
+    flags: FLAGS,
+    run: Some(|command, parsed, environment| {
+        run_deprecated(utl::restore, command, parsed, environment)
+    }),
+    description: "The same as `etcdutl snapshot restore`. Since 3.6, the Go etcd has it only in etcdutl.",
+    example: "snapshot restore backup.db --data-dir /var/lib/etcd",
+    ..command(
+        "snapshot restore",
+        "<filename> [options] [flags]",
+        "Restores a snapshot to a data directory (use etcdutl)",
+    )
+};
+
+pub(super) static STATUS: Command = Command {
+    flags: &[IDENTITY.spec],
+    run: Some(|command, parsed, environment| {
+        run_deprecated(
+            |parsed| utl::snapshot_status(parsed, level(&parsed.values)),
+            command,
+            parsed,
+            environment,
+        )
+    }),
+    description: "The same as `etcdutl snapshot status`. Since 3.6, the Go etcd has it only in etcdutl.",
+    example: "snapshot status backup.db -w table",
+    ..command(
+        "snapshot status",
+        "<filename> [flags]",
+        "Prints the status of a snapshot file (use etcdutl)",
+    )
+};

@@ -1,0 +1,161 @@
+//! The preview and the result of `undo`. Values are never shown: they may be secrets.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Map, Value, json};
+
+use crate::archive::moment;
+use crate::types::go_formats::quote;
+use crate::undo::{Action, Applied, Change, Origin, Plan, Reason};
+
+/// Keys in each list on a terminal.
+const MAX_LISTED: usize = 20;
+
+#[derive(Clone, Copy)]
+pub(super) enum Style {
+    Text { is_cut: bool },
+    Json,
+}
+
+/// Keys to which the same happens.
+struct List<'a> {
+    /// Its field in JSON.
+    name: &'static str,
+    /// Its heading is the verb, the number of keys, and the remark.
+    verb: &'static str,
+    remark: &'static str,
+    keys: Vec<&'a Bytes>,
+}
+
+impl Style {
+    pub(super) fn plan(self, prefix: &[u8], plan: &Plan) -> String {
+        let lists = changes(&plan.changes).into_iter().chain(left(&plan.left));
+        let Self::Text { is_cut } = self else {
+            let mut object = fields(lists);
+            let source = if matches!(plan.origin, Origin::Archive) { "archive" } else { "cluster" };
+            object.insert("source".into(), source.into());
+            object.insert("revision".into(), plan.revision.into());
+            if let Some(revision) = plan.undone_by {
+                object.insert("undone_by".into(), revision.into());
+            }
+            if let Some(point) = &plan.point {
+                object.insert("timeline".into(), point.timeline.to_string().into());
+                object.insert("time".into(), moment::display(point.time).into());
+            }
+            return format!("{}\n", json!({ "plan": object }));
+        };
+        let end = match (plan.changes.is_empty(), plan.left.is_empty()) {
+            (true, true) => "Nothing to change.\n",
+            (true, false) => "Nothing else to change.\n",
+            (false, _) => "",
+        };
+        format!("{}\n{}{end}", title(prefix, plan), text(lists, is_cut))
+    }
+
+    pub(super) fn applied(self, applied: &Applied) -> String {
+        let lists = left(&applied.left).into_iter();
+        match self {
+            Self::Json => {
+                let mut object = fields(lists);
+                object.insert("changed".into(), applied.changed.into());
+                format!("{}\n", json!({ "result": object }))
+            }
+            Self::Text { .. } if applied.changed == 0 && applied.left.is_empty() => String::new(),
+            Self::Text { .. } if applied.left.is_empty() => {
+                format!("Changed {}.\n", keys(applied.changed))
+            }
+            Self::Text { is_cut } => {
+                let changed = keys(applied.changed);
+                let lists = text(lists, is_cut);
+                format!("Changed {changed}. Unlike in the preview:\n{lists}")
+            }
+        }
+    }
+}
+
+/// "1 key", "2 keys".
+pub(super) fn keys(count: usize) -> String {
+    format!("{count} key{}", if count == 1 { "" } else { "s" })
+}
+
+fn title(prefix: &[u8], plan: &Plan) -> String {
+    let scope = match prefix {
+        [] => "all keys".to_owned(),
+        prefix => format!("the prefix {}", quote(prefix)),
+    };
+    let revision = plan.revision;
+    let time = plan.point.as_ref().map(|point| format!(" ({})", moment::display(point.time)));
+    let source = match (plan.origin, &plan.point) {
+        (Origin::Deletion, _) => {
+            let title =
+                format!("Undo of revision {}, the newest deletion for {scope}", revision + 1);
+            let Some(later) = plan.undone_by else { return title };
+            return format!(
+                "{title}\nThe deletions of revision {later} only revert it, and count as an earlier undo. If they \
+                 are the mistake, give --to-revision={}.",
+                later - 1
+            );
+        }
+        (Origin::Archive, Some(point)) => format!("timeline {} of the archive", point.timeline),
+        _ => "the cluster's history".to_owned(),
+    };
+    format!(
+        "Undo back to revision {revision}{} for {scope}, from {source}",
+        time.unwrap_or_default()
+    )
+}
+
+fn changes(changes: &[Change]) -> [List<'_>; 5] {
+    let list = |name, verb, remark, has: fn(&Change) -> bool| {
+        let keys = changes.iter().filter(|one| has(one)).map(|one| &one.key).collect();
+        List { name, verb, remark, keys }
+    };
+    [
+        list("recreate", "Recreate", "", |one| one.action() == Action::Recreate),
+        list("revert", "Revert", "", |one| one.action() == Action::Revert),
+        list("delete", "Delete", "", |one| one.action() == Action::Delete),
+        list("forced", "Of these, overwrite", " in conflict", |one| one.is_conflict),
+        list("without_lease", "Of these, write", " without the lease, which has ended", |one| {
+            one.is_expired
+        }),
+    ]
+}
+
+fn left(left: &[(Bytes, Reason)]) -> [List<'_>; 3] {
+    let list = |name, remark, reason| {
+        let keys = left.iter().filter(|one| one.1 == reason).map(|one| &one.0).collect();
+        List { name, verb: "Leave", remark, keys }
+    };
+    [
+        list(
+            "conflicts",
+            " in conflict, changed since or on a live lease (see --force)",
+            Reason::Conflict,
+        ),
+        list("expired", " whose lease has ended (see --restore-expired)", Reason::Expired),
+        list("too_large", " too large for one request", Reason::TooLarge),
+    ]
+}
+
+fn text<'a>(lists: impl Iterator<Item = List<'a>>, is_cut: bool) -> String {
+    let mut text = String::new();
+    for list in lists.filter(|list| !list.keys.is_empty()) {
+        let count = list.keys.len();
+        let shown = if is_cut { count.min(MAX_LISTED) } else { count };
+        text += &format!("{} {}{}:\n", list.verb, keys(count), list.remark);
+        text.extend(list.keys.iter().take(shown).map(|key| format!("  {}\n", quote(key))));
+        if shown < count {
+            text += &format!("  and {} more; `--dry-run | less` lists all\n", count - shown);
+        }
+    }
+    text
+}
+
+/// Keys are in base64, as in all JSON output.
+fn fields<'a>(lists: impl Iterator<Item = List<'a>>) -> Map<String, Value> {
+    let field = |list: List<'_>| {
+        (list.name.to_owned(), list.keys.iter().map(|key| STANDARD.encode(key)).collect())
+    };
+    lists.map(field).collect()
+}

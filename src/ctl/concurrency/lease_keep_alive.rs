@@ -1,0 +1,109 @@
+//! Keeps a lease alive across broken connections and unresponsive members.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+
+use crate::client::Client;
+use crate::ctl::session::resume::{is_retryable, resume_elsewhere};
+use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+
+/// etcd's maximum lease TTL. A larger TTL in a response is capped to it.
+const MAX_TTL: Duration = Duration::from_secs(9_000_000_000);
+
+/// Minimum time that a member gets for one renewal before the next member is tried.
+const MIN_ATTEMPT: Duration = Duration::from_secs(1);
+
+/// Renews a lease after each third of its TTL.
+pub(in crate::ctl) struct LeaseKeeper {
+    client: Client,
+    id: i64,
+    stream: Option<Renewals>,
+    due: Instant,
+    /// When the lease counts as expired unless it is renewed.
+    deadline: Instant,
+    renewed: bool,
+}
+
+struct Renewals {
+    requests: mpsc::Sender<LeaseKeepAliveRequest>,
+    responses: Streaming<LeaseKeepAliveResponse>,
+}
+
+impl LeaseKeeper {
+    /// The first renewal is due at once, and fails if no server responds within `timeout`.
+    pub(in crate::ctl) fn new(client: Client, id: i64, timeout: Duration) -> Self {
+        let now = Instant::now();
+        Self {
+            client,
+            id,
+            stream: None,
+            due: now,
+            deadline: now + timeout.min(MAX_TTL),
+            renewed: false,
+        }
+    }
+
+    /// Waits until the next renewal is due and makes it. `None` means that the lease has expired or
+    /// was revoked. Fails only before the first successful renewal.
+    pub(in crate::ctl) async fn next(&mut self) -> Result<Option<LeaseKeepAliveResponse>, Status> {
+        sleep_until(self.due).await;
+        loop {
+            let sent = Instant::now();
+            // Give each member half of the remaining time, so that another can renew if this one
+            // hangs.
+            let half = self.deadline.saturating_duration_since(sent) / 2;
+            let give_up = self.deadline.min(sent + half.max(MIN_ATTEMPT));
+            match timeout_at(give_up, self.renew()).await {
+                Err(_) if give_up < self.deadline => self.client = self.client.elsewhere(),
+                Ok(Ok(response)) if response.ttl <= 0 => return Ok(None),
+                Ok(Ok(response)) => {
+                    let ttl = Duration::from_secs(response.ttl.unsigned_abs()).min(MAX_TTL);
+                    // Count the TTL from the request: the lease was already running while the
+                    // response travelled.
+                    self.due = sent + ttl / 3;
+                    self.deadline = sent + ttl;
+                    self.renewed = true;
+                    return Ok(Some(response));
+                }
+                // Once a lease has been renewed, retry any error until it expires, as etcd's client
+                // does.
+                Ok(Err(status))
+                    if (self.renewed || is_retryable(&status))
+                        && Instant::now() < self.deadline =>
+                {
+                    self.client = resume_elsewhere(&self.client, &status).await;
+                }
+                Ok(Err(status)) if !self.renewed && !is_retryable(&status) => return Err(status),
+                _ if self.renewed => return Ok(None),
+                _ => return Err(Status::deadline_exceeded("context deadline exceeded")),
+            }
+        }
+    }
+
+    /// Sends one renewal. After an error the stream is dropped, and the next call opens a new one.
+    async fn renew(&mut self) -> Result<LeaseKeepAliveResponse, Status> {
+        let request = LeaseKeepAliveRequest { id: self.id };
+        let over = || Status::unavailable("the stream ended");
+        let mut stream = match self.stream.take() {
+            Some(stream) => {
+                stream.requests.send(request).await.map_err(|_| over())?;
+                stream
+            }
+            None => {
+                let (requests, outgoing) = mpsc::channel(1);
+                // Sending the keep-alive request cannot fail: the channel is empty.
+                let _ = requests.try_send(request);
+                let outgoing = ReceiverStream::new(outgoing);
+                let responses = self.client.lease().lease_keep_alive(outgoing).await?.into_inner();
+                Renewals { requests, responses }
+            }
+        };
+        let response = stream.responses.message().await?.ok_or_else(over)?;
+        self.stream = Some(stream);
+        Ok(response)
+    }
+}

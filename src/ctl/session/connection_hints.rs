@@ -1,0 +1,189 @@
+//! Prints a `hint:` line with cause and remedy for each unreachable endpoint. etcd's own error text
+//! says only that the deadline was exceeded.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use rustls::pki_types::ServerName;
+use tokio::net::TcpStream;
+use tonic::{Code, Status};
+
+use crate::client::{Client, Endpoint, Failed};
+use crate::transport::{DialError, HandshakeFailure, VerifyFailure, probe, speaks_plaintext};
+
+/// Timeout for probing whether a server speaks TLS or plaintext.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Prints the hints if `status` is a transport failure rather than an error from a server.
+pub(in crate::ctl) async fn print_hints(client: &Client, status: &Status) {
+    let silent = [Code::DeadlineExceeded, Code::Unavailable, Code::Unknown, Code::Internal];
+    if !silent.contains(&status.code()) || status.message().starts_with("etcdserver: ") {
+        return;
+    }
+    for failed in client.unreached() {
+        let (reason, advice) = of_failure(&failed, client.shows_certificate()).await;
+        eprintln!("hint: {}: {reason}; {advice}", failed.endpoint.text);
+    }
+}
+
+/// Why an endpoint was not reached, and what to do about it.
+pub(in crate::ctl) async fn of_failure(failed: &Failed, has_certificate: bool) -> (String, String) {
+    let Some(error) = &failed.error else {
+        return hint(
+            "no response within the dial timeout",
+            "check firewalls on the way, and whether the machine is up",
+        );
+    };
+    match error.handshake() {
+        Some(HandshakeFailure::Closed) if is_plaintext(&failed.endpoint).await => plaintext(),
+        Some(error) => of_handshake(error, has_certificate),
+        None if matches!(**error, DialError::NotHttp2 { .. })
+            && speaks_tls(&failed.endpoint).await =>
+        {
+            encrypted()
+        }
+        None => of_connection(error),
+    }
+}
+
+fn hint(reason: &str, advice: &str) -> (String, String) {
+    (reason.to_owned(), advice.to_owned())
+}
+
+fn of_connection(error: &DialError) -> (String, String) {
+    match error {
+        DialError::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused => hint(
+            "nothing listens there",
+            "start the server, or compare the endpoint with its --listen-client-urls",
+        ),
+        DialError::Connect { source, .. } => {
+            (source.to_string(), "compare the endpoint with the server's address".to_owned())
+        }
+        DialError::NotHttp2 { .. } => {
+            hint("what responds there is not etcd", "compare the endpoint's port with the server's")
+        }
+        other => (other.to_string(), "name the server by its DNS name or address".to_owned()),
+    }
+}
+
+fn encrypted() -> (String, String) {
+    let packaged = std::fs::read_dir("/etc/etcd/pki");
+    if packaged.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+        return hint(
+            "the server expects TLS, and this user may not read the certificates in /etc/etcd/pki",
+            "use sudo, or get a certificate once, after which no flags are needed: \
+             etcd cert join $(sudo etcd cert token create --role client --name $USER)",
+        );
+    }
+    hint(
+        "the server expects TLS, and the endpoint is plaintext",
+        "write https:// in the endpoint, and give the server's CA with --cacert",
+    )
+}
+
+fn plaintext() -> (String, String) {
+    hint("the server speaks plaintext on this port", "write http:// in the endpoint")
+}
+
+fn of_handshake(error: HandshakeFailure, has_certificate: bool) -> (String, String) {
+    match error {
+        HandshakeFailure::Plaintext => plaintext(),
+        HandshakeFailure::Untrusted(why) => of_distrust(why),
+        HandshakeFailure::Certificate(_) if !has_certificate => {
+            hint("the server demands a client certificate", "give one with --cert and --key")
+        }
+        HandshakeFailure::Certificate(word) => of_alert(&word),
+        HandshakeFailure::Incompatible(word) => (
+            format!("no protocol version, cipher suite or kind of certificate in common ({word})"),
+            "compare the server's --tls-min-version and --cipher-suites, and its certificate's kind".to_owned(),
+        ),
+        HandshakeFailure::Closed => hint(
+            "the server ends the connection during the handshake",
+            "its log says why; if it knows only plaintext, write http:// in the endpoint",
+        ),
+        HandshakeFailure::Silent => hint(
+            "the server says nothing during the handshake",
+            "something else may listen there: compare the port",
+        ),
+        HandshakeFailure::Other(why) => (why, "its log says why".to_owned()),
+    }
+}
+
+fn of_distrust(why: VerifyFailure) -> (String, String) {
+    match why {
+        VerifyFailure::UnknownIssuer => hint(
+            "its certificate is from a CA that is not trusted here",
+            "give the CA's certificate with --cacert (from `etcd cert init`: ca.crt)",
+        ),
+        VerifyFailure::Expired => hint(
+            "its certificate has expired",
+            "renew it on the server (`etcd cert renew`), or check this machine's clock",
+        ),
+        VerifyFailure::NotYetValid => hint(
+            "its certificate is not valid yet",
+            "check the clocks of both machines",
+        ),
+        VerifyFailure::Name(names) if names.is_empty() => hint(
+            "its certificate is for another name",
+            "name the server as its certificate does",
+        ),
+        VerifyFailure::Name(names) => (
+            format!("its certificate is for {}", names.join(", ")),
+            "name the server so, or issue a certificate with this name (`etcd cert renew server --san`)"
+                .to_owned(),
+        ),
+        VerifyFailure::Revoked => {
+            hint("its certificate was revoked", "issue a new one for the server (`etcd cert issue`)")
+        }
+        VerifyFailure::Other(why) => (why, "`etcd cert verify` checks it in detail".to_owned()),
+    }
+}
+
+/// The hint for a TLS alert with which the server rejected our client certificate.
+fn of_alert(word: &str) -> (String, String) {
+    match word {
+        "UnknownCA" | "CertificateUnknown" => hint(
+            "the server does not trust the CA of --cert",
+            "have a client certificate issued by the cluster's CA (`etcd cert issue`)",
+        ),
+        "CertificateExpired" => hint(
+            "the certificate in --cert has expired",
+            "renew it (`etcd cert renew`), or check the clocks of both machines",
+        ),
+        "CertificateRevoked" => hint(
+            "the certificate in --cert was revoked",
+            "have a new one issued (`etcd cert issue`)",
+        ),
+        "CertificateRequired" => hint(
+            "the server demands a client certificate from a CA that it names, and --cert is from another",
+            "have one issued by the cluster's CA (`etcd cert issue`)",
+        ),
+        other => (
+            format!("the server refuses the certificate in --cert ({other})"),
+            "its log says why: it may have expired, or be from a CA the server does not trust"
+                .to_owned(),
+        ),
+    }
+}
+
+async fn connect(endpoint: &Endpoint) -> Option<TcpStream> {
+    if endpoint.url.scheme.is_unix() {
+        return None;
+    }
+    let connecting = TcpStream::connect(&endpoint.url.authority);
+    tokio::time::timeout(PROBE_TIMEOUT, connecting).await.ok()?.ok()
+}
+
+async fn is_plaintext(endpoint: &Endpoint) -> bool {
+    match connect(endpoint).await {
+        Some(stream) => speaks_plaintext(stream, PROBE_TIMEOUT).await,
+        None => false,
+    }
+}
+
+async fn speaks_tls(endpoint: &Endpoint) -> bool {
+    let Ok(name) = ServerName::try_from(endpoint.url.host().to_owned()) else { return false };
+    let Some(stream) = connect(endpoint).await else { return false };
+    let handshake = probe(stream, name, None, PROBE_TIMEOUT).await;
+    handshake.is_ok_and(|handshake| !handshake.chain.is_empty())
+}

@@ -1,0 +1,191 @@
+//! Resolves the global flags of `etcdctl` on the figment stack that the server uses.
+//!
+//! From the highest precedence to the lowest: flags, `ETCDCTL_*` variables, the user's file
+//! (`$XDG_CONFIG_HOME/etcdctl/config.yml`), `/etc/etcd/etcdctl.yml`, this machine's certificates
+//! ([`local_certificates`]), defaults. etcd's `etcdctl` instead fails if a flag and its variable are
+//! both set.
+
+mod file;
+mod local_certificates;
+
+use std::path::Path;
+
+pub(in crate::ctl) use local_certificates::renew_own;
+
+use crate::args::{Spec, Values, secret};
+use crate::cli::command::failure::Failure;
+use crate::cli::command::{Command, Environment, variables};
+use crate::config::stack::{Entry, Layer, Origin, Stack};
+use crate::ctl::commands::archive;
+use crate::ctl::global_flags::{
+    AUTH_JWT_TOKEN, CACERT, CERT, DISCOVERY_SRV, DISCOVERY_SRV_NAME, EMULATED_VERSION, ENDPOINTS,
+    GLOBAL, INSECURE_SKIP_TLS_VERIFY, INSECURE_TRANSPORT, KEY, PASSWORD, USER,
+};
+use crate::ctl::session::client_log::log;
+use crate::types::version::Level;
+
+/// If any of these flags is set, `etcdctl` does not use this machine's certificates by default.
+const CONNECTION: [&str; 8] = [
+    CACERT.spec.name,
+    CERT.spec.name,
+    DISCOVERY_SRV.spec.name,
+    DISCOVERY_SRV_NAME.spec.name,
+    ENDPOINTS.spec.name,
+    INSECURE_SKIP_TLS_VERIFY.spec.name,
+    INSECURE_TRANSPORT.spec.name,
+    KEY.spec.name,
+];
+
+/// The value of an unknown variable is not shown if its name, which may be mistyped, has one of these.
+const SECRET_WORDS: [&str; 8] = ["CERT", "IDEN", "KEY", "PAS", "PWD", "SECR", "TOK", "USER"];
+
+/// The merged settings. Values are validated text, in the canonical form of [`Spec::check`].
+pub(in crate::ctl) struct Settings(Stack);
+
+impl Settings {
+    /// Merges all sources of `etcdctl` settings into `values`, where files only change defaults.
+    /// `root` is `/` outside of tests. Fails with every error of the files.
+    pub(in crate::ctl) fn resolve(
+        values: &mut Values,
+        environment: &Environment,
+        root: &Path,
+    ) -> Result<Self, Failure> {
+        let (mut entries, errors) = file::read_all(environment, root);
+        if !errors.is_empty() {
+            return Err(Failure::bad_args(errors.join("\n")));
+        }
+        entries.extend(variables(environment));
+        entries.extend(GLOBAL.iter().filter_map(|flag| {
+            Some(Entry::new(flag.name, values.given(flag)?, Origin::flag(flag.name)))
+        }));
+        let mut stack = Stack::default();
+        if !entries.iter().any(|entry| CONNECTION.contains(&entry.key)) {
+            stack.merge(local_certificates::find(environment, root));
+        }
+        stack.merge(entries);
+        let effective = stack.values();
+        for flag in GLOBAL {
+            let Some(text) = effective.get(flag.name).and_then(|value| value.as_str()) else {
+                continue;
+            };
+            secret::check(flag.name, text).map_err(|why| {
+                Failure::bad_args(format!("{}: {why}", stack.describe(flag.name)))
+            })?;
+            match stack.origin(flag.name).map(|origin| origin.layer) {
+                Some(Layer::Flag | Layer::Environment) => values.put(flag, text.to_owned()),
+                _ => values.set_default(flag, text.to_owned()),
+            }
+        }
+        Ok(Self(stack))
+    }
+
+    /// The lines of `--debug`: each setting as a variable assignment, with its origin in a comment.
+    /// Unlike etcd's, they hide passwords and tokens.
+    pub(in crate::ctl) fn show(&self, values: &Values) -> Vec<String> {
+        let line = |flag: &Spec| {
+            let is_secret = [AUTH_JWT_TOKEN.name, PASSWORD.name].contains(&flag.name);
+            let value = match values.text(flag) {
+                _ if flag.name == ENDPOINTS.name => {
+                    format!("[{}]", values.get(&ENDPOINTS).join(","))
+                }
+                text if flag.name == USER.name => {
+                    text.split(':').next().unwrap_or_default().to_owned()
+                }
+                text if is_secret && !text.is_empty() => "***".to_owned(),
+                text => text.to_owned(),
+            };
+            format!("{}={value} # {}", variable(flag.name), self.0.describe(flag.name))
+        };
+        GLOBAL.iter().map(line).collect()
+    }
+}
+
+/// Resolves `--emulated-version` on its own, because it also shapes the help and the errors of a
+/// command line that does not parse. Errors in other settings are left to [`Settings::resolve`].
+pub(in crate::ctl) fn emulated_version(
+    flag: Option<String>,
+    environment: &Environment,
+    root: &Path,
+) -> Result<Level, Failure> {
+    let key = EMULATED_VERSION.name;
+    let name = variable(EMULATED_VERSION.name);
+    let from_variable = environment.get(&name).filter(|text| !text.is_empty());
+    let mut stack = Stack::default();
+    stack.merge(file::read_all(environment, root).0);
+    stack.merge(from_variable.map(|text| Entry::new(key, text.as_str(), Origin::variable(&name))));
+    stack.merge(flag.map(|text| Entry::new(key, text, Origin::flag(key))));
+    let values = stack.values();
+    let text =
+        values.get(key).and_then(|value| value.as_str()).unwrap_or(EMULATED_VERSION.spec.default);
+    Level::parse(text).ok_or_else(|| {
+        let origin = stack.describe(key);
+        Failure::bad_args(format!("{key} must be 3.5 or 3.7, not {text:?} ({origin})"))
+    })
+}
+
+/// Sets the flags that are not global from their variables: all of a command of our own, and the
+/// keys and [`archive::settings`] of any other. Returns the remaining variables.
+pub(in crate::ctl) fn apply_command_variables(
+    command: &Command,
+    values: &mut Values,
+    environment: &Environment,
+) -> Result<Environment, Failure> {
+    let has_variable = |flag: &Spec| {
+        let is_same = |other: &Spec| other.name == flag.name;
+        !GLOBAL.iter().any(is_same)
+            && (variables::is_own(command)
+                || variables::is_key(flag)
+                || archive::settings().any(is_same))
+    };
+    variables::apply(command, has_variable, values, environment)
+}
+
+fn variable(flag: &str) -> String {
+    variables::name("etcdctl", flag)
+}
+
+/// For a command that resolves no [`Settings`], so that a mistyped variable is not passed over.
+pub(in crate::ctl) fn warn_of_unknown_variables(environment: &Environment) {
+    variables(environment);
+}
+
+/// Settings from `ETCDCTL_*` variables. Invalid ones get a warning and are ignored, as in etcd.
+fn variables(environment: &Environment) -> Vec<Entry> {
+    let mut given = Vec::new();
+    for (name, text) in environment {
+        if !name.starts_with("ETCDCTL_") || name == "ETCDCTL_API" {
+            continue;
+        }
+        if archive::settings().any(|flag| variable(flag.name) == *name) {
+            continue;
+        }
+        let Some(flag) = GLOBAL.iter().find(|flag| variable(flag.name) == *name) else {
+            let is_secret = SECRET_WORDS.iter().any(|word| name.contains(word))
+                || secret::is_key(Path::new(""), text);
+            let variable = format!("{name}={}", if is_secret { "***" } else { text });
+            let message = ("msg", "unrecognized environment variable");
+            log("warn", &[message, ("environment-variable", &variable)]);
+            continue;
+        };
+        if text.is_empty() {
+            continue;
+        }
+        match flag.check(text) {
+            Ok(text) => given.push(Entry::new(flag.name, text, Origin::variable(name))),
+            Err(why) => {
+                let message = ("msg", "environment variable passed over");
+                log("warn", &[message, ("environment-variable", name), ("error", &why)]);
+            }
+        }
+    }
+    given
+}
+
+/// Parses a settings file and discards the result, for fuzzing.
+#[cfg(any(test, fuzzing))]
+pub(in crate::ctl) fn parse_file(path: &Path, text: &str) {
+    file::parse(path, text, &mut Vec::new(), &mut Vec::new());
+}
+
+#[cfg(test)]
+mod tests;
