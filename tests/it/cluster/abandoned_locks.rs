@@ -1,12 +1,14 @@
 //! The cleanup of a Lock or Campaign call abandoned at one member must not affect a later grant at
 //! another.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use etcd::client::Client;
 use etcd::proto::mvccpb::KeyValue;
 use etcd::proto::v3electionpb::{CampaignRequest, LeaderKey, ProclaimRequest, ResignRequest};
 use etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
+use futures::future::select_all;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
@@ -55,10 +57,6 @@ async fn proclaim(client: &Client, leader: &LeaderKey, value: &'static str) -> R
 async fn unlock(client: &Client, name: &str, lease: i64) -> Result<(), Status> {
     let key = format!("{name}/{lease:x}").into();
     rpc(client.lock().unlock(UnlockRequest { key })).await.map(drop)
-}
-
-async fn abandon<T: std::fmt::Debug>(call: impl Future<Output = T>) {
-    timeout(GIVE_UP, call).await.unwrap_err();
 }
 
 /// The keys below a prefix, oldest first.
@@ -117,9 +115,35 @@ impl Scene {
         flush(&self.a).await;
     }
 
+    fn pending_at_a(&self) -> f64 {
+        self.metric_of_a("etcd_server_proposals_pending")
+    }
+
+    /// Abandons a call some time after A has made its `proposals`; `false` if it ends before that.
+    async fn try_abandon(&self, call: impl Future, proposals: f64) -> bool {
+        let mut call = pin!(call);
+        let proposed = async || (self.pending_at_a() >= proposals).then_some(());
+        tokio::select! {
+            _ = &mut call => false,
+            () = comes_true("A to propose", proposed) => timeout(GIVE_UP, call).await.is_err(),
+        }
+    }
+
+    async fn abandon(&self, call: impl Future) {
+        assert!(self.try_abandon(call, 1.0).await, "a call ended without a quorum");
+    }
+
+    /// Abandons a Lock and a Campaign at A; `false` if one of them ends before that.
+    async fn try_abandon_at_a(&self) -> bool {
+        let mut calls = Vec::new();
+        for (recipe, name) in RECIPES {
+            calls.push(Box::pin(acquire(self.a.clone(), recipe, name, self.leases[0])));
+        }
+        self.try_abandon(select_all(calls), RECIPES.len() as f64).await
+    }
+
     async fn abandon_at_a(&self) {
-        let call = |(recipe, name)| abandon(acquire(self.a.clone(), recipe, name, self.leases[0]));
-        futures::future::join_all(RECIPES.map(call)).await;
+        assert!(self.try_abandon_at_a().await, "a call ended without a quorum");
     }
 
     async fn acquire_at_b(&self) {
@@ -147,16 +171,17 @@ impl Scene {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_abandoned_while_the_leader_is_stopped_leaves_one_holder() {
-    let mut scene = Scene::start().await;
-    flush(&scene.a).await;
-    scene.cluster.pause(scene.leader);
     // If this process stalls until the election, the calls succeed before they are abandoned.
-    let call =
-        |(recipe, name)| timeout(GIVE_UP, acquire(scene.a.clone(), recipe, name, scene.leases[0]));
-    futures::future::join_all(RECIPES.map(call)).await;
+    let mut scene = comes_true("calls that are abandoned before the election", async || {
+        let mut scene = Scene::start().await;
+        flush(&scene.a).await;
+        scene.cluster.pause(scene.leader);
+        (scene.try_abandon_at_a().await && scene.pending_at_a() > 0.0).then_some(scene)
+    })
+    .await;
     scene.acquire_at_b().await;
     comes_true("A's proposals to reach the next leader", async || {
-        (scene.metric_of_a("etcd_server_proposals_pending") == 0.0).then_some(())
+        (scene.pending_at_a() == 0.0).then_some(())
     })
     .await;
     scene.cluster.resume(scene.leader);
@@ -173,10 +198,11 @@ async fn a_call_whose_proposals_time_out_leaves_one_holder() {
     let failed_before = failed();
     scene.abandon_at_a().await;
     scene.acquire_at_b().await;
-    comes_true("A's proposals to time out", async || (failed() > failed_before).then_some(()))
-        .await;
-    // A cleanup that was proposed when the client gave up times out that much later, and is then repeated.
-    tokio::time::sleep(2 * GIVE_UP).await;
+    // This includes any cleanup that was proposed when the client gave up.
+    comes_true("all of A's proposals to time out", async || {
+        (failed() > failed_before && scene.pending_at_a() == 0.0).then_some(())
+    })
+    .await;
     scene.heal().await;
     scene.the_second_lease_waits_for_the_first().await;
 }
@@ -248,11 +274,11 @@ async fn a_delayed_unlock_resign_proclaim_or_campaign_leaves_a_later_grant_alone
         match name {
             "x/resign" => {
                 let request = ResignRequest { leader: Some(leader) };
-                abandon(a.election().resign(request)).await;
+                scene.abandon(a.election().resign(request)).await;
             }
-            "x/proclaim" => abandon(proclaim(a, &leader, "stale")).await,
-            "x/campaign" => abandon(campaign(a, name, lease, "stale")).await,
-            _ => abandon(unlock(a, name, lease)).await,
+            "x/proclaim" => scene.abandon(proclaim(a, &leader, "stale")).await,
+            "x/campaign" => scene.abandon(campaign(a, name, lease, "stale")).await,
+            _ => scene.abandon(unlock(a, name, lease)).await,
         }
         if name == "x/unlock" {
             unlock(b, name, lease).await.unwrap();

@@ -1,9 +1,11 @@
 //! Checks that the production test profile really has TLS, authentication and a shaped network.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::AuthUserListRequest;
+use tokio::time::timeout;
 
 use super::faults::others;
 use crate::support::cluster::requests::{get, put};
@@ -54,17 +56,29 @@ async fn the_network_limits_bandwidth_and_refuses_a_member() {
     assert!(began.elapsed() >= Duration::from_secs(1), "{:?}", began.elapsed());
     cluster.network().heal();
 
-    let began = Instant::now();
-    let outage = Duration::from_secs(3);
-    let read = async {
-        let client = cluster.client(follower);
-        tokio::time::sleep(outage / 10).await;
-        let port = cluster.members[follower].peer_url().replace("https://", "");
-        let refused = async || tokio::net::TcpStream::connect(&port).await.err();
-        let error = comes_true("the peer port to close", refused).await;
-        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
-        assert!(get(&client, "large").await.is_some());
-        assert!(began.elapsed() >= outage, "a read without peers");
-    };
-    tokio::join!(cluster.network().reset(follower, outage), read);
+    let local = cluster.id(follower).await;
+    let remote = cluster.id(leader).await;
+    cluster.network().refuse(follower);
+    let port = cluster.members[follower].peer_url().replace("https://", "");
+    let refused = async || tokio::net::TcpStream::connect(&port).await.err();
+    let error = comes_true("the peer port to close", refused).await;
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
+    let active = format!(r#"etcd_network_active_peers{{Local="{local:x}",Remote="{remote:x}"}}"#);
+    comes_true("the connections to the leader to be reset", async || {
+        cluster.metric(follower, &active).filter(|active| *active == 0.0)
+    })
+    .await;
+
+    let started = r#"grpc_server_started_total{grpc_method="Range""#;
+    let reads = || cluster.metric(follower, started).unwrap();
+    let before = reads();
+    let client = cluster.client(follower);
+    let mut read = pin!(get(&client, "large"));
+    tokio::select! {
+        early = &mut read => panic!("a read without peers: {early:?}"),
+        () = comes_true("the read to arrive", async || (reads() > before).then_some(())) => {}
+    }
+    assert!(timeout(Duration::from_secs(2), &mut read).await.is_err(), "a read without peers");
+    cluster.network().admit(follower);
+    assert!(read.await.is_some());
 }

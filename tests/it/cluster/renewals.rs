@@ -5,11 +5,12 @@ use std::time::Duration;
 use etcd::client::{Client, Options};
 use etcd::proto::etcdserverpb::{
     AuthUserAddRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseLeasesRequest, LeaseRevokeRequest,
+    LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
 };
 use futures::future::join_all;
 use serde_json::Value;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Response, Streaming};
@@ -216,55 +217,119 @@ async fn expired_leases_are_revoked_together() {
     assert!(entries <= 50, "{LEASES} revocations took {entries} log entries");
 }
 
-/// Revokes a lease and grants its ID again, without waiting in between.
-async fn grant_anew(client: Client, id: i64, delay: Duration) {
-    sleep(delay).await;
-    let revoke = async { client.lease().lease_revoke(LeaseRevokeRequest { id }).await };
-    let grant = async {
-        sleep(Duration::from_millis(100)).await;
-        comes_true("a new grant", async || {
-            let granted = client.lease().lease_grant(LeaseGrantRequest { id, ttl: 600 }).await;
-            // A grant that timed out may still have been applied.
-            (granted.is_ok() || time_to_live(&client, id).await.granted_ttl == 600).then_some(())
-        })
-        .await;
-    };
-    // The revocation may lose against the expiry.
-    let _ = tokio::join!(revoke, grant);
+/// The shortest TTL that members grant with the election timeout of [`Replacement`]'s cluster.
+const BRIEF: i64 = 4;
+
+/// A client revokes a lease and grants its ID again, while the lease expires and nothing commits.
+#[derive(Clone, Copy, Debug)]
+struct Replacement {
+    is_at_leader: bool,
+    /// Whether the leader notices the expiry before the client acts.
+    is_noticed: bool,
 }
 
-/// While nothing commits, the leases expire, and their clients replace them: some before the leader notices, some after.
+impl Replacement {
+    /// Returns the new lease once the old one's expiry is over; `None` if the race was missed.
+    async fn play(self, cluster: &Cluster) -> Option<i64> {
+        let leader = cluster.leader().await;
+        let term = cluster.term().await;
+        let client = cluster.client(leader);
+        let earliest_expiry = Instant::now() + Duration::from_secs(BRIEF.unsigned_abs());
+        let id = grant(&client, BRIEF).await;
+        let abandoned = grant(&client, BRIEF).await;
+        wait_for_ttl_below(&client, id, 1).await;
+        (1..3).for_each(|next| cluster.network().cut(leader, (leader + next) % 3));
+        let calls = self.stage(cluster, leader, id, earliest_expiry).await;
+        cluster.network().heal();
+        let is_granted = match calls {
+            Some(calls) => within("the replacement", calls.join_all()).await.contains(&true),
+            None => false,
+        };
+        // This lease expires with the replaced one, or after it.
+        wait_for_ttl_below(&client, abandoned, 0).await;
+        (is_granted && cluster.term().await == term).then_some(id)
+    }
+
+    /// Makes the expiry, the revocation and the grant wait for a commit, in the wanted order. Each
+    /// of the returned calls tells whether it has granted the lease.
+    async fn stage(
+        self,
+        cluster: &Cluster,
+        leader: usize,
+        id: i64,
+        earliest_expiry: Instant,
+    ) -> Option<JoinSet<bool>> {
+        let member = if self.is_at_leader { leader } else { (leader + 1) % 3 };
+        let is_in_time = || (Instant::now() < earliest_expiry).then_some(());
+        let mut proposed = [0.0; 3];
+        let mut next_proposal = async |at: usize| {
+            proposed[at] += 1.0;
+            proposals_are_pending(cluster, leader, at, proposed[at]).await.then_some(())
+        };
+        if self.is_noticed {
+            is_in_time()?;
+            next_proposal(leader).await?;
+        }
+        let mut calls = JoinSet::new();
+        let mut leases = cluster.client(member).lease();
+        calls.spawn(async move {
+            // The revocation may lose against the expiry.
+            let _ = leases.lease_revoke(LeaseRevokeRequest { id }).await;
+            false
+        });
+        next_proposal(member).await?;
+        let mut leases = cluster.client(member).lease();
+        let request = LeaseGrantRequest { id, ttl: 600 };
+        calls.spawn(async move { leases.lease_grant(request).await.is_ok() });
+        next_proposal(member).await?;
+        if !self.is_noticed {
+            is_in_time()?;
+            next_proposal(leader).await?;
+        }
+        Some(calls)
+    }
+}
+
+/// Waits until `count` proposals of `member` are pending; `false` if the leader steps down first.
+async fn proposals_are_pending(
+    cluster: &Cluster,
+    leader: usize,
+    member: usize,
+    count: f64,
+) -> bool {
+    let leader_id = cluster.id(leader).await;
+    comes_true("a proposal, or the leader to step down", async || {
+        if cluster.metric(member, "etcd_server_proposals_pending").unwrap() >= count {
+            return Some(true);
+        }
+        (cluster.status(leader).await.leader != leader_id).then_some(false)
+    })
+    .await
+}
+
+/// Waits until a lease has less than `seconds` left. One that has ended has -1.
+async fn wait_for_ttl_below(client: &Client, id: i64, seconds: i64) {
+    comes_true("a lease to run down", async || {
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        let left = rpc(client.lease().lease_time_to_live(request)).await.ok()?;
+        (left.ttl < seconds).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_late_expiry_of_a_lease_spares_a_new_lease_with_its_id() {
     let cluster = Cluster::start(Plan::of(3).on_a_network().paced(100, 2_600)).await;
-    let leader = cluster.leader().await;
-    let rest = [(leader + 1) % 3, (leader + 2) % 3];
-    let client = cluster.client(leader);
-    let ids = join_all((0..5).map(|_| grant(&client, 4))).await;
-    let abandoned = ids[4];
-    let replaced = &ids[..4];
-    comes_true("the last second of the leases", async || {
-        (time_to_live(&client, abandoned).await.ttl <= 0).then_some(())
-    })
-    .await;
-    sleep(Duration::from_millis(500)).await;
-    rest.iter().for_each(|member| cluster.network().cut(leader, *member));
-    let clients =
-        replaced.iter().zip([(leader, 0), (rest[0], 0), (leader, 1_100), (rest[0], 1_100)]);
-    let clients = clients.map(|(id, (member, delay))| {
-        grant_anew(cluster.client(member), *id, Duration::from_millis(delay))
-    });
-    tokio::join!(join_all(clients), async {
-        sleep(Duration::from_millis(1_300)).await;
-        cluster.network().heal();
-    });
-    comes_true("the abandoned lease to expire", async || {
-        (time_to_live(&client, abandoned).await.ttl < 0).then_some(())
-    })
-    .await;
-    // Whatever was proposed with that expiry is in the log before this.
-    put(&client, "after", "v").await;
-    for id in replaced {
-        assert_eq!(time_to_live(&client, *id).await.granted_ttl, 600, "the new lease has ended");
+    for is_at_leader in [true, false] {
+        for is_noticed in [false, true] {
+            let replacement = Replacement { is_at_leader, is_noticed };
+            let what = format!("a round that hits the race of {replacement:?}");
+            let id = comes_true(&what, async || replacement.play(&cluster).await).await;
+            let client = cluster.client(cluster.leader().await);
+            // Whatever was proposed for the expiry is in the log before this.
+            put(&client, "after", "v").await;
+            let granted = time_to_live(&client, id).await.granted_ttl;
+            assert_eq!(granted, 600, "the new lease has ended: {replacement:?}");
+        }
     }
 }

@@ -14,7 +14,7 @@ use etcd::proto::etcdserverpb::{
 use etcd::proto::load::{ListRequest, UsageRequest};
 use futures::future::join_all;
 use futures::{Stream, StreamExt, stream};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::{Proxy, client};
@@ -212,6 +212,13 @@ async fn no_serializable_read_is_older_than_a_write_that_the_proxy_acknowledged(
     cluster.leader_of(&[used, 2]).await;
     let written = put("new").await.revision;
     cluster.kill(used);
+    let served = |method: &str| {
+        let name = format!(r#"grpc_server_handled_total{{grpc_code="OK",grpc_method="{method}""#);
+        cluster.metric(1 - used, &name).unwrap()
+    };
+    // The proxy sends a Range ahead of a stream. Its probes are linearizable, and so fail.
+    let ranges = served("Range") + 2.0;
+    let stale = [("Range", ranges), ("Txn", 1.0), ("Usage", 1.0), ("List", 1.0)];
     let reads = [Read::Range, Read::Txn, Read::Stream].map(async |read| {
         let response = comes_true("a read", async || read_serializable(&client, read).await.ok());
         assert_eq!(value(&response.await).as_deref(), Some("new"), "{read:?}");
@@ -227,8 +234,10 @@ async fn no_serializable_read_is_older_than_a_write_that_the_proxy_acknowledged(
         assert!(comes_true("a list", list).await.header.unwrap().revision >= written);
     };
     tokio::join!(join_all(reads), usage, list, async {
-        // Time for a wrong response to arrive.
-        sleep(Duration::from_millis(500)).await;
+        for (method, count) in stale {
+            let what = format!("the member that is behind to serve {method}");
+            comes_true(&what, async || (served(method) >= count).then_some(())).await;
+        }
         cluster.network().heal();
     });
 }

@@ -142,10 +142,20 @@ impl Network {
     /// proxy restarts. Its own attempts are accepted and reset, since only then is the caller
     /// known.
     pub(crate) async fn reset(&self, member: usize, duration: Duration) {
+        self.refuse(member);
+        tokio::time::sleep(duration).await;
+        self.admit(member);
+    }
+
+    /// Like [`Self::reset`], until [`Self::admit`].
+    pub(crate) fn refuse(&self, member: usize) {
         self.rules.send_modify(|rules| {
             rules.refused.insert(member);
         });
-        tokio::time::sleep(duration).await;
+    }
+
+    /// Accepts a member's peer connections again.
+    pub(crate) fn admit(&self, member: usize) {
         self.rules.send_modify(|rules| {
             rules.refused.remove(&member);
         });
