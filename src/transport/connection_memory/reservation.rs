@@ -210,6 +210,12 @@ impl Account {
         self.budget(purpose).0.reserved.load(Relaxed)
     }
 
+    /// How many calls of the connection wait for memory for `purpose`.
+    #[cfg(test)]
+    pub(crate) fn waiting(&self, purpose: Purpose) -> usize {
+        self.budget(purpose).0.waiting.load(Relaxed)
+    }
+
     /// Whether a request of this connection waits for memory.
     pub(in crate::transport) fn has_waiting_requests(&self) -> bool {
         self.budget(Purpose::Request).0.waiting.load(Relaxed) > 0

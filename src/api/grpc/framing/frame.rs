@@ -314,6 +314,13 @@ mod tests {
         Memory::default().account()
     }
 
+    /// A timer that has run out, and so fails whatever is waiting for it.
+    async fn elapsed_timer() -> StallTimer {
+        let mut timer = StallTimer::new(Duration::ZERO);
+        std::future::poll_fn(|context| timer.poll(context)).await;
+        timer
+    }
+
     fn put(bytes: usize) -> PutRequest {
         PutRequest { key: "k".into(), value: vec![7; bytes].into(), ..Default::default() }
     }
@@ -359,8 +366,9 @@ mod tests {
         let all = account.reserve(Purpose::Request, usize::MAX).await;
         let mut frames =
             Frames::new(http_body_util::Full::new(written(&[1 << 20])), 2 << 20, account);
-        frames.stall = StallTimer::new(Duration::from_millis(1));
-        assert!(tokio::time::timeout(Duration::from_millis(20), frames.only()).await.is_err());
+        assert!(frames.only().now_or_never().is_none() && frames.memory.is_waiting());
+        frames.stall = elapsed_timer().await;
+        assert!(frames.only().now_or_never().is_none());
         drop(all);
         assert_eq!(PutRequest::decode(frames.only().await.unwrap()).unwrap(), put(1 << 20));
     }
@@ -415,11 +423,11 @@ mod tests {
     async fn a_stream_may_be_silent_between_messages_but_not_within_one() {
         let (chunks, body) = futures::channel::mpsc::unbounded();
         let mut frames = Frames::new(StreamBody::new(body), 1_000, account());
-        frames.stall = StallTimer::new(Duration::from_millis(1));
         let send = |bytes| chunks.unbounded_send(std::io::Result::Ok(Frame::data(bytes))).unwrap();
         send(written(&[10]));
         assert!(frames.next().await.unwrap().is_ok());
-        assert!(tokio::time::timeout(Duration::from_millis(20), frames.next()).await.is_err());
+        frames.stall = elapsed_timer().await;
+        assert!(frames.next().now_or_never().is_none());
         send(written(&[10]).slice(..8));
         assert_eq!(frames.next().await.unwrap().unwrap_err().code(), tonic::Code::DeadlineExceeded);
     }

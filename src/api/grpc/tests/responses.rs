@@ -1,5 +1,7 @@
 //! Tests responses between being built and being read by their client.
 
+use std::task::Poll;
+
 use bytes::BytesMut;
 use http::HeaderMap;
 use prost::Message;
@@ -44,7 +46,13 @@ async fn a_read_waits_for_memory_and_holds_it_until_its_response_is_dropped() {
             assert!(body.frame().await.unwrap().unwrap().is_data());
             body
         });
-        assert!(timeout(Duration::from_millis(50), &mut begun).await.is_err());
+        let waits = std::future::poll_fn(|context| {
+            assert!(begun.as_mut().poll(context).is_pending(), "{method} did not wait");
+            let is_waiting = account.waiting(Purpose::SmallResponse) > 0;
+            context.waker().wake_by_ref();
+            if is_waiting { Poll::Ready(()) } else { Poll::Pending }
+        });
+        timeout(LONG, waits).await.unwrap();
         drop(all);
         let unread = begun.await;
         assert_eq!(account.reserved(Purpose::SmallResponse) >> 10, 1024);
