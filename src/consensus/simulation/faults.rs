@@ -7,7 +7,7 @@ use super::network::Conditions;
 use super::run::Cluster;
 
 #[derive(Clone, Copy, Debug)]
-enum Fault {
+pub(super) enum Fault {
     OneDies,
     LeaderDies,
     MajorityDies,
@@ -28,7 +28,7 @@ enum Fault {
     MemberIsReplaced,
 }
 
-const ALL: [Fault; 18] = [
+pub(super) const ALL: [Fault; 18] = [
     Fault::OneDies,
     Fault::LeaderDies,
     Fault::MajorityDies,
@@ -83,6 +83,11 @@ impl Cluster {
             self.pause(20, 400).await;
         }
         self.pause(0, 1200).await;
+        self.end_faults().await;
+    }
+
+    /// Heals everything, starts all members, and completes the changes of membership.
+    pub(super) async fn end_faults(&mut self) {
         self.world.note(format_args!("the trouble is over"));
         self.heal();
         self.start_all().await;
@@ -90,7 +95,7 @@ impl Cluster {
         self.finish_removals().await;
     }
 
-    async fn begin(&mut self, fault: Fault) {
+    pub(super) async fn begin(&mut self, fault: Fault) {
         let indexes = self.indexes();
         let count = indexes.len();
         let first = self.world.below(indexes.len());

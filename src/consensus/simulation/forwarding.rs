@@ -22,8 +22,6 @@ use crate::state::auth::Caller;
 
 /// Long enough for a commit on open links, and too short for any timeout.
 const MOMENT: Duration = Duration::from_millis(30);
-/// Disks without stalls, so that every fault strikes at the intended step.
-const STEADY: DiskLatency = DiskLatency { stalls: 0, ..DiskLatency::FAST };
 
 /// The indexes of the three members, by role.
 #[derive(Clone, Copy)]
@@ -47,7 +45,7 @@ pub(super) async fn play(seed: u64, dir: &Path) -> Result<String, String> {
     let world = Arc::new(World::new(seed));
     let played = async {
         let mut cluster = Cluster::new(&world, 3, dir);
-        cluster.slots.values().for_each(|slot| *slot.pace.lock() = STEADY);
+        cluster.slots.values().for_each(|slot| *slot.pace.lock() = DiskLatency::STEADY);
         cluster.start_all().await;
         cluster.call_is_repeated().await;
         // First, because a member that has sent a snapshot keeps its log for a while.

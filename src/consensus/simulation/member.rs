@@ -32,6 +32,7 @@ use crate::transport::Connection;
 use crate::types::ids::{ClusterId, MemberId};
 
 pub(super) const ELECTION: Duration = Duration::from_millis(200);
+pub(super) const HEARTBEAT: Duration = Duration::from_millis(50);
 /// After this idle time the WAL records on disk how far it is synced.
 const IDLE: Duration = Duration::from_millis(100);
 
@@ -46,6 +47,8 @@ pub(super) struct DiskLatency {
 
 impl DiskLatency {
     pub(super) const FAST: Self = Self { usual: (0, 2), stalls: 5, stall: (10, 60) };
+    /// Disks without stalls, for scenarios that depend on how long a step takes.
+    pub(super) const STEADY: Self = Self { stalls: 0, ..Self::FAST };
 }
 
 /// The identity and disk of a simulated member, which outlast its crashes.
@@ -318,7 +321,7 @@ fn open_state(data: &DataDir, registry: &Registry) -> (Machine, Reader) {
 
 fn settings() -> Settings {
     Settings {
-        heartbeat: ELECTION / 4,
+        heartbeat: HEARTBEAT,
         election: ELECTION,
         request_timeout: Duration::from_secs(1),
         snapshot_count: 60,

@@ -17,6 +17,7 @@
 //! | `script.rs`, `scenarios` | scripted faults |
 //! | `partitions.rs` | every partial partition of the network |
 //! | `forwarding.rs` | writes whose connection or leader fails |
+//! | `time_bounds.rs` | how soon there is a leader, and members serve |
 //! | `lost_data.rs` | wiped disks and second foundings |
 //! | `replacement.rs`, `joint_consensus.rs` | replacing a member in several steps, or in one |
 //! | `run.rs`, `check.rs` | one seed, and its final checks |
@@ -43,6 +44,7 @@ mod replacement;
 mod run;
 mod script;
 mod state_dir;
+mod time_bounds;
 
 mod tests;
 mod world;

@@ -169,7 +169,7 @@ impl Cluster {
     }
 
     /// Whether a write and a linearizable read through each of these members succeed.
-    async fn serve(&self, indexes: &[usize]) -> bool {
+    pub(super) async fn serve(&self, indexes: &[usize]) -> bool {
         let members: Vec<_> = indexes.iter().filter_map(|index| self.running(*index)).collect();
         let served = join_all(members.iter().map(|member| serves(member))).await;
         served.len() == indexes.len() && served.into_iter().all(|serves| serves)

@@ -39,7 +39,7 @@ pub(super) struct Cluster {
     pub(super) exchange: Option<Exchange>,
     pub(super) dir: PathBuf,
     pub(super) terms: Arc<LeaderHistory>,
-    members: Members,
+    pub(super) members: Members,
 }
 
 /// Runs a seed in the empty directory `dir`; returns a one-line summary or the violation found.

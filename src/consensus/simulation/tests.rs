@@ -5,7 +5,7 @@ use std::process::Output;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use super::{child, forwarding, lost_data, partitions, run};
+use super::{child, forwarding, lost_data, partitions, run, time_bounds};
 
 /// The prefix of the summary line of a successful seed.
 const SUCCESS: &str = "all is right: ";
@@ -165,6 +165,37 @@ fn a_wiped_member_never_votes_and_a_second_founding_stays_apart() {
 #[ignore = "is started by another one, in a process prepared for it"]
 fn lost_data_in_this_process() {
     in_this_process(lost_data::play);
+}
+
+/// Even seeds have three members, and odd ones five.
+#[test]
+fn all_members_agree_on_a_leader_soon_after_every_kind_of_fault() {
+    for seed in 1..=4 {
+        let output = child::run("every_fault_in_this_process", seed, "", Path::new(""));
+        report_of(&output).unwrap_or_else(|output_text| panic!("seed {seed}: {output_text}"));
+    }
+}
+
+#[test]
+#[ignore = "is started by another one, in a process prepared for it"]
+fn every_fault_in_this_process() {
+    in_this_process(async |seed, dir| {
+        time_bounds::play_faults(seed, dir, if seed.is_multiple_of(2) { 3 } else { 5 }).await
+    });
+}
+
+#[test]
+fn a_transfer_a_lost_member_or_a_firewall_delays_nobody_for_long() {
+    for seed in 1..=3 {
+        let output = child::run("service_in_this_process", seed, "", Path::new(""));
+        report_of(&output).unwrap_or_else(|output_text| panic!("seed {seed}: {output_text}"));
+    }
+}
+
+#[test]
+#[ignore = "is started by another one, in a process prepared for it"]
+fn service_in_this_process() {
+    in_this_process(time_bounds::play_service);
 }
 
 /// The cluster sizes for partition tests, each with the number of processes that share its

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::StatusRequest;
@@ -225,25 +225,37 @@ async fn status(client: Client) -> Result<tonic::Response<()>, tonic::Status> {
     Ok(client.maintenance().status(StatusRequest {}).await?.map(drop))
 }
 
+/// Repeats a request until it ends well before the request timeout of seven seconds. A busy machine
+/// only needs more attempts, while a server that waits for the timeout does so in each.
+async fn ends_before_its_timeout(request: impl AsyncFn()) {
+    comes_true("a refusal before the request timeout", async || {
+        let began = Instant::now();
+        request().await;
+        (began.elapsed() < Duration::from_secs(5)).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_that_ends_in_an_index_beyond_the_log_is_refused_at_once() {
     let cluster = Cluster::start(Plan::production()).await;
     for member in 0..3 {
-        let mut request = tonic::Request::new(crate::support::cluster::requests::one("k"));
-        request.metadata_mut().insert("token", "abcdefghijklmnop.999999".parse().unwrap());
-        let began = Instant::now();
-        let refused = refusal(rpc(cluster.client(member).kv().range(request)).await);
-        assert_eq!(refused.1, "etcdserver: invalid auth token");
-        // The refusal must come well before the request timeout of seven seconds.
-        assert!(began.elapsed().as_secs() < 5, "{:?}", began.elapsed());
+        ends_before_its_timeout(async || {
+            let mut request = tonic::Request::new(crate::support::cluster::requests::one("k"));
+            request.metadata_mut().insert("token", "abcdefghijklmnop.999999".parse().unwrap());
+            let refused = refusal(rpc(cluster.client(member).kv().range(request)).await);
+            assert_eq!(refused.1, "etcdserver: invalid auth token");
+        })
+        .await;
     }
     let server = start(&Kind::Ours);
     begin(&stranger(&server.url())).await;
-    let began = Instant::now();
-    let token = [("authorization", "abcdefghijklmnop.999999")];
-    let refused = http::post(server.address(), "/v3/kv/range", &token, r#"{"key":"aw=="}"#);
-    assert_eq!(refused.status, 401);
-    assert!(began.elapsed().as_secs() < 5, "{:?}", began.elapsed());
+    ends_before_its_timeout(async || {
+        let token = [("authorization", "abcdefghijklmnop.999999")];
+        let refused = http::post(server.address(), "/v3/kv/range", &token, r#"{"key":"aw=="}"#);
+        assert_eq!(refused.status, 401);
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Trial, leader_soon, others, rounds};
+use super::{Trial, others, rounds, timed_leader};
 use crate::support::cluster::requests::{move_leader, put};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::random::RngExt;
@@ -11,8 +11,6 @@ use crate::support::wait::comes_true;
 /// Writes that must succeed while a minority is down.
 const MEANWHILE: usize = 40;
 
-/// The timers are long, because members must also restart within ten election timeouts on a busy
-/// disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn killed_members_cost_nothing_that_was_acknowledged() {
@@ -30,7 +28,7 @@ async fn killed_members_cost_nothing_that_was_acknowledged() {
             .run_fault("kill-leader", async |cluster, workload, _| {
                 let leader = cluster.leader().await;
                 cluster.kill(leader);
-                let (_, took) = leader_soon(cluster, &others(cluster, leader), "kill-leader").await;
+                let (_, took) = timed_leader(cluster, &others(cluster, leader)).await;
                 eprintln!("kill-leader: another one leads after {took:?}");
                 workload.progress(MEANWHILE).await;
                 cluster.launch(leader);

@@ -1,6 +1,7 @@
-//! Faults while clients write and watch. After each, the cluster must soon have one leader, every
+//! Faults while clients write and watch. After each, the cluster must have one leader, every
 //! acknowledged write, a linearizable history and equal state everywhere. In the production
-//! profile, locks, leases and health are checked as well.
+//! profile, locks, leases and health are checked as well. The simulation checks how soon a leader
+//! is elected.
 
 mod crashes;
 mod disk;
@@ -24,8 +25,6 @@ use fastrand::Rng;
 
 /// Writes before and after each fault, so that it strikes under load.
 const AROUND: usize = 30;
-/// A leader must be elected within this many election timeouts.
-const ELECTIONS: u32 = 10;
 /// Pause between a client's operations when the other checkers also need CPU time.
 const CHECKED_PACE: Duration = Duration::from_millis(50);
 
@@ -95,7 +94,7 @@ impl Trial {
         let checkers = self.leases.is_some().then(|| start(&self.cluster));
         workload.progress(AROUND).await;
         fault(&mut self.cluster, &workload, &mut self.random).await;
-        let (leader, took) = leader_soon(&self.cluster, &self.cluster.running(), name).await;
+        let (leader, took) = timed_leader(&self.cluster, &self.cluster.running()).await;
         let mut grants = 0;
         if let (Some((health, exclusion)), Some(leases)) = (checkers, &mut self.leases) {
             let health = health.finish(&self.cluster);
@@ -113,14 +112,11 @@ impl Trial {
     }
 }
 
-/// The leader that `members` must agree on within [`ELECTIONS`] timeouts, and how long that took.
-async fn leader_soon(cluster: &Cluster, members: &[usize], fault: &str) -> (usize, Duration) {
+/// Waits until `members` agree on a leader. Returns it, and for the test's output how long that took.
+async fn timed_leader(cluster: &Cluster, members: &[usize]) -> (usize, Duration) {
     let since = Instant::now();
     let leader = cluster.leader_of(members).await;
-    let took = since.elapsed();
-    let allowed = cluster.election_timeout() * ELECTIONS;
-    assert!(took <= allowed, "{fault}: no leader for {took:?}");
-    (leader, took)
+    (leader, since.elapsed())
 }
 
 /// Sleeps for the duration of a fault. Do not use it to wait for a condition.

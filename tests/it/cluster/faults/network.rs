@@ -1,6 +1,6 @@
 //! Partitions, delay and packet loss between members.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::{Trial, hold_for, others, rounds};
 use crate::support::cluster::requests::{get, grant, put, rpc_briefly, time_to_live, try_get};
@@ -83,13 +83,8 @@ async fn a_leader_heard_or_hearing_only_one_way_is_replaced() {
     trial.finish().await;
 }
 
-/// Election timeouts that a client of a connected majority may wait; a silent connection is dropped
-/// after two.
-const WAIT: u32 = 10;
-
 /// A write and a linearizable read through each of these members, tried until they succeed.
-async fn serve_soon(cluster: &Cluster, members: &[usize]) {
-    let since = Instant::now();
+async fn wait_until_serving(cluster: &Cluster, members: &[usize]) {
     for member in members {
         let client = cluster.client(*member);
         comes_true("a member to serve", async || {
@@ -98,9 +93,6 @@ async fn serve_soon(cluster: &Cluster, members: &[usize]) {
         })
         .await;
     }
-    let took = since.elapsed();
-    let allowed = cluster.election_timeout() * WAIT;
-    assert!(took <= allowed, "clients of {members:?} waited for {took:?}");
 }
 
 /// A one-sided firewall rule: the followers cannot dial the leader, but it can dial them.
@@ -116,7 +108,7 @@ async fn a_leader_whose_peer_port_cannot_be_reached_serves_all() {
         for other in others(&cluster, leader) {
             cluster.network().wall(other, leader);
         }
-        serve_soon(&cluster, &everybody).await;
+        wait_until_serving(&cluster, &everybody).await;
         // Lease requests are forwarded to the leader through the same tunnel.
         for member in everybody {
             let client = cluster.client(member);
@@ -125,7 +117,7 @@ async fn a_leader_whose_peer_port_cannot_be_reached_serves_all() {
         }
         assert_eq!(cluster.term().await, term, "an election");
         cluster.network().heal();
-        serve_soon(&cluster, &everybody).await;
+        wait_until_serving(&cluster, &everybody).await;
     }
 }
 
@@ -146,7 +138,7 @@ async fn the_only_member_that_reaches_a_quorum_is_elected() {
     for member in &rest {
         cluster.network().join(*member, middle);
     }
-    serve_soon(&cluster, &[0, 1, 2, 3, 4]).await;
+    wait_until_serving(&cluster, &[0, 1, 2, 3, 4]).await;
     assert_eq!(cluster.leader().await, middle);
 }
 

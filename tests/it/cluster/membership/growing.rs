@@ -67,12 +67,11 @@ async fn a_member_that_joins_late_gets_a_snapshot() {
     }
     let leader = cluster.leader().await;
     let added = cluster.add(leader, false).await;
-    let began = Instant::now();
     cluster.restart(added.node).await;
-    let took = began.elapsed();
     let new = added.node;
-    let timeout = request_timeout(&cluster);
-    assert!(took < timeout, "it waited for an outcome that came inside the snapshot: {took:?}");
+    let output = cluster.members[new].output();
+    let timed_out = output.iter().find(|line| line.contains("failed to publish"));
+    assert_eq!(timed_out, None, "it waited for an outcome that came inside the snapshot");
     comes_true("the state to be received", async || {
         let received = cluster.metric(new, "etcd_network_snapshot_receive_success");
         received.filter(|received| *received > 0.0)
