@@ -11,6 +11,8 @@ use super::{child, forwarding, lost_data, partitions, run, time_bounds};
 const SUCCESS: &str = "all is right: ";
 /// Seeds in an ordinary test run; `.ci/run faults` runs more.
 const SEEDS: u64 = 40;
+/// Seeds that may be tried to expose an injected bug. Only about one in twenty exposes the rarest.
+const SEARCHED_SEEDS: u64 = 200;
 
 fn variable(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -30,6 +32,15 @@ fn play_broken(seed: u64, broken: &str) -> Result<String, String> {
 /// Runs a seed with an injected bug and a scenario, either of which may be empty.
 fn play_steps(seed: u64, broken: &str, script: &Path) -> Result<String, String> {
     report_of(&child::run("one_seed_in_this_process", seed, broken, script))
+}
+
+/// The first seed that fails with one of the `signs` of an injected bug, and its output.
+fn expose(broken: &str, script: &Path, signs: &[&str]) -> (u64, String) {
+    let found = (1..=SEARCHED_SEEDS).find_map(|seed| {
+        let output_text = play_steps(seed, broken, script).err()?;
+        signs.iter().any(|sign| output_text.contains(sign)).then_some((seed, output_text))
+    });
+    found.unwrap_or_else(|| panic!("nobody noticed the broken {broken}"))
 }
 
 /// The summary line of a successful child process, or its whole output as the error.
@@ -104,25 +115,18 @@ fn the_lock_scenario_finds_a_cleanup_that_deletes_the_key_of_a_later_call() {
         env!("CARGO_MANIFEST_DIR"),
         "/src/consensus/simulation/scenarios/lock-is-abandoned-at-a-partitioned-member.txt"
     );
-    let output_text = play_steps(1, "cleanups", Path::new(script)).unwrap_err();
-    assert!(output_text.contains("two holders"), "{output_text}");
+    expose("cleanups", Path::new(script), &["two holders"]);
 }
 
 #[test]
 fn injected_bugs_are_detected() {
-    // Each injected bug with the first seed to try. Only about one seed in twenty exposes the lock
-    // cleanup bug, so its search starts at one that does, and goes on in case the timing shifts.
-    let signs: [(&str, u64, &[&str]); 3] = [
-        ("early-acks", 1, &["lost:", "not linearizable", "does not start"]),
-        ("reads", 1, &["not linearizable"]),
-        ("cleanups", 17, &["two holders"]),
+    let signs: [(&str, &[&str]); 3] = [
+        ("early-acks", &["lost:", "not linearizable", "does not start"]),
+        ("reads", &["not linearizable"]),
+        ("cleanups", &["two holders"]),
     ];
-    for (broken, first, signs) in signs {
-        let found = (first..first + 30).find_map(|seed| {
-            let output_text = play_broken(seed, broken).err()?;
-            signs.iter().any(|sign| output_text.contains(sign)).then_some((seed, output_text))
-        });
-        let Some((seed, output_text)) = found else { panic!("nobody noticed the broken {broken}") };
+    for (broken, signs) in signs {
+        let (seed, output_text) = expose(broken, Path::new(""), signs);
         let again = play_broken(seed, broken).err().unwrap_or_default();
         // Compare only the first line: the panic message after it has thread IDs and timings.
         let finding = |output_text: &str| output_text.lines().next().map(str::to_owned);
