@@ -98,7 +98,7 @@ impl Server {
         let mut starting = Vec::new();
         for (number, peer) in peers.iter().enumerate() {
             let peer = format!("{scheme}://{peer}");
-            starting.push(server.spawn(identity, number, ("127.0.0.1:0", &peer), "new")?);
+            starting.push(server.spawn(identity, number, "127.0.0.1:0", &peer, "new")?);
         }
         server.members = starting.into_iter().map(Starting::serving).collect::<Result<_, _>>()?;
         Ok(server)
@@ -110,7 +110,8 @@ impl Server {
         &self,
         identity: &Identity,
         number: usize,
-        (client, peer): (&str, &str),
+        client: &str,
+        peer: &str,
         cluster_state: &str,
     ) -> Result<Starting, Error> {
         let urls = self.peer_urls.iter().enumerate();
@@ -148,7 +149,7 @@ impl Server {
     ) -> Result<(), Error> {
         let peer = format!("{}://{peer}", identity.scheme());
         self.peer_urls.push(peer.clone());
-        let starting = self.spawn(identity, self.members.len(), (client, &peer), "existing")?;
+        let starting = self.spawn(identity, self.members.len(), client, &peer, "existing")?;
         self.members.push(starting.at(client));
         Ok(())
     }

@@ -20,7 +20,7 @@ pub(crate) fn draw(rows: &[&Row]) -> String {
         2.0 * PANEL
     );
     for (left, what) in [(0.0, CONNECTIONS), (PANEL, STORED)] {
-        svg += &text((left + PANEL / 2.0, 20.0), &format!("{} by {what}", Figure::Cpu.name()));
+        svg += &text(left + PANEL / 2.0, 20.0, &format!("{} by {what}", Figure::Cpu.name()));
         svg += &line(&[(left + MARGIN, ZERO), (left + PANEL - MARGIN, ZERO)], "#d0d7de");
         for ((operation, _), colour) in OPERATIONS.into_iter().zip(COLOURS) {
             let name = format!("{operation} by {what}");
@@ -31,21 +31,21 @@ pub(crate) fn draw(rows: &[&Row]) -> String {
                 let x = left + MARGIN + points.len() as f64 * step;
                 let cpu = row.ours(Figure::Cpu);
                 let y = ZERO - (ZERO - TOP) * cpu / highest;
-                svg += &text((x, y - 8.0), &Figure::Cpu.show(cpu));
+                svg += &text(x, y - 8.0, &Figure::Cpu.show(cpu));
                 if operation == "put" {
-                    svg += &text((x, ZERO + 18.0), &grouped(row.ours(Figure::Size) as u64));
-                    svg += &text((x, ZERO + 34.0), &format!("{:.0} MB", row.ours(Figure::Peak)));
+                    svg += &text(x, ZERO + 18.0, &grouped(row.ours(Figure::Size) as u64));
+                    svg += &text(x, ZERO + 34.0, &format!("{:.0} MB", row.ours(Figure::Peak)));
                 }
                 points.push((x, y));
             }
             svg += &line(&points, colour);
-            svg.extend(points.first().map(|(x, y)| text((x - MARGIN / 2.0, y + 4.0), operation)));
+            svg.extend(points.first().map(|(x, y)| text(x - MARGIN / 2.0, y + 4.0, operation)));
         }
     }
     svg + "</svg>\n"
 }
 
-fn text((x, y): (f64, f64), words: &str) -> String {
+fn text(x: f64, y: f64, words: &str) -> String {
     format!("<text x=\"{x:.1}\" y=\"{y:.1}\">{words}</text>\n")
 }
 

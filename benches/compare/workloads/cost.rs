@@ -32,7 +32,8 @@ pub(crate) enum Load {
 
 /// Measures a load, and checks that `feature` has kept up with it.
 pub(crate) async fn run(
-    (load, feature): (Load, Option<Feature>),
+    load: Load,
+    feature: Option<Feature>,
     in_flight: usize,
     server: &mut Server,
     identity: &Identity,

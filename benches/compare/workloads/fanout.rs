@@ -21,13 +21,14 @@ use crate::figures::Sample;
 use crate::identity::Identity;
 use crate::options::Scale;
 use crate::server::Server;
+use crate::workloads::Concurrency;
 
 const PER_STREAM: usize = 10;
 
 /// Each writer puts a key and waits until every watcher has received the event. One operation is
 /// one delivered event; latency runs from the put's acknowledgement to its last delivery.
 pub(crate) async fn run(
-    (writers, connections): (usize, usize),
+    Concurrency { in_flight: writers, connections }: Concurrency,
     server: &Server,
     identity: &Identity,
     scale: &Scale,

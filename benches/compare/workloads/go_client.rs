@@ -33,7 +33,7 @@ pub(crate) async fn puts(
     let total = options.scale.megabytes * 1_000_000;
     let disk = machine::write_speed(total as u64)?;
     let flags = ["--load=puts".to_owned(), format!("--value-bytes={bytes}")];
-    let mut outcome = run(&flags, (in_flight, total / bytes), server, identity, options).await?;
+    let mut outcome = run(&flags, in_flight, total / bytes, server, identity, options).await?;
     if let Some(&rate) = outcome.sample.get(&Figure::Rate) {
         let share = rate * bytes as f64 / disk;
         outcome.sample.extend([(Figure::DiskSpeed, disk / 1e6), (Figure::OfDiskSpeed, share)]);
@@ -49,14 +49,15 @@ pub(crate) async fn mutex(
     options: &Options,
 ) -> Result<Outcome, Error> {
     let locks = usize::try_from(options.scale.items)? / ITEMS_PER_LOCK;
-    run(&["--load=mutex".to_owned()], (sessions, locks), server, identity, options).await
+    run(&["--load=mutex".to_owned()], sessions, locks, server, identity, options).await
 }
 
 /// The server's CPU for each operation includes the flushes and merges that follow the last one.
 /// The busy cores are those while the client works.
 async fn run(
     flags: &[String],
-    (workers, operations): (usize, usize),
+    workers: usize,
+    operations: usize,
     server: &Server,
     identity: &Identity,
     options: &Options,

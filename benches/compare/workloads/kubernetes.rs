@@ -23,6 +23,7 @@ use crate::figures::Sample;
 use crate::identity::Identity;
 use crate::options::Scale;
 use crate::server::Server;
+use crate::workloads::Concurrency;
 
 const OBJECTS: u64 = 10_000;
 /// Keys in one page of a list request.
@@ -35,7 +36,7 @@ const READS: u64 = 30;
 const CREATIONS: u64 = 10;
 
 pub(crate) async fn run(
-    (in_flight, connections): (usize, usize),
+    Concurrency { in_flight, connections }: Concurrency,
     server: &Server,
     identity: &Identity,
     scale: &Scale,

@@ -14,13 +14,14 @@ use crate::figures::Sample;
 use crate::identity::Identity;
 use crate::options::Scale;
 use crate::server::Server;
+use crate::workloads::Concurrency;
 
 /// Lease TTL in seconds.
 const TTL: i64 = 60;
 
 /// Grants the leases and renews them as fast as possible. One operation is one renewal.
 pub(crate) async fn run(
-    (streams, connections): (usize, usize),
+    Concurrency { in_flight: streams, connections }: Concurrency,
     server: &Server,
     identity: &Identity,
     scale: &Scale,

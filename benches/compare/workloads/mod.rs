@@ -172,6 +172,13 @@ impl Kind {
     }
 }
 
+/// How many clients work at once, and over how many connections they are spread in turn.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Concurrency {
+    in_flight: usize,
+    connections: usize,
+}
+
 /// One entry of the benchmark plan.
 pub(crate) struct Workload {
     pub(crate) name: String,
@@ -230,7 +237,8 @@ impl Workload {
         sink: &mut Sink<'_>,
     ) -> Result<(), Error> {
         let scale = &options.scale;
-        let clients = (self.in_flight, self.connections);
+        let in_flight = self.in_flight;
+        let clients = Concurrency { in_flight, connections: self.connections };
         let all = |rows: Rows| {
             for (name, in_flight, sample) in rows {
                 sink(name, in_flight, sample.into());
@@ -252,9 +260,9 @@ impl Workload {
                 tool::run(verb, &program.tool(), server, identity, scale.length)?.into()
             }
             Kind::Values(bytes) => {
-                go_client::puts(bytes, clients.0, server, identity, options).await?
+                go_client::puts(bytes, in_flight, server, identity, options).await?
             }
-            Kind::Mutex => go_client::mutex(clients.0, server, identity, options).await?,
+            Kind::Mutex => go_client::mutex(in_flight, server, identity, options).await?,
             Kind::CatchUp => catch_up::run(server, identity, options).await?,
             Kind::Expiry => expiry::run(server, identity, options).await?,
             Kind::Delete(count) => {
@@ -262,27 +270,25 @@ impl Workload {
                 server.idle().await?;
                 delete::run(count, server, identity, options.timeout).await?
             }
-            Kind::Connect => connect::run(clients.0, server, identity, scale).await?.into(),
+            Kind::Connect => connect::run(in_flight, server, identity, scale).await?.into(),
             Kind::Distant(role) => {
-                distant::run(role, clients.0, server, identity, scale).await?.into()
+                distant::run(role, in_flight, server, identity, scale).await?.into()
             }
             Kind::Cost(load) => {
-                cost::run((load, program.feature), clients.0, server, identity, options)
-                    .await?
-                    .into()
+                cost::run(load, program.feature, in_flight, server, identity, options).await?.into()
             }
             Kind::ArchiveSnapshot => archive::snapshot(server, identity, options).await?,
             Kind::ArchiveRestore(count) => {
                 archive::restore(count, server, identity, options).await?.into()
             }
             Kind::Fairness(flood) => {
-                fairness::run(flood, clients.0, server, identity, scale).await?.into()
+                fairness::run(flood, in_flight, server, identity, scale).await?.into()
             }
             Kind::Fleet(count) => fleet::run(count, server, identity, options).await?.into(),
             Kind::Move(size) => moving_in::run(size, program, server, identity, options).await?,
             Kind::Stages(bytes) => {
-                let load = (self.name.as_str(), clients.0, bytes);
-                return stages::run(load, server, identity, options, sink).await;
+                return stages::run(&self.name, in_flight, bytes, server, identity, options, sink)
+                    .await;
             }
             Kind::ByConnections => {
                 return scaling::by_connections(server, identity, scale).await.map(all);

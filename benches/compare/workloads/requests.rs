@@ -16,6 +16,7 @@ use crate::identity::Identity;
 use crate::options::Scale;
 use crate::report::machine;
 use crate::server::Server;
+use crate::workloads::Concurrency;
 
 /// Default number of keys in the store.
 pub(crate) const KEYS: u64 = 10_000;
@@ -43,7 +44,7 @@ pub(crate) enum Operation {
 /// Loads a fresh server, then measures one kind of request.
 pub(crate) async fn run(
     operation: Operation,
-    (in_flight, connections): (usize, usize),
+    Concurrency { in_flight, connections }: Concurrency,
     server: &Server,
     identity: &Identity,
     scale: &Scale,

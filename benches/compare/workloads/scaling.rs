@@ -36,7 +36,7 @@ pub(crate) async fn by_connections(
         while wires.len() < size as usize {
             wires.extend(Unary::beside(&first).await?);
         }
-        rows.extend(point((CONNECTIONS, size), &wires, KEYS, server, scale).await?);
+        rows.extend(point(CONNECTIONS, size, &wires, KEYS, server, scale).await?);
     }
     Ok(rows)
 }
@@ -53,7 +53,7 @@ pub(crate) async fn by_keys(
         keys::fill(&wires, size).await?;
         server.settle(options.quick).await?;
         rows.extend(
-            point((STORED, size), &Unary::beside(&wires).await?, size, server, &options.scale)
+            point(STORED, size, &Unary::beside(&wires).await?, size, server, &options.scale)
                 .await?,
         );
     }
@@ -65,7 +65,8 @@ fn tenfold(first: u64, last: u64) -> impl Iterator<Item = u64> {
 }
 
 async fn point(
-    (what, size): (&str, u64),
+    what: &str,
+    size: u64,
     wires: &[Unary],
     keys: u64,
     server: &Server,

@@ -22,7 +22,9 @@ const MIN_SHARE: f64 = 0.01;
 /// Puts `bytes` by the Go client, or else small values at all members. A row's name is
 /// "threads: `name`".
 pub(crate) async fn run(
-    (name, in_flight, bytes): (&str, usize, Option<usize>),
+    name: &str,
+    in_flight: usize,
+    bytes: Option<usize>,
     server: &Server,
     identity: &Identity,
     options: &Options,
