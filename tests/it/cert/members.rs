@@ -10,28 +10,18 @@ use etcd::certs::{Ca, Key, Leaf, Purpose, Validity, write_certificate, write_key
 use etcd::types::clock::unix_time;
 
 use crate::cert::CertDir;
+use crate::cert::enrol::Addresses;
 use crate::support::cluster::address;
 use crate::support::process::Process;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
 /// Starts a member with the certificate files in `dir`.
-pub(super) fn member(
-    dir: &Path,
-    name: &str,
-    at: (SocketAddr, SocketAddr),
-    cluster: &str,
-) -> Process {
+pub(super) fn member(dir: &Path, name: &str, at: Addresses, cluster: &str) -> Process {
     member_with(dir, name, at, cluster, &[])
 }
 
-fn member_with(
-    dir: &Path,
-    name: &str,
-    at: (SocketAddr, SocketAddr),
-    cluster: &str,
-    more: &[String],
-) -> Process {
+fn member_with(dir: &Path, name: &str, at: Addresses, cluster: &str, more: &[String]) -> Process {
     let file = |name: &str| dir.join(name).display().to_string();
     let client = format!("https://{}", at.0);
     let peer = format!("https://{}", at.1);

@@ -63,16 +63,22 @@ struct Progress {
     findings: Vec<String>,
 }
 
+/// The two servers that get the same requests. Where they differ, `reference` is right.
+pub(super) struct Kinds {
+    pub(super) reference: Kind,
+    pub(super) subject: Kind,
+}
+
 /// Runs a campaign. On a difference it panics with the shortest sequence found and the path where
 /// that is saved.
-pub(super) async fn run(kinds: &(Kind, Kind)) {
+pub(super) async fn run(kinds: &Kinds) {
     let settings = Settings::from_environment();
     let begun = Instant::now();
     let progress = Mutex::new(Progress::default());
     let lane = async || {
         while let Some(seed) = next_seed(&settings, &progress, Instant::now() - begun).await {
             let sequence = generate::sequence(seed, settings.length);
-            let verdict = side_by_side(&kinds.0, &kinds.1, &sequence).await;
+            let verdict = side_by_side(&kinds.reference, &kinds.subject, &sequence).await;
             file(kinds, &settings, &progress, sequence, verdict).await;
         }
     };
@@ -121,7 +127,7 @@ async fn next_seed(
 }
 
 async fn file(
-    kinds: &(Kind, Kind),
+    kinds: &Kinds,
     settings: &Settings,
     progress: &Mutex<Progress>,
     sequence: Sequence,
@@ -155,7 +161,7 @@ async fn file(
 
 /// Shrinks and saves a failing sequence, and describes the difference and how to replay it.
 async fn report(
-    kinds: &(Kind, Kind),
+    kinds: &Kinds,
     settings: &Settings,
     sequence: &Sequence,
     found: Difference,
@@ -175,7 +181,7 @@ async fn report(
 
 /// Shrinks a failing sequence within `replays` runs. Returns it with its difference.
 pub(super) async fn shortened(
-    (reference, subject): &(Kind, Kind),
+    Kinds { reference, subject }: &Kinds,
     replays: usize,
     sequence: &Sequence,
     found: Difference,

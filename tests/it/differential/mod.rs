@@ -20,6 +20,7 @@ mod watching;
 
 use std::path::Path;
 
+use campaign::Kinds;
 use compare::Verdict;
 use etcd::proto::etcdserverpb::CompactionRequest;
 use revisions::Revisions;
@@ -35,7 +36,7 @@ use crate::support::wait::eventually;
 #[ignore = "needs real etcd"]
 async fn random_sequences_read_the_same() {
     let dir = reference::folder();
-    let kinds = (Kind::Reference(dir), Kind::Ours);
+    let kinds = Kinds { reference: Kind::Reference(dir), subject: Kind::Ours };
     match std::env::var_os("ETCD_DIFFERENTIAL_REPLAY") {
         Some(path) => replay(&kinds, Path::new(&path)).await,
         None => campaign::run(&kinds).await,
@@ -105,7 +106,7 @@ pub(crate) fn wait_for_watchers(server: &Server) {
 }
 
 /// Replays a saved sequence on both servers.
-async fn replay((reference, subject): &(Kind, Kind), path: &Path) {
+async fn replay(Kinds { reference, subject }: &Kinds, path: &Path) {
     let text = std::fs::read_to_string(path)
         .unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()));
     let sequence = Sequence::from_text(&text)

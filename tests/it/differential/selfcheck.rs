@@ -6,7 +6,7 @@ use etcd::proto::etcdserverpb::{
 };
 use etcd::proto::mvccpb::KeyValue;
 
-use super::campaign::shortened;
+use super::campaign::{Kinds, shortened};
 use super::compare::{Verdict, first_difference, side_by_side};
 use super::excluded::{order_ties, spare_the_reference};
 use super::generate::sequence;
@@ -145,15 +145,16 @@ async fn a_corrupted_value_is_detected_and_shrunk_to_a_few_steps() {
     let script = format!("#!/bin/sh\nFAIL_ALTER=10 exec '{}' \"$@\"\n", program.display());
     std::fs::write(dir.path().join("script"), script).unwrap();
     install(&dir.path().join("script"), &dir.path().join("etcd"));
-    let kinds = (Kind::Ours, Kind::Reference(dir.path().to_path_buf()));
+    let kinds = Kinds { reference: Kind::Ours, subject: Kind::Reference(dir.path().to_path_buf()) };
     let whole = sequence(3, 150);
-    let Verdict::Differs(difference) = side_by_side(&kinds.0, &kinds.1, &whole).await else {
+    let Verdict::Differs(difference) = side_by_side(&kinds.reference, &kinds.subject, &whole).await
+    else {
         panic!("a value that was stored with its bytes reversed was not seen");
     };
     let (short, difference) = shortened(&kinds, 60, &whole, difference).await;
     assert!(short.steps.len() <= 3, "{}", difference.describe(&short));
     let again = Sequence::from_text(&short.to_text()).unwrap();
     assert_eq!(again, short);
-    let verdict = side_by_side(&kinds.0, &kinds.1, &again).await;
+    let verdict = side_by_side(&kinds.reference, &kinds.subject, &again).await;
     assert!(matches!(verdict, Verdict::Differs(_)), "the short sequence does not find it again");
 }

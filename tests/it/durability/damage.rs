@@ -42,25 +42,31 @@ pub(super) enum Outcome {
 use Damage::{Cut, Delete, Empty, Flip};
 use Outcome::{FailsReads, Refuses, RefusesState, Serves};
 
-/// Files are selected by prefix and suffix. The last match is damaged, and for tables the first
-/// too.
-const FORMAT: (&str, &str) = ("member/format", "");
+/// Selects files by their path in the data directory. The last match is damaged, and for tables the
+/// first too.
+#[derive(Clone, Copy, Debug)]
+struct Pattern {
+    prefix: &'static str,
+    suffix: &'static str,
+}
+
+const FORMAT: Pattern = Pattern { prefix: "member/format", suffix: "" };
 /// The outer header is only a copy for earlier releases, and is rewritten.
-const OUTER_FORMAT: (&str, &str) = ("format", "");
-const LOG_OWNER: (&str, &str) = ("member/wal/STORE", "");
-const CURRENT: (&str, &str) = ("member/state/CURRENT", "");
-const CHECKPOINT: (&str, &str) = ("member/index/checkpoint", "");
-const SEGMENT: (&str, &str) = ("member/wal/", ".wal");
-const JOURNAL: (&str, &str) = ("member/state/1/", ".jnl");
-const MARKER: (&str, &str) = ("member/state/1/version", "");
-const POINTER: (&str, &str) = ("member/state/1/keyspaces/1/current", "");
-const MANIFEST: (&str, &str) = ("member/state/1/keyspaces/1/v", "");
-const TABLE: (&str, &str) = ("member/state/1/keyspaces/1/tables/", "");
+const OUTER_FORMAT: Pattern = Pattern { prefix: "format", suffix: "" };
+const LOG_OWNER: Pattern = Pattern { prefix: "member/wal/STORE", suffix: "" };
+const CURRENT: Pattern = Pattern { prefix: "member/state/CURRENT", suffix: "" };
+const CHECKPOINT: Pattern = Pattern { prefix: "member/index/checkpoint", suffix: "" };
+const SEGMENT: Pattern = Pattern { prefix: "member/wal/", suffix: ".wal" };
+const JOURNAL: Pattern = Pattern { prefix: "member/state/1/", suffix: ".jnl" };
+const MARKER: Pattern = Pattern { prefix: "member/state/1/version", suffix: "" };
+const POINTER: Pattern = Pattern { prefix: "member/state/1/keyspaces/1/current", suffix: "" };
+const MANIFEST: Pattern = Pattern { prefix: "member/state/1/keyspaces/1/v", suffix: "" };
+const TABLE: Pattern = Pattern { prefix: "member/state/1/keyspaces/1/tables/", suffix: "" };
 /// A table of the `meta` keyspace, which records the last applied entry.
-const META_TABLE: (&str, &str) = ("member/state/1/keyspaces/3/tables/", "");
+const META_TABLE: Pattern = Pattern { prefix: "member/state/1/keyspaces/3/tables/", suffix: "" };
 
 /// File, damage and expected outcome after a graceful stop.
-const STOPPED: [((&str, &str), Damage, Outcome); 38] = [
+const STOPPED: [(Pattern, Damage, Outcome); 38] = [
     (FORMAT, Flip(50), Refuses),
     (FORMAT, Cut, Refuses),
     (FORMAT, Empty, Refuses),
@@ -104,7 +110,7 @@ const STOPPED: [((&str, &str), Damage, Outcome); 38] = [
 
 /// File, damage and expected outcome after SIGKILL. Without an index checkpoint, startup reads all
 /// records.
-const KILLED: [((&str, &str), Damage, Outcome); 5] = [
+const KILLED: [(Pattern, Damage, Outcome); 5] = [
     (SEGMENT, Flip(60), Refuses),
     (JOURNAL, Flip(40), Refuses),
     (JOURNAL, Empty, RefusesState),
@@ -122,8 +128,15 @@ fn value(number: usize) -> String {
     (0..480).map(|_| rng.digit(16)).collect()
 }
 
-/// Writes the test keys and compacts. Returns the compacted revision and the `HashKV`.
-pub(super) async fn fill(url: &str) -> (i64, u32) {
+/// A response to `HashKV`. Hashes are comparable only at the same compacted revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct KvHash {
+    compacted: i64,
+    hash: u32,
+}
+
+/// Writes the test keys and compacts. Returns their hash.
+pub(super) async fn fill(url: &str) -> KvHash {
     let mut session = Session::connect(url).await;
     for number in 0..KEYS {
         let request = put(&key(number), &value(number));
@@ -134,15 +147,15 @@ pub(super) async fn fill(url: &str) -> (i64, u32) {
     hash(&mut session).await.unwrap()
 }
 
-async fn hash(session: &mut Session) -> Result<(i64, u32), tonic::Status> {
+async fn hash(session: &mut Session) -> Result<KvHash, tonic::Status> {
     let revision = i64::try_from(KEYS).unwrap() + 1;
     let response = session.maintenance.hash_kv(HashKvRequest { revision });
     let response = within("a hash", response).await?.into_inner();
-    Ok((response.compact_revision, response.hash))
+    Ok(KvHash { compacted: response.compact_revision, hash: response.hash })
 }
 
 /// Reads and checks all keys and the hash. Returns the member's error if a read fails.
-async fn read(url: &str, expected_hash: (i64, u32)) -> Result<(), tonic::Status> {
+async fn read(url: &str, expected_hash: KvHash) -> Result<(), tonic::Status> {
     let mut session = Session::connect(url).await;
     let mut held = 0;
     let mut failed = None;
@@ -173,7 +186,7 @@ async fn read(url: &str, expected_hash: (i64, u32)) -> Result<(), tonic::Status>
     }
 }
 
-fn files(root: &Path, kind: (&str, &str)) -> Vec<PathBuf> {
+fn files(root: &Path, kind: Pattern) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![root.to_path_buf()];
     while let Some(folder) = folders.pop() {
@@ -184,7 +197,7 @@ fn files(root: &Path, kind: (&str, &str)) -> Vec<PathBuf> {
                 continue;
             }
             let name = path.strip_prefix(root).unwrap().to_str().unwrap();
-            if name.starts_with(kind.0) && name.ends_with(kind.1) && used(&path) > 0 {
+            if name.starts_with(kind.prefix) && name.ends_with(kind.suffix) && used(&path) > 0 {
                 found.push(path);
             }
         }
@@ -250,7 +263,7 @@ pub(super) fn copy(of: &Subject) -> Subject {
 pub(super) async fn outcome(
     subject: &Subject,
     path: &Path,
-    expected_hash: (i64, u32),
+    expected_hash: KvHash,
 ) -> (Outcome, String) {
     match subject.start(&SMALL) {
         Start::Ended(status, lines) => {
@@ -281,7 +294,7 @@ pub(super) async fn outcome(
     }
 }
 
-async fn play(orderly: bool, cases: &[((&str, &str), Damage, Outcome)]) {
+async fn play(orderly: bool, cases: &[(Pattern, Damage, Outcome)]) {
     let original = Subject::new(&[]);
     let (process, url) = original.start(&SMALL).serving("a start");
     let expected_hash = fill(&url).await;
@@ -291,7 +304,7 @@ async fn play(orderly: bool, cases: &[((&str, &str), Damage, Outcome)]) {
         let found = files(&original.data(), *kind);
         assert!(!found.is_empty(), "no file like {kind:?}");
         // All tables are in use; of other files the last one is.
-        let first = found.first().filter(|_| found.len() > 1 && kind.0.ends_with("/tables/"));
+        let first = found.first().filter(|_| found.len() > 1 && kind.prefix.ends_with("/tables/"));
         for path in first.into_iter().chain(found.last()) {
             let subject = copy(&original);
             let path = subject.home().join(path.strip_prefix(original.home()).unwrap());

@@ -68,7 +68,8 @@ async fn more_are_written(acknowledged: &AtomicUsize, more: usize) {
 
 /// Asserts that the member holds every acknowledged key, before and after a crash.
 async fn nothing_is_lost(
-    (mut process, url): (Process, String),
+    mut process: Process,
+    url: String,
     acknowledged: usize,
     restart: impl FnOnce() -> (Process, String),
 ) {
@@ -103,7 +104,7 @@ async fn a_write_that_finds_no_space_is_repeated_when_there_is_some() {
         };
         tokio::join!(write(&url, &acknowledged, &stop), disk);
         let restart = || subject.start(&scale).serving(rule);
-        nothing_is_lost((process, url), acknowledged.into_inner(), restart).await;
+        nothing_is_lost(process, url, acknowledged.into_inner(), restart).await;
     }
 }
 
@@ -139,7 +140,7 @@ async fn a_disk_that_is_filled_again_and_again_under_load_loses_nothing() {
     stop.store(true, Ordering::Relaxed);
     within("the writer", writer.join_next()).await.unwrap().unwrap();
     let acknowledged = acknowledged.load(Ordering::Relaxed);
-    nothing_is_lost((process, url), acknowledged, start).await;
+    nothing_is_lost(process, url, acknowledged, start).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -165,5 +166,5 @@ async fn a_defragmentation_that_finds_no_space_fails_and_the_member_goes_on() {
     assert!(refusal.message().contains("too few would stay free"), "{refusal}");
     subject.clear_rules();
     within("a put", session.kv.put(put("key/1", "v"))).await.unwrap();
-    nothing_is_lost((process, url), 2, || subject.start(&[]).serving("a start")).await;
+    nothing_is_lost(process, url, 2, || subject.start(&[]).serving("a start")).await;
 }

@@ -182,14 +182,13 @@ impl Disk {
     }
 
     fn play(&mut self, record: &Record<'_>, at: u64, known: &mut HashMap<u64, usize>) {
-        let name = |change| (at, change);
         match record.kind {
             Record::CREATE | Record::OPEN => {
                 let node = match self.newest.get(&record.first) {
                     Some(node) if record.kind == Record::OPEN => *node,
                     _ => {
                         let node = self.add_file(FileState::default());
-                        self.rename(name(Naming::Set(record.first.clone(), node)));
+                        self.rename(at, Naming::Set(record.first.clone(), node));
                         node
                     }
                 };
@@ -224,19 +223,19 @@ impl Disk {
                 }
             }
             Record::RENAME => {
-                self.rename(name(Naming::Rename(record.first.clone(), record.second.clone())));
+                self.rename(at, Naming::Rename(record.first.clone(), record.second.clone()));
             }
             Record::UNLINK | Record::RMDIR => {
-                self.rename(name(Naming::Remove(record.first.clone())));
+                self.rename(at, Naming::Remove(record.first.clone()));
             }
-            Record::MKDIR => self.rename(name(Naming::Set(record.first.clone(), Node::Folder))),
+            Record::MKDIR => self.rename(at, Naming::Set(record.first.clone(), Node::Folder)),
             other => panic!("unknown record {other} at byte {at}"),
         }
     }
 
-    fn rename(&mut self, change: (u64, Naming)) {
-        change.1.apply(&mut self.newest);
-        self.pending.push(change);
+    fn rename(&mut self, at: u64, change: Naming) {
+        change.apply(&mut self.newest);
+        self.pending.push((at, change));
     }
 
     fn reconcile(&mut self) {
@@ -248,7 +247,7 @@ impl Disk {
                 Some(to) => Naming::Rename(path, to),
                 None => Naming::Remove(path),
             };
-            self.rename((0, change));
+            self.rename(0, change);
         }
         for (path, is_folder) in found {
             match self.newest.get(&path).copied() {
@@ -268,7 +267,7 @@ impl Disk {
                     }
                 }
                 Some(Node::Folder) => {}
-                None if is_folder => self.rename((0, Naming::Set(path, Node::Folder))),
+                None if is_folder => self.rename(0, Naming::Set(path, Node::Folder)),
                 None => {
                     let content = Content::read(&path);
                     let pages = content.pages.iter().map(|(number, page)| {
@@ -277,7 +276,7 @@ impl Disk {
                     let mut pending: Vec<(u64, Change)> = pages.collect();
                     pending.push((0, Change::Truncate(content.len)));
                     let node = self.add_file(FileState { pending, ..FileState::default() });
-                    self.rename((0, Naming::Set(path, node)));
+                    self.rename(0, Naming::Set(path, node));
                 }
             }
         }

@@ -64,12 +64,7 @@ fn go_etcd(folder: PathBuf) -> Server {
 
 /// Traces a tool that writes into `disk`, then simulates power cuts at several steps, including
 /// each of the `last` ones. `check` is passed whether the tool had finished.
-fn cut_power(
-    home: &Path,
-    (program, words): (&str, &str),
-    last: usize,
-    mut check: impl FnMut(bool),
-) {
+fn cut_power(home: &Path, program: &str, words: &str, last: usize, mut check: impl FnMut(bool)) {
     let root = home.join("disk");
     let record = home.join("trace");
     let _absent = fs::remove_file(&record);
@@ -102,7 +97,7 @@ fn cut_power_of_new_member(home: &Path, words: &str) {
         fs::create_dir(&disk).unwrap();
         folders.iter().for_each(|folder| fs::create_dir(disk.join(folder)).unwrap());
         let words = format!("{words} --data-dir=disk/data{flags}");
-        cut_power(home, ("etcdutl", &words), last, |all| {
+        cut_power(home, "etcdutl", &words, last, |all| {
             let is_there = disk.join("data/member/format").exists();
             assert!(is_there || !all, "what was done is gone");
             if !is_there {
@@ -149,7 +144,7 @@ fn a_power_cut_leaves_the_old_backup_or_the_new_one() {
     done("etcdctl", home, &words);
     let old = revision();
     put(&source, "more");
-    cut_power(home, ("etcdctl", &words), 4, |all| {
+    cut_power(home, "etcdctl", &words, 4, |all| {
         let found = revision();
         assert!(found == old + 1 || (!all && found == old), "{found}");
         done("etcdctl", home, &words);
@@ -160,7 +155,7 @@ fn a_power_cut_leaves_the_old_backup_or_the_new_one() {
 
 /// Runs a tool on a tmpfs of `size` that holds the file `old`, expecting ENOSPC. After the tmpfs is
 /// enlarged, a rerun must create `new`.
-fn fill_disk(home: &Path, program: &str, words: &str, (size, old, new): (&str, &str, &str)) {
+fn fill_disk(home: &Path, program: &str, words: &str, size: &str, old: &str, new: &str) {
     let _exists = fs::create_dir(home.join("small"));
     let script = "mount -t tmpfs -o size=$1 full small; cd small; [ -z \"$2\" ] || cp ../$2 .
         \"$0\" $3 2> ../errors; echo \"ended with $?\"; tail -n 1 ../errors
@@ -192,7 +187,7 @@ fn a_full_disk_leaves_nothing_of_a_new_member() {
     for (home, words) in iter::once(restore).chain(import) {
         // The sizes run out while writing the state database, and while writing the WAL.
         for size in ["64k", "130k", "4m"] {
-            fill_disk(home, "etcdutl", words, (size, "", "data"));
+            fill_disk(home, "etcdutl", words, size, "", "data");
         }
     }
 }
@@ -204,5 +199,5 @@ fn a_full_disk_leaves_the_old_backup() {
     }
     let source = saved();
     let words = format!("snapshot save s.db --endpoints={}", source.address());
-    fill_disk(source.home(), "etcdctl", &words, ("64k", "s.db", "s.db"));
+    fill_disk(source.home(), "etcdctl", &words, "64k", "s.db", "s.db");
 }

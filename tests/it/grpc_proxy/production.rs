@@ -8,13 +8,13 @@ use super::identity::NO_LOGIN;
 use super::users::read;
 use super::{Proxy, client};
 use crate::audit;
-use crate::support::cluster::production::APPLICATION;
+use crate::support::cluster::production::{APPLICATION, Login};
 use crate::support::cluster::{Cluster, Plan, requests};
 use crate::support::http;
 use crate::support::session::{WatchSession, opening, put};
 use crate::support::wait::comes_true;
 
-async fn watch_as((name, password): (&str, &str), proxy: &Proxy) -> WatchSession {
+async fn watch_as(Login { name, password }: Login, proxy: &Proxy) -> WatchSession {
     let endpoints = vec![proxy.address.clone()];
     let user = Some((name.into(), password.into()));
     let options = Options { endpoints, user, ..Options::default() };
@@ -45,9 +45,9 @@ async fn in_production_each_client_of_the_proxy_is_its_own_user_and_health_takes
 
     let log = cluster.members[0].home().join("audit/audit.log");
     let mut watches = Vec::new();
-    for login in [APPLICATION, ("root", "root-password")] {
+    for login in [APPLICATION, Login { name: "root", password: "root-password" }] {
         watches.push(watch_as(login, &proxy).await);
-        audit::line(&log, &json!({"user": login.0, "keys": [{"op": "watch", "key": "k"}]}));
+        audit::line(&log, &json!({"user": login.name, "keys": [{"op": "watch", "key": "k"}]}));
     }
     let root = cluster.client(1);
     comes_true("a put", async || requests::try_put(&root, put("k", "v")).await.ok()).await;

@@ -51,7 +51,10 @@ async fn bursts_of_logins_requests_and_reads_are_served_in_production() {
     let cluster = Cluster::start(Plan::production().paced(100, 5_000)).await;
     let member = cluster.follower().await;
     let client = cluster.client(member);
-    let login = AuthenticateRequest { name: APPLICATION.0.into(), password: APPLICATION.1.into() };
+    let login = AuthenticateRequest {
+        name: APPLICATION.name.into(),
+        password: APPLICATION.password.into(),
+    };
     let log_in = async |_| client.auth().authenticate(login.clone()).await.unwrap();
     join_all((0..300).map(log_in)).await;
     for number in 0..6 {

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::support::cluster::production::APPLICATION;
+use crate::support::cluster::production::{APPLICATION, Login};
 use crate::support::cluster::requests::{self, grant, put, put_op, refusal, rpc};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
@@ -223,7 +223,7 @@ async fn streams_from_before_the_viewer_count_for_their_user() {
 }
 
 /// A client with a token, and with root's certificate.
-async fn log_in(cluster: &Cluster, (name, password): (&str, &str)) -> Client {
+async fn log_in(cluster: &Cluster, Login { name, password }: Login) -> Client {
     let user = Some((name.to_owned(), password.to_owned()));
     let options = Options { user, dial_timeout: LIMIT, ..cluster.options() };
     let client = Client::lazy(&options).unwrap();
@@ -323,7 +323,7 @@ async fn a_stream_ends_when_its_user_loses_the_root_role() {
     rpc(root.auth().user_add(user)).await.unwrap();
     let grant = AuthUserGrantRoleRequest { user: "ops".into(), role: "root".into() };
     rpc(root.auth().user_grant_role(grant)).await.unwrap();
-    let ops = log_in(&cluster, ("ops", "pw")).await;
+    let ops = log_in(&cluster, Login { name: "ops", password: "pw" }).await;
     let mut viewer = Viewer::open(&ops, REQUEST).await.unwrap();
     viewer.next().await;
     let revoke = AuthUserRevokeRoleRequest { name: "ops".into(), role: "root".into() };

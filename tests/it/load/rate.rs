@@ -340,7 +340,7 @@ async fn in_production_a_user_is_limited_on_each_member_and_root_is_not() {
     let first = app.attempt(|client| async { Ok(tonic::Response::new(client)) }).await.unwrap();
     let mut open = watch(&first, "k").await;
     assert!(open.next().await.created);
-    let user = subject::Kind::User(APPLICATION.0.to_owned());
+    let user = subject::Kind::User(APPLICATION.name.to_owned());
     for kind in [subject::Kind::Certificate("root".to_owned()), user] {
         let subject = Some(Subject { kind: Some(kind) });
         let limit = Some(Limit { subject, bytes_per_second: 100, ..Limit::default() });

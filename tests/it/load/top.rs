@@ -277,7 +277,7 @@ async fn in_production_the_busiest_client_is_found_and_capped_with_a_member_down
     printed(&arguments_in(&cluster, up, &["--interval=1s"]), &|text| text.contains("LIMITED/s"));
 
     tasks.abort_all();
-    let user = format!("--user={}:{}", APPLICATION.0, APPLICATION.1);
+    let user = format!("--user={}:{}", APPLICATION.name, APPLICATION.password);
     eventually("a refusal", || {
         let (code, text) = failure(&arguments_in(&cluster, up, &[&user]));
         eprintln!("{text}");

@@ -19,13 +19,20 @@ use crate::support::http;
 use crate::support::reference;
 use crate::support::wait::comes_true;
 
-async fn term_and_index(client: &Client) -> (u64, u64) {
+/// How far Raft has come, as a member's status tells it.
+#[derive(Clone, Copy, Debug)]
+struct Position {
+    term: u64,
+    index: u64,
+}
+
+async fn term_and_index(client: &Client) -> Position {
     let status = rpc(client.maintenance().status(StatusRequest {})).await.unwrap();
-    (status.raft_term, status.raft_index)
+    Position { term: status.raft_term, index: status.raft_index }
 }
 
 /// Raises a server's term and index above those of a new cluster, and returns them.
-async fn age(server: &mut Server) -> (u64, u64) {
+async fn age(server: &mut Server) -> Position {
     for _ in 0..2 {
         server.restart();
     }
@@ -36,11 +43,11 @@ async fn age(server: &mut Server) -> (u64, u64) {
     term_and_index(&client).await
 }
 
-async fn assert_above(server: &Server, (term, index): (u64, u64)) {
+async fn assert_above(server: &Server, before: Position) {
     let client = stranger(&server.url());
     assert!(get(&client, "k").await.is_some());
     let now = term_and_index(&client).await;
-    assert!(now.0 > term && now.1 > index, "{now:?} after {:?}", (term, index));
+    assert!(now.term > before.term && now.index > before.index, "{now:?} after {before:?}");
 }
 
 fn alone() -> [String; 2] {
@@ -102,7 +109,7 @@ async fn term_and_index_do_not_fall_after_follow_or_import() {
 
         let disarm = ["alarm", "disarm", "--endpoints", source.address()];
         assert!(run(&Kind::Ours, "etcdctl", &disarm).status.success());
-        let (term, index) = term_and_index(&client).await;
+        let Position { term, index } = term_and_index(&client).await;
         source.process.kill();
         let home = TempDir::new().unwrap();
         let from = source.home().join("data");
@@ -111,7 +118,8 @@ async fn term_and_index_do_not_fall_after_follow_or_import() {
         assert!(imported.status.success(), "{}", err(&imported));
         // Allow for elections among the remaining members, which the first stopped member's
         // directory does not show.
-        assert_above(&Server::start_on(&Kind::Ours, home, &[]), (term + 3, index)).await;
+        let elected = Position { term: term + 3, index };
+        assert_above(&Server::start_on(&Kind::Ours, home, &[]), elected).await;
     }
 }
 

@@ -124,16 +124,15 @@ async fn play(fault: Fault, cluster: &mut Cluster, random: &mut Rng) {
             remove_and_add(cluster, victims[0], async || hold_for(length).await).await
         }
         Fault::Partition | Fault::OneWayCuts | Fault::BadNetwork => {
-            disturb(fault, cluster, (&victims, &rest), random);
+            disturb(fault, cluster, &victims, &rest, random);
             hold_for(length).await;
             cluster.network().heal();
         }
     }
 }
 
-fn disturb(fault: Fault, cluster: &Cluster, sides: (&[usize], &[usize]), random: &mut Rng) {
+fn disturb(fault: Fault, cluster: &Cluster, victims: &[usize], rest: &[usize], random: &mut Rng) {
     let network = cluster.network();
-    let (victims, rest) = sides;
     match fault {
         Fault::Partition if rest.is_empty() => network.shape(Path { cut: true, ..Path::default() }),
         Fault::Partition => network.part(victims, rest),

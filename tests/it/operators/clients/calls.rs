@@ -32,20 +32,36 @@ const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-const GZIP: (&str, &str) = ("grpc-encoding", "gzip");
+const GZIP: Header<'_> = Header::encoding("gzip");
+
+/// The request header that a call has beside those that gRPC requires.
+struct Header<'a> {
+    name: &'static str,
+    value: &'a str,
+}
+
+impl<'a> Header<'a> {
+    const fn encoding(value: &'a str) -> Self {
+        Self { name: "grpc-encoding", value }
+    }
+
+    const fn timeout(value: &'a str) -> Self {
+        Self { name: "grpc-timeout", value }
+    }
+}
 
 /// One call, on a connection of its own.
 struct Call<'a> {
     method: Method,
     path: &'a str,
-    header: (&'a str, &'a str),
+    header: Header<'a>,
     body: Vec<u8>,
     /// Whether the client half-closes the stream after the body.
     ends: bool,
 }
 
 impl<'a> Call<'a> {
-    fn new(path: &'a str, header: (&'a str, &'a str), body: Vec<u8>) -> Self {
+    fn new(path: &'a str, header: Header<'a>, body: Vec<u8>) -> Self {
         Self { method: Method::POST, path, header, body, ends: true }
     }
 
@@ -61,7 +77,7 @@ impl<'a> Call<'a> {
             .uri(format!("http://localhost{}", self.path))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
-            .header(self.header.0, self.header.1)
+            .header(self.header.name, self.header.value)
             .body(StreamBody::new(stream::iter(data).chain(rest).map(Ok::<_, Infallible>)));
         within("the head of a response", sender.send_request(request.unwrap())).await.unwrap()
     }
@@ -105,7 +121,7 @@ fn range(key: &str) -> RangeRequest {
 }
 
 async fn value(address: &str, key: &str) -> Option<Bytes> {
-    let call = Call::new(RANGE, ("grpc-encoding", "identity"), plain(&range(key)));
+    let call = Call::new(RANGE, Header::encoding("identity"), plain(&range(key)));
     let (_, status, body) = call.finish(address).await;
     assert_eq!(status.code(), Code::Ok, "{status}");
     RangeResponse::decode(body.slice(5..)).unwrap().kvs.pop().map(|kv| kv.value)
@@ -155,7 +171,7 @@ async fn requests_may_be_compressed() {
         compressed_puts_are_served_within_the_limits(address).await;
         let (_, _, body) = Call::new(RANGE, GZIP, compressed(&range("k"))).finish(address).await;
         assert_eq!(RangeResponse::decode(body.slice(5..)).unwrap().count, 1);
-        let zstd = Call::new(PUT, ("grpc-encoding", "zstd"), plain(&put("no", "")));
+        let zstd = Call::new(PUT, Header::encoding("zstd"), plain(&put("no", "")));
         assert_eq!(zstd.code(address).await, Code::Unimplemented);
 
         let create = opening(WatchCreateRequest { key: "k".into(), ..Default::default() });
@@ -182,11 +198,11 @@ async fn wrong_heads_are_refused(address: &str) {
         (Method::POST, "123456789S", 400, Code::Internal),
     ] {
         let what = format!("{method} with {timeout}");
-        let call = Call::new(PUT, ("grpc-timeout", timeout), plain(&put("no", "")));
+        let call = Call::new(PUT, Header::timeout(timeout), plain(&put("no", "")));
         let (got, status, _) = Call { method, ..call }.finish(address).await;
         assert_eq!((got, status.code()), (http, code), "{what}");
     }
-    let longest = Call::new(PUT, ("grpc-timeout", "99999999H"), plain(&put("yes", "")));
+    let longest = Call::new(PUT, Header::timeout("99999999H"), plain(&put("yes", "")));
     assert_eq!(longest.code(address).await, Code::Ok);
     assert_eq!(value(address, "no").await, None);
 }
@@ -195,7 +211,7 @@ async fn wrong_heads_are_refused(address: &str) {
 async fn a_put_that_is_too_late_or_no_post_is_not_written() {
     let (server, proxy) = ours();
     for address in [server.address(), &proxy.address] {
-        let late = Call::new(PUT, ("grpc-timeout", "1n"), plain(&put("no", "")));
+        let late = Call::new(PUT, Header::timeout("1n"), plain(&put("no", "")));
         assert_eq!(late.code(address).await, Code::DeadlineExceeded);
         wrong_heads_are_refused(address).await;
     }
@@ -224,7 +240,7 @@ async fn every_kind_of_call_ends_at_its_deadline_when_its_client_is_silent() {
     for address in [server.address(), &proxy.address] {
         for path in paths {
             for body in [vec![], b"\0\0\0\0\x09half".to_vec()] {
-                let call = Call { ends: false, ..Call::new(path, ("grpc-timeout", "20m"), body) };
+                let call = Call { ends: false, ..Call::new(path, Header::timeout("20m"), body) };
                 assert_eq!(call.code(address).await, Code::DeadlineExceeded, "{path} at {address}");
             }
         }

@@ -51,12 +51,19 @@ type Processes = Arc<Mutex<BTreeMap<usize, u32>>>;
 /// For each throttled path, the time until which earlier data occupies it.
 type Busy = Arc<Mutex<BTreeMap<(usize, usize), Instant>>>;
 
+/// The direction in which a connection is made. Its data flows both ways.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Dial {
+    from: usize,
+    to: usize,
+}
+
 #[derive(Clone, Debug, Default)]
 struct Rules {
     all: Path,
     special: BTreeMap<(usize, usize), Path>,
     /// Pairs of members of which the first cannot dial the second.
-    walls: BTreeSet<(usize, usize)>,
+    walls: BTreeSet<Dial>,
     /// Members whose connections are reset and refused.
     refused: BTreeSet<usize>,
 }
@@ -67,7 +74,7 @@ impl Rules {
     }
 
     /// Whether data flows from `from` to `to` on a connection that was dialled in direction `made`.
-    fn open(&self, from: usize, to: usize, made: (usize, usize)) -> bool {
+    fn open(&self, from: usize, to: usize, made: Dial) -> bool {
         !self.path(from, to).cut && !self.walls.contains(&made)
     }
 }
@@ -124,7 +131,7 @@ impl Network {
     /// `from`.
     pub(crate) fn wall(&self, from: usize, to: usize) {
         self.rules.send_modify(|rules| {
-            rules.walls.insert((from, to));
+            rules.walls.insert(Dial { from, to });
         });
     }
 
@@ -247,7 +254,7 @@ impl Link {
 
     async fn serve(mut self, mut stream: TcpStream, processes: Processes) {
         let Some(from) = caller(&stream, &processes).await else { return };
-        let made = (from, self.to);
+        let made = Dial { from, to: self.to };
         if [from, self.to].iter().any(|member| self.rules.borrow().refused.contains(member)) {
             return reset_on_close(&stream);
         }
@@ -310,7 +317,7 @@ struct Way {
     from: usize,
     to: usize,
     /// The member that dialled this connection, and the one that accepted it.
-    made: (usize, usize),
+    made: Dial,
     rules: watch::Receiver<Rules>,
     busy: Busy,
 }

@@ -15,8 +15,15 @@ use super::{Cluster, address, requests};
 use crate::support::server::Kind;
 use crate::support::wait::comes_true;
 
-/// Name and password of a user that may read and write every key, and is not root.
-pub(crate) const APPLICATION: (&str, &str) = ("app", "app-password");
+/// What a client authenticates with if its certificate names no user.
+#[derive(Clone, Copy)]
+pub(crate) struct Login {
+    pub(crate) name: &'static str,
+    pub(crate) password: &'static str,
+}
+
+/// A user that may read and write every key, and is not root.
+pub(crate) const APPLICATION: Login = Login { name: "app", password: "app-password" };
 /// The client certificate that `etcd cert init` issues. No user has its name, so it only opens the connection.
 pub(super) const ANONYMOUS: &str = "admin";
 /// The client certificate whose common name makes its holder root, without a token.
@@ -77,7 +84,7 @@ impl Cluster {
     /// The flags of a program that logs in as [`APPLICATION`], with a certificate that is no user.
     pub(crate) fn application_flags(&self) -> Vec<String> {
         let mut flags = super::tls_flags(self.certificates.as_ref().unwrap().client(ANONYMOUS));
-        flags.push(format!("--user={}:{}", APPLICATION.0, APPLICATION.1));
+        flags.push(format!("--user={}:{}", APPLICATION.name, APPLICATION.password));
         flags
     }
 
@@ -91,7 +98,7 @@ impl Cluster {
     /// Adds root and [`APPLICATION`] and enables authentication. [`Cluster::start`] does so in the production profile.
     pub(crate) async fn enable_auth(&self) {
         let client = self.client(self.leader().await);
-        let (name, password) = APPLICATION;
+        let Login { name, password } = APPLICATION;
         let role = AuthRoleAddRequest { name: name.into() };
         ensure(async || client.auth().role_add(role.clone()).await).await;
         let everything = Permission {

@@ -41,7 +41,7 @@ impl Cluster {
         let mut options = self.options();
         if let Some(certificates) = &self.certificates {
             options.tls = Some(certificates.client(ANONYMOUS));
-            options.user = Some((APPLICATION.0.to_owned(), APPLICATION.1.to_owned()));
+            options.user = Some((APPLICATION.name.to_owned(), APPLICATION.password.to_owned()));
         }
         let connect = |url: &String| {
             Client::lazy(&Options { endpoints: vec![url.clone()], ..options.clone() }).unwrap()
