@@ -48,7 +48,8 @@ mod tests {
     fn decide_at(
         action: DowngradeAction,
         version: &str,
-        (stored, level): (&str, Level),
+        stored: &str,
+        level: Level,
     ) -> Result<Option<String>, DowngradeError> {
         let request = DowngradeRequest { action: action.into(), version: version.into() };
         decide(&request, Some(stored), level).map(|version| version.map(Minor::whole))
@@ -60,16 +61,19 @@ mod tests {
         for (level, [own, target, older]) in
             [(Level::V3_5, ["3.5", "3.4", "3.3"]), (Level::V3_7, ["3.7", "3.6", "3.5"])]
         {
-            let normal = ("3.5.0", level);
-            let downgrading = ("3.4.0", level);
-            assert_eq!(decide_at(Validate, target, normal), Ok(None));
-            assert_eq!(decide_at(Enable, target, normal), Ok(Some("3.4.0".into())));
-            assert_eq!(decide_at(Enable, own, normal), Err(DowngradeError::Target));
-            assert_eq!(decide_at(Enable, older, normal), Err(DowngradeError::Target));
-            assert_eq!(decide_at(Enable, target, downgrading), Err(DowngradeError::Target));
-            assert_eq!(decide_at(Validate, older, downgrading), Err(DowngradeError::UnderWay));
-            assert_eq!(decide_at(Cancel, "", downgrading), Ok(Some("3.5.0".into())));
-            assert_eq!(decide_at(Cancel, "", normal), Ok(None));
+            let normal = "3.5.0";
+            let downgrading = "3.4.0";
+            assert_eq!(decide_at(Validate, target, normal, level), Ok(None));
+            assert_eq!(decide_at(Enable, target, normal, level), Ok(Some("3.4.0".into())));
+            assert_eq!(decide_at(Enable, own, normal, level), Err(DowngradeError::Target));
+            assert_eq!(decide_at(Enable, older, normal, level), Err(DowngradeError::Target));
+            assert_eq!(decide_at(Enable, target, downgrading, level), Err(DowngradeError::Target));
+            assert_eq!(
+                decide_at(Validate, older, downgrading, level),
+                Err(DowngradeError::UnderWay)
+            );
+            assert_eq!(decide_at(Cancel, "", downgrading, level), Ok(Some("3.5.0".into())));
+            assert_eq!(decide_at(Cancel, "", normal, level), Ok(None));
         }
         let unknown = DowngradeRequest { action: 7, version: "3.4".into() };
         assert_eq!(decide(&unknown, None, Level::V3_7), Err(DowngradeError::Action));

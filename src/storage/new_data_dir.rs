@@ -188,15 +188,14 @@ impl NewDataDir {
             dir.mark_log_movable()?;
         }
         let exists = self.target.exists();
-        let owner = fs::metadata(&self.target).ok().map(|there| (there.uid(), there.gid()));
-        if let Some(owner) = owner {
+        if let Ok(target) = fs::metadata(&self.target) {
             // The data directory's owner could not read files written by root, so chown them.
-            chown_tree(&self.staging, owner)?;
+            chown_tree(&self.staging, &target)?;
             for made in self.made.iter().filter(|made| is_within(made, &self.target)) {
-                chown_tree(made, owner)?;
+                chown_tree(made, &target)?;
             }
             if let Some((wal, _)) = &self.wal {
-                chown_tree(wal, owner)?;
+                chown_tree(wal, &target)?;
             }
         }
         if exists {
@@ -348,17 +347,18 @@ fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     fs::rename(from, to).map_err(StorageError::io("rename to", to))
 }
 
-/// Changes the owner of a directory tree. Does nothing without the privilege to do so.
-fn chown_tree(path: &Path, (user, group): (u32, u32)) -> Result<(), StorageError> {
+/// Gives a directory tree the user and group of `model`. Does nothing without the privilege to do
+/// so.
+fn chown_tree(path: &Path, model: &fs::Metadata) -> Result<(), StorageError> {
     let own = fs::symlink_metadata(path).map_err(StorageError::io("inspect", path))?;
-    if (own.uid(), own.gid()) != (user, group) {
-        match lchown(path, Some(user), Some(group)) {
+    if (own.uid(), own.gid()) != (model.uid(), model.gid()) {
+        match lchown(path, Some(model.uid()), Some(model.gid())) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
             given => given.map_err(StorageError::io("change the owner of", path))?,
         }
     }
     if own.is_dir() {
-        list(path)?.iter().try_for_each(|inner| chown_tree(inner, (user, group)))?;
+        list(path)?.iter().try_for_each(|inner| chown_tree(inner, model))?;
     }
     Ok(())
 }

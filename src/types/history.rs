@@ -173,17 +173,29 @@ mod tests {
     const OTHER: Option<Conflict> = Some(Conflict::OtherHistory);
     const LOST: Option<Conflict> = Some(Conflict::LostData(MemberId(1)));
 
-    /// The conflict of members 1 and 2, each with its lineage and the members it has seen serve.
-    fn conflict(first: (&str, &[u64]), second: (&str, &[u64])) -> Option<Conflict> {
-        let lineages = [first.0, second.0].map(|text| Lineage::parse(text).unwrap());
+    /// What one side of a conflict brings along.
+    #[derive(Clone, Copy)]
+    struct Knowledge<'a> {
+        lineage: &'a str,
+        /// The members that it has seen serve.
+        served: &'a [u64],
+    }
+
+    fn knows<'a>(lineage: &'a str, served: &'a [u64]) -> Knowledge<'a> {
+        Knowledge { lineage, served }
+    }
+
+    /// The conflict of members 1 and 2.
+    fn conflict(first: Knowledge<'_>, second: Knowledge<'_>) -> Option<Conflict> {
+        let lineages = [first.lineage, second.lineage].map(|text| Lineage::parse(text).unwrap());
         let party = |id: u64, lineage, served: &[u64]| Party {
             member: MemberId(id),
             lineage,
             has_served: served.contains(&id),
             saw_other_serve: served.contains(&(3 - id)),
         };
-        let one = party(1, &lineages[0], first.1);
-        let two = party(2, &lineages[1], second.1);
+        let one = party(1, &lineages[0], first.served);
+        let two = party(2, &lineages[1], second.served);
         assert_eq!(one.conflict_with(two), two.conflict_with(one));
         one.conflict_with(two)
     }
@@ -200,25 +212,29 @@ mod tests {
 
     #[test]
     fn founders_latecomers_and_upgraded_members_work_together() {
-        assert_eq!(conflict(("blank 1=a", &[]), ("blank 2=b", &[])), None);
-        assert_eq!(conflict(("blank 1=a", &[]), ("7 2=b 3=c", &[2, 3])), None);
-        assert_eq!(conflict(("unnamed 1=a", &[]), ("7 2=b 3=c", &[2, 3])), None, "restored late");
-        assert_eq!(conflict(("unnamed 1=a", &[1, 2]), ("7 2=b", &[1, 2])), None);
-        assert_eq!(conflict(("7 1=a 2=b", &[]), ("7 1=a 2=b", &[1, 2])), None);
+        assert_eq!(conflict(knows("blank 1=a", &[]), knows("blank 2=b", &[])), None);
+        assert_eq!(conflict(knows("blank 1=a", &[]), knows("7 2=b 3=c", &[2, 3])), None);
+        assert_eq!(
+            conflict(knows("unnamed 1=a", &[]), knows("7 2=b 3=c", &[2, 3])),
+            None,
+            "restored late"
+        );
+        assert_eq!(conflict(knows("unnamed 1=a", &[1, 2]), knows("7 2=b", &[1, 2])), None);
+        assert_eq!(conflict(knows("7 1=a 2=b", &[]), knows("7 1=a 2=b", &[1, 2])), None);
     }
 
     #[test]
     fn a_member_with_a_new_store_has_lost_data() {
-        assert_eq!(conflict(("blank 1=f", &[]), ("7 1=a 2=b", &[])), LOST);
-        assert_eq!(conflict(("7 1=f", &[]), ("7 1=a 2=b", &[])), LOST);
-        assert_eq!(conflict(("blank 1=f", &[]), ("unnamed 2=b", &[1, 2])), LOST);
+        assert_eq!(conflict(knows("blank 1=f", &[]), knows("7 1=a 2=b", &[])), LOST);
+        assert_eq!(conflict(knows("7 1=f", &[]), knows("7 1=a 2=b", &[])), LOST);
+        assert_eq!(conflict(knows("blank 1=f", &[]), knows("unnamed 2=b", &[1, 2])), LOST);
     }
 
     #[test]
     fn a_second_founding_or_a_restore_is_another_history() {
-        assert_eq!(conflict(("8 1=f", &[1]), ("7 1=a 2=b", &[1, 2])), OTHER);
-        assert_eq!(conflict(("8 1=f", &[1]), ("unnamed 2=b", &[1, 2])), OTHER);
-        assert_eq!(conflict(("unnamed 1=f", &[]), ("7 1=a 2=b", &[1, 2])), OTHER);
-        assert_eq!(conflict(("unnamed 1=f", &[]), ("unnamed 2=b", &[1, 2])), OTHER);
+        assert_eq!(conflict(knows("8 1=f", &[1]), knows("7 1=a 2=b", &[1, 2])), OTHER);
+        assert_eq!(conflict(knows("8 1=f", &[1]), knows("unnamed 2=b", &[1, 2])), OTHER);
+        assert_eq!(conflict(knows("unnamed 1=f", &[]), knows("7 1=a 2=b", &[1, 2])), OTHER);
+        assert_eq!(conflict(knows("unnamed 1=f", &[]), knows("unnamed 2=b", &[1, 2])), OTHER);
     }
 }

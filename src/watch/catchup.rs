@@ -6,6 +6,7 @@
 //! history. A watcher becomes synced under the table lock, so no event can be missed.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::encoded::Events;
@@ -100,13 +101,13 @@ impl WatcherTable {
                 // Later catch-up rounds begin with this watcher too, until it is synced.
                 self.cursor = number;
                 let (revisions, end) = window(batches, self.dispatched);
-                let members = self.assign_to_round(&ready, (base, i64::MAX), usize::MAX);
+                let members = self.assign_to_round(&ready, base..=i64::MAX, usize::MAX);
                 let round = self.round;
                 let missed = BTreeMap::new();
                 return self.replay(Replay { members, round, revisions, end, missed });
             }
         }
-        Round::Read(self.select_group(ready, (turn, number)))
+        Round::Read(self.select_group(ready, turn, number))
     }
 
     /// Splits watchers into those whose next revision is not retained and the others, paired with
@@ -143,14 +144,14 @@ impl WatcherTable {
         ready
     }
 
-    /// Assigns up to `max` watchers whose next revision is in `from..=to` to this catch-up round.
+    /// Assigns up to `max` watchers whose next revision is in `revisions` to this catch-up round.
     fn assign_to_round(
         &mut self,
         ready: &[(i64, u32)],
-        (from, to): (i64, i64),
+        revisions: RangeInclusive<i64>,
         max: usize,
     ) -> Vec<u32> {
-        let near = ready.iter().filter(|(next, _)| (from..=to).contains(next)).take(max);
+        let near = ready.iter().filter(|(next, _)| revisions.contains(next)).take(max);
         let members: Vec<u32> = near.map(|(_, number)| *number).collect();
         for number in &members {
             if let Some(watcher) = self.watchers.get_mut(*number) {
@@ -163,11 +164,7 @@ impl WatcherTable {
     /// Chooses the unsynced watchers that share one read of history. Every other round begins at
     /// the watcher whose turn it is, so that nobody starves. The others begin at the watcher that
     /// lags furthest behind it, so that watchers which arrived one after another come together.
-    fn select_group(
-        &mut self,
-        mut ready: Vec<(i64, u32)>,
-        (turn, number): (i64, u32),
-    ) -> CatchUpGroup {
+    fn select_group(&mut self, mut ready: Vec<(i64, u32)>, turn: i64, number: u32) -> CatchUpGroup {
         let merges = self.round.is_multiple_of(2);
         let from = if merges { lowest_near(&ready, turn, MERGED_REVISIONS) } else { turn };
         if from < turn {
@@ -183,7 +180,7 @@ impl WatcherTable {
             ready.sort_by_key(|(next, _)| *next);
             (reach(from, MERGED_REVISIONS), MAX_GROUP_WATCHERS, self.dispatched)
         };
-        let numbers = self.assign_to_round(&ready, (from, last), max);
+        let numbers = self.assign_to_round(&ready, from..=last, max);
         let member = |number: u32| {
             let Watcher { range, next, options, .. } = self.watchers.get(number)?;
             Some(Member { number, range: range.clone(), next: *next, options: *options })

@@ -26,6 +26,13 @@ impl End {
     }
 }
 
+/// A key range as the tree orders it: by start, then by end.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Interval<'a> {
+    start: &'a Bytes,
+    end: &'a End,
+}
+
 const NIL: u32 = u32::MAX;
 
 #[derive(Debug)]
@@ -58,12 +65,12 @@ impl Default for Intervals {
 impl Intervals {
     /// Adds a watcher to a range; `end` must be above `start`.
     pub(super) fn insert(&mut self, start: &Bytes, end: &End, member: u32) {
-        self.root = self.insert_below(self.root, (start, end), member);
+        self.root = self.insert_below(self.root, Interval { start, end }, member);
     }
 
     /// Removes a watcher of a key range from the interval tree; does nothing if it is not there.
     pub(super) fn remove(&mut self, start: &Bytes, end: &End, member: u32) {
-        self.root = self.remove_below(self.root, (start, end), member);
+        self.root = self.remove_below(self.root, Interval { start, end }, member);
     }
 
     /// Calls `visit` with every watcher whose range holds `key`.
@@ -85,14 +92,14 @@ impl Intervals {
         }
     }
 
-    fn insert_below(&mut self, at: u32, range: (&Bytes, &End), member: u32) -> u32 {
+    fn insert_below(&mut self, at: u32, range: Interval<'_>, member: u32) -> u32 {
         if at == NIL {
             return self.new_node(range, member);
         }
         let node = &mut self.nodes[at as usize];
         let left = node.left;
         let right = node.right;
-        match range.cmp(&(&node.start, &node.end)) {
+        match range.cmp(&Interval { start: &node.start, end: &node.end }) {
             Ordering::Equal => {
                 node.members.insert(member);
                 at
@@ -129,11 +136,11 @@ impl Intervals {
         child
     }
 
-    fn remove_below(&mut self, at: u32, range: (&Bytes, &End), member: u32) -> u32 {
+    fn remove_below(&mut self, at: u32, range: Interval<'_>, member: u32) -> u32 {
         let Some(node) = self.nodes.get_mut(at as usize) else { return NIL };
         let left = node.left;
         let right = node.right;
-        match range.cmp(&(&node.start, &node.end)) {
+        match range.cmp(&Interval { start: &node.start, end: &node.end }) {
             Ordering::Equal => {
                 if !node.members.remove(member) {
                     return at;
@@ -184,7 +191,7 @@ impl Intervals {
         self.nodes[at as usize].highest = highest;
     }
 
-    fn new_node(&mut self, (start, end): (&Bytes, &End), member: u32) -> u32 {
+    fn new_node(&mut self, Interval { start, end }: Interval<'_>, member: u32) -> u32 {
         let node = Node {
             start: start.clone(),
             end: end.clone(),

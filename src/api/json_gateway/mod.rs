@@ -186,7 +186,7 @@ impl Gateway {
             return Err(request_error.get().cloned().unwrap_or(status));
         }
         let mut json =
-            JsonBody::new(reply.into_body(), method, account, request_error, (permit, disconnect));
+            JsonBody::new(reply.into_body(), method, account, request_error, permit, disconnect);
         json.begin().await?;
         let body = json.whole().map_or_else(|| Body::new(json), Body::from);
         let headers = [

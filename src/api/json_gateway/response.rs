@@ -31,18 +31,20 @@ pub(super) struct JsonBody {
     ready: Bytes,
     /// The final gRPC status.
     end: Option<Status>,
-    _held: (OwnedSemaphorePermit, Option<DisconnectGuard>),
+    _permit: OwnedSemaphorePermit,
+    _disconnect: Option<DisconnectGuard>,
 }
 
 impl JsonBody {
     /// Wraps a gRPC response body as JSON. `request_error` is the cause to report if the client's
-    /// JSON ended the call. `held` is the concurrency permit and the disconnect guard.
+    /// JSON ended the call. The body holds `permit` and `disconnect` until it is dropped.
     pub(super) fn new(
         source: Body,
         method: &'static Method,
         account: Account,
         request_error: RequestError,
-        held: (OwnedSemaphorePermit, Option<DisconnectGuard>),
+        permit: OwnedSemaphorePermit,
+        disconnect: Option<DisconnectGuard>,
     ) -> Self {
         let writer = Writer::new(method);
         let is_stream = method.gives_many;
@@ -54,7 +56,8 @@ impl JsonBody {
             request_error,
             ready: Bytes::new(),
             end: None,
-            _held: held,
+            _permit: permit,
+            _disconnect: disconnect,
         }
     }
 

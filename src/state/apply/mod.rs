@@ -89,7 +89,8 @@ struct Apply<'a> {
 pub(super) fn apply(
     tables: &mut Tables,
     changes: &mut Changes,
-    (index, request): (u64, &Request),
+    index: u64,
+    request: &Request,
     early: &ByteBudget,
 ) -> Result<Outcome, StateError> {
     let late = Vec::new();

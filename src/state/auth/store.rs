@@ -294,8 +294,10 @@ impl Auth {
     /// limit is exceeded.
     pub(in crate::state) fn import(
         &mut self,
-        (users, roles): (&[User], &[Role]),
-        (enabled, revision): (bool, u64),
+        users: &[User],
+        roles: &[Role],
+        enabled: bool,
+        revision: u64,
         changes: &mut Changes,
     ) -> Result<(), ApplyError> {
         roles.iter().try_for_each(|role| self.put_role(role.clone(), changes))?;

@@ -238,7 +238,7 @@ impl Machine {
                 let mut begun = Instant::now();
                 for request in &proposal.requests {
                     let mut outcome =
-                        apply::apply(&mut self.tables, changes, (entry.index, request), early)?;
+                        apply::apply(&mut self.tables, changes, entry.index, request, early)?;
                     self.hold_deferred_reads(&mut outcome);
                     let ended = Instant::now();
                     self.shared.metrics.applied(request, &outcome, ended - begun);

@@ -176,9 +176,8 @@ pub(super) fn stage_metadata(
     let mut members = Members::default();
     members.configure(&metadata.removed, &mut changes);
     members.configure(&metadata.members, &mut changes);
-    let known = (&*metadata.users, &*metadata.roles);
-    let state = (metadata.auth_enabled, metadata.auth_revision);
-    let taken = Auth::default().import(known, state, &mut changes);
+    let StateMetadata { users, roles, auth_enabled, auth_revision, .. } = metadata;
+    let taken = Auth::default().import(users, roles, *auth_enabled, *auth_revision, &mut changes);
     taken.map_err(|error| StateError::Damaged {
         what: "a user or a role".into(),
         why: error.to_string(),

@@ -14,31 +14,31 @@ use super::header::{BLOCK, Header};
 use super::map::Segment;
 use super::recover::{self, Opened};
 use super::segment_pool;
-use super::types::WalOptions;
+use super::types::{PosRef, WalOptions};
 use super::window::Window;
 use crate::storage::encryption::{Cipher, CipherError};
 
-fn context(index: u64, id: &[u8]) -> Vec<u8> {
-    [b"wal/", &index.to_le_bytes()[..], id].concat()
+fn context(pos: PosRef<'_>) -> Vec<u8> {
+    [b"wal/", &pos.index.to_le_bytes()[..], pos.id].concat()
 }
 
 /// The payload of an entry as it is stored.
 pub(super) fn encrypt<'a>(
     cipher: Option<&Cipher>,
-    (index, id): (u64, &[u8]),
+    pos: PosRef<'_>,
     payload: &'a [u8],
 ) -> Result<Cow<'a, [u8]>, CipherError> {
     let Some(cipher) = cipher else { return Ok(payload.into()) };
-    Ok(cipher.encrypt(&context(index, id), payload)?.into())
+    Ok(cipher.encrypt(&context(pos), payload)?.into())
 }
 
 pub(super) fn decrypt<'a>(
     cipher: Option<&Cipher>,
-    (index, id): (u64, &[u8]),
+    pos: PosRef<'_>,
     stored: &'a [u8],
 ) -> Result<Cow<'a, [u8]>, CipherError> {
     let Some(cipher) = cipher else { return Ok(stored.into()) };
-    Ok(cipher.decrypt(&context(index, id), stored)?.into())
+    Ok(cipher.decrypt(&context(pos), stored)?.into())
 }
 
 /// Refuses a WAL that has a segment under none of `ciphers`.
@@ -95,8 +95,9 @@ fn rewrite_frames(
             .ok_or_else(|| damaged(format!("frame number {seq} does not match its checksum")))?;
         let (from, to) = if kind == Kind::Entry { (from, to) } else { (None, None) };
         let failed = |error: CipherError| damaged(format!("entry {index}: {error}"));
-        let plain = decrypt(from, (index, id), stored).map_err(failed)?;
-        let payload = encrypt(to, (index, id), &plain).map_err(failed)?;
+        let pos = PosRef { index, id };
+        let plain = decrypt(from, pos, stored).map_err(failed)?;
+        let payload = encrypt(to, pos, &plain).map_err(failed)?;
         let at = (BLOCK + out.len()) as u64;
         let stamp = Stamp { segment: segment.id, seq, durable };
         frame::encode(&mut out, at, stamp, Content { kind, index, id, payload: &payload });

@@ -10,7 +10,7 @@ use super::encrypted::decrypt;
 use super::error::WalError;
 use super::frame::{Head, Kind};
 use super::map::{Location, Map, Segment};
-use super::types::Frame;
+use super::types::{Frame, PosRef};
 use crate::storage::encryption::Cipher;
 
 /// Size limit of one `pread`, unless a single entry is larger.
@@ -76,7 +76,7 @@ impl Run {
             let mut frame = self
                 .frame(&buffer, *index, *location)
                 .ok_or_else(|| damaged(format!("entry {index} does not match its checksum")))?;
-            let payload = decrypt(cipher, (*index, &frame.id), &frame.payload)
+            let payload = decrypt(cipher, PosRef { index: *index, id: &frame.id }, &frame.payload)
                 .map_err(|error| damaged(format!("entry {index}: {error}")))?;
             if let Cow::Owned(payload) = payload {
                 // The ID is copied, because it alone would keep the encrypted bytes in memory.

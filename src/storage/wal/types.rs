@@ -16,6 +16,13 @@ pub struct LogPos {
     pub id: Bytes,
 }
 
+/// A [`LogPos`] that borrows its ID. Frames that name no entry have index zero and an empty ID.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PosRef<'a> {
+    pub(super) index: u64,
+    pub(super) id: &'a [u8],
+}
+
 /// One log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {

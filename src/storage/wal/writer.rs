@@ -16,7 +16,7 @@ use super::map::{Location, Segment};
 use super::recover::Opened;
 use super::segment_pool::{SegmentPool, named, wanted};
 use super::shared::{Batch, Call, Failure, Shared, Task};
-use super::types::{Observer, Synced, WalOptions};
+use super::types::{Observer, PosRef, Synced, WalOptions};
 use crate::failpoint::{self, Point};
 use crate::storage::encryption::Cipher;
 
@@ -181,13 +181,13 @@ impl Writer {
                 Call::Append(frames) => {
                     for entry in frames {
                         let index = entry.index;
-                        let id = &entry.id[..];
-                        let stored = encrypt(self.cipher.as_ref(), (index, id), &entry.payload);
+                        let pos = PosRef { index, id: &entry.id };
+                        let stored = encrypt(self.cipher.as_ref(), pos, &entry.payload);
                         let payload = match stored.map_err(io::Error::other)? {
                             Cow::Borrowed(_) => entry.payload.clone(),
                             Cow::Owned(encrypted) => encrypted.into(),
                         };
-                        let location = self.put(Kind::Entry, (index, id), &payload)?;
+                        let location = self.put(Kind::Entry, pos, &payload)?;
                         self.marks.extent.append(index).map_err(|expected| {
                             io::Error::other(format!(
                                 "entry {index} queued where {expected} follows"
@@ -199,12 +199,12 @@ impl Writer {
                 Call::Vote(vote) => self.mark(Kind::Vote, vote)?,
                 Call::Truncate(from) => {
                     let index = *from;
-                    self.put(Kind::Truncate, (index, &[]), &Bytes::new())?;
+                    self.put(Kind::Truncate, PosRef { index, id: &[] }, &Bytes::new())?;
                     self.marks.extent.truncate(index);
                     self.changes.push(Change::Truncate(index));
                 }
                 Call::Purge(pos) => {
-                    self.put(Kind::Purge, (pos.index, &pos.id), &Bytes::new())?;
+                    self.put(Kind::Purge, PosRef { index: pos.index, id: &pos.id }, &Bytes::new())?;
                     self.marks.extent.purge(pos);
                     self.changes.push(Change::Purge(self.marks.extent.first()));
                 }
@@ -219,7 +219,7 @@ impl Writer {
     }
 
     fn mark(&mut self, kind: Kind, bytes: &Bytes) -> io::Result<()> {
-        self.put(kind, (0, &[]), bytes)?;
+        self.put(kind, PosRef::default(), bytes)?;
         match kind {
             Kind::Vote => self.marks.vote = Some(bytes.clone()),
             _ => self.marks.committed = Some(bytes.clone()),
@@ -231,7 +231,7 @@ impl Writer {
     fn put(
         &mut self,
         kind: Kind,
-        (index, id): (u64, &[u8]),
+        PosRef { index, id }: PosRef<'_>,
         payload: &Bytes,
     ) -> io::Result<Location> {
         let content = Content { kind, index, id, payload };
@@ -386,7 +386,7 @@ impl Writer {
         if self.end() + marker.size() > self.active.size {
             return Ok(());
         }
-        self.put(Kind::Marker, (0, &[]), &Bytes::new())?;
+        self.put(Kind::Marker, PosRef::default(), &Bytes::new())?;
         self.flush(false)
     }
 

@@ -67,13 +67,14 @@ impl ClientExpiries {
             self.publish(listener, &self.known.lock());
             return None;
         }
-        Some(self.enter(listener, (shown.not_after, &hex(&shown.serial)), now))
+        Some(self.enter(listener, shown.not_after, &hex(&shown.serial), now))
     }
 
     fn enter(
         &self,
         listener: &'static str,
-        (not_after, serial): (i64, &str),
+        not_after: i64,
+        serial: &str,
         now: Instant,
     ) -> ExpiryGuard {
         let shown = (listener, not_after, serial.to_owned());
@@ -155,10 +156,10 @@ mod tests {
         let now = Instant::now();
         let shown = |listener: &str| expiries.first.with_label_values(&[listener]).get();
         let left = |listener: &str| expiries.left.with_label_values(&[listener]).get();
-        let late = expiries.enter("client", (300, "a"), now);
-        let early = expiries.enter("client", (100, "b"), now);
-        let again = expiries.enter("client", (100, "b"), now);
-        let peer = expiries.enter("peer", (50, "c"), now);
+        let late = expiries.enter("client", 300, "a", now);
+        let early = expiries.enter("client", 100, "b", now);
+        let again = expiries.enter("client", 100, "b", now);
+        let peer = expiries.enter("peer", 50, "c", now);
         let second = Duration::from_secs(1);
         expiries.update(now, 40 * second);
         assert_eq!((shown("client"), shown("peer")), (100, 50));
@@ -187,7 +188,7 @@ mod tests {
         let expiries = ClientExpiries::new(&Registry::new());
         let now = Instant::now();
         for serial in 0..2 * MAX_REMEMBERED {
-            drop(expiries.enter("client", (100, &serial.to_string()), now));
+            drop(expiries.enter("client", 100, &serial.to_string(), now));
         }
         assert_eq!(expiries.known.lock().len(), MAX_REMEMBERED);
     }

@@ -41,11 +41,23 @@ impl Default for Root {
     }
 }
 
-/// An in-order traversal of the B-tree's leaves.
-struct Walk<'a, F> {
+/// Which leaves a [`Walk`] visits, and from which end.
+#[derive(Clone, Copy)]
+struct Route {
     /// Whether the traversal skips B-tree nodes whose keys are all deleted.
     live_only: bool,
     descending: bool,
+}
+
+impl Route {
+    const ALL: Self = Self { live_only: false, descending: false };
+    const LIVE: Self = Self { live_only: true, descending: false };
+    const LIVE_DESCENDING: Self = Self { live_only: true, descending: true };
+}
+
+/// An in-order traversal of the B-tree's leaves.
+struct Walk<'a, F> {
+    route: Route,
     visit: &'a mut F,
 }
 
@@ -70,9 +82,9 @@ impl<F: FnMut(&SharedLeaf, Range<usize>) -> ControlFlow<()>> Walk<'_, F> {
         let first = from.map_or(0, |from| inner.child_of(from));
         let last = to.map_or(widest, |to| inner.child_of(to));
         for step in 0..(last + 1).saturating_sub(first) {
-            let at = if self.descending { last - step } else { first + step };
+            let at = if self.route.descending { last - step } else { first + step };
             let child = &inner.children[at];
-            if self.live_only && child.live.keys == 0 {
+            if self.route.live_only && child.live.keys == 0 {
                 continue;
             }
             self.node(&child.node, from.filter(|_| at == first), to.filter(|_| at == last))?;
@@ -115,7 +127,7 @@ impl Root {
     fn leaves(
         &self,
         range: &KeyRange,
-        (live_only, descending): (bool, bool),
+        route: Route,
         mut visit: impl FnMut(&SharedLeaf, Range<usize>) -> ControlFlow<()>,
     ) {
         let (from, to) = bounds(range);
@@ -123,7 +135,7 @@ impl Root {
             return;
         }
         // The visitor knows whether it stopped the walk, so the result is not needed.
-        let _ = Walk { live_only, descending, visit: &mut visit }.node(&self.node, from, to);
+        let _ = Walk { route, visit: &mut visit }.node(&self.node, from, to);
     }
 
     /// Visits the live keys of a range in ascending order until the visitor breaks.
@@ -132,7 +144,7 @@ impl Root {
         range: &KeyRange,
         mut visit: impl FnMut(&[u8], KeyMeta) -> ControlFlow<()>,
     ) {
-        self.each(range, (true, false), Slot::meta, &mut visit);
+        self.each(range, Route::LIVE, Slot::meta, &mut visit);
     }
 
     /// As [`Self::for_each`], with the length of each key, which spares putting it together.
@@ -140,7 +152,7 @@ impl Root {
         if let KeyRange::Single(key) = range {
             return self.get(key).into_iter().for_each(|meta| visit(key.len(), meta));
         }
-        self.leaves(range, (true, false), |leaf, part| {
+        self.leaves(range, Route::LIVE, |leaf, part| {
             for at in part {
                 if let Some(meta) = leaf.slot(at).meta() {
                     visit(leaf.keys().key_len(at), meta);
@@ -156,7 +168,7 @@ impl Root {
         range: &KeyRange,
         mut visit: impl FnMut(&[u8], KeyMeta) -> ControlFlow<()>,
     ) {
-        self.each(range, (true, true), Slot::meta, &mut visit);
+        self.each(range, Route::LIVE_DESCENDING, Slot::meta, &mut visit);
     }
 
     /// Visits the keys of a range that were live at main revision `rev`, ascending, each with the
@@ -167,7 +179,7 @@ impl Root {
         rev: i64,
         mut visit: impl FnMut(&[u8], Revision) -> ControlFlow<()>,
     ) {
-        self.each(range, (false, false), |slot| slot.at(rev), &mut visit);
+        self.each(range, Route::ALL, |slot| slot.at(rev), &mut visit);
     }
 
     /// Visits the keys of a range that have records, live or not, ascending, each with the space of
@@ -185,7 +197,7 @@ impl Root {
         }
         let mut key = Vec::new();
         let mut spaces = Vec::new();
-        self.leaves(range, (false, false), |leaf, part| {
+        self.leaves(range, Route::ALL, |leaf, part| {
             let keys = leaf.keys();
             // A loop of its own lets the processor fetch the histories of several keys at once.
             spaces.clear();
@@ -207,8 +219,7 @@ impl Root {
     ) {
         let mut key = Vec::new();
         let _ = Walk {
-            live_only: false,
-            descending: false,
+            route: Route::ALL,
             visit: &mut |leaf: &SharedLeaf, part: Range<usize>| {
                 part.into_iter().try_for_each(|at| {
                     let slot = leaf.slot(at);
@@ -228,7 +239,7 @@ impl Root {
     fn each<T>(
         &self,
         range: &KeyRange,
-        (live_only, descending): (bool, bool),
+        route: Route,
         select: impl Fn(&Slot) -> Option<T>,
         visit: &mut impl FnMut(&[u8], T) -> ControlFlow<()>,
     ) {
@@ -239,12 +250,12 @@ impl Root {
             return;
         }
         let mut key = Vec::new();
-        self.leaves(range, (live_only, descending), |leaf, part| {
+        self.leaves(range, route, |leaf, part| {
             key.clear();
             key.extend_from_slice(leaf.keys().prefix());
             let prefix = key.len();
             for step in 0..part.len() {
-                let at = if descending { part.end - 1 - step } else { part.start + step };
+                let at = if route.descending { part.end - 1 - step } else { part.start + step };
                 let Some(found) = select(&leaf.slot(at)) else { continue };
                 key.truncate(prefix);
                 key.extend_from_slice(leaf.keys().suffix(at));
@@ -329,7 +340,7 @@ impl Root {
             return u64::from(self.get_at(key, rev).is_some());
         }
         let mut count = 0;
-        self.leaves(range, (false, false), |leaf, part| {
+        self.leaves(range, Route::ALL, |leaf, part| {
             count += leaf.slots(part).filter(|slot| slot.at(rev).is_some()).count() as u64;
             ControlFlow::Continue(())
         });
