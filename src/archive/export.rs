@@ -16,7 +16,8 @@ use crate::storage::StorageError;
 /// Writes the new file `path`. Leaves nothing behind on failure.
 pub async fn export(
     source: &Source,
-    (target, path): (Target, PathBuf),
+    target: Target,
+    path: PathBuf,
     stop: Arc<AtomicBool>,
     report: impl Fn(Step) + Send + Sync + 'static,
 ) -> Result<Point, ArchiveError> {
@@ -29,7 +30,7 @@ pub async fn export(
         part.push(".part");
         let part = Path::new(&part);
         let file = File::create_new(part).map_err(StorageError::io("create", part))?;
-        write(job, target, (file, part), &path).inspect_err(|_| drop(fs::remove_file(part)))
+        write(job, target, file, part, &path).inspect_err(|_| drop(fs::remove_file(part)))
     })
     .await
 }
@@ -37,11 +38,12 @@ pub async fn export(
 fn write(
     job: &Job,
     target: Target,
-    (mut file, part): (File, &Path),
+    mut file: File,
+    part: &Path,
     path: &Path,
 ) -> Result<Point, ArchiveError> {
     let (dir, member) = temporary_member(job)?;
-    let point = fill(job, target, (&dir, true), vec![member], 0)?.point;
+    let point = fill(job, target, &dir, true, vec![member], 0)?.point;
     let (_machine, reader) = reopen(&dir)?;
     snapshot::export(&reader, &mut file, part, job.stop_flag())?;
     file.sync_all().map_err(StorageError::io("fsync", part))?;

@@ -59,7 +59,7 @@ impl Listing {
             if let Some(name) = SegmentName::parse(folder, &text) {
                 listing.single.push(Listed { name, bytes });
             } else if let Some(name) = MergedName::parse(&text) {
-                listing.add_merged(store, folder, (&object, Listed { name, bytes })).await?;
+                listing.add_merged(store, folder, &object, Listed { name, bytes }).await?;
             } else {
                 continue;
             }
@@ -72,7 +72,8 @@ impl Listing {
         &mut self,
         store: &Store,
         folder: Folder,
-        (path, Listed { name, bytes }): (&str, Listed<MergedName>),
+        path: &str,
+        Listed { name, bytes }: Listed<MergedName>,
     ) -> Result<(), ArchiveError> {
         let mut parts = None;
         if (1..=bytes.min(MAX_INDEX_BYTES as u64)).contains(&name.index_bytes) {

@@ -76,7 +76,7 @@ pub async fn keys_at(
         let target = Target::Revision(revision);
         let timeline = catalog.select(Some(&name), target)?;
         let scratch = || scratch_file(&job.source.scratch);
-        let (chain, contents) = download_base(job, timeline, (target, revision), scratch)?;
+        let (chain, contents) = download_base(job, timeline, target, revision, scratch)?;
         let limit = Limit::new(target, revision);
         let mut keys = BTreeMap::new();
         for record in Replay::new(job, &chain, &contents, StateMetadata::default(), limit)? {
@@ -130,7 +130,8 @@ pub(super) fn find<'a>(
 pub(super) fn download_base<'a>(
     job: &Job,
     timeline: &'a Timeline,
-    (target, revision): (Target, i64),
+    target: Target,
+    revision: i64,
     scratch: impl Fn() -> Result<ScratchFile, ArchiveError>,
 ) -> Result<(Chain<'a>, Contents), ArchiveError> {
     let mut damage: Option<ArchiveError> = None;

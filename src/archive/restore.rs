@@ -15,7 +15,7 @@ use super::replay::{Limit, Replay, Replayed};
 use super::scratch::scratch_file;
 use crate::backup::contents::Contents;
 use crate::backup::{BackupError, fill as snapshot};
-use crate::backup::{Member, RestorePoint};
+use crate::backup::{Founding, Member, RestorePoint};
 use crate::proto::etcdserverpb::AlarmType;
 use crate::state::{self, LoadedRecords, Machine, Maintenance, Reader, StateError, StateMetadata};
 use crate::storage::StorageError;
@@ -29,8 +29,7 @@ use crate::types::ids::{ClusterId, MemberId};
 /// The member that a restore makes.
 pub struct NewMember {
     pub dir: NewDataDir,
-    pub identity: Identity,
-    pub members: Vec<Member>,
+    pub founding: Founding,
     /// As [`Snapshot::bump`](crate::backup::restore::Snapshot::bump).
     pub bump: i64,
     /// Whether the snapshot is downloaded to the source's scratch directory instead of beside `dir`.
@@ -63,8 +62,9 @@ pub async fn restore(
 }
 
 fn run(job: &Job, target: Target, member: NewMember) -> Result<Restored, ArchiveError> {
-    let NewMember { dir, identity, members, bump, uses_scratch_dir } = member;
-    let filled = fill(job, target, (&dir, uses_scratch_dir), members, bump)?;
+    let NewMember { dir, founding: Founding { identity, members }, bump, uses_scratch_dir } =
+        member;
+    let filled = fill(job, target, &dir, uses_scratch_dir, members, bump)?;
     let Filled { point, revision, base, changes, exact, origin, term, digest } = filled;
     origin.begin_log(&dir, term, identity.member).map_err(BackupError::from)?;
     let identity = Identity { cluster: ClusterId(identity.cluster.0 ^ digest), ..identity };
@@ -89,7 +89,8 @@ pub(super) struct Filled {
 pub(super) fn fill(
     job: &Job,
     target: Target,
-    (dir, uses_scratch_dir): (&NewDataDir, bool),
+    dir: &NewDataDir,
+    uses_scratch_dir: bool,
     members: Vec<Member>,
     bump: i64,
 ) -> Result<Filled, ArchiveError> {
@@ -104,12 +105,12 @@ pub(super) fn fill(
 
     let scratch =
         || if uses_scratch_dir { scratch_file(&job.source.scratch) } else { Ok(dir.scratch()?) };
-    let (chain, contents) = download_base(job, timeline, (target, point.revision), scratch)?;
+    let (chain, contents) = download_base(job, timeline, target, point.revision, scratch)?;
     let (term, index) = contents.applied()?;
     let origin = RestorePoint::after(index, members);
     let engine = snapshot::open(dir)?;
     let limit = Limit::new(target, point.revision);
-    let (loaded, replayed) = load(job, &engine, (&chain, &contents), &origin, (limit, bump))?;
+    let (loaded, replayed) = load(job, &engine, &chain, &contents, &origin, limit, bump)?;
     drop(contents);
     let (compacted, v2_trimmed) = replayed.compactions();
     let metadata = StateMetadata { compacted, v2_trimmed, bump, ..replayed.metadata() };
@@ -150,9 +151,11 @@ pub(super) fn temporary_member(job: &Job) -> Result<(NewDataDir, Member), Archiv
 pub(super) fn load(
     job: &Job,
     engine: &Engine,
-    (chain, contents): (&Chain<'_>, &Contents),
+    chain: &Chain<'_>,
+    contents: &Contents,
     origin: &RestorePoint,
-    (limit, bump): (Limit, i64),
+    limit: Limit,
+    bump: i64,
 ) -> Result<(LoadedRecords, Replayed), ArchiveError> {
     let mut metadata = snapshot::metadata(contents, origin)?;
     metadata.v2_trimmed = contents.v2_trimmed()?;

@@ -36,12 +36,13 @@ pub(super) enum Deletion {
 /// counts them.
 pub async fn prune(
     store: &Store,
-    (retention, discarded): (Retention, Option<TimelineId>),
+    retention: Retention,
+    discarded: Option<TimelineId>,
     now: Time,
     is_dry: bool,
 ) -> Result<Pruned, ArchiveError> {
     let mut pruned = Pruned::default();
-    for deletion in plan(store, (retention, discarded), now).await? {
+    for deletion in plan(store, retention, discarded, now).await? {
         let objects: Vec<(String, u64)> = match deletion {
             Deletion::Snapshot(timeline, snapshot) => {
                 pruned.snapshots += 1;
@@ -82,7 +83,8 @@ pub async fn discardable(store: &Store, prefix: &str) -> Result<TimelineId, Arch
 /// What to delete, in order: a timeline's snapshots go before the changes that they need.
 pub(super) async fn plan(
     store: &Store,
-    (retention, discarded): (Retention, Option<TimelineId>),
+    retention: Retention,
+    discarded: Option<TimelineId>,
     now: Time,
 ) -> Result<Vec<Deletion>, ArchiveError> {
     store.check().await?;
@@ -127,7 +129,7 @@ pub(super) async fn plan(
         let folders = if is_gone {
             folders
         } else {
-            folders_before(store, id, &folders, (kept, cutoff)).await?
+            folders_before(store, id, &folders, kept, cutoff).await?
         };
         deletions.extend(folders.into_iter().map(|folder| Deletion::Folder(id, folder)));
         deletions.extend((is_gone && (end.is_some() || is_abandoned)).then_some(Deletion::End(id)));
@@ -159,7 +161,8 @@ async fn folders_before(
     store: &Store,
     timeline: TimelineId,
     folders: &[Folder],
-    (kept, cutoff): (&[Listed<SnapshotName>], Time),
+    kept: &[Listed<SnapshotName>],
+    cutoff: Time,
 ) -> Result<Vec<Folder>, ArchiveError> {
     let revision = kept.iter().map(|it| it.name.revision).min();
     // The timeline's first snapshot may still be uploading.

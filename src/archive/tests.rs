@@ -221,7 +221,7 @@ async fn check_retention(mut before: [Timeline; 2], retention: Retention, now: T
     let store = write(&dir, &before);
     let cutoff = Time(now.0 - retention.age.as_millis() as i64);
     let mut left = before.clone();
-    for deletion in retention::plan(&store, (retention, None), now).await.unwrap() {
+    for deletion in retention::plan(&store, retention, None, now).await.unwrap() {
         let (Deletion::Snapshot(id, _) | Deletion::Folder(id, _) | Deletion::End(id)) = deletion;
         let index = usize::from(id == before[1].id);
         match deletion {
@@ -248,8 +248,8 @@ async fn check_retention(mut before: [Timeline; 2], retention: Retention, now: T
     let expired = kept.iter().skip(retention.count).filter(|time| **time <= cutoff);
     assert!(expired.count() <= 2, "more than one old snapshot for each timeline stays");
 
-    let dry = retention::prune(&store, (retention, None), now, true).await.unwrap();
-    assert_eq!(retention::prune(&store, (retention, None), now, false).await.unwrap(), dry);
+    let dry = retention::prune(&store, retention, None, now, true).await.unwrap();
+    assert_eq!(retention::prune(&store, retention, None, now, false).await.unwrap(), dry);
     let found = Catalog::read(&store).await.unwrap().timelines;
     let names = |all: &[Timeline]| -> Vec<_> {
         let all = all.iter().filter(|it| it.bytes() > 0);
@@ -260,7 +260,7 @@ async fn check_retention(mut before: [Timeline; 2], retention: Retention, now: T
         dry.bytes,
         before.iter().zip(&left).map(|(a, b)| a.bytes() - b.bytes()).sum::<u64>()
     );
-    assert_eq!(retention::plan(&store, (retention, None), now).await.unwrap(), []);
+    assert_eq!(retention::plan(&store, retention, None, now).await.unwrap(), []);
 }
 
 proptest! {
@@ -289,7 +289,7 @@ async fn retention_deletes_an_old_timeline_and_the_folders_before_the_kept_snaps
     let dir = tempfile::tempdir().unwrap();
     let store = write(&dir, &[steady(0, &[0]), steady(200, &[0, 9])]);
     let retention = Retention { age: Duration::ZERO, count: 1 };
-    let pruned = retention::prune(&store, (retention, None), Time(500), false).await.unwrap();
+    let pruned = retention::prune(&store, retention, None, Time(500), false).await.unwrap();
     assert_eq!((pruned.snapshots, pruned.segments), (2, 12 + 6));
 }
 

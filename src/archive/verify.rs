@@ -187,7 +187,7 @@ impl Verifier<'_> {
         let contents = job.snapshot(chain.timeline.id, chain.base, file)?;
         let engine = snapshot::open(&dir)?;
         let mut last = RestorePoint::after(contents.applied()?.1, vec![member]);
-        let (loaded, replayed) = load(job, &engine, (chain, &contents), &last, (limit, 0))?;
+        let (loaded, replayed) = load(job, &engine, chain, &contents, &last, limit, 0)?;
         drop(contents);
         self.read.extend(replayed.segments.iter().map(|name| (name.folder.run, name.sequence)));
         job.report(Step::Hashes);

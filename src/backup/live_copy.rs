@@ -9,6 +9,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use super::own_data::MemberDirs;
 use crate::state::{self, Machine};
 use crate::storage::StorageError;
 use crate::storage::datadir::{StoreFiles, is_empty, segments};
@@ -41,35 +42,34 @@ pub enum CopyError {
     Inconsistent(String),
 }
 
-/// Copies a data directory durably and atomically. Each argument is a data directory with its
-/// external WAL directory, if any.
+/// Copies a data directory durably and atomically.
 pub fn copy(
-    source: (&Path, Option<&Path>),
-    (target, target_wal): (&Path, Option<&Path>),
+    source: MemberDirs<'_>,
+    target: MemberDirs<'_>,
     keys: &MasterKeys,
 ) -> Result<(), CopyError> {
-    let member = target.join(MEMBER);
-    if member.exists() || is_empty(target)? {
-        return copy_to_empty(source, (target, target_wal), keys);
+    let member = target.root.join(MEMBER);
+    if member.exists() || is_empty(target.root)? {
+        return copy_to_empty(source, target, keys);
     }
     // Backup scripts keep other files in the target, such as a snapshot, so stage the copy inside
     // it.
-    let staging = target.join(STAGING);
-    copy_to_empty(source, (&staging, target_wal), keys)?;
+    let staging = target.root.join(STAGING);
+    copy_to_empty(source, MemberDirs { root: &staging, ..target }, keys)?;
     fs::rename(staging.join(MEMBER), &member).map_err(failed(&member))?;
     fs::remove_dir_all(&staging).map_err(failed(&staging))?;
-    sync(target)
+    sync(target.root)
 }
 
 fn copy_to_empty(
-    (root, wal): (&Path, Option<&Path>),
-    (target, target_wal): (&Path, Option<&Path>),
+    MemberDirs { root, wal }: MemberDirs<'_>,
+    target: MemberDirs<'_>,
     keys: &MasterKeys,
 ) -> Result<(), CopyError> {
     let mut why = String::new();
     for _ in 0..MAX_ATTEMPTS {
         let source = StoreFiles::read(root, wal)?;
-        let mut new = NewDataDir::begin(target, target_wal).map_err(|error| match error {
+        let mut new = NewDataDir::begin(target.root, target.wal).map_err(|error| match error {
             StorageError::NotEmpty { dir, .. } => CopyError::NotEmpty(dir),
             other => other.into(),
         })?;

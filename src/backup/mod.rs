@@ -26,7 +26,7 @@ pub mod spool;
 pub mod status;
 pub mod usage;
 
-pub use crate::consensus::{Member, RestorePoint};
+pub use crate::consensus::{Founding, Member, RestorePoint};
 pub use error::BackupError;
 
 /// Runs disk-bound work on tokio's blocking pool, so that connections keep being served.

@@ -13,6 +13,15 @@ use crate::storage::encryption::MasterKeys;
 use crate::storage::engine::{self, Engine, Space};
 use crate::storage::new_data_dir::NewDataDir;
 
+/// Where a member keeps its files.
+#[derive(Clone, Copy, Debug)]
+pub struct MemberDirs<'a> {
+    /// The data directory.
+    pub root: &'a Path,
+    /// The WAL directory, if it is outside of the data directory.
+    pub wal: Option<&'a Path>,
+}
+
 /// Size of the state database before and after [`defragment`], in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
@@ -37,14 +46,14 @@ pub fn defragment(
 
 /// Copies a stopped member's data directory durably and atomically. The copy is under the same key.
 pub fn copy(
-    (root, wal): (&Path, Option<&Path>),
-    (target, target_wal): (&Path, Option<&Path>),
+    source: MemberDirs<'_>,
+    target: MemberDirs<'_>,
     keys: &MasterKeys,
 ) -> Result<(), StorageError> {
-    let dir = DataDir::open_existing_with(root, wal, keys)?;
-    let mut new = NewDataDir::begin(target, target_wal)?;
-    new.share_key_of(&StoreFiles::read(root, wal)?, keys)?;
-    new.share_history_of(root)?;
+    let dir = DataDir::open_existing_with(source.root, source.wal, keys)?;
+    let mut new = NewDataDir::begin(target.root, target.wal)?;
+    new.share_key_of(&StoreFiles::read(source.root, source.wal)?, keys)?;
+    new.share_history_of(source.root)?;
     copy_folder(&dir.state(), &new.state())?;
     copy_log(&dir.wal(), &new.wal())?;
     new.finish(dir.identity().unwrap_or_default())

@@ -9,13 +9,12 @@ use super::error::BackupError;
 use super::fill::{fill, metadata, open};
 use super::own_data::snapshot::MemberCopy;
 use super::snapshot_file;
-use crate::consensus::{Member, RestorePoint};
+use crate::consensus::{Founding, RestorePoint};
 use crate::export::schema::TAKEOVER;
 use crate::state::{Built, StateMetadata};
 use crate::storage::datadir::StoppedMember;
 use crate::storage::encryption::MasterKeys;
 use crate::storage::new_data_dir::NewDataDir;
-use crate::types::identity::Identity;
 
 #[derive(Clone)]
 pub struct Snapshot<'a> {
@@ -38,7 +37,7 @@ pub struct Snapshot<'a> {
 pub fn restore(
     snapshot: &Snapshot<'_>,
     new: NewDataDir,
-    (identity, members): (Identity, Vec<Member>),
+    Founding { identity, members }: Founding,
     stop: &AtomicBool,
 ) -> Result<Built, BackupError> {
     let contents = if StoppedMember::locate(snapshot.path).is_some() {

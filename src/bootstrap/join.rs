@@ -113,14 +113,15 @@ async fn join_listed_cluster(
         lost_data::mark(config, Identity { member: own, cluster: cluster.id });
         return Err(JoinError::LostData(own));
     }
-    enter(config, dialer, (url, cluster), own).await
+    enter(config, dialer, url, cluster, own).await
 }
 
 /// Joins the cluster that the member at `url` has listed, as its member `own`.
 pub(super) async fn enter(
     config: &Config,
     dialer: Dialer<'_>,
-    (url, cluster): (Url, ListedCluster),
+    url: Url,
+    cluster: ListedCluster,
     own: MemberId,
 ) -> Result<Joined, JoinError> {
     if is_go_etcd(&url, dialer).await {

@@ -6,7 +6,7 @@ use super::member_file::{self, MemberFileError};
 use super::probe::{Dialer, ListedCluster};
 use super::{discovery, join, lost_data, probe, resolve};
 use crate::config::{Cluster, ClusterState, Config, MemberFile};
-use crate::consensus::{Bootstrap, Member};
+use crate::consensus::{Bootstrap, Founding, Member};
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::Credentials;
 use crate::types::identity::{Identity, IdentityError};
@@ -154,8 +154,10 @@ async fn return_to_cluster(
     };
     let survey =
         probe::clusters(&urls, dialer, probe::JOIN_TIMEOUT, |it| new_id(it).is_some()).await;
-    if let Some((view, id)) = survey.views.iter().find_map(|it| Some((it, new_id(&it.1)?))) {
-        return Ok(join::enter(config, dialer, view.clone(), id).await?.into());
+    if let Some(((url, cluster), id)) =
+        survey.views.iter().find_map(|it| Some((it, new_id(&it.1)?)))
+    {
+        return Ok(join::enter(config, dialer, url.clone(), cluster.clone(), id).await?.into());
     }
     let wants_to_join = config.cluster.initial_cluster_state == ClusterState::Existing;
     if file.others().next().is_none() && (urls.is_empty() || !wants_to_join) {
@@ -201,7 +203,7 @@ async fn found(
     credentials: Option<&Credentials>,
     limit: Duration,
 ) -> Result<Option<Plan>, PlanError> {
-    let (identity, founders) = founders(config).await?;
+    let Founding { identity, members: founders } = founders(config).await?;
     let urls = probe::sources(config, None);
     let dialer = Dialer::for_member(config, credentials);
     let had_served = |cluster: &ListedCluster| {
@@ -246,7 +248,7 @@ fn was_replaced(config: &Config, founder: Identity, cluster: &ListedCluster) -> 
 }
 
 /// Derives this member's identity and all founding members from the flags alone.
-pub async fn founders(config: &Config) -> Result<(Identity, Vec<Member>), PlanError> {
+pub async fn founders(config: &Config) -> Result<Founding, PlanError> {
     config.check_initial_members().map_err(PlanError::Founding)?;
     resolve::check_advertised(config).await.map_err(PlanError::Founding)?;
     let founders = members(&config.cluster)?;
@@ -258,7 +260,8 @@ pub async fn founders(config: &Config) -> Result<(Identity, Vec<Member>), PlanEr
             "couldn't find local name {name:?} in the initial cluster configuration"
         )));
     };
-    Ok((Identity { member, cluster: ClusterId::derive(&ids) }, founders))
+    let identity = Identity { member, cluster: ClusterId::derive(&ids) };
+    Ok(Founding { identity, members: founders })
 }
 
 fn members(cluster: &Cluster) -> Result<Vec<Member>, PlanError> {

@@ -79,8 +79,10 @@ pub struct StaleMembers(MemberId);
 /// Waits until a majority of the voters runs this program. `callers` yields what other members
 /// post, which spares the wait for the next request to them.
 pub async fn wait_for_majority(
-    (config, credentials): (&Config, Option<&Credentials>),
-    (own, members): (&Prepared, &[Member]),
+    config: &Config,
+    credentials: Option<&Credentials>,
+    own: &Prepared,
+    members: &[Member],
     callers: &mut mpsc::Receiver<Prepared>,
     mut report: impl FnMut(Missing),
 ) -> Result<(), StaleMembers> {

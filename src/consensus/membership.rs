@@ -5,6 +5,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::raft::types::{Peer, StoredMembership, decode_log_id, decode_membership};
+use crate::types::identity::Identity;
 use crate::types::ids::MemberId;
 
 /// A Raft cluster configuration: members and voters.
@@ -46,7 +47,17 @@ pub struct Member {
     pub name: String,
     /// The URLs at which other members reach this member.
     pub peer_urls: Vec<String>,
+    /// Whether the member receives the log without voting.
     pub is_learner: bool,
+}
+
+/// A new cluster as one of its first members sees it.
+#[derive(Clone, Debug)]
+pub struct Founding {
+    /// The IDs of that member and of the cluster.
+    pub identity: Identity,
+    /// All first members, including the one of `identity`.
+    pub members: Vec<Member>,
 }
 
 /// The members of a Raft membership, sorted by ID.

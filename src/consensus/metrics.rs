@@ -100,7 +100,7 @@ impl Metrics {
 
     /// Records the duration of a proposal. As in etcd, a request that the state machine refused
     /// counts as a success.
-    pub(crate) fn requested(&self, (kind, name): (usize, &str), success: bool, took: Duration) {
+    pub(crate) fn requested(&self, kind: usize, name: &str, success: bool, took: Duration) {
         self.requests.observe(kind, &[name], success, took);
     }
 

@@ -30,12 +30,12 @@ mod status;
 
 pub use error::{ConsensusError, MoveError, ProposeError, ReadError};
 pub use members::{Change, ChangeError};
-pub use membership::{Configuration, Member, term_of};
+pub use membership::{Configuration, Founding, Member, term_of};
 pub use node::Node;
 pub use peers::{PeerChannel, PeerIdentity, PeerService, PeerState, PeerStatistics};
 pub use propose::proposer::Proposer;
 pub use read::linearizable_reads::LinearReader;
-pub use replay::{Unapplied, decode_frame, replay};
+pub use replay::{CastVote, Unapplied, decode_frame, replay};
 pub use restore::{RestorePoint, epoch_of, epoch_start, term_after};
 pub use settings::{Bootstrap, Parts, Settings};
 pub use status::{Leadership, Reach};

@@ -33,12 +33,19 @@ pub fn replay(
     }
 }
 
+/// A vote as the WAL records it. Both numbers are zero if the member has never voted.
+#[derive(Clone, Copy, Debug)]
+pub struct CastVote {
+    pub term: u64,
+    pub candidate: MemberId,
+}
+
 /// The entries of a stopped member's log that are beyond its state.
 pub struct Unapplied {
     /// The 1-based index up to which they are known to be committed. Later ones may be, too.
     pub committed: u64,
     /// The newest term that the member has voted in, and for whom.
-    pub vote: (u64, MemberId),
+    pub vote: CastVote,
     wal: Wal,
     /// The WAL index of the next entry; `None` if the log does not continue the state.
     next: Option<u64>,
@@ -72,7 +79,10 @@ impl Unapplied {
         };
         let vote = recovered.vote.as_deref().map(decode_vote).transpose();
         let vote = vote.map_err(ConsensusError::Log)?.map(|vote| vote.leader_id);
-        let vote = vote.map_or((0, MemberId(0)), |id| (id.term, MemberId(id.voted_for)));
+        let vote = CastVote {
+            term: vote.map_or(0, |id| id.term),
+            candidate: MemberId(vote.map_or(0, |id| id.voted_for)),
+        };
         Ok(Self { committed, vote, wal: wal.clone(), next })
     }
 

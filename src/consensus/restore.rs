@@ -48,9 +48,11 @@ pub fn term_after(term: u64) -> u64 {
 /// are restored from the same data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestorePoint {
+    /// The Raft term of that entry.
     pub term: u64,
     /// The 1-based Raft index of the entry that the restored state counts as having applied.
     pub position: u64,
+    /// The members with which the restored cluster begins.
     pub members: Vec<Member>,
 }
 

@@ -71,7 +71,7 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Inspection, Ba
         let name = format!("etcd-rehearsal-{}-{}", std::process::id(), unix_time().as_nanos());
         let scratch = std::env::temp_dir().join(name);
         let stop = AtomicBool::new(false);
-        rehearse((&source.contents, &state), (source.origin(), &later), (&scratch, None), &stop)?;
+        rehearse(&source.contents, &state, source.origin(), &later, &scratch, None, &stop)?;
     }
     Ok(Inspection {
         identity,
@@ -88,14 +88,15 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Inspection, Ba
 /// `--force-new-cluster`.
 pub fn convert(
     dir: GoDataDir,
-    (keys, is_alone): (&MasterKeys, bool),
+    keys: &MasterKeys,
+    is_alone: bool,
     progress: &Arc<Progress>,
     stop: &AtomicBool,
 ) -> Result<Converted, BackupError> {
     let source = Source::read(dir.root(), Some(dir.wal()), progress)?;
     let (identity, extent) = plan(&source, dir.root(), is_alone)?;
     let new = dir.begin(keys)?;
-    let Filled { origin, revision, carried, .. } = build(&source, (&new, identity), &extent, stop)?;
+    let Filled { origin, revision, carried, .. } = build(&source, &new, identity, &extent, stop)?;
     new.finish(identity.to_text().as_bytes())?;
     let members = origin.members;
     let committed = source.committed();

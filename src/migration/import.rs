@@ -103,7 +103,7 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     let is_whole = needs_same_log || !is_cluster;
     let extent = if is_whole { Extent::Whole { v2, thaw: true } } else { Extent::Committed };
     let Filled { origin, unapplied, revision, carried } =
-        build(&source, (&new, identity), &extent, stop)?;
+        build(&source, &new, identity, &extent, stop)?;
     new.finish(identity.to_text().as_bytes())?;
     let newest = (origin.term, origin.position);
     let source = source.log.member;
@@ -123,7 +123,8 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
 /// Writes the state and the log of a member.
 pub(super) fn build(
     source: &Source,
-    (new, identity): (&NewDataDir, Identity),
+    new: &NewDataDir,
+    identity: Identity,
     extent: &Extent,
     stop: &AtomicBool,
 ) -> Result<Filled, BackupError> {
@@ -136,18 +137,19 @@ pub(super) fn build(
         Extent::Whole { .. } => later.len(),
     });
     if may_fail(&metadata, &later, tail) {
-        let scratch = (&*new.scratch_folder(), new.cipher());
-        rehearse((contents, &metadata), (source.origin(), &later), scratch, stop)?;
+        let scratch = new.scratch_folder();
+        let cipher = new.cipher();
+        rehearse(contents, &metadata, source.origin(), &later, &scratch, cipher.as_ref(), stop)?;
     }
     fill(&open(new)?, contents, &metadata, stop)?;
     // Opening the state builds its index, and closing it saves that for the first start.
     let (mut machine, reader) = open_machine(open(new)?, new.checkpoint())?;
-    replay((&mut machine, &reader), applied, &mut origin)?;
+    replay(&mut machine, &reader, applied, &mut origin)?;
     let mut carried = Carried::read(&reader);
     if let Extent::Whole { v2, thaw } = extent {
         carried.v2 = v2.counts();
         let mut appender = Appender { machine: &mut machine, last: &mut origin };
-        append_own_entries(&mut appender, &reader, (v2, *thaw), limits)?;
+        append_own_entries(&mut appender, &reader, v2, *thaw, limits)?;
     }
     let revision = reader.revision();
     drop(reader);
@@ -217,7 +219,8 @@ fn split_v2(
 fn append_own_entries(
     appender: &mut Appender<'_>,
     reader: &Reader,
-    (v2, thaw): (&V2Content, bool),
+    v2: &V2Content,
+    thaw: bool,
     limits: Vec<Limit>,
 ) -> Result<(), BackupError> {
     let ends = |alarm: &AlarmMember| thaw && alarm.member_id == TAKEOVER;

@@ -83,7 +83,8 @@ pub(super) fn open_machine(
 
 /// Applies `entries`, and advances `origin` to the last of them.
 pub(super) fn replay(
-    (machine, reader): (&mut Machine, &Reader),
+    machine: &mut Machine,
+    reader: &Reader,
     entries: &[Translated],
     origin: &mut RestorePoint,
 ) -> Result<(), BackupError> {
@@ -126,16 +127,19 @@ pub(super) fn may_fail(state: &StateMetadata, all: &[Translated], checked: &[Tra
 
 /// Replays `entries` on a state that is built in the new directory `scratch`, and removed again.
 pub(super) fn rehearse(
-    (contents, metadata): (&Contents, &StateMetadata),
-    (mut origin, entries): (RestorePoint, &[Translated]),
-    (scratch, cipher): (&Path, Option<Cipher>),
+    contents: &Contents,
+    metadata: &StateMetadata,
+    mut origin: RestorePoint,
+    entries: &[Translated],
+    scratch: &Path,
+    cipher: Option<&Cipher>,
     stop: &AtomicBool,
 ) -> Result<(), BackupError> {
     DirBuilder::new().mode(0o700).create(scratch).map_err(BackupError::io("create", scratch))?;
     let mut run = || {
-        fill(&open_at(scratch, cipher.clone())?, contents, metadata, stop)?;
-        let (mut machine, reader) = open_machine(open_at(scratch, cipher.clone())?, None)?;
-        replay((&mut machine, &reader), entries, &mut origin)
+        fill(&open_at(scratch, cipher.cloned())?, contents, metadata, stop)?;
+        let (mut machine, reader) = open_machine(open_at(scratch, cipher.cloned())?, None)?;
+        replay(&mut machine, &reader, entries, &mut origin)
     };
     let outcome = run();
     let removed = fs::remove_dir_all(scratch).map_err(BackupError::io("remove", scratch));

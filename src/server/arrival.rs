@@ -32,7 +32,8 @@ impl<'a> Arrival<'a> {
     /// Returns the settings with which the member is then bootstrapped.
     pub(super) async fn run(
         self,
-        (config, keys): (&Config, &MasterKeys),
+        config: &Config,
+        keys: &MasterKeys,
         bound: &Listeners,
         reporter: &StatusReporter,
     ) -> Result<Config, ServerError> {
@@ -43,7 +44,7 @@ impl<'a> Arrival<'a> {
         report(searching);
         match self {
             Self::Plain => {}
-            Self::Conversion(dir) => conversion::run((&config, keys), dir, bound, reporter).await?,
+            Self::Conversion(dir) => conversion::run(&config, keys, dir, bound, reporter).await?,
             Self::Rejoin => {
                 if rejoin_at_start(&config, credentials, report).await? {
                     config.cluster.initial_cluster_state = ClusterState::Existing;
@@ -51,7 +52,7 @@ impl<'a> Arrival<'a> {
             }
             Self::Pod(pod) => {
                 let listeners =
-                    bound.serve_for_a_while((interim::waiting(), interim::waiting()))?;
+                    bound.serve_for_a_while(&interim::waiting(), &interim::waiting())?;
                 config = pod.arrive(credentials).await?;
                 listeners.stop().await;
             }

@@ -51,22 +51,24 @@ pub(super) fn find(config: &Config) -> Result<Option<GoDataDir>, ServerError> {
 
 /// Builds our store, waits for a majority, and puts the store in the place of the Go etcd's.
 pub(super) async fn run(
-    (config, keys): (&Config, &MasterKeys),
+    config: &Config,
+    keys: &MasterKeys,
     dir: GoDataDir,
     bound: &Listeners,
     reporter: &StatusReporter,
 ) -> Result<(), ServerError> {
     let (prepared, own) = watch::channel(None);
     let (posted, mut callers) = mpsc::channel(MAX_CALLERS);
-    let routers = (interim::peer_router(own, posted), interim::converting());
-    let listeners = bound.serve_for_a_while(routers)?;
+    let listeners =
+        bound.serve_for_a_while(&interim::peer_router(own, posted), &interim::converting())?;
     let converted = build(config, keys, dir, reporter).await?;
     if !config.cluster.force_new {
         let own = Prepared::new(converted.identity, &converted.members, converted.committed);
         prepared.send_replace(Some(own.clone()));
-        let dialing = (config, bound.peer_credentials());
-        let cluster = (&own, &*converted.members);
-        let waited = wait_for_majority(dialing, cluster, &mut callers, report_missing(reporter));
+        let credentials = bound.peer_credentials();
+        let report = report_missing(reporter);
+        let waited =
+            wait_for_majority(config, credentials, &own, &converted.members, &mut callers, report);
         waited.await.map_err(|error| refusal(config, error))?;
     }
     reporter.set_phase(Phase::Working("setting the files of the Go etcd aside"));
@@ -102,7 +104,7 @@ async fn build(
     let stop = Arc::clone(&interrupt.0);
     let counter = Arc::clone(&progress);
     let converted = tokio::select! {
-        built = blocking(move || convert(dir, (&keys, is_alone), &counter, &stop)) => built,
+        built = blocking(move || convert(dir, &keys, is_alone, &counter, &stop)) => built,
         never = report_progress(&progress, reporter) => match never {},
     };
     let converted = converted.map_err(|error| refusal(config, error))?;
@@ -178,24 +180,28 @@ fn refusal(config: &Config, error: impl Display) -> ServerError {
 }
 
 /// Runs `start`, and while that lacks a leader, says which of the other members run the Go etcd.
-/// `cluster` has the peers that stand in for the member list until the log has one.
+/// `peers` stand in for the member list until the log has one.
 pub(super) async fn naming_go_peers<T>(
     start: impl Future<Output = T>,
-    dialing: (&Config, Option<&Credentials>),
-    cluster: (&Node, &[(MemberId, Vec<String>)]),
+    config: &Config,
+    credentials: Option<&Credentials>,
+    node: &Node,
+    peers: &[(MemberId, Vec<String>)],
     reporter: &StatusReporter,
 ) -> T {
     let result = tokio::select! {
         result = start => result,
-        never = report_go_peers(dialing, cluster, reporter) => match never {},
+        never = report_go_peers(config, credentials, node, peers, reporter) => match never {},
     };
-    cluster.0.set_among_go(false);
+    node.set_among_go(false);
     result
 }
 
 async fn report_go_peers(
-    (config, credentials): (&Config, Option<&Credentials>),
-    (node, peers): (&Node, &[(MemberId, Vec<String>)]),
+    config: &Config,
+    credentials: Option<&Credentials>,
+    node: &Node,
+    peers: &[(MemberId, Vec<String>)],
     reporter: &StatusReporter,
 ) -> Infallible {
     let joining = reporter.phase();

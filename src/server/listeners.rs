@@ -245,7 +245,8 @@ impl Listeners {
     /// Serves the peer and the metrics sockets until the result stops. They stay bound after that.
     pub(super) fn serve_for_a_while(
         &self,
-        (peer, metrics): (Router, Router),
+        peer: &Router,
+        metrics: &Router,
     ) -> Result<Interim, ServerError> {
         let interim = Interim(Supervisor::new());
         let credentials = self.peer_credentials.clone();

@@ -107,7 +107,7 @@ pub(super) async fn start(
     // changed while this member was down.
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     serve_before_quorum(&mut bound, config, served_before, &backend, supervisor).await?;
-    enter_cluster(config, &backend, (&entry, &bound), &reporter, supervisor).await?;
+    enter_cluster(config, &backend, &entry, &bound, &reporter, supervisor).await?;
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();
     confirm(&mut data_dir)?;
@@ -147,7 +147,8 @@ struct Entry {
 async fn enter_cluster(
     config: &Config,
     backend: &Backend,
-    (entry, bound): (&Entry, &Listeners),
+    entry: &Entry,
+    bound: &Listeners,
     reporter: &StatusReporter,
     supervisor: &Supervisor,
 ) -> Result<(), ServerError> {
@@ -161,8 +162,9 @@ async fn enter_cluster(
         node.campaign().await?;
     }
     let publishing = publish_self(config, node, &backend.reader, supervisor);
-    let dialing = (config, bound.peer_credentials());
-    conversion::naming_go_peers(publishing, dialing, (node, &entry.peers), reporter).await?;
+    let credentials = bound.peer_credentials();
+    conversion::naming_go_peers(publishing, config, credentials, node, &entry.peers, reporter)
+        .await?;
     match &entry.pod {
         Some(pod) => pod.check_history(node).await.map_err(ServerError::Failed),
         None => Ok(()),
@@ -220,7 +222,7 @@ async fn open(
     if let Some(log) = audit.clone() {
         bound.counters().events.observe(move |event| log.record_certificate_event(event));
     }
-    let adapted = arrival.run((config, &keys), &bound, reporter).await?;
+    let adapted = arrival.run(config, &keys, &bound, reporter).await?;
     let config = &adapted;
     let peer_credentials = bound.peer_credentials();
     let mut data_dir = data_dir.map_or_else(|| hardening::open_data_dir(config, &keys), Ok)?;

@@ -36,9 +36,9 @@ impl Pod {
             let volume = Volume::read(&self.config)?;
             let replicas = self.api.replicas(&self.config.statefulset.name);
             let arrival = match tokio::try_join!(replicas, Record::read(self)) {
-                Ok(read) => {
+                Ok((replicas, record)) => {
                     is_held = true;
-                    self.try_to_arrive(read, volume, credentials).await
+                    self.try_to_arrive(replicas, record, volume, credentials).await
                 }
                 // The API may depend on this cluster.
                 Err(error)
@@ -83,14 +83,15 @@ impl Pod {
     /// The error says what the pod waits for.
     async fn try_to_arrive(
         &self,
-        (replicas, record): (u32, Record),
+        replicas: u32,
+        record: Record,
         volume: Volume,
         credentials: Option<&Credentials>,
     ) -> Result<(Config, Origin), String> {
         let config = self.config_among(replicas);
         if let Some(request) = record.recovery() {
             self.hold();
-            let config = recovery::prepare(self, config, (&request, volume), credentials).await?;
+            let config = recovery::prepare(self, config, &request, volume, credentials).await?;
             return Ok((config, Origin::Recovered(request)));
         }
         let says_empty = |ordinal| record.says_empty(&config.statefulset.pod(ordinal));

@@ -15,7 +15,8 @@ use crate::transport::Credentials;
 pub(super) async fn prepare(
     pod: &Pod,
     mut config: Config,
-    (request, volume): (&Recovery, Volume),
+    request: &Recovery,
+    volume: Volume,
     credentials: Option<&Credentials>,
 ) -> Result<Config, String> {
     let withdraw = record::withdraw_command(pod);

@@ -95,7 +95,7 @@ impl Agent {
     }
 
     async fn prune_by(&self, retention: Retention) -> Result<(), ArchiveError> {
-        let pruned = prune(&self.store, (retention, None), Time::now(), false).await?;
+        let pruned = prune(&self.store, retention, None, Time::now(), false).await?;
         if pruned.snapshots + pruned.segments > 0 {
             self.monitor.info(&format!(
                 "removed {} snapshots and {} segments, {}",
@@ -140,20 +140,21 @@ impl<'a> Merges<'a> {
         self.waiting.retain(|folder, _| closed.binary_search(folder).is_ok());
         // One folder that cannot be merged does not hold up the others.
         let mut result = Ok(());
-        for folder in closed {
-            result = result.and(self.advance(folder).await);
+        for (id, folder) in closed {
+            result = result.and(self.advance(id, folder).await);
         }
         result
     }
 
-    async fn advance(&mut self, key: (TimelineId, Folder)) -> Result<(), ArchiveError> {
+    async fn advance(&mut self, id: TimelineId, folder: Folder) -> Result<(), ArchiveError> {
+        let key = (id, folder);
         let Agent { store, settings, .. } = self.timeline.agent;
         let delay = settings.takeover_timeout * DELETION_DELAY;
         let is_due = self.waiting.get(&key).map(|since| since.elapsed() >= delay);
         if self.done.contains(&key) || is_due == Some(false) {
             return Ok(());
         }
-        let duplicates = merge(store, key.0, key.1).await?;
+        let duplicates = merge(store, id, folder).await?;
         if is_due.is_none() && !duplicates.is_empty() {
             self.waiting.insert(key, Instant::now());
             return Ok(());

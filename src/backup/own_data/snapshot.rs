@@ -109,8 +109,10 @@ pub fn export(
 
 /// Saves a stopped member atomically as the snapshot file `target`. Returns its revision.
 pub fn save(
-    (member, keys): (&StoppedMember, &MasterKeys),
-    (target, recipients): (&Path, &Recipients),
+    member: &StoppedMember,
+    keys: &MasterKeys,
+    target: &Path,
+    recipients: &Recipients,
     skip_wal: bool,
     stop: &AtomicBool,
 ) -> Result<i64, BackupError> {

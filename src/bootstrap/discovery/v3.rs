@@ -81,7 +81,7 @@ impl Keys<'_> {
 }
 
 /// A transaction that runs `then` if a field of `key` equals a value.
-fn only_if(key: Bytes, (target, value): (CompareTarget, TargetUnion), then: Request) -> TxnRequest {
+fn only_if(key: Bytes, target: CompareTarget, value: TargetUnion, then: Request) -> TxnRequest {
     let result = CompareResult::Equal.into();
     let target = target.into();
     let compare = Compare { key, result, target, target_union: Some(value), ..Compare::default() };
@@ -131,8 +131,8 @@ impl RegistryBackend for Keys<'_> {
             ..PutRequest::default()
         };
         // Register only if absent: a timed-out put must not overwrite a later start's registration.
-        let absent = (CompareTarget::Create, TargetUnion::CreateRevision(0));
-        let request = only_if(key, absent, Request::RequestPut(put));
+        let absent = TargetUnion::CreateRevision(0);
+        let request = only_if(key, CompareTarget::Create, absent, Request::RequestPut(put));
         self.retry(async || self.client.kv().txn(request.clone()).await).await;
         tracing::info!("register member itself successfully");
         Ok(())
@@ -141,8 +141,9 @@ impl RegistryBackend for Keys<'_> {
     async fn withdraw(&self, own: &LocalMember) {
         let key = Bytes::from(self.key(&format!("members/{}", own.id)));
         let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
-        let is_own = (CompareTarget::Value, TargetUnion::Value(own.value.clone().into()));
-        let request = only_if(key, is_own, Request::RequestDeleteRange(delete));
+        let is_own = TargetUnion::Value(own.value.clone().into());
+        let request =
+            only_if(key, CompareTarget::Value, is_own, Request::RequestDeleteRange(delete));
         let mut kv = self.client.kv();
         let call = tokio::time::timeout(self.registry.request_timeout, kv.txn(request));
         if !call.await.is_ok_and(|response| response.is_ok()) {

@@ -46,8 +46,9 @@ impl Pki {
             self.check_current()?;
         }
         let what = "root certificate: what clients trust (etcdctl --cacert)";
-        let paths = (self.cas.root(), self.cas.root_key());
-        let root = self.ensure((&paths.0, &paths.1), what, force, &mut steps, |key| {
+        let certificate = self.cas.root();
+        let key = self.cas.root_key();
+        let root = self.ensure(&certificate, &key, what, force, &mut steps, |key| {
             Ca::root(&root_name(&key), validity, key)
         })?;
         for side in Side::ALL {
@@ -92,7 +93,7 @@ impl Pki {
             }
             Side::Peer => "signs members; what peer ports trust (--peer-trusted-ca-file)",
         };
-        let made = self.ensure((&certificate, &key), what, force, steps, |key| {
+        let made = self.ensure(&certificate, &key, what, force, steps, |key| {
             let root = root.ok_or_else(|| CertError::NoCa {
                 path: self.cas.root_key(),
                 detail: "bring the root's key back for the time it takes".to_owned(),
@@ -107,7 +108,8 @@ impl Pki {
     /// offline.
     fn ensure(
         &self,
-        (certificate, key): (&Path, &Path),
+        certificate: &Path,
+        key: &Path,
         what: &str,
         force: bool,
         steps: &mut Vec<Step>,

@@ -194,7 +194,7 @@ impl Machine {
         };
         let mut files = self.overriding_files(settings, &changed)?;
         let existing = read(&self.file)?.unwrap_or_default();
-        let merged = settings.merge(&existing, &changed, (&self.layout, tls), command);
+        let merged = settings.merge(&existing, &changed, &self.layout, tls, command);
         if let Err(error) = crate::config::yaml::parse(&merged) {
             return Err(CommandError::Failed(format!(
                 "{} cannot be edited (line {}); write it with one key at the start of each line",

@@ -186,7 +186,8 @@ impl Settings {
         &self,
         text: &str,
         changed: &[&str],
-        (layout, tls): (&Layout, impl Fn(Side, bool) -> bool),
+        layout: &Layout,
+        tls: impl Fn(Side, bool) -> bool,
         command: &str,
     ) -> String {
         let mut file = File::of(text);
@@ -333,15 +334,15 @@ mod tests {
     fn merging_changes_only_the_named_keys() {
         let layout = Layout::of(Path::new("/nowhere/pki"));
         let mut settings = Settings::of(&config("--name=a")).secured();
-        let first = settings.merge("", &[], (&layout, |_, _| true), "join");
+        let first = settings.merge("", &[], &layout, |_, _| true, "join");
         let own = "# mine\nlog-level: debug\n";
         let listed =
             "listen-peer-urls:\n- https://localhost:2380\n\n  # why\n- https://127.0.0.2:2380\n";
         let edited = first
             .replace("listen-peer-urls: 'https://localhost:2380'\n", &format!("{listed}{own}"));
-        assert_eq!(settings.merge(&edited, &[], (&layout, |_, _| true), "join"), edited);
+        assert_eq!(settings.merge(&edited, &[], &layout, |_, _| true, "join"), edited);
         settings.set("listen-peer-urls", "https://10.0.0.6:2380");
-        let merged = settings.merge(&edited, &["listen-peer-urls"], (&layout, |_, _| true), "join");
+        let merged = settings.merge(&edited, &["listen-peer-urls"], &layout, |_, _| true, "join");
         assert_eq!(merged, edited.replace(listed, "listen-peer-urls: 'https://10.0.0.6:2380'\n"));
     }
 

@@ -171,7 +171,9 @@ pub fn hashes(output: Output, all: &[(String, HashKvResponse)]) -> Result<String
         Format::Simple => Ok(rows.map(|row| row.join(", ") + "\n").collect()),
         Format::Json if output.level == V3_7 => Ok(list_or_null(json)),
         Format::Json => Ok(array(json) + "\n"),
-        Format::Fields => Ok(all.iter().map(|one| hash_fields(output, one)).collect()),
+        Format::Fields => {
+            Ok(all.iter().map(|(endpoint, hash)| hash_fields(output, endpoint, hash)).collect())
+        }
         Format::Table => {
             let headers =
                 ["endpoint", "hash"].into_iter().chain(has_revision.then_some("hash revision"));
@@ -181,7 +183,7 @@ pub fn hashes(output: Output, all: &[(String, HashKvResponse)]) -> Result<String
     }
 }
 
-fn hash_fields(output: Output, (endpoint, response): &(String, HashKvResponse)) -> String {
+fn hash_fields(output: Output, endpoint: &str, response: &HashKvResponse) -> String {
     let mut out = String::new();
     fields::header(&mut out, output, response.header.as_ref());
     field(&mut out, "Endpoint", quote(endpoint.as_bytes()));

@@ -9,10 +9,9 @@ use crate::args::{Flag, Parsed, Values};
 use crate::bootstrap;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::config::{self, Config};
-use crate::consensus::Member;
+use crate::consensus::{Founding, Member};
 use crate::storage::encryption::MasterKeys;
 use crate::storage::new_data_dir::NewDataDir;
-use crate::types::identity::Identity;
 use crate::types::url::Url;
 
 pub const ADVERTISE: Flag<String> =
@@ -65,7 +64,7 @@ pub fn begin_output_dir(
 }
 
 /// Computes the IDs of this member and its cluster, and the initial members, from the flags.
-pub async fn new_cluster(parsed: &Parsed) -> Result<(Identity, Vec<Member>), Failure> {
+pub async fn new_cluster(parsed: &Parsed) -> Result<Founding, Failure> {
     let failure = |text| Failure::new(Exit::Error, text);
     let founders = bootstrap::founders(&cluster_config(parsed).map_err(failure)?).await;
     founders.map_err(|error| failure(error.to_string()))

@@ -24,7 +24,7 @@ use crate::consensus::propose::proposer::Shared;
 use crate::consensus::raft::log_store::OnDisk;
 use crate::consensus::raft::types::{LogId, StoredMembership, TypeConfig, position};
 use crate::state::Received;
-use crate::types::ids::{ClusterId, MemberId};
+use crate::types::identity::Identity;
 
 type Meta = SnapshotMetaOf<TypeConfig>;
 
@@ -44,7 +44,7 @@ pub(crate) struct Applier {
     membership: StoredMembership,
     snapshot: Arc<Mutex<Option<Meta>>>,
     log: OnDisk,
-    owner: (ClusterId, MemberId),
+    owner: Identity,
 }
 
 impl Applier {
@@ -53,7 +53,7 @@ impl Applier {
         shared: Arc<Shared>,
         state: Durable,
         log: OnDisk,
-        owner: (ClusterId, MemberId),
+        owner: Identity,
     ) -> Self {
         let Durable { applied, membership } = state;
         // The durable state counts as the current snapshot. A member whose log was purged before a

@@ -1,12 +1,13 @@
 //! Logs membership changes with etcd's messages, which operators and scripts search for.
 
 use crate::consensus::raft::types::Membership;
-use crate::types::ids::{ClusterId, MemberId};
+use crate::types::identity::Identity;
+use crate::types::ids::MemberId;
 
 /// Logs each member that was added, promoted, updated or removed between `before` and `after`.
 /// Every member logs the changes it applies, so a new member logs all members.
 pub(crate) fn log_changes(
-    (cluster, local): (ClusterId, MemberId),
+    Identity { cluster, member: local }: Identity,
     before: &Membership,
     after: &Membership,
 ) {

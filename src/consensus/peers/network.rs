@@ -201,7 +201,8 @@ impl PeerClient {
     fn check_appended(
         &self,
         response: AppendResult<TypeConfig>,
-        (term, acknowledged): (u64, u64),
+        term: u64,
+        acknowledged: u64,
     ) -> Appended {
         if let Some(history) = self.network.links.history() {
             history.check_intact().map_err(|status| self.unreachable(status.message()))?;
@@ -264,7 +265,8 @@ impl PeerClient {
         let replies = until_error(replies).map(move |reply| {
             let reply = reply.map_err(|status| self.failed(&status))?;
             let response = wire::to_appended(reply).map_err(|error| self.malformed(&error))?;
-            self.check_appended(response, began.get().copied().unwrap_or_default())
+            let (term, acknowledged) = began.get().copied().unwrap_or_default();
+            self.check_appended(response, term, acknowledged)
         });
         Ok(replies.boxed())
     }

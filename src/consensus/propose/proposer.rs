@@ -217,7 +217,7 @@ impl Proposer {
     ) -> Result<Outcome, ProposeError> {
         let shared = &*self.shared;
         let privileged = shared.limits.has_priority(caller, &op);
-        let kind = kind(&op);
+        let (kind, name) = kind(&op);
         let mut request = Request { op: Some(op), ..Request::default() };
         caller.sign(&mut request);
         let size = request.encoded_len() + ETCD_ENVELOPE_BYTES;
@@ -232,7 +232,7 @@ impl Proposer {
         shared.queue.push(Queued { request, size, waiter }, FairShare::current());
         // The proposal's response channel closes without an outcome only if openraft fails.
         let outcome = response.await.unwrap_or(Err(ProposeError::Stopped));
-        shared.metrics.requested(kind, outcome.is_ok(), Instant::now() - begun);
+        shared.metrics.requested(kind, name, outcome.is_ok(), Instant::now() - begun);
         outcome
     }
 

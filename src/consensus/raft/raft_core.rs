@@ -31,6 +31,7 @@ use crate::consensus::settings::{Bootstrap, Settings};
 use crate::state::Reader;
 use crate::tasks::joined::FutureSet;
 use crate::tasks::{Stage, Stop, Supervisor};
+use crate::types::identity::Identity;
 use crate::types::ids::MemberId;
 
 pub(crate) struct RaftCoreParts {
@@ -60,7 +61,7 @@ impl RaftCoreParts {
             bootstrap_single_member(&mut log, only).await.map_err(ConsensusError::Log)?;
         }
         let identity = self.network.links.identity();
-        let owner = (identity.cluster, identity.member);
+        let owner = Identity { member: identity.member, cluster: identity.cluster };
         let applier =
             Applier::new(apply_queue, Arc::clone(&self.shared), state, log.on_disk(), owner);
         let config = Arc::clone(&self.config);

@@ -51,11 +51,18 @@ pub(super) struct Network {
     changed: Notify,
 }
 
+/// The direction in which a connection is made. Its data flows both ways.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Dial {
+    from: usize,
+    to: usize,
+}
+
 struct State {
     hosts: BTreeMap<usize, Host>,
     cut: BTreeSet<(usize, usize)>,
     /// Pairs of members of which the first cannot dial the second.
-    dial_blocks: BTreeSet<(usize, usize)>,
+    dial_blocks: BTreeSet<Dial>,
     conditions: Conditions,
     pipes: Vec<Weak<Mutex<Pipe>>>,
 }
@@ -65,7 +72,7 @@ struct Pipe {
     from: usize,
     to: usize,
     /// The member that dialled this connection, and the one that accepted it.
-    made: (usize, usize),
+    made: Dial,
     /// Data with its arrival time; an empty packet is the end of the stream.
     packets: VecDeque<(Instant, Bytes)>,
     waiting: usize,
@@ -111,8 +118,8 @@ impl SimulatedDialer {
         loop {
             let changed = network.changed.notified();
             let delay = network.delay() + network.delay();
-            let made = (self.from, to);
-            let open = network.is_open(made, made) && network.is_open((to, self.from), made);
+            let made = Dial { from: self.from, to };
+            let open = network.is_open(self.from, to, made) && network.is_open(to, self.from, made);
             if open {
                 tokio::time::sleep(delay).await;
                 if !network.lives(self.from, self.life) {
@@ -188,7 +195,7 @@ impl Network {
 
     /// Stops traffic on connections that `from` dials to `to`; those that `to` dials still work.
     pub(super) fn block_dialing(&self, from: usize, to: usize) {
-        self.state.lock().dial_blocks.insert((from, to));
+        self.state.lock().dial_blocks.insert(Dial { from, to });
     }
 
     /// Restores all links, and delivers the data that was held back.
@@ -227,10 +234,10 @@ impl Network {
         matches!(self.state.lock().hosts.get(&member), Some(Host::Up(now, _)) if *now == life)
     }
 
-    /// Whether neither the direction `pipe` is cut nor the dial direction `made` is blocked.
-    fn is_open(&self, pipe: (usize, usize), made: (usize, usize)) -> bool {
+    /// Whether neither the way from `from` to `to` is cut nor the dial direction `made` is blocked.
+    fn is_open(&self, from: usize, to: usize, made: Dial) -> bool {
         let state = self.state.lock();
-        !state.cut.contains(&pipe) && !state.dial_blocks.contains(&made)
+        !state.cut.contains(&(from, to)) && !state.dial_blocks.contains(&made)
     }
 
     fn delay(&self) -> Duration {
@@ -240,7 +247,7 @@ impl Network {
     }
 
     fn pair(self: &Arc<Self>, from: usize, to: usize) -> (Connection, Connection) {
-        let made = (from, to);
+        let made = Dial { from, to };
         let pipe = |from, to| {
             let pipe = Pipe {
                 from,
@@ -304,7 +311,7 @@ impl AsyncRead for End {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         pipe.reader = Some(context.waker().clone());
-        if pipe.silent || !this.network.is_open((pipe.from, pipe.to), pipe.made) {
+        if pipe.silent || !this.network.is_open(pipe.from, pipe.to, pipe.made) {
             return Poll::Pending;
         }
         let Some((arrives, _)) = pipe.packets.front() else { return Poll::Pending };

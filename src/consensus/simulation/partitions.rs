@@ -33,7 +33,8 @@ pub(super) async fn play(
     seed: u64,
     dir: &Path,
     count: usize,
-    (lane, lanes): (usize, usize),
+    lane: usize,
+    lanes: usize,
 ) -> Result<String, String> {
     let world = Arc::new(World::new(seed));
     let played = async {

@@ -237,7 +237,7 @@ fn cuts_in_this_process() {
         let count = usize::try_from(seed).unwrap() / 100;
         let lane = usize::try_from(seed).unwrap() % 100;
         let lanes = CUT.iter().find(|(members, _)| *members == count).unwrap().1;
-        partitions::play(seed, dir, count, (lane, lanes)).await
+        partitions::play(seed, dir, count, lane, lanes).await
     });
 }
 

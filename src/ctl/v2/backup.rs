@@ -3,6 +3,7 @@
 use super::command;
 use crate::args::{Flag, Parsed};
 use crate::backup::live_copy;
+use crate::backup::own_data::MemberDirs;
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, path};
@@ -42,7 +43,7 @@ fn backup(parsed: &Parsed) -> Result<(), Failure> {
     let target = path(parsed, &BACKUP_DIR).unwrap_or_default();
     let target_wal = path(parsed, &BACKUP_WAL_DIR);
     let keys = master_keys(&parsed.values)?;
-    let copied =
-        live_copy::copy((&data_dir, wal_dir.as_deref()), (&target, target_wal.as_deref()), &keys);
-    copied.map_err(|error| Failure::new(Exit::Error, error.to_string()))
+    let from = MemberDirs { root: &data_dir, wal: wal_dir.as_deref() };
+    let to = MemberDirs { root: &target, wal: target_wal.as_deref() };
+    live_copy::copy(from, to, &keys).map_err(|error| Failure::new(Exit::Error, error.to_string()))
 }

@@ -26,14 +26,14 @@ use crate::backup::fill::{fill, open};
 use crate::backup::known_schema;
 use crate::backup::spool::Spool;
 use crate::client::Client;
-use crate::consensus::{Member, RestorePoint};
+use crate::consensus::{Founding, RestorePoint};
 use crate::proto::authpb::{Role, User};
 use crate::proto::load::Limit;
 use crate::state::StateMetadata;
 use crate::state::lease::Lease;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
-use crate::types::ids::{ClusterId, MemberId};
+use crate::types::ids::ClusterId;
 use comparison::Comparison;
 use replay::Replay;
 use retry::Retry;
@@ -131,16 +131,18 @@ struct Follower<'a, T> {
 pub async fn follow(
     client: Client,
     new: NewDataDir,
-    (identity, members): (Identity, Vec<Member>),
+    founding: Founding,
     v2: &V2Options,
     stop: &Arc<AtomicBool>,
-    (progress, warn): (impl FnMut(Step), &dyn Fn(&str)),
+    progress: impl FnMut(Step),
+    warn: &dyn Fn(&str),
 ) -> Result<Followed, BackupError> {
+    let identity = founding.identity;
     let old = Cluster { client };
     let retry = &Retry::new(&old, stop, warn);
     let begun = retry.run(async || old.status().await).await?.revision;
     let may_serve_v2 = retry.run(async || old.may_serve_v2().await).await?;
-    let announcement = &Announcement::new(identity, &members);
+    let announcement = &Announcement::new(identity, &founding.members);
     let without_v2 = V2Options::default();
     let v2 = V2Reader::new(if may_serve_v2 { v2 } else { &without_v2 });
     let spool = Spool::new(new.scratch()?);
@@ -167,7 +169,7 @@ pub async fn follow(
     let following = async {
         announcement.publish(retry).await?;
         let (replay, users, remainder) = follower.follow_until_frozen().await?;
-        follower.complete(replay, users, remainder, (identity.member, members)).await
+        follower.complete(replay, users, remainder, founding).await
     };
     let followed = tokio::select! {
         followed = following => followed?,
@@ -317,7 +319,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         mut replay: Replay,
         users: Users,
         Remainder { v2, compacted, leases, term, index }: Remainder,
-        (member, members): (MemberId, Vec<Member>),
+        Founding { identity, members }: Founding,
     ) -> Result<Followed, BackupError> {
         let Users { users, roles, enabled, revision: auth_revision, limits, .. } = users;
         let revision = replay.revision();
@@ -344,7 +346,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             replay.compact(compacted)?;
             metadata.leases.extend(replay.write_v2(&v2)?);
             replay.finalize(&metadata)?;
-            origin.begin_log(&new, term, member)?;
+            origin.begin_log(&new, term, identity.member)?;
             Ok(followed)
         })
         .await

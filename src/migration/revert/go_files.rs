@@ -11,12 +11,11 @@ use serde_json::{Map, Value, json};
 
 use super::{RevertError, entries};
 use crate::backup::BackupError;
-use crate::consensus::{Configuration, Member};
+use crate::consensus::{CastVote, Configuration, Member};
 use crate::migration::go::log::{CRC, ENTRY, Entry, HardState, METADATA, Metadata, Record};
 use crate::migration::go::snapshot::Checked;
 use crate::state::membership::Members;
 use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
 
 /// The types of the WAL records that hold a [`HardState`] and a [`Mark`].
 const STATE: i64 = 3;
@@ -121,8 +120,12 @@ impl GoWal {
     }
 
     /// Ends the log with the member's vote, which keeps a term from getting a second leader.
-    pub(super) fn finish(mut self, (term, vote): (u64, MemberId)) -> Result<(), RevertError> {
-        let (term, vote) = if term < self.last.term { (self.last.term, 0) } else { (term, vote.0) };
+    pub(super) fn finish(
+        mut self,
+        CastVote { term, candidate }: CastVote,
+    ) -> Result<(), RevertError> {
+        let (term, vote) =
+            if term < self.last.term { (self.last.term, 0) } else { (term, candidate.0) };
         self.write(STATE, &HardState { term, vote, commit: self.committed })?;
         Ok(self.file.flush().map_err(BackupError::io("write", &self.path))?)
     }

@@ -9,7 +9,7 @@ use super::go_files::Position;
 use super::{RevertError, check_stop, entries};
 use crate::backup::BackupError;
 use crate::backup::own_data::{copy_folder, copy_log};
-use crate::consensus::{Configuration, ConsensusError, Unapplied, term_of};
+use crate::consensus::{CastVote, Configuration, ConsensusError, Unapplied, term_of};
 use crate::files;
 use crate::state::{self, Entry, Machine, Maintenance, Payload, Reader};
 use crate::storage::datadir::{StoreFiles, list, segments};
@@ -27,7 +27,7 @@ pub(super) struct StoreCopy {
     pub(super) reader: Reader,
     pub(super) machine: Machine,
     /// The newest term that the member has voted in, and for whom.
-    pub(super) vote: (u64, MemberId),
+    pub(super) vote: CastVote,
     log: Unapplied,
     /// Entries that are read from the log and not applied yet, newest first.
     read: Vec<Entry>,

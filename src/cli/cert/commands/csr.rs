@@ -185,7 +185,7 @@ pub(in crate::cli::cert) fn sign(args: &Args, context: &Context) -> Result<Repor
         validity: pki.validity(context::leaf_ttl(args, &TTL)?),
     };
     check_name(&leaf.common_name)?;
-    let action = sign_request(&pki, &request, &leaf, &out, (args.on(&FORCE), context))?;
+    let action = sign_request(&pki, &request, &leaf, &out, args.on(&FORCE), context)?;
     let mut report = Report::default();
     let what = format!("{} {:?}", purpose.describe(), leaf.common_name);
     report.steps(&[Step { path: out.clone(), action, what }]);
@@ -214,7 +214,8 @@ fn sign_request(
     request: &Request,
     leaf: &Leaf,
     out: &Path,
-    (force, context): (bool, &Context),
+    force: bool,
+    context: &Context,
 ) -> Result<Action, CommandError> {
     let action = match read(out)? {
         None => Action::Made,

@@ -60,9 +60,10 @@ impl Row {
     }
 
     /// Adds a certificate's problem to its row of the status table, and raises the exit code.
-    fn add(&mut self, (state, code): (String, i32)) {
-        self.code = self.code.max(code);
-        self.state = if self.state == "ok" { state } else { format!("{}; {state}", self.state) };
+    fn add(&mut self, problem: String) {
+        self.code = self.code.max(WARN);
+        self.state =
+            if self.state == "ok" { problem } else { format!("{}; {problem}", self.state) };
     }
 }
 
@@ -317,7 +318,7 @@ fn of_list(file: String, list: &RevocationList, context: &Context) -> Row {
 
 /// Reports a certificate chain that leads to no CA in `ca_files`; missing files are skipped.
 /// Clients that trust only these CAs would refuse the chain.
-fn foreign(chain: &[CertificateInfo], ca_files: &[&Path]) -> Option<(String, i32)> {
+fn foreign(chain: &[CertificateInfo], ca_files: &[&Path]) -> Option<String> {
     let leaf = chain.first()?;
     let ders: Vec<Vec<u8>> = chain.iter().map(|info| info.der.clone()).collect();
     // Verify at a time when the whole chain is valid: expiry is reported separately.
@@ -329,33 +330,33 @@ fn foreign(chain: &[CertificateInfo], ca_files: &[&Path]) -> Option<(String, i32
     (!found.is_empty() && found.iter().all(unknown)).then(|| {
         let dir = ca_files.first().and_then(|path| path.parent()).unwrap_or(Path::new("."));
         let issuer = &leaf.issuer_name;
-        (format!("of {issuer:?}, which is no CA in {}", dir.display()), WARN)
+        format!("of {issuer:?}, which is no CA in {}", dir.display())
     })
 }
 
 /// A problem of a leaf certificate other than its dates: revocation, or its key file.
-fn problem(row: &Row, files: &Files, lists: &[RevocationList]) -> Option<(String, i32)> {
+fn problem(row: &Row, files: &Files, lists: &[RevocationList]) -> Option<String> {
     let info = row.info.as_ref()?;
     let Files { certificate, key } = files;
     if lists.iter().any(|list| list.names(&info.serial)) {
-        return Some(("revoked".to_owned(), WARN));
+        return Some("revoked".to_owned());
     }
     let mode = match std::fs::metadata(key) {
         Ok(found) => found.permissions().mode() & 0o077,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            return Some(("its key is missing".to_owned(), WARN));
+            return Some("its key is missing".to_owned());
         }
-        Err(error) => return Some((format!("its key: {error}"), WARN)),
+        Err(error) => return Some(format!("its key: {error}")),
     };
     if mode != 0 {
-        return Some(("others can read its key: chmod 600".to_owned(), WARN));
+        return Some("others can read its key: chmod 600".to_owned());
     }
     match load_pair(certificate, key) {
         Err(TlsError::KeyMismatch { .. }) => {
-            Some(("its key belongs to another certificate: renew".to_owned(), WARN))
+            Some("its key belongs to another certificate: renew".to_owned())
         }
         // A key that this user may not read is not a problem of the certificate.
         Err(TlsError::Read { .. }) | Ok(_) => None,
-        Err(why) => Some((why.to_string(), WARN)),
+        Err(why) => Some(why.to_string()),
     }
 }

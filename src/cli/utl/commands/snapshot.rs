@@ -66,13 +66,9 @@ fn save(parsed: &Parsed) -> Result<(), Failure> {
     let member = StoppedMember::open(&data_dir, path(parsed, &WAL_DIR).as_deref());
     let member = member.map_err(|error| failed(&error))?;
     let stop = interrupt_flag()?;
-    let revision = snapshot::save(
-        (&member, &keys),
-        (&target, &recipients),
-        parsed.values.get(&SKIP_WAL),
-        &stop,
-    )
-    .map_err(backup_failure)?;
+    let revision =
+        snapshot::save(&member, &keys, &target, &recipients, parsed.values.get(&SKIP_WAL), &stop)
+            .map_err(backup_failure)?;
     eprintln!("saved revision {revision} of {}", data_dir.display());
     if keys.all().next().is_some() && recipients.is_empty() {
         eprintln!("the snapshot is in plaintext: --encrypt-to encrypts it");
@@ -126,7 +122,8 @@ pub fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let failure = |text: String| Failure::new(Exit::Error, text);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| failure(format!("cannot start the runtime: {error}")))?;
-    let (identity, members) = runtime.block_on(new_cluster(parsed))?;
+    let founding = runtime.block_on(new_cluster(parsed))?;
+    let identity = founding.identity;
     let stop = interrupt_flag()?;
     let keys = &master_keys(values)?;
     let identities = &identities(values)?;
@@ -134,8 +131,8 @@ pub fn restore(parsed: &Parsed) -> Result<(), Failure> {
     eprintln!("restoring snapshot {} into {}", file.display(), data_dir.display());
     let snapshot =
         Snapshot { path: &file, check_hash: !values.get(&SKIP_HASH_CHECK), bump, identities, keys };
-    let added = added(&members);
-    let restored = restore::restore(&snapshot, new, (identity, members), &stop);
+    let added = added(&founding.members);
+    let restored = restore::restore(&snapshot, new, founding, &stop);
     let built = restored.map_err(backup_failure)?;
     eprintln!(
         "{added}restored snapshot: revision {}, {} records; the directory is of member {} of cluster {}",

@@ -7,6 +7,7 @@ use std::{env, process};
 use super::command;
 use crate::args::{Parsed, flags};
 use crate::backup::contents::database;
+use crate::backup::own_data::MemberDirs;
 use crate::backup::own_data::snapshot::MemberCopy;
 use crate::backup::{BackupError, own_data};
 use crate::cli::command::Command;
@@ -48,9 +49,9 @@ fn backup(parsed: &Parsed) -> Result<(), Failure> {
     let target = path(parsed, &BACKUP_DIR).unwrap_or_default();
     let target_wal = path(parsed, &BACKUP_WAL_DIR);
     let keys = master_keys(&parsed.values)?;
-    let copied =
-        own_data::copy((&data_dir, wal_dir.as_deref()), (&target, target_wal.as_deref()), &keys);
-    copied.map_err(|error| failed(&error))?;
+    let from = MemberDirs { root: &data_dir, wal: wal_dir.as_deref() };
+    let to = MemberDirs { root: &target, wal: target_wal.as_deref() };
+    own_data::copy(from, to, &keys).map_err(|error| failed(&error))?;
     eprintln!("copied {} to {}: it is the same member", data_dir.display(), target.display());
     Ok(())
 }

@@ -38,7 +38,7 @@ async fn run(parsed: &Parsed) -> Result<(), Failure> {
     let target = target(&parsed.values)?;
     let source = source(&parsed.values)?;
     let path = PathBuf::from(path);
-    let exported = export::export(&source, (target, path.clone()), interrupt_flag()?, reporter());
+    let exported = export::export(&source, target, path.clone(), interrupt_flag()?, reporter());
     let point = exported.await.map_err(failed)?;
     let revision = point.revision;
     let time = display(point.time);

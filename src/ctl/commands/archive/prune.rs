@@ -41,8 +41,8 @@ async fn prune(parsed: &Parsed) -> Result<(), Failure> {
         Some(prefix) => Some(retention::discardable(&store, prefix).await.map_err(failed)?),
         None => None,
     };
-    let rule = (settings.retention(), discarded);
-    let pruned = retention::prune(&store, rule, Time::now(), is_dry).await;
+    let pruned =
+        retention::prune(&store, settings.retention(), discarded, Time::now(), is_dry).await;
     let Pruned { snapshots, segments, bytes } = pruned.map_err(failed)?;
     let verb = if is_dry { "Would delete" } else { "Deleted" };
     show(

@@ -43,13 +43,13 @@ async fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let target = target(values)?;
     let bump = bump(values)?;
     let source = source(values)?;
-    let (identity, members) = new_cluster(parsed).await?;
-    let added = added(&members);
-    let has_others = members.len() > 1;
+    let founding = new_cluster(parsed).await?;
+    let added = added(&founding.members);
+    let has_others = founding.members.len() > 1;
     let stop = interrupt_flag()?;
     let (data_dir, dir) = begin_output_dir(parsed, &master_keys(values)?, &stop)?;
     let uses_scratch_dir = values.non_empty(&SCRATCH_DIR).is_some();
-    let member = NewMember { dir, identity, members, bump, uses_scratch_dir };
+    let member = NewMember { dir, founding, bump, uses_scratch_dir };
     let restored = restore::restore(&source, target, member, stop, reporter()).await;
     let Restored { point, revision, base, changes, identity, exact } = restored.map_err(failed)?;
     eprintln!(

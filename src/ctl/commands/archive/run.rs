@@ -75,7 +75,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let supervisor = Supervisor::new();
     let max_lag = settings.flush_interval + MAX_LAG;
     if let Some(address) = parsed.values.non_empty(&LISTEN_METRICS) {
-        let served = serve_metrics(address, (&monitor, max_lag), &supervisor).await;
+        let served = serve_metrics(address, &monitor, max_lag, &supervisor).await;
         served.map_err(|why| Failure::bad_args(format!("--listen-metrics={address}: {why}")))?;
     }
     let agent = Agent::new(settings, store, monitor);
@@ -134,7 +134,8 @@ fn report(progress: &mut Progress, event: Event<'_>) {
 
 async fn serve_metrics(
     address: &str,
-    (monitor, max_lag): (&Arc<Monitor>, Duration),
+    monitor: &Arc<Monitor>,
+    max_lag: Duration,
     supervisor: &Supervisor,
 ) -> Result<(), String> {
     let authority = address.strip_prefix("http://").unwrap_or(address);

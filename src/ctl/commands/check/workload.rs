@@ -106,12 +106,20 @@ impl Workload {
 }
 
 impl Outcome {
-    fn take(&mut self, (latencies, errors): (Latencies, BTreeMap<String, u64>)) {
+    fn take(&mut self, Tally { latencies, errors }: Tally) {
         self.latencies.merge(latencies);
         for (error, count) in errors {
             *self.errors.entry(error).or_default() += count;
         }
     }
+}
+
+/// What one [`Writer`] has measured.
+struct Tally {
+    /// Of the puts that succeeded.
+    latencies: Latencies,
+    /// The number of failed puts for each error message.
+    errors: BTreeMap<String, u64>,
 }
 
 /// One client of the load generator. All take the number of their next put from a shared counter.
@@ -131,14 +139,14 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run(self) -> (Latencies, BTreeMap<String, u64>) {
+    async fn run(self) -> Tally {
         let mut latencies = Latencies::default();
         let mut errors = BTreeMap::new();
         let mut kv = self.client.kv();
         loop {
             let number = self.next.fetch_add(1, Ordering::Relaxed);
             if number >= self.pairs {
-                return (latencies, errors);
+                return Tally { latencies, errors };
             }
             if let Some(pause) = self.pause {
                 let due = self.begun + pause.mul_f64(number as f64);

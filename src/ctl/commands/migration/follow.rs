@@ -62,8 +62,8 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     let unusable = |error: StorageError| Failure::new(Exit::Error, error.to_string());
     NewDataDir::mark(&data_dir, wal.as_deref()).map_err(unusable)?;
     let session = Session::open(&mut parsed.values, environment).await?;
-    let founders = new_cluster(parsed).await?;
-    let added = added(&founders.1);
+    let founding = new_cluster(parsed).await?;
+    let added = added(&founding.members);
     let v2 = v2_options(&parsed.values, &session)?;
     let stop = interrupt_flag()?;
     // The new data directory holds all keys, so only its owner may read it, as with a server's.
@@ -75,7 +75,7 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     let client = session.client.clone().requiring_leader();
     let progress = |step| report.update(step);
     let warn = |text: &str| eprintln!("{text}");
-    let followed = live::follow(client, new, founders, &v2, &stop, (progress, &warn)).await;
+    let followed = live::follow(client, new, founding, &v2, &stop, progress, &warn).await;
     drop(report);
     let followed = followed.map_err(failed)?;
     eprint!("{added}");

@@ -188,7 +188,7 @@ impl Screen<'_> {
         for (tables, height) in bands.iter().zip(heights).filter(|(_, height)| *height > 0) {
             y += space;
             for (x, width, table) in tables {
-                self.table(table, (*x, y), *width, height);
+                self.table(table, *x, y, *width, height);
             }
             y += height;
         }
@@ -204,7 +204,7 @@ impl Screen<'_> {
         [(0, left), (left + GAP, self.width.saturating_sub(left + GAP))]
     }
 
-    fn table(&mut self, table: &Table, (left, top): (usize, usize), width: usize, height: usize) {
+    fn table(&mut self, table: &Table, left: usize, top: usize, width: usize, height: usize) {
         let titles = self.accent(Modifier::REVERSED);
         self.put(left, top, &" ".repeat(width), titles);
         let lines = table.lines(height - 1, width.min(MAX_STRETCH), width);
