@@ -1,12 +1,13 @@
 //! Certificates and keys as OpenSSL and Java write them, in the daemon and in `etcd cert`.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
 
 use crate::support::allowed::skip;
+use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
 /// Runs a script of `openssl` commands in a temporary directory; `None` if openssl is not
@@ -38,8 +39,7 @@ fn put(home: &Path) -> Result<(), String> {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
     let mut clients = vec![Kind::Ours];
-    let reference = std::env::var_os("ETCD_REFERENCE_DIR").map(PathBuf::from);
-    clients.extend(reference.map(Kind::Reference));
+    clients.extend(reference::optional().map(Kind::Reference));
     for kind in clients {
         let put = Command::new(kind.program("etcdctl"))
             .env_clear()

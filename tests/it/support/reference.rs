@@ -1,13 +1,18 @@
 //! Locates external programs: real etcd, third-party clients and tools.
 //!
 //! A test that needs one of them is marked `#[ignore]` and fails without it; `.ci/run` installs
-//! them and runs those tests. A test that only compares where it can uses [`optional`].
+//! them and runs those tests. A test that only compares where it can uses [`optional`],
+//! which reports a skip where it cannot.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
 use etcd::types::version::Level;
+
+use super::allowed::skip;
 
 /// The directory in the environment variable, if it is set. Panics if the directory has no file
 /// `name`.
@@ -15,6 +20,25 @@ fn named_by(variable: &str, name: &str) -> Option<PathBuf> {
     let folder = PathBuf::from(std::env::var_os(variable)?);
     assert!(folder.join(name).is_file(), "{variable}={} holds no {name}", folder.display());
     Some(folder)
+}
+
+/// Reports that a test makes no comparison with `what`, once for each test and variable.
+fn skip_comparison(what: &str, variable: &'static str) {
+    thread_local! {
+        static REPORTED: RefCell<BTreeSet<&'static str>> = const { RefCell::new(BTreeSet::new()) };
+    }
+    if REPORTED.with_borrow_mut(|reported| reported.insert(variable)) {
+        skip(&format!("the comparison with {what}: {variable} is not set"));
+    }
+}
+
+/// The directory of a real etcd; without it, the comparison with `what` is reported as skipped.
+fn compared(what: &str, variable: &'static str) -> Option<PathBuf> {
+    let folder = named_by(variable, "etcd");
+    if folder.is_none() {
+        skip_comparison(what, variable);
+    }
+    folder
 }
 
 fn required(variable: &str, name: &str) -> PathBuf {
@@ -31,7 +55,7 @@ pub(crate) fn folder() -> PathBuf {
 /// real etcd it is the server's default.
 pub(crate) fn level() -> Level {
     static LEVEL: OnceLock<Level> = OnceLock::new();
-    *LEVEL.get_or_init(|| optional().map_or_else(Level::default, |dir| level_of(&dir)))
+    *LEVEL.get_or_init(|| configured().map_or_else(Level::default, |dir| level_of(&dir)))
 }
 
 /// The level of the real etcd in `dir`.
@@ -48,8 +72,13 @@ pub(crate) fn newest() -> PathBuf {
     required("ETCD_NEWEST_REFERENCE_DIR", "etcd")
 }
 
-/// [`folder`], if there is one.
+/// [`folder`], if there is one. Otherwise the comparison is reported as skipped.
 pub(crate) fn optional() -> Option<PathBuf> {
+    compared("real etcd", "ETCD_REFERENCE_DIR")
+}
+
+/// Like [`optional`], for callers that skip nothing without it.
+pub(super) fn configured() -> Option<PathBuf> {
     named_by("ETCD_REFERENCE_DIR", "etcd")
 }
 
@@ -58,14 +87,22 @@ pub(crate) fn patched() -> PathBuf {
     required("ETCD_PATCHED_REFERENCE_DIR", "etcd")
 }
 
-/// Those of [`folder`] and [`patched`] that are there.
+/// Those of [`folder`] and [`patched`] that are there. The others are reported as skipped.
 pub(crate) fn available() -> Vec<PathBuf> {
-    optional().into_iter().chain(named_by("ETCD_PATCHED_REFERENCE_DIR", "etcd")).collect()
+    optional()
+        .into_iter()
+        .chain(compared("the newest etcd 3.5", "ETCD_PATCHED_REFERENCE_DIR"))
+        .collect()
 }
 
-/// The directories of further etcd releases, for tests that must work with each.
+/// The directories of further etcd releases, for tests that must work with each. Without any,
+/// they are reported as skipped.
 pub(crate) fn others() -> Vec<PathBuf> {
-    let folders = std::env::var_os("ETCD_OTHER_REFERENCE_DIRS");
+    const VARIABLE: &str = "ETCD_OTHER_REFERENCE_DIRS";
+    let folders = std::env::var_os(VARIABLE);
+    if folders.is_none() {
+        skip_comparison("further releases of etcd", VARIABLE);
+    }
     folders.iter().flat_map(std::env::split_paths).collect()
 }
 

@@ -47,7 +47,7 @@ impl Kind {
         ]);
         // Ours runs at the level of the real etcd that it may be compared with. A later flag overrides this.
         let is_real =
-            reference::optional().is_some_and(|dir| self.program("etcd").starts_with(dir));
+            reference::configured().is_some_and(|dir| self.program("etcd").starts_with(dir));
         if *self == Self::Ours && !is_real && reference::level() != Level::default() {
             command.arg(format!("--emulated-version={}", reference::level()));
         }
