@@ -2,6 +2,7 @@
 //! table in `src/lib.rs`. Also confines some crates, and etcd's error texts, to the modules that
 //! own them.
 
+mod bindings;
 mod vocabulary;
 
 use std::collections::BTreeMap;
@@ -89,6 +90,15 @@ fn layers(lib: &str) -> Layers {
         }
     }
     layers
+}
+
+/// The files of the programs, tests, benchmarks and examples.
+fn all_rust_files(root: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for dir in ["src", "tests", "benches", "examples"] {
+        rust_files(&root.join(dir), &mut files)?;
+    }
+    Ok(files)
 }
 
 fn rust_files(dir: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use super::{rust_files, split};
+use super::{all_rust_files, split};
 
 /// Words that may not be part of an identifier, and what to write instead.
 const RETIRED: [(&str, &str); 11] = [
@@ -47,12 +47,8 @@ fn no_identifier_has_a_retired_word() {
         let (code, _) = split(&fs::read_to_string(entry.unwrap().path()).unwrap());
         protobuf.extend(identifiers(&code).map(snake_case).filter(|name| name.contains('_')));
     }
-    let mut files = Vec::new();
-    for dir in ["src", "tests", "benches", "examples"] {
-        rust_files(&root.join(dir), &mut files).unwrap();
-    }
     let mut violations = BTreeSet::new();
-    for path in files {
+    for path in all_rust_files(root).unwrap() {
         let file = path.strip_prefix(root).unwrap().to_str().unwrap();
         let (code, _) = split(&fs::read_to_string(&path).unwrap());
         let names: BTreeSet<&str> = identifiers(&code).chain(identifiers(file)).collect();
