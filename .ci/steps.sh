@@ -3,8 +3,9 @@
 
 # The caller's folder for the logs of one run.
 declare run
-failed_steps=()
 current=""
+# The process group of the steps in the background.
+background=""
 
 # For a command whose failure does not keep the rest of its step from running. The step fails at its end.
 check() { # COMMAND...
@@ -37,18 +38,41 @@ run_step() { # STEP
     say "FAILED: with CI=true a skip is a failure" | tee --append "$log"
     code=1
   fi
-  if [[ $code != 0 ]]; then
-    outcome=FAILED
-    failed_steps+=("$1")
-  fi
+  [[ $code == 0 ]] || outcome=FAILED
   printf '==== %s: %s in %d s ====\n' "$1" "$outcome" "$((SECONDS - began))"
   printf '%14s %s %5d s%s\n' "$1" "$outcome" "$((SECONDS - began))" "$(count_tests "$log")" >>"$run/summary"
   current=""
 }
 
+# Runs steps one after the other, in the processor time that the steps in the foreground leave.
+start_in_background() { # STEP...
+  local step
+  set -m
+  (
+    exec 8>&-
+    set +m
+    renice --priority 19 --pid "$BASHPID" >/dev/null
+    for step in "$@"; do run_step "$step"; done
+  ) >"$run/background.log" 2>&1 &
+  background=$!
+  set +m
+}
+
+wait_for_background() {
+  [[ -n $background ]] || return 0
+  local code=0
+  wait "$background" || code=$?
+  background=""
+  cat "$run/background.log"
+  [[ $code == 0 ]] || fail "the steps in the background were ended, with the exit code $code"
+}
+
+failed_steps() { awk '$2 == "FAILED" { printf "%s%s", count++ ? " " : "", $1 }' "$run/summary"; }
+
 report_interruption() {
   [[ -n $current ]] || return 0
-  printf '\n==== interrupted in the step %s; failed before it: %s ====\n' "$current" "${failed_steps[*]:-none}" >&2
+  printf '\n==== interrupted in the step %s ====\n' "$current" >&2
+  [[ ! -e $run/summary ]] || cat "$run/summary" >&2
 }
 
 count_tests() { # LOG
@@ -73,19 +97,20 @@ count_lines() { cat "$run"/step-*.log | grep -ac "^$1: " || true; } # PREFIX
 summarise() {
   local verdict="all passed"
   local gaps=""
-  local kind count step
+  local kind count step failed
+  failed=$(failed_steps)
   for kind in SKIPPED "NOT CHECKED"; do
     count=$(count_lines "$kind")
     [[ $count == 0 ]] || gaps+=", $count $kind"
   done
   [[ -z $gaps ]] || verdict=passed
-  [[ ${#failed_steps[@]} == 0 ]] || verdict="FAILED: ${failed_steps[*]}"
+  [[ -z $failed ]] || verdict="FAILED: $failed"
   printf '\n==== %s%s (%d s) ====\n' "$verdict" "$gaps" "$SECONDS"
   cat "$run/summary"
   grep -ahE '^(SKIPPED|NOT CHECKED): ' "$run"/step-*.log || true
-  for step in "${failed_steps[@]}"; do
+  for step in $failed; do
     printf '\nFailures of the step %s:\n' "$step"
     failures_in "$run/step-$step.log" | sed 's/^/  /'
   done
-  [[ ${#failed_steps[@]} == 0 ]]
+  [[ -z $failed ]]
 }
