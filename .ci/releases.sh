@@ -16,7 +16,7 @@ previous_commit() {
   local version
   version=$(changelog_versions | sed -n 2p)
   if [[ -z ${commit_of[$version]:-} ]]; then
-    echo ".ci/releases.sh: the previous release is $version, whose commit is not listed; add it to commit_of" >&2
+    echo ".ci/releases.sh: the previous release is $version, which is not listed; add its last commit on main to commit_of" >&2
     return 1
   fi
   echo "${commit_of[$version]}"

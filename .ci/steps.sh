@@ -86,7 +86,7 @@ failures_in() { # LOG
     /^failures:$/ { count = 0 }
     /^    [^ ]/ { tests[count++] = substr($0, 5) }
     /^test result: FAILED/ { for (i = 0; i < count; i++) report("test " tests[i]) }
-    /^(FAILED: |(FAIL|LOST|ERROR):? |error: could not |Diff in |\.ci\/[a-z-]+: |[a-z0-9]+: FAILED: )/ { report($0) }
+    /^(FAILED: |(FAIL|LOST|ERROR):? |error: could not |Diff in |In [^ ]+ line [0-9]+:|\.ci\/[a-z-]+: |[a-z0-9]+: FAILED: )/ { report($0) }
     NF { last = $0 }
     END { if (!found) print (last ? last : "the step printed nothing") }' "$1"
 }
