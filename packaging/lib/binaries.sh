@@ -43,6 +43,7 @@ compile() { # TARGET
     without_build_paths "$1"
     rustc --print target-libdir --target "$machine-unknown-linux-gnu" | xargs test -d ||
       rustup target add "$machine-unknown-linux-gnu"
+    export ETCD_OUTER_RUSTC_WRAPPER=${RUSTC_WRAPPER:-} RUSTC_WRAPPER=$source/packaging/lib/rustc-wrapper
     cargo auditable zigbuild --locked --profile dist --bins --target "$machine-unknown-linux-gnu.$glibc"
   )
 }
