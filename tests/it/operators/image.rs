@@ -9,7 +9,7 @@ use std::process::Command;
 use crate::support::server::Kind;
 
 /// The exit code, and standard output followed by standard error.
-fn run(command: &mut Command) -> (Option<i32>, String) {
+pub(super) fn run(command: &mut Command) -> (Option<i32>, String) {
     let done = command.output().unwrap();
     (done.status.code(), String::from_utf8([done.stdout, done.stderr].concat()).unwrap())
 }
@@ -45,7 +45,7 @@ fn the_entrypoint_takes_a_program_or_the_arguments_of_the_daemon() {
 }
 
 /// `etcd` with the image's variable and working directory, below `root`.
-fn in_image(root: &Path) -> Command {
+pub(super) fn in_image(root: &Path) -> Command {
     let volume = root.join("volume");
     fs::create_dir_all(&volume).unwrap();
     let mut command = Command::new(Kind::Ours.program("etcd"));

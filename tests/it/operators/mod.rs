@@ -5,6 +5,7 @@ mod certificates;
 mod clients;
 mod configuration;
 mod data_directory;
+mod failed_first_start;
 mod go_data_directory;
 mod image;
 mod import;

@@ -2,7 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use super::clients::Writer;
+use etcd::proto::etcdserverpb::StatusRequest;
+
+use super::clients::{Writer, attempt};
 use super::set::{StatefulSet, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -90,4 +92,25 @@ async fn members_serve_and_start_while_the_api_is_down() {
     assert_eq!(set.voters(3).await, ids);
     set.hold(3, &["before", "after"]).await;
     assert_eq!([0, 1, 2].map(|ordinal| set.kubelet.restarts(ordinal)), [0, 0, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_pod_that_restarts_without_a_quorum_logs_its_last_stored_entry() {
+    let mut set = StatefulSet::install(2).await;
+    let client = set.client(0);
+    let status = async || attempt(client.maintenance().status(StatusRequest {})).await;
+    let before = until("the status", status).await;
+    // The reported index includes the revision.
+    let committed = before.raft_index - before.header.unwrap().revision.cast_unsigned();
+    set.write(0, "last").await;
+    set.kill(0..2);
+    set.create([0]);
+    let (term, index) = until("the last entry in the log", async || {
+        set.kubelet.log(0).iter().find_map(|line| {
+            let fields: serde_json::Value = serde_json::from_str(line).ok()?;
+            fields["log-term"].as_u64().zip(fields["log-index"].as_u64())
+        })
+    })
+    .await;
+    assert!(term >= before.raft_term && index > committed, "{term} and {index} after {before:?}");
 }

@@ -1,6 +1,6 @@
 //! `--auto-rejoin`, with flags that all members share and never change, as in a StatefulSet.
 
-use super::{MEMBER_FILE, logs, remove_with_retries, votes, wipe};
+use super::{MEMBER_FILE, NO_RECONFIG_CHECK, logs, remove_with_retries, votes, wipe, write};
 use crate::support::cluster::requests::{get, put};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::wait::comes_true;
@@ -100,4 +100,30 @@ async fn the_last_store_of_a_history_is_not_given_up_for_a_second_founding() {
     cluster.launch_with(2, &["--force-new-cluster"]);
     cluster.wait_ready(2).await;
     assert_eq!(get(&cluster.client(2), "k").await.as_deref(), Some("1"));
+}
+
+/// Its flags give the ID that the first repair has removed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repaired_member_that_loses_its_disk_again_and_boots_first_fails_and_repairs_itself() {
+    let mut cluster = Cluster::start(Plan::of(3).flags(&[AUTO, NO_RECONFIG_CHECK])).await;
+    write(&cluster, 0, "k").await;
+    cluster.same_everywhere().await;
+    cluster.kill(0);
+    wipe(&cluster, 0);
+    cluster.launch(0);
+    let repaired = is_back(&mut cluster, 0, 3).await;
+    for member in 1..3 {
+        cluster.list(member).await;
+    }
+    // Stopped gracefully, the others know of the removal as soon as they start.
+    [1, 2, 0].into_iter().for_each(|member| cluster.stop(member));
+
+    wipe(&cluster, 0);
+    cluster.launch(0);
+    logs(&cluster, 0, "now serving peer/client/metrics");
+    (1..3).for_each(|member| cluster.launch(member));
+    assert_eq!(cluster.members[0].wait_end().code(), Some(1), "systemd restarts only a failure");
+    logs(&cluster, 0, "starts anew");
+    cluster.launch(0);
+    assert_ne!(is_back(&mut cluster, 0, 3).await, repaired);
 }

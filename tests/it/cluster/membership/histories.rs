@@ -4,14 +4,11 @@ use std::io::{Read, Write};
 
 use etcd::certs::Purpose;
 
-use super::{exits_with, logs, wipe};
+use super::{OTHER_HISTORY, exits_with, logs, restore, save_snapshot, wipe};
 use crate::support::cluster::requests::{get, put};
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::pki::{Pki, valid};
-use crate::support::server::Kind;
 use crate::support::wait::eventually;
-
-const OTHER_HISTORY: &str = "a peer has another history";
 
 async fn first_member_founds_again(plan: Plan) {
     let mut cluster = Cluster::start(plan.members(1)).await;
@@ -146,18 +143,12 @@ async fn a_founder_waits_for_a_peer_that_distrusts_it_but_not_for_one_that_is_no
 async fn members_restored_one_by_one_refuse_the_old_history_and_form_a_cluster() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     put(&cluster.client(0), "k", "saved").await;
-    let file = cluster.members[0].home().join("snapshot");
-    cluster.etcdctl(0, &["snapshot", "save", file.to_str().unwrap()]);
+    let file = save_snapshot(&cluster, 0);
     put(&cluster.client(0), "k", "later").await;
     for index in 0..3 {
         cluster.kill(index);
         wipe(&cluster, index);
-        let member = &cluster.members[index];
-        let mut restore = std::process::Command::new(Kind::Ours.program("etcdutl"));
-        restore.env_clear().args(["snapshot", "restore"]).arg(&file).args(&member.bootstrap[..2]);
-        restore.args(["--name", &member.name, "--initial-advertise-peer-urls", &member.peer_url()]);
-        let restored = restore.arg("--data-dir").arg(member.data()).output().unwrap();
-        assert!(restored.status.success(), "{restored:?}");
+        restore(&cluster, index, &file);
         cluster.launch(index);
         if index < 2 {
             logs(&cluster, index, OTHER_HISTORY);

@@ -3,16 +3,22 @@
 mod auto_rejoin;
 mod bootstrap;
 mod foreign_clusters;
+mod forgotten_force;
 mod growing;
 mod histories;
+mod joins;
 mod learners;
 mod lost_data;
 mod member_file;
+mod origins;
 mod quorum;
 mod recovery;
 mod refusals;
 mod removal;
 mod replace;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::{
@@ -20,12 +26,17 @@ use etcd::proto::etcdserverpb::{
 };
 use tonic::{Code, Status};
 
-use crate::support::cluster::requests::{refusal, rpc};
+use crate::support::cluster::requests::{refusal, rpc, rpc_briefly, try_get};
 use crate::support::cluster::{Cluster, accepted, add};
+use crate::support::server::Kind;
+use crate::support::session;
 use crate::support::wait::{comes_true, eventually};
 
 /// A member file in each member's own working directory.
 const MEMBER_FILE: &str = "--member-file=member.json";
+/// Spares a test the five seconds for which members must be connected before a change.
+const NO_RECONFIG_CHECK: &str = "--strict-reconfig-check=false";
+const OTHER_HISTORY: &str = "a peer has another history";
 
 /// Deletes the data directory of a member that is down.
 fn wipe(cluster: &Cluster, member: usize) {
@@ -37,6 +48,27 @@ fn logs(cluster: &Cluster, member: usize, words: &str) {
     eventually(&format!("m{member} to log {words:?}"), || {
         cluster.members[member].output().into_iter().find(|line| line.contains(words))
     });
+}
+
+/// Checks that a member's last process has not logged `words` so far.
+#[track_caller]
+fn has_not_logged(cluster: &Cluster, member: usize, words: &str) {
+    let found = cluster.members[member].output().into_iter().find(|line| line.contains(words));
+    assert_eq!(found, None, "m{member}");
+}
+
+/// Puts a key through one member, across elections.
+async fn write(cluster: &Cluster, member: usize, key: &str) {
+    let client = cluster.client(member);
+    let attempt = async || rpc_briefly(client.kv().put(session::put(key, "1"))).await.ok();
+    comes_true(&format!("m{member} to put {key}"), attempt).await;
+}
+
+/// Whether a linearizable read through one member finds a key, across elections.
+async fn has_key(cluster: &Cluster, member: usize, key: &str) -> bool {
+    let client = cluster.client(member);
+    let attempt = async || try_get(&client, key).await.ok();
+    comes_true(&format!("m{member} to read {key}"), attempt).await.is_some()
 }
 
 /// Starts a member with extra flags, and checks that it fails with `words` in its output.
@@ -90,6 +122,23 @@ async fn wait_until_stable(cluster: &Cluster, through: usize) {
         (refused.1 == "etcdserver: Peer URLs already exists").then_some(())
     })
     .await;
+}
+
+/// Saves a snapshot of a member in its folder, and returns the file.
+fn save_snapshot(cluster: &Cluster, member: usize) -> PathBuf {
+    let file = cluster.members[member].home().join("snapshot");
+    cluster.etcdctl(member, &["snapshot", "save", file.to_str().unwrap()]);
+    file
+}
+
+/// Restores a snapshot for a founder that has no data, under the IDs that its flags give.
+fn restore(cluster: &Cluster, member: usize, file: &Path) {
+    let member = &cluster.members[member];
+    let mut restore = Command::new(Kind::Ours.program("etcdutl"));
+    restore.env_clear().args(["snapshot", "restore"]).arg(file).args(&member.bootstrap[..2]);
+    restore.args(["--name", &member.name, "--initial-advertise-peer-urls", &member.peer_url()]);
+    let restored = restore.arg("--data-dir").arg(member.data()).output().unwrap();
+    assert!(restored.status.success(), "{restored:?}");
 }
 
 fn etcd_error(code: Code, words: &str) -> (Code, String) {

@@ -12,7 +12,7 @@ use crate::support::wait::{comes_true, eventually};
 use crate::support::{reference, session};
 
 /// Real etcd sends no heartbeat while it syncs, so it needs a long election timeout.
-fn plan() -> Plan {
+pub(super) fn plan() -> Plan {
     Plan::of(3).paced(100, 1_000)
 }
 
@@ -38,7 +38,7 @@ async fn stop_with_three_lengths(cluster: &mut Cluster) -> [usize; 3] {
 }
 
 /// Replaces a member's directory by the import of `from`, and returns what the tool printed.
-fn import(cluster: &Cluster, member: usize, from: &Path) -> String {
+pub(super) fn import(cluster: &Cluster, member: usize, from: &Path) -> String {
     let member = &cluster.members[member];
     let words =
         ["import", "--data-dir=data", "--name", &member.name, "--from", from.to_str().unwrap()];
@@ -48,7 +48,7 @@ fn import(cluster: &Cluster, member: usize, from: &Path) -> String {
 }
 
 /// Renames a member's directory, and returns the new path.
-fn set_aside(cluster: &Cluster, member: usize) -> std::path::PathBuf {
+pub(super) fn set_aside(cluster: &Cluster, member: usize) -> std::path::PathBuf {
     let old = cluster.members[member].home().join("old");
     fs::rename(cluster.members[member].data(), &old).unwrap();
     old

@@ -5,6 +5,7 @@ mod directories;
 mod exchange;
 mod follow;
 mod go_etcd;
+mod lost_disks;
 mod one_member;
 mod preflight;
 mod revert;

@@ -1,0 +1,64 @@
+//! `--force-new-cluster` that stays set after a recovery does not throw out a serving majority.
+
+use std::process::Command;
+
+use super::{NO_RECONFIG_CHECK, has_key, has_not_logged, logs, write};
+use crate::support::cluster::{Cluster, Plan};
+
+const FORCE: &str = "--force-new-cluster";
+const IGNORING: &str = "ignoring --force-new-cluster";
+
+async fn recovered_member_reboots_with_the_flag(plan: Plan) {
+    let mut cluster = Cluster::start(plan.members(1).flags(&[NO_RECONFIG_CHECK])).await;
+    cluster.stop(0);
+    cluster.launch_with(0, &[FORCE]);
+    cluster.wait_ready(0).await;
+    has_not_logged(&cluster, 0, IGNORING);
+    for _ in 0..2 {
+        cluster.grow(0).await;
+    }
+    write(&cluster, 0, "older").await;
+    cluster.same_everywhere().await;
+    let id = cluster.id(0).await;
+    cluster.kill(0);
+    write(&cluster, 1, "newer").await;
+
+    cluster.launch_with(0, &[FORCE]);
+    cluster.wait_ready(0).await;
+    assert!(has_key(&cluster, 0, "newer").await);
+    logs(&cluster, 0, IGNORING);
+    assert_eq!(cluster.id(0).await, id);
+    assert_eq!(cluster.list(0).await.len(), 3);
+    cluster.same_everywhere().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_does_not_force_while_a_majority_serves_without_it() {
+    recovered_member_reboots_with_the_flag(Plan::of(1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_does_not_force_while_a_majority_serves_without_it_in_production() {
+    recovered_member_reboots_with_the_flag(Plan::production()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_at_other_peer_urls_forces_and_serves_alone_while_the_others_run() {
+    let mut cluster = Cluster::start(Plan::of(3)).await;
+    write(&cluster, 0, "copied").await;
+    cluster.stop(0);
+    write(&cluster, 1, "newer").await;
+    let copy = cluster.prepare();
+    let directories = [0, copy].map(|member| cluster.members[member].data());
+    assert!(Command::new("cp").arg("-a").args(directories).status().unwrap().success());
+
+    cluster.launch_with(copy, &[FORCE]);
+    cluster.wait_ready(copy).await;
+    has_not_logged(&cluster, copy, IGNORING);
+    assert_eq!(cluster.list(copy).await.len(), 1);
+    assert!(has_key(&cluster, copy, "copied").await);
+    assert!(!has_key(&cluster, copy, "newer").await);
+    write(&cluster, copy, "alone").await;
+    assert_eq!(cluster.list(1).await.len(), 3);
+    assert!(!has_key(&cluster, 1, "alone").await);
+}
