@@ -1,5 +1,6 @@
 //! Checks that the production test profile really has TLS, authentication and a shaped network.
 
+use std::io::ErrorKind;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -60,9 +61,13 @@ async fn the_network_limits_bandwidth_and_refuses_a_member() {
     let remote = cluster.id(leader).await;
     cluster.network().refuse(follower);
     let port = cluster.members[follower].peer_url().replace("https://", "");
-    let refused = async || tokio::net::TcpStream::connect(&port).await.err();
+    let refused = async || {
+        let error = tokio::net::TcpStream::connect(&port).await.err();
+        // The kernel resets a connection that it has queued just before the port closes.
+        error.filter(|error| error.kind() != ErrorKind::ConnectionReset)
+    };
     let error = comes_true("the peer port to close", refused).await;
-    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
+    assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
     let active = format!(r#"etcd_network_active_peers{{Local="{local:x}",Remote="{remote:x}"}}"#);
     comes_true("the connections to the leader to be reset", async || {
         cluster.metric(follower, &active).filter(|active| *active == 0.0)
