@@ -1,4 +1,8 @@
 //! A TCP relay in front of the S3 server, which injects the faults of a remote store.
+//!
+//! It also makes requests atomic, as they are in S3. rclone writes an object in place, so a read
+//! during a write gets a part of it, and it deletes an object whose write is interrupted. The
+//! server therefore gets only whole requests, one at a time.
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,7 +10,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::support::wait::within;
@@ -18,7 +22,7 @@ pub(in crate::archive) enum Fault {
     Unreachable,
     /// Requests get no response.
     Silent,
-    /// Each chunk of a request is delayed.
+    /// Each request is delayed.
     Slow(Duration),
     /// Requests get this HTTP status and S3 error code.
     Error(u16, &'static str),
@@ -33,8 +37,11 @@ pub(in crate::archive) struct Relay {
     fault: watch::Sender<Fault>,
     /// Counts the requests that met a fault.
     hits: watch::Sender<usize>,
-    _listening: JoinSet<()>,
+    _tasks: JoinSet<()>,
 }
+
+/// A request, and the sender of its response.
+type Call = (Vec<u8>, oneshot::Sender<io::Result<Vec<u8>>>);
 
 impl Relay {
     pub(in crate::archive) async fn start(server: SocketAddr) -> Self {
@@ -42,9 +49,11 @@ impl Relay {
         let address = listener.local_addr().unwrap();
         let fault = watch::Sender::new(Fault::None);
         let hits = watch::Sender::new(0);
-        let mut listening = JoinSet::new();
-        listening.spawn(listen(listener, server, fault.subscribe(), hits.clone()));
-        Self { address, fault, hits, _listening: listening }
+        let (calls, queue) = mpsc::unbounded_channel();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(forward_in_turn(queue, server));
+        tasks.spawn(listen(listener, calls, fault.subscribe(), hits.clone()));
+        Self { address, fault, hits, _tasks: tasks }
     }
 
     /// Closes all connections; new ones meet this fault.
@@ -62,7 +71,7 @@ impl Relay {
 
 async fn listen(
     listener: TcpListener,
-    server: SocketAddr,
+    calls: mpsc::UnboundedSender<Call>,
     fault: watch::Receiver<Fault>,
     hits: watch::Sender<usize>,
 ) {
@@ -71,10 +80,11 @@ async fn listen(
         let (client, _) = listener.accept().await.unwrap();
         let mut fault = fault.clone();
         let hits = hits.clone();
+        let calls = calls.clone();
         connections.spawn(async move {
             let present = *fault.borrow_and_update();
             tokio::select! {
-                _ = serve(client, server, present, || hits.send_modify(|hits| *hits += 1)) => {}
+                _ = serve(client, &calls, present, || hits.send_modify(|hits| *hits += 1)) => {}
                 _ = fault.changed() => {}
             }
         });
@@ -82,18 +92,18 @@ async fn listen(
     }
 }
 
+/// Serves one request.
 async fn serve(
     mut client: TcpStream,
-    server: SocketAddr,
+    calls: &mpsc::UnboundedSender<Call>,
     fault: Fault,
     hit: impl Fn(),
 ) -> io::Result<()> {
     client.set_nodelay(true)?;
     match fault {
         Fault::None => {
-            let mut server = TcpStream::connect(server).await?;
-            server.set_nodelay(true)?;
-            tokio::io::copy_bidirectional(&mut client, &mut server).await?;
+            let request = read_request(&mut client).await?;
+            client.write_all(&call(calls, request).await?).await?;
         }
         Fault::Unreachable => hit(),
         Fault::Silent => {
@@ -102,55 +112,75 @@ async fn serve(
             std::future::pending::<()>().await;
         }
         Fault::Slow(delay) => {
-            let (mut requests, mut to_client) = client.split();
-            let (mut responses, mut to_server) = TcpStream::connect(server).await?.into_split();
-            let delayed = async {
-                let mut chunk = vec![0; 1 << 16];
-                while let length @ 1.. = requests.read(&mut chunk).await? {
-                    tokio::time::sleep(delay).await;
-                    to_server.write_all(&chunk[..length]).await?;
-                    hit();
-                }
-                to_server.shutdown().await
-            };
-            tokio::try_join!(delayed, tokio::io::copy(&mut responses, &mut to_client))?;
+            let request = read_request(&mut client).await?;
+            tokio::time::sleep(delay).await;
+            client.write_all(&call(calls, request).await?).await?;
+            hit();
         }
         Fault::Error(status, code) => {
             read_request(&mut client).await?;
-            let body = format!("<Error><Code>{code}</Code><Message>{code}</Message></Error>");
-            let head = format!("HTTP/1.1 {status} Error\r\nConnection: close\r\nContent-Length");
-            client.write_all(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes()).await?;
+            client.write_all(&error_response(status, code, code)).await?;
             hit();
         }
         Fault::LostResponse => {
-            let mut server = TcpStream::connect(server).await?;
-            server.write_all(&read_request(&mut client).await?).await?;
-            server.read_u8().await?;
+            let request = read_request(&mut client).await?;
+            call(calls, request).await?;
             hit();
         }
-        Fault::ObjectLock => demand_checksum(client, server).await?,
+        Fault::ObjectLock => {
+            let request = read_request(&mut client).await?;
+            let response = if lacks_checksum(&request) {
+                let message = "Content-MD5 OR x-amz-checksum- HTTP header is required for Put \
+                               Object requests with Object Lock parameters";
+                error_response(400, "InvalidRequest", message)
+            } else {
+                call(calls, request).await?
+            };
+            client.write_all(&response).await?;
+        }
     }
     Ok(())
 }
 
-/// Serves one request. The parts of an upload may have checksums only if its start announced them.
-async fn demand_checksum(mut client: TcpStream, server: SocketAddr) -> io::Result<()> {
-    let request = read_request(&mut client).await?;
-    let end = request.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap();
-    let head = String::from_utf8_lossy(&request[..end]).to_lowercase();
-    if head.starts_with("put ") && !head.contains("\nx-amz-checksum-sha256: ")
+/// The parts of an upload may have checksums only if its start announced them.
+fn lacks_checksum(request: &[u8]) -> bool {
+    let head = String::from_utf8_lossy(split_head(request).0).to_lowercase();
+    head.starts_with("put ") && !head.contains("\nx-amz-checksum-sha256: ")
         || head.contains("?uploads") && !head.contains("\nx-amz-checksum-algorithm: sha256")
-    {
-        let body = "<Error><Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP \
-                    header is required for Put Object requests with Object Lock parameters</Message></Error>";
-        let head = "HTTP/1.1 400 Error\r\nConnection: close\r\nContent-Length";
-        return client.write_all(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes()).await;
+}
+
+fn error_response(status: u16, code: &str, message: &str) -> Vec<u8> {
+    let body = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
+    let head = format!("HTTP/1.1 {status} Error\r\nConnection: close\r\nContent-Length");
+    format!("{head}: {}\r\n\r\n{body}", body.len()).into_bytes()
+}
+
+/// Returns the server's response. The request is carried out even if the caller stops waiting.
+async fn call(calls: &mpsc::UnboundedSender<Call>, request: Vec<u8>) -> io::Result<Vec<u8>> {
+    let (reply, response) = oneshot::channel();
+    calls.send((request, reply)).map_err(io::Error::other)?;
+    response.await.map_err(io::Error::other)?
+}
+
+async fn forward_in_turn(mut queue: mpsc::UnboundedReceiver<Call>, server: SocketAddr) {
+    while let Some((request, reply)) = queue.recv().await {
+        let _abandoned = reply.send(forward(&request, server).await);
     }
+}
+
+async fn forward(request: &[u8], server: SocketAddr) -> io::Result<Vec<u8>> {
+    let (head, rest) = split_head(request);
     let mut server = TcpStream::connect(server).await?;
-    server
-        .write_all(&[&request[..end], b"\r\nConnection: close", &request[end..]].concat())
-        .await?;
-    tokio::io::copy(&mut server, &mut client).await.map(drop)
+    server.set_nodelay(true)?;
+    server.write_all(&[head, b"\r\nConnection: close".as_slice(), rest].concat()).await?;
+    let mut response = Vec::new();
+    server.read_to_end(&mut response).await?;
+    Ok(response)
+}
+
+/// Splits a request at the end of its last header.
+fn split_head(request: &[u8]) -> (&[u8], &[u8]) {
+    request.split_at(request.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap())
 }
 
 /// Reads one HTTP/1.1 request. S3 clients always state the length of a body.
