@@ -8,21 +8,23 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | 15 | `bin/`: the three programs; `fuzzing`: every decoder, for tests alone |
-//! | 14 | `ctl` the commands of etcdctl |
-//! | 13 | `cli` the commands of etcd and etcdutl, and what all three programs share |
-//! | 12 | `undo` reverts changes in a running cluster |
-//! | 11 | `archive` continuous backup |
-//! | 10 | `server` builds and stops a node |
-//! | 9 | `proxy` the gRPC proxy; `migration` moves data from the Go etcd |
-//! | 8 | `api` the gRPC and HTTP handlers; `backup` reads and restores snapshot files, and copies data directories; `statefulset` a member as a pod |
-//! | 7 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `export` writes the state as a snapshot file |
-//! | 6 | `consensus` the only module that uses openraft |
-//! | 5 | `watch` events for watchers; `client` gRPC client |
-//! | 4 | `state` the replicated state machine; `audit` the audit log |
-//! | 3 | `transport` sockets and TLS; `storage` log and state database; `certs` certificates; `tokens` passwords and tokens |
-//! | 2 | `config`, `tasks`, `systemd`, `telemetry`, `files` atomic replacement and change detection, `open_file_limit`, `failpoint` where tests let a process die |
-//! | 1 | `args` the command-line parser |
+//! | 17 | `bin/`: the three programs; `fuzzing`: every decoder, for tests alone |
+//! | 16 | `ctl` the commands of etcdctl |
+//! | 15 | `cli` the commands of etcd and etcdutl, and what all three programs share |
+//! | 14 | `undo` reverts changes in a running cluster |
+//! | 13 | `archive` continuous backup |
+//! | 12 | `server` builds and stops a node |
+//! | 11 | `proxy` the gRPC proxy; `migration` moves data from the Go etcd |
+//! | 10 | `api` the gRPC and HTTP handlers; `backup` reads and restores snapshot files, and copies data directories; `statefulset` a member as a pod |
+//! | 9 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `export` writes the state as a snapshot file |
+//! | 8 | `consensus` the only module that uses openraft |
+//! | 7 | `watch` events for watchers; `client` gRPC client |
+//! | 6 | `state` the replicated state machine; `audit` the audit log |
+//! | 5 | `transport` sockets and TLS; `certs` certificates; `tokens` passwords and tokens; `key_sources` master keys |
+//! | 4 | `config` |
+//! | 3 | `storage` data directory, log and state database |
+//! | 2 | `tasks`, `systemd`, `telemetry`, `files` atomic replacement and change detection, `open_file_limit`, `failpoint` where tests let a process die |
+//! | 1 | `args` the command-line parser; `lifecycle` the rules for a start, and for two members that meet |
 //! | 0 | `types`, `proto` |
 //!
 //! A put: `transport` accepts and decrypts, `api` checks, `consensus` batches it into a Raft entry and makes the
@@ -62,6 +64,10 @@ pub mod files;
 #[cfg(all(any(test, fuzzing), feature = "tools"))]
 #[doc(hidden)]
 pub mod fuzzing;
+#[doc(hidden)]
+pub mod key_sources;
+#[doc(hidden)]
+pub mod lifecycle;
 #[doc(hidden)]
 pub mod migration;
 #[doc(hidden)]

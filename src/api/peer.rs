@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use axum::routing::any;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use tonic::service::Routes;
 
 use super::backend::Backend;
 use super::http::{peer_router, respond};
+use crate::lifecycle::Witness;
 use crate::proto::etcdserverpb::Member;
 use crate::types::version::is_downgrading;
 
@@ -85,7 +86,11 @@ fn of_cluster(backend: &Backend, mut response: Response) -> Response {
     response
 }
 
-async fn members(State(backend): State<Arc<Backend>>, method: Method) -> Response {
+async fn members(
+    State(backend): State<Arc<Backend>>,
+    method: Method,
+    request: HeaderMap,
+) -> Response {
     if method != Method::GET {
         return of_cluster(&backend, respond::method_not_allowed());
     }
@@ -97,7 +102,15 @@ async fn members(State(backend): State<Arc<Backend>>, method: Method) -> Respons
         client_urls: member.client_ur_ls,
     };
     let members: Vec<MemberJson> = backend.members().into_iter().map(as_json).collect();
-    of_cluster(&backend, respond::json_line(&members))
+    let mut response = of_cluster(&backend, respond::json_line(&members));
+    if request.contains_key(Witness::LINEAGE) {
+        for (name, text) in backend.node.witness().headers() {
+            if let Ok(value) = HeaderValue::try_from(text) {
+                response.headers_mut().insert(name, value);
+            }
+        }
+    }
+    response
 }
 
 async fn hash_kv(

@@ -13,10 +13,9 @@ use tokio::time::timeout;
 
 use super::backend::Backend;
 use super::http::respond;
-use crate::bootstrap::{
-    ListedMember, REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Standing, Step,
-};
+use crate::bootstrap::{REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step};
 use crate::consensus::{Change, ChangeError};
+use crate::lifecycle::{ListedMember, Standing, Witness};
 use crate::proto::etcdserverpb::Member;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
@@ -42,10 +41,12 @@ async fn standing(State(backend): State<Arc<Backend>>) -> Response {
         client_urls: member.client_ur_ls,
         is_learner: member.is_learner,
     };
+    let Witness { lineage, origin } = backend.node.witness();
     respond::json_line(&Standing {
         cluster: backend.cluster.0,
         member: backend.member.0,
-        lineage: backend.node.lineage(),
+        lineage,
+        origin,
         has_quorum: confirmed.is_some(),
         members: confirmed.unwrap_or_else(|| backend.members()).into_iter().map(listed).collect(),
         removed: backend.reader.members().removed().map(|id| id.0).collect(),

@@ -16,15 +16,16 @@ use super::scratch::scratch_file;
 use crate::backup::contents::Contents;
 use crate::backup::{BackupError, fill as snapshot};
 use crate::backup::{Founding, Member, RestorePoint};
+use crate::key_sources::ephemeral;
 use crate::proto::etcdserverpb::AlarmType;
 use crate::state::{self, LoadedRecords, Machine, Maintenance, Reader, StateError, StateMetadata};
 use crate::storage::StorageError;
 use crate::storage::engine::{self, Engine};
-use crate::storage::key_sources::ephemeral;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::telemetry::metrics::Registry;
 use crate::types::identity::Identity;
 use crate::types::ids::{ClusterId, MemberId};
+use crate::types::origin::Origin;
 
 /// The member that a restore makes.
 pub struct NewMember {
@@ -68,7 +69,7 @@ fn run(job: &Job, target: Target, member: NewMember) -> Result<Restored, Archive
     let Filled { point, revision, base, changes, exact, origin, term, digest } = filled;
     origin.begin_log(&dir, term, identity.member).map_err(BackupError::from)?;
     let identity = Identity { cluster: ClusterId(identity.cluster.0 ^ digest), ..identity };
-    dir.finish(identity.to_text().as_bytes())?;
+    dir.finish_from(Origin::Restored { revision }, identity)?;
     Ok(Restored { point, revision, base, changes, identity, exact })
 }
 

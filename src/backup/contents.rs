@@ -42,6 +42,8 @@ struct MemberRow {
     is_learner: bool,
     #[serde(default)]
     name: String,
+    #[serde(default, rename = "clientURLs")]
+    client_urls: Option<Vec<String>>,
 }
 
 impl Contents {
@@ -196,9 +198,18 @@ impl Contents {
         self.all("members", |_, value| {
             let row: MemberRow =
                 serde_json::from_slice(&value).map_err(|error| error.to_string())?;
-            let MemberRow { id, peer_urls, is_learner, name } = row;
+            let MemberRow { id, peer_urls, is_learner, name, .. } = row;
             Ok(Member { id: MemberId(id), name, peer_urls, is_learner })
         })
+    }
+
+    /// The members that have client URLs in the bucket `members`.
+    pub fn published_members(&self) -> Result<Vec<MemberId>, BackupError> {
+        let rows: Vec<MemberRow> = self.all("members", |_, value| {
+            serde_json::from_slice(&value).map_err(|error| error.to_string())
+        })?;
+        let has_urls = |row: &MemberRow| row.client_urls.as_ref().is_some_and(|it| !it.is_empty());
+        Ok(rows.into_iter().filter(has_urls).map(|row| MemberId(row.id)).collect())
     }
 
     /// The IDs in the bucket `members_removed`.

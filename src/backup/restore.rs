@@ -15,6 +15,7 @@ use crate::state::{Built, StateMetadata};
 use crate::storage::datadir::StoppedMember;
 use crate::storage::encryption::MasterKeys;
 use crate::storage::new_data_dir::NewDataDir;
+use crate::types::origin::Origin;
 
 #[derive(Clone)]
 pub struct Snapshot<'a> {
@@ -58,6 +59,6 @@ pub fn restore(
     metadata.alarms.retain(|(member, _)| *member != TAKEOVER);
     let built = fill(&open(&new)?, &contents, &metadata, stop)?;
     origin.begin_log(&new, term, identity.member)?;
-    new.finish(identity.to_text().as_bytes())?;
+    new.finish_from(Origin::Restored { revision: built.revision }, identity)?;
     Ok(built)
 }

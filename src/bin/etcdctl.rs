@@ -15,8 +15,8 @@ use std::process::ExitCode;
 
 // With these, `crate::` means the same here as in the library's build for tests and fuzzing.
 use etcd::{
-    args, backup, certs, cli, client, config, files, migration, proto, state, storage, tasks,
-    telemetry, transport, types,
+    args, backup, certs, cli, client, config, files, key_sources, migration, proto, state, storage,
+    tasks, telemetry, transport, types,
 };
 
 fn main() -> ExitCode {

@@ -1,7 +1,8 @@
 //! Fuzz entry point for the HTTP responses of the peer port.
 
-use super::probe::{ListedMember, Versions};
-use super::{RepairRequest, Standing};
+use super::RepairRequest;
+use super::probe::Versions;
+use crate::lifecycle::{ListedMember, Standing};
 
 /// Decodes `bytes` as the responses to `/members` and `/version`, and as the messages of a repair.
 pub(crate) fn peer_responses(bytes: &[u8]) {

@@ -1,87 +1,41 @@
-//! Joining a running cluster: fetches its member list, and finds this member's ID in it.
+//! Joining a running cluster: finds this member in its list, and checks that it speaks the protocol.
 
 use futures::future::join_all;
 
-use super::lost_data;
-use super::probe::{self, Dialer, ListedCluster, ListedMember};
+use super::founders::PlanError;
+use super::inquiry::Inquiry;
+use super::probe::{self, Dialer};
 use super::programs::is_go_etcd;
 use super::resolve::resolve;
 use crate::config::{Config, InitialMember};
-use crate::transport::Credentials;
-use crate::types::identity::Identity;
+use crate::lifecycle::{JoinError, ListedCluster, ListedMember, Refusal};
 use crate::types::ids::{ClusterId, MemberId};
 use crate::types::url::Url;
 use crate::types::version::{self, Minor};
 
-/// A joining member's identity, and the peer URLs of all members.
-pub(super) type Joined = (Identity, Vec<(MemberId, Vec<String>)>);
+impl Inquiry<'_> {
+    /// Fails unless this program can be the member `own` of the cluster that `url` has listed.
+    pub async fn check_can_join(
+        &self,
+        own: MemberId,
+        url: &Url,
+        cluster: &ListedCluster,
+    ) -> Result<(), PlanError> {
+        let checked = check_program(self.initial_config(), self.dialer(), url, cluster, own).await;
+        checked.map_err(|error| self.explain(error.into()).into())
+    }
 
-/// Why a cluster cannot be joined; the messages are etcd's.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum JoinError {
-    #[error(
-        "cannot fetch cluster info from peer urls: could not retrieve cluster information from the \
-         given URLs"
-    )]
-    NoResponse,
-    #[error(
-        "cannot fetch cluster info from peer urls: failed to get raft cluster member(s) from the \
-         given URLs"
-    )]
-    Empty,
-    /// The cluster lacks this member, and `--initial-cluster` names more or fewer than it has.
-    #[error("error validating peerURLs {cluster}: member count is unequal")]
-    Count { cluster: String },
-    #[error(
-        "error validating peerURLs {cluster}: PeerURLs: no match found for existing member ({id}, \
-         [{urls}]), last resolver error ({reason})"
-    )]
-    NoMatch {
-        cluster: String,
-        id: MemberId,
-        urls: String,
-        /// The DNS error, if a name could not be resolved.
-        reason: String,
-    },
-    /// This member has no data, but has served in the cluster before. It could vote twice in one
-    /// term.
-    #[error(
-        "member {0} has lost data: it has served in this cluster, and its data directory is empty. If --data-dir \
-         is wrong, correct it. {advice}",
-        advice = .0.replacement_advice()
-    )]
-    LostData(MemberId),
-    /// The cluster version is outside the range that this release's peer protocol supports.
-    #[error("incompatible with current running cluster: it works at version {0}")]
-    Version(String),
-    #[error(
-        "the member at {0} runs the Go etcd, whose peer protocol this program does not speak: join \
-         with the Go etcd, or first exchange the program on the members that have the data"
-    )]
-    GoEtcd(String),
-    /// `--initial-cluster` gives another member the name of this one.
-    #[error(
-        "{cause}; --initial-cluster calls {url} {name:?} too, and this member is not advertised there: \
-         if another one is, give this one a name of its own, in --name and in --initial-cluster"
-    )]
-    SameName { cause: Box<JoinError>, name: String, url: String },
-}
-
-/// Fetches the member list from the other members of `--initial-cluster` and finds this member in
-/// it by its peer URLs.
-pub(super) async fn join(
-    config: &Config,
-    credentials: Option<&Credentials>,
-) -> Result<Joined, JoinError> {
-    let joined = join_listed_cluster(config, credentials).await;
-    joined.map_err(|cause| match foreign_url(config) {
-        Some(url) => {
-            let cause = Box::new(cause);
-            let name = config.member.name.clone();
-            JoinError::SameName { cause, name, url: url.to_string() }
+    /// Adds to a failed join that `--initial-cluster` gives this member's name to another one.
+    pub fn explain(&self, refusal: Refusal) -> Refusal {
+        let config = self.initial_config();
+        match (refusal, foreign_url(config).filter(|_| self.facts.initial.is_some())) {
+            (Refusal::Join(cause), Some(url)) => {
+                let name = config.member.name.clone();
+                JoinError::SameName { cause: Box::new(cause), name, url: url.to_string() }.into()
+            }
+            (refusal, _) => refusal,
         }
-        None => cause,
-    })
+    }
 }
 
 /// A URL that `--initial-cluster` lists under this member's name but that it does not advertise.
@@ -90,41 +44,14 @@ fn foreign_url(config: &Config) -> Option<&Url> {
     config.own_initial_urls().ok()?.iter().find(|url| !advertised.contains(url))
 }
 
-async fn join_listed_cluster(
-    config: &Config,
-    credentials: Option<&Credentials>,
-) -> Result<Joined, JoinError> {
-    let others = probe::sources(config, None);
-    let dialer = Dialer::for_member(config, credentials);
-    let expects = |cluster: &ListedCluster| cluster.expected_member(config).is_some();
-    let mut survey = probe::clusters(&others, dialer, probe::JOIN_TIMEOUT, expects).await;
-    survey.failures.iter().for_each(|(url, failure)| failure.log(url));
-    // Some members may lag, or belong to another cluster.
-    survey.views.sort_by_key(|(_, it)| (!expects(it), it.local_member(config).is_none()));
-    let (url, cluster) = survey.views.into_iter().next().ok_or(JoinError::NoResponse)?;
-    if cluster.members.is_empty() {
-        return Err(JoinError::Empty);
-    }
-    let own = match cluster.local_member(config) {
-        Some(own) => MemberId(own.id),
-        None => find_local_member(config, &cluster).await?,
-    };
-    if cluster.members.iter().any(|listed| listed.id == own.0 && listed.has_served()) {
-        lost_data::mark(config, Identity { member: own, cluster: cluster.id });
-        return Err(JoinError::LostData(own));
-    }
-    enter(config, dialer, url, cluster, own).await
-}
-
-/// Joins the cluster that the member at `url` has listed, as its member `own`.
-pub(super) async fn enter(
+async fn check_program(
     config: &Config,
     dialer: Dialer<'_>,
-    url: Url,
-    cluster: ListedCluster,
+    url: &Url,
+    cluster: &ListedCluster,
     own: MemberId,
-) -> Result<Joined, JoinError> {
-    if is_go_etcd(&url, dialer).await {
+) -> Result<(), JoinError> {
+    if is_go_etcd(url, dialer).await {
         return Err(JoinError::GoEtcd(url.to_string()));
     }
     let name = &config.member.name;
@@ -132,7 +59,7 @@ pub(super) async fn enter(
         let other = MemberId(other.id);
         tracing::warn!(name, "remote-peer-id" = %other, "another member has the name of this one");
     }
-    match probe::versions(&url, dialer).await {
+    match probe::versions(url, dialer).await {
         Ok(versions) if !is_supported(&versions.cluster) => {
             return Err(JoinError::Version(versions.cluster));
         }
@@ -145,14 +72,13 @@ pub(super) async fn enter(
             tracing::warn!(address = %url, error = failure.reason, "failed to get version")
         }
     }
-    let members = cluster.members.into_iter().map(|listed| (MemberId(listed.id), listed.peer_urls));
-    Ok((Identity { member: own, cluster: cluster.id }, members.collect()))
+    Ok(())
 }
 
 /// Matches every member of `cluster` with an `--initial-cluster` entry, and returns this member's
 /// ID. As in etcd, members are matched by peer URLs, not by name. This is for a member whose
 /// advertised URLs are not listed as they are written.
-async fn find_local_member(
+pub(super) async fn find_local_member(
     config: &Config,
     cluster: &ListedCluster,
 ) -> Result<MemberId, JoinError> {
@@ -248,7 +174,7 @@ mod tests {
     #[tokio::test]
     async fn the_local_member_is_found_by_its_peer_urls() {
         let members = vec![listed(1, "http://127.0.0.1:1"), listed(2, "http://127.0.0.1:2")];
-        let cluster = ListedCluster { id: ClusterId(7), members };
+        let cluster = ListedCluster { id: ClusterId(7), members, witness: None };
         let flags = config(&[("other", "http://127.0.0.1:1"), ("b", "http://127.0.0.1:2")]);
         assert_eq!(find_local_member(&flags, &cluster).await, Ok(MemberId(2)));
         let fewer = config(&[("b", "http://127.0.0.1:2")]);
@@ -263,7 +189,7 @@ mod tests {
     #[tokio::test]
     async fn the_name_of_a_dead_member_is_not_looked_up() {
         let members = vec![listed(1, "http://gone.invalid:1"), listed(2, "http://127.0.0.1:2")];
-        let cluster = ListedCluster { id: ClusterId(7), members };
+        let cluster = ListedCluster { id: ClusterId(7), members, witness: None };
         let flags = config(&[("b", "http://localhost:2"), ("gone", "http://gone.invalid:1")]);
         let limit = Duration::from_secs(20);
         assert_eq!(timeout(limit, find_local_member(&flags, &cluster)).await, Ok(Ok(MemberId(2))));

@@ -6,40 +6,12 @@ use std::path::{Path, PathBuf, absolute};
 use crate::config::{Config, MemberFile, RecordedMember};
 use crate::consensus::Node;
 use crate::files::{self, Access, Replacement};
-use crate::storage::datadir::{is_same, stored_identity};
+use crate::lifecycle::{MemberFileError, Remembered};
+use crate::storage::datadir::{is_same, may_hold_data};
 use crate::tasks::{Stage, Supervisor};
+use crate::types::history::HistoryId;
 use crate::types::identity::Identity;
-
-/// Why the member file forbids a start on an empty data directory.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MemberFileError {
-    #[error(
-        "the member file {} cannot be read ({reason}), so this machine may have been a member: \
-         repair the file, or delete it to go on without it", path.display()
-    )]
-    Unreadable { path: PathBuf, reason: String },
-    #[error(
-        "the data directory {} is empty, and this member's store is in {}, as {} records: set \
-         --data-dir to that directory, or move its contents to the new one",
-        configured.display(), recorded.display(), path.display()
-    )]
-    StoreElsewhere { path: PathBuf, configured: PathBuf, recorded: PathBuf },
-    #[error(
-        "the data directory {} holds no usable store, and {} records this machine as the only member \
-         of a cluster, so nobody else has its data: mount the disk if it is missing, or restore a \
-         backup with `etcdutl snapshot restore` or `etcdctl archive restore`; to begin empty on purpose, \
-         delete {}",
-        data_dir.display(), path.display(), path.display()
-    )]
-    OnlyMember { path: PathBuf, data_dir: PathBuf },
-    #[error(
-        "the data directory {} is empty, {} records this machine as member {member:x} of a cluster, \
-         and {reason}: mount the disk if it is missing, or run `etcd rejoin`; if all members have \
-         lost their data, restore a backup, or delete {} to begin empty on purpose",
-        data_dir.display(), path.display(), path.display()
-    )]
-    NotExpected { path: PathBuf, data_dir: PathBuf, member: u64, reason: String },
-}
+use crate::types::ids::{ClusterId, MemberId};
 
 /// The member file, if one is configured and exists.
 pub(super) fn read(config: &Config) -> Result<Option<MemberFile>, MemberFileError> {
@@ -50,23 +22,19 @@ pub(super) fn read(config: &Config) -> Result<Option<MemberFile>, MemberFileErro
     })
 }
 
-/// For an empty data directory: fails if the recorded one is another, and holds a store.
-pub(super) fn check_data_dir(config: &Config, file: &MemberFile) -> Result<(), MemberFileError> {
-    let (path, configured) = paths(config);
-    if is_same(&configured, &file.data_dir) || matches!(stored_identity(&file.data_dir), Ok(None)) {
-        return Ok(());
+/// What the member file says to a start with these settings.
+pub(super) fn remembered(config: &Config, file: &MemberFile) -> Remembered {
+    let (path, data_dir) = paths(config);
+    let is_elsewhere = !is_same(&data_dir, &file.data_dir) && may_hold_data(&file.data_dir);
+    Remembered {
+        identity: Identity { member: MemberId(file.member), cluster: ClusterId(file.cluster) },
+        history: HistoryId::parse(&file.history),
+        size: file.members.len(),
+        others: file.others().count(),
+        store_elsewhere: is_elsewhere.then(|| file.data_dir.clone()),
+        path,
+        data_dir,
     }
-    Err(MemberFileError::StoreElsewhere { path, configured, recorded: file.data_dir.clone() })
-}
-
-pub(super) fn only_member(config: &Config) -> MemberFileError {
-    let (path, data_dir) = paths(config);
-    MemberFileError::OnlyMember { path, data_dir }
-}
-
-pub(super) fn not_expected(config: &Config, file: &MemberFile, reason: String) -> MemberFileError {
-    let (path, data_dir) = paths(config);
-    MemberFileError::NotExpected { path, data_dir, member: file.member, reason }
 }
 
 /// The member file and the absolute data directory.

@@ -19,7 +19,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 
 use super::peer_urls::local_address;
-use crate::config::{Config, MemberFile};
+use crate::config::Config;
+use crate::lifecycle::{Failure, ListedCluster, Survey, Witness};
 use crate::transport::{Connection, Credentials, DialError, dial_from, http_client};
 use crate::types::ids::ClusterId;
 use crate::types::url::Url;
@@ -43,61 +44,6 @@ impl<'a> Dialer<'a> {
     }
 }
 
-/// A member in the list that the peer port serves.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListedMember {
-    pub id: u64,
-    #[serde(default, rename = "peerURLs")]
-    pub peer_urls: Vec<String>,
-    #[serde(default)]
-    pub name: String,
-    #[serde(default, rename = "clientURLs")]
-    pub client_urls: Vec<String>,
-    #[serde(default, rename = "isLearner")]
-    pub is_learner: bool,
-}
-
-impl ListedMember {
-    /// Whether the member has served: it publishes client URLs only after its Raft log has a vote.
-    pub(super) fn has_served(&self) -> bool {
-        !self.client_urls.is_empty()
-    }
-
-    /// Whether the member has exactly these peer URLs, compared as text.
-    pub(super) fn has_urls(&self, urls: &[Url]) -> bool {
-        let mut written: Vec<String> = urls.iter().map(ToString::to_string).collect();
-        let mut reached = self.peer_urls.clone();
-        written.sort_unstable();
-        reached.sort_unstable();
-        written == reached
-    }
-}
-
-/// A cluster's ID and members, as one member reports them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ListedCluster {
-    pub(super) id: ClusterId,
-    pub(super) members: Vec<ListedMember>,
-}
-
-impl ListedCluster {
-    /// Whether the cluster has come into being, as opposed to founders that wait for each other.
-    pub(super) fn has_served(&self) -> bool {
-        self.members.iter().any(ListedMember::has_served)
-    }
-
-    /// The member at this one's advertised peer URLs.
-    pub(super) fn local_member(&self, config: &Config) -> Option<&ListedMember> {
-        let urls = &config.member.initial_advertise_peer_urls;
-        self.members.iter().find(|member| member.has_urls(urls))
-    }
-
-    /// The member at this one's advertised peer URLs, if it has not served yet.
-    pub(super) fn expected_member(&self, config: &Config) -> Option<&ListedMember> {
-        self.local_member(config).filter(|member| !member.has_served())
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Versions {
     #[serde(rename = "etcdserver")]
@@ -106,62 +52,28 @@ pub(super) struct Versions {
     pub(super) cluster: String,
 }
 
-/// Why a peer port gave no usable response.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Failure {
-    pub(super) reason: String,
-    /// Whether something is there that turned the request down or made no sense, so that it may be
-    /// a running member.
-    pub(super) is_refusal: bool,
-}
-
-/// The responses of several peer ports to one request.
-#[derive(Debug)]
-pub(super) struct Survey<T> {
-    /// Sorted by URL.
-    pub(super) views: Vec<(Url, T)>,
-    pub(super) failures: Vec<(Url, Failure)>,
-}
-
-impl<T> Survey<T> {
-    /// Calls all `urls` at once, until each has had its say or one response `is_enough`.
-    pub(super) async fn of<'a, F: Future<Output = Result<T, Failure>>>(
-        urls: &'a [Url],
-        call: impl Fn(&'a Url) -> F,
-        is_enough: impl Fn(&T) -> bool,
-    ) -> Self {
-        let mut calls = FuturesUnordered::new();
-        for url in urls {
-            let response = call(url);
-            calls.push(async move { (url.clone(), response.await) });
-        }
-        let mut views = Vec::new();
-        let mut failures = Vec::new();
-        while !views.last().is_some_and(|(_, view)| is_enough(view)) {
-            match calls.next().await {
-                Some((url, Ok(view))) => views.push((url, view)),
-                Some((url, Err(failure))) => failures.push((url, failure)),
-                None => break,
-            }
-        }
-        views.sort_by_key(|(url, _)| url.to_string());
-        Self { views, failures }
+/// Calls all `urls` at once, until each has had its say or one response `is_enough`.
+pub(super) async fn survey<'a, T, F: Future<Output = Result<T, Failure>>>(
+    urls: &'a [Url],
+    call: impl Fn(&'a Url) -> F,
+    is_enough: impl Fn(&Url, &T) -> bool,
+) -> Survey<T> {
+    let mut calls = FuturesUnordered::new();
+    for url in urls {
+        let response = call(url);
+        calls.push(async move { (url.clone(), response.await) });
     }
-
-    /// The reasons of all failures on one line; `None` if there were none.
-    pub(super) fn reasons(&self) -> Option<String> {
-        let reasons: Vec<&str> = self.failures.iter().map(|(_, it)| it.reason.as_str()).collect();
-        (!reasons.is_empty()).then(|| reasons.join("; "))
+    let mut views = Vec::new();
+    let mut failures = Vec::new();
+    while !views.last().is_some_and(|(url, view)| is_enough(url, view)) {
+        match calls.next().await {
+            Some((url, Ok(view))) => views.push((url, view)),
+            Some((url, Err(failure))) => failures.push((url, failure)),
+            None => break,
+        }
     }
-}
-
-/// The peer URLs of the other members in `--initial-cluster` and in the member file.
-pub(super) fn sources(config: &Config, file: Option<&MemberFile>) -> Vec<Url> {
-    let own = &config.member.name;
-    let members = config.cluster.initial_members.iter().filter(|(name, _)| name != own);
-    let recorded = file.into_iter().flat_map(MemberFile::others).flat_map(|it| &it.peer_urls);
-    let recorded = recorded.filter_map(|url| Url::parse(url).ok());
-    distinct(config, members.flat_map(|(_, urls)| urls.iter().cloned()).chain(recorded).collect())
+    views.sort_by_key(|(url, _)| url.to_string());
+    Survey { views, failures }
 }
 
 /// Sorts peer URLs, and drops repeated ones and this member's own.
@@ -177,9 +89,9 @@ pub(super) async fn clusters(
     urls: &[Url],
     dialer: Dialer<'_>,
     limit: Duration,
-    is_enough: impl Fn(&ListedCluster) -> bool,
+    is_enough: impl Fn(&Url, &ListedCluster) -> bool,
 ) -> Survey<ListedCluster> {
-    Survey::of(urls, |url| members_within(url, dialer, limit), is_enough).await
+    survey(urls, |url| members_within(url, dialer, limit), is_enough).await
 }
 
 /// The member list from the first of `urls` that responds.
@@ -190,20 +102,18 @@ pub(super) async fn first_cluster(
     for url in urls {
         match members_within(url, dialer, JOIN_TIMEOUT).await {
             Ok(cluster) => return Some((url.clone(), cluster)),
-            Err(failure) => failure.log(url),
+            Err(failure) => log_failure(url, &failure),
         }
     }
     None
 }
 
-impl Failure {
-    fn refusal(reason: String) -> Self {
-        Self { reason, is_refusal: true }
-    }
+fn refusal(reason: String) -> Failure {
+    Failure { reason, is_refusal: true }
+}
 
-    pub(super) fn log(&self, url: &Url) {
-        tracing::warn!(address = %url, error = self.reason, "failed to get cluster response");
-    }
+pub(super) fn log_failure(url: &Url, failure: &Failure) {
+    tracing::warn!(address = %url, error = failure.reason, "failed to get cluster response");
 }
 
 async fn members_within(
@@ -212,13 +122,14 @@ async fn members_within(
     limit: Duration,
 ) -> Result<ListedCluster, Failure> {
     let (head, members) = call(url, "/members", None, dialer, limit).await?;
-    let cluster = head.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
-    let reason = match cluster.map(|text| u64::from_str_radix(text, 16)) {
-        Some(Ok(id)) => return Ok(ListedCluster { id: ClusterId(id), members }),
+    let header = |name: &str| head.get(name)?.to_str().ok();
+    let witness = Witness::from_headers(header);
+    let reason = match header("x-etcd-cluster-id").map(|text| u64::from_str_radix(text, 16)) {
+        Some(Ok(id)) => return Ok(ListedCluster { id: ClusterId(id), members, witness }),
         Some(Err(error)) => format!("failed to parse cluster ID: {error}"),
         None => "the response has no cluster ID".to_owned(),
     };
-    Err(Failure::refusal(format!("{url}/members: {reason}")))
+    Err(refusal(format!("{url}/members: {reason}")))
 }
 
 pub(super) async fn versions(url: &Url, dialer: Dialer<'_>) -> Result<Versions, Failure> {
@@ -253,7 +164,7 @@ pub(super) async fn post<T: DeserializeOwned>(
     dialer: Dialer<'_>,
     limit: Duration,
 ) -> Result<T, Failure> {
-    let body = serde_json::to_string(body).map_err(|error| Failure::refusal(error.to_string()))?;
+    let body = serde_json::to_string(body).map_err(|error| refusal(error.to_string()))?;
     Ok(call(url, path, Some(body), dialer, limit).await?.1)
 }
 
@@ -270,11 +181,10 @@ async fn call<T: DeserializeOwned>(
     let parsed = response.and_then(|response| {
         let (head, body) = response.into_parts();
         if head.status != StatusCode::OK {
-            return Err(Failure::refusal(head.status.to_string()));
+            return Err(refusal(head.status.to_string()));
         }
         let parsed = serde_json::from_slice(&body);
-        let parsed =
-            parsed.map_err(|error| Failure::refusal(format!("failed to unmarshal: {error}")))?;
+        let parsed = parsed.map_err(|error| refusal(format!("failed to unmarshal: {error}")))?;
         Ok((head.headers, parsed))
     });
     parsed.map_err(|it| Failure { reason: format!("{url}{path}: {}", it.reason), ..it })
@@ -306,8 +216,9 @@ async fn fetch(
     })?;
     let method = if body.is_some() { Method::POST } else { Method::GET };
     let request = Request::builder().method(method).uri(path).header(HOST, &url.authority);
+    let request = request.header(Witness::LINEAGE, "wanted");
     let request = request.body(body.unwrap_or_default());
-    let request = request.map_err(|error| Failure::refusal(error.to_string()))?;
+    let request = request.map_err(|error| refusal(error.to_string()))?;
     // A completed TLS handshake shows a server. Otherwise the first byte of the response does.
     let is_heard = Arc::new(AtomicBool::new(url.scheme.is_tls()));
     let stream = Box::new(Overheard { inner: stream, is_heard: Arc::clone(&is_heard) });

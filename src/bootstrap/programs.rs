@@ -11,9 +11,10 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::probe::{self, Dialer};
-use super::rejoin::{STANDING_PATH, Standing};
+use super::repair_messages::STANDING_PATH;
 use crate::config::Config;
 use crate::consensus::Member;
+use crate::lifecycle::Standing;
 use crate::transport::Credentials;
 use crate::types::history::History;
 use crate::types::identity::Identity;

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use crate::config::{
     self, Checked, Config, Encryption, Exit, KeySource, Launch, Loaded, Service, Tls,
 };
-use crate::storage::key_sources;
+use crate::key_sources;
 use crate::transport::Material;
 use crate::types::clock::unix_time;
 

@@ -19,5 +19,6 @@ pub mod utl;
 /// What `etcdctl doctor` shares with `etcd rejoin`.
 #[cfg(feature = "tools")]
 pub mod rejoin {
-    pub use crate::bootstrap::{RejoinError, diagnose, standings};
+    pub use crate::bootstrap::{Inquiry, RejoinError, diagnose, standings};
+    pub use crate::lifecycle::{Contents, Obstacle, Step};
 }

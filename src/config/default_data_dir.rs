@@ -10,6 +10,9 @@ use std::{fs, iter};
 
 use super::settings::member::Member;
 use super::stack::{Layer, Stack};
+use crate::lifecycle::{Contents, MemberDir};
+use crate::storage::StorageError;
+use crate::storage::datadir::{inspect, may_hold_data};
 
 const REMEDY: &str = "name the directory to use with --data-dir or ETCD_DATA_DIR";
 
@@ -43,8 +46,8 @@ pub(super) fn choose(
         candidates.extend(named.iter().map(PathBuf::as_path).chain(iter::once(volume)));
     }
     // Earlier images have served this store whatever lay beside it, and an upgrade must go on.
-    if !with_data(vec![&default])?.is_empty() {
-        let found = with_data(candidates).unwrap_or_default();
+    let found = with_data(candidates.clone()).unwrap_or_default();
+    if found.contains(&default) || found.is_empty() && !with_data(vec![&default])?.is_empty() {
         if found.len() > 1 {
             let found = listed(&found);
             let used = default.display();
@@ -55,9 +58,13 @@ pub(super) fn choose(
     let chosen = match (with_data(candidates)?.as_slice(), &configured) {
         ([], Some(_)) => return Ok(None),
         ([only], Some(configured)) if only == configured => return Ok(None),
+        ([only], None) if !may_hold_data(only) => {
+            refuse_other_names(&homes, may_hold_data)?;
+            only.clone()
+        }
         ([only], _) => only.clone(),
         ([], None) => {
-            refuse_other_names(&homes)?;
+            refuse_other_names(&homes, |_| true)?;
             // An empty directory of that name is a volume that was mounted for the data.
             named.iter().find(|path| path.is_dir()).unwrap_or(&default).clone()
         }
@@ -72,43 +79,46 @@ pub(super) fn choose(
     Ok(Some(note))
 }
 
-/// The directories that hold a member's or a proxy's files, each once however it is mounted.
+/// The directories that hold data, each once however it is mounted. If none does, those in which a
+/// member has been begun.
 fn with_data(candidates: Vec<&Path>) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     let mut seen = Vec::new();
     for candidate in candidates {
-        for part in ["member", "proxy"].map(|part| candidate.join(part)) {
-            let is_filled = match fs::read_dir(&part) {
-                Ok(mut entries) => entries.next().is_some(),
-                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                    return Err(format!(
-                        "{} may hold data, and this user cannot read it: run as its owner, which \
-                         for root is the image whose tag ends in -root, or {REMEDY}",
-                        candidate.display()
-                    ));
-                }
-                Err(error)
-                    if [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&error.kind()) =>
-                {
-                    false
-                }
-                Err(error) => return Err(format!("cannot read {}: {error}", part.display())),
-            };
-            let inode = fs::metadata(candidate).ok().map(|it| (it.dev(), it.ino()));
-            if is_filled && !seen.contains(&inode) {
-                seen.push(inode);
-                found.push(candidate.to_path_buf());
+        let holds_data = match inspect(candidate, None) {
+            Ok(Contents::Empty(remains)) if remains.member_dir != MemberDir::Begun => continue,
+            Ok(contents) => contents.holds_data(),
+            Err(StorageError::Io { source, .. }) if source.kind() == ErrorKind::NotADirectory => {
+                continue;
             }
+            Err(StorageError::Io { source, .. })
+                if source.kind() == ErrorKind::PermissionDenied =>
+            {
+                return Err(format!(
+                    "{} may hold data, and this user cannot read it: run as its owner, which for \
+                     root is the image whose tag ends in -root, or {REMEDY}",
+                    candidate.display()
+                ));
+            }
+            // The start says what is wrong with it.
+            Err(_) => true,
+        };
+        let inode = fs::metadata(candidate).ok().map(|it| (it.dev(), it.ino()));
+        if !seen.contains(&inode) {
+            seen.push(inode);
+            found.push((candidate.to_path_buf(), holds_data));
         }
     }
-    Ok(found)
+    let has_data = found.iter().any(|(_, holds_data)| *holds_data);
+    Ok(found.into_iter().filter(|(_, holds)| *holds == has_data).map(|(path, _)| path).collect())
 }
 
 /// A store under another `NAME.etcd` may be this member's, from before its name changed.
-fn refuse_other_names(homes: &[&Path]) -> Result<(), String> {
+fn refuse_other_names(homes: &[&Path], counts: impl Fn(&Path) -> bool) -> Result<(), String> {
     let entries = homes.iter().filter_map(|home| fs::read_dir(home).ok()).flatten().flatten();
     let mut others: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     others.retain(|path| path.extension().is_some_and(|extension| extension == "etcd"));
+    others.retain(|path| counts(path));
     others.sort();
     match with_data(others.iter().map(PathBuf::as_path).collect())?.as_slice() {
         [] => Ok(()),

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::settings::member::Member;
 use super::stack::Stack;
+use crate::storage::datadir::may_hold_data;
 
 /// The contents of the member file. IDs are hexadecimal, as `etcdctl` prints them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,9 +58,7 @@ pub(super) fn keep_data_dir(stack: &mut Stack, directory: &Path) -> Option<Strin
     }
     let recorded = MemberFile::read(&directory.join(&path)).ok()??.data_dir;
     let named = directory.join(format!("{}.etcd", Member::NAME.get(stack)));
-    let has_store =
-        |dir: &Path| dir.join("member/wal").exists() || dir.join("member/snap").exists();
-    if has_store(&named) && !has_store(&recorded) {
+    if may_hold_data(&named) && !may_hold_data(&recorded) {
         return None;
     }
     let recorded = recorded.display().to_string();

@@ -11,6 +11,7 @@ use super::settings::member::Member;
 use super::settings::tls::{ClientTls, PeerTls, TlsLimits};
 use super::stack::{Layer, Stack};
 use super::value::Kind;
+use crate::storage::datadir::may_hold_data;
 use crate::types::url::{Scheme, Url};
 
 /// List settings in which an added item may admit more certificates.
@@ -95,17 +96,20 @@ fn abandons_data(name: &str, file: &Stack, all: &Stack, directory: &Path) -> Opt
     if !is_data_dir && name != Member::WAL_DIR.name {
         return None;
     }
-    let (key, content) =
-        if is_data_dir { (Member::DATA_DIR, "member") } else { (Member::WAL_DIR, "") };
+    let key = if is_data_dir { Member::DATA_DIR } else { Member::WAL_DIR };
     let [(old, old_origin), (new, new_origin)] = [file, all].map(|stack| match key.get(stack) {
         path if path.is_empty() && is_data_dir => {
             (format!("{}.etcd", Member::NAME.get(stack)), stack.describe(Member::NAME.name))
         }
         path => (path, stack.describe(key.name)),
     });
-    let has_data = |path: &str| match std::fs::read_dir(directory.join(path).join(content)) {
-        Ok(mut entries) => Some(entries.next().is_some()),
-        Err(error) => (error.kind() == std::io::ErrorKind::NotFound).then_some(false),
+    let has_data = |path: &str| {
+        let path = directory.join(path);
+        match std::fs::read_dir(&path) {
+            Ok(_) if is_data_dir => Some(may_hold_data(&path)),
+            Ok(mut entries) => Some(entries.next().is_some()),
+            Err(error) => (error.kind() == std::io::ErrorKind::NotFound).then_some(false),
+        }
     };
     (!old.is_empty() && has_data(&old)? && !has_data(&new)?).then(|| {
         format!(

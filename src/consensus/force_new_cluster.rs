@@ -7,14 +7,32 @@ use std::io;
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
 
-use super::applying::apply::Durable;
+use super::applying::apply::{Durable, applied_state};
+use super::error::ConsensusError;
+use super::membership::{Member, members_of};
 use super::raft::log_store::LogStore;
 use super::raft::types::{LogEntry, LogId, Membership, Peer, StoredMembership, Vote};
 use super::restore::term_after;
+use crate::state::Machine;
+use crate::storage::wal::{Recovered, Wal};
 use crate::types::ids::MemberId;
 
 /// The peer URLs that etcd assumes for a member that is missing from its own membership.
 const UNKNOWN: [&str; 2] = ["http://localhost:2380", "http://localhost:7001"];
+
+/// The members that a store knows before Raft has started: those that a forced start would leave.
+pub async fn stored_members(
+    wal: &Wal,
+    recovered: &Recovered,
+    machine: &mut Machine,
+    id: MemberId,
+) -> Result<Vec<Member>, ConsensusError> {
+    let mut log = LogStore::new(wal.clone(), recovered, id).map_err(ConsensusError::Log)?;
+    let applied = applied_state(machine).map_err(ConsensusError::Log)?.membership;
+    let last = log.last().map_err(ConsensusError::Log)?;
+    let logged = newest(&mut log, last).await.map_err(ConsensusError::Log)?;
+    Ok(members_of(&logged.filter(|it| it.log_id() > applied.log_id()).unwrap_or(applied)))
+}
 
 /// Appends a membership entry in which `id` is the only member.
 ///
@@ -72,7 +90,7 @@ async fn newest(log: &mut LogStore, last: Option<LogId>) -> io::Result<Option<St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::wal::{Wal, WalOptions};
+    use crate::storage::wal::WalOptions;
 
     const ID: fn(u64) -> LogId = |index| LogId::new_term_index(2, index);
 

@@ -18,6 +18,7 @@ impl Node {
             loop {
                 let now = *leadership.borrow_and_update();
                 if now.is_leader {
+                    self.history.lead();
                     self.commit_history(&reader, now.term, candidate).await;
                 }
                 if let Some(id) = reader.members().history() {

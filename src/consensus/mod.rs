@@ -29,6 +29,7 @@ mod simulation;
 mod status;
 
 pub use error::{ConsensusError, MoveError, ProposeError, ReadError};
+pub use force_new_cluster::stored_members;
 pub use members::{Change, ChangeError};
 pub use membership::{Configuration, Founding, Member, term_of};
 pub use node::Node;

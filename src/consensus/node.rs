@@ -32,8 +32,9 @@ use super::raft::raft_core::{RaftCoreParts, core_config, core_error};
 use super::raft::types::{TypeConfig, position};
 use super::read::linearizable_reads::LinearReader;
 use super::recovery::open_log;
-use super::settings::Parts;
+use super::settings::{Bootstrap, Parts};
 use super::status::{Leadership, Reach, Status};
+use crate::lifecycle::Witness;
 use crate::state::Reader;
 use crate::tasks::{Stage, Supervisor};
 use crate::types::history::{HistoryId, Lineage};
@@ -84,8 +85,11 @@ impl Node {
         let identity = parts.identity;
         let metrics = shared.metrics.peers.clone();
         let links = Links::new(identity, Some(history.clone()), metrics, parts.supervisor.clone());
-        // Register the peers now, so that the first probe announces this member to them.
-        links.learn(state.membership.membership());
+        // Register the peers now, so that the first probe announces this member to them. A forced
+        // member may be a copy, whose calls the live cluster would hold against the original.
+        if parts.bootstrap != Bootstrap::Alone {
+            links.learn(state.membership.membership());
+        }
         let work = apply_queue.work();
         let reader = parts.reader.clone();
         let network = Network::new(links.clone(), removal.clone(), work, shared.clone(), reader);
@@ -107,10 +111,9 @@ impl Node {
         let state = parts.reader.clone();
         let rules = parts.settings.rules;
         let changes = Changes::new(core.clone(), Arc::clone(&shared), links.clone(), state, rules);
-        let state = parts.reader.clone();
         let linear = reader.clone();
         let guard = history.clone();
-        let host = Host { links: links.clone(), reader: state, linear, intake, history: guard };
+        let host = Host { links: links.clone(), linear, intake, history: guard };
         let owner = supervisor.clone();
         let peers = PeerService::new(core.clone(), shared.clone(), changes.clone(), host, owner);
         let last_commit = Arc::default();
@@ -190,6 +193,11 @@ impl Node {
         self.history.lineage()
     }
 
+    /// This member's lineage and origin.
+    pub fn witness(&self) -> Witness {
+        self.history.witness()
+    }
+
     /// Whether a member responds to a probe within an election timeout.
     pub async fn responds(&self, id: MemberId) -> bool {
         self.links.responds(id, self.shared.limits.election).await
@@ -220,10 +228,10 @@ impl Node {
         }
     }
 
-    /// The term and the 1-based index of the last entry that this member has synced.
-    pub fn last_entry(&self) -> (u64, u64) {
-        let last = self.core.watch_log_progress().get().and_then(|point| point.last_log_id);
-        last.map_or((0, 0), |id| (id.leader_id.term, position(id)))
+    /// The term and the 1-based index of the last entry in this member's log.
+    pub async fn last_entry(&self) -> Result<(u64, u64), ConsensusError> {
+        let last = self.core.with_raft_state(|state| state.log_ids.last().copied()).await;
+        Ok(last.map_err(core_error)?.map_or((0, 0), |id| (id.leader_id.term, position(id))))
     }
 
     /// Whether this member is receiving or installing a snapshot from the leader.

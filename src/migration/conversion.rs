@@ -84,6 +84,15 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Inspection, Ba
     })
 }
 
+/// The identity of a stopped member, and the members that it knows.
+pub fn members(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+) -> Result<(Identity, Vec<Member>), BackupError> {
+    let source = Source::read(data_dir, wal_dir, &Arc::default())?;
+    Ok((source.identity(None)?, source.members.present()))
+}
+
 /// Builds our store beside the Go etcd's. With `is_alone` the other members do not count, as with
 /// `--force-new-cluster`.
 pub fn convert(
@@ -97,7 +106,7 @@ pub fn convert(
     let (identity, extent) = plan(&source, dir.root(), is_alone)?;
     let new = dir.begin(keys)?;
     let Filled { origin, revision, carried, .. } = build(&source, &new, identity, &extent, stop)?;
-    new.finish(identity.to_text().as_bytes())?;
+    new.finish_from(source.converted_origin()?, identity)?;
     let members = origin.members;
     let committed = source.committed();
     let is_frozen = source.is_frozen()?;

@@ -21,14 +21,14 @@ use crate::backup::appender::Appender;
 use crate::backup::fill::{fill, metadata, open};
 use crate::consensus::{Member, RestorePoint, term_after};
 use crate::export::schema::TAKEOVER;
+use crate::lifecycle::HistoryRecord;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use crate::proto::internal::request::Op;
 use crate::proto::load::Limit;
 use crate::state::{Reader, StateMetadata};
-use crate::storage::history_file::HistoryRecord;
 use crate::storage::new_data_dir::NewDataDir;
-use crate::types::history::{History, HistoryId};
+use crate::types::history::{History, HistoryId, Lineage};
 use crate::types::identity::Identity;
 use crate::types::ids::MemberId;
 
@@ -97,9 +97,11 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     }
     let needs_same_log =
         is_cluster && (v2.is_used || source.is_changing_members() || source.is_frozen()?);
+    let mut record = HistoryRecord::filled(identity, source.converted_origin()?);
     if needs_same_log {
-        new.set_history(&history_of(&source, identity, v2.is_used))?;
+        record.lineage = lineage_of(&source, identity, v2.is_used);
     }
+    new.set_history(&record)?;
     let is_whole = needs_same_log || !is_cluster;
     let extent = if is_whole { Extent::Whole { v2, thaw: true } } else { Extent::Committed };
     let Filled { origin, unapplied, revision, carried } =
@@ -186,15 +188,14 @@ pub(super) fn state_of(
 
 /// A history that members have in common only if they have applied the same log. It names the
 /// incarnations too, so that it also conflicts with a member whose history has no ID yet.
-fn history_of(source: &Source, identity: Identity, has_v2: bool) -> HistoryRecord {
+fn lineage_of(source: &Source, identity: Identity, has_v2: bool) -> Lineage {
     let hash =
         |words: &[u64]| xxh3_64(&words.iter().flat_map(|it| it.to_be_bytes()).collect::<Vec<_>>());
     let (term, index) = source.log.last;
     let id = hash(&[identity.cluster.0, term, index, has_v2.into()]);
-    let mut record = HistoryRecord::new(identity, History::Named(HistoryId(id)));
     let members = source.members.present().into_iter();
-    record.lineage.incarnations = members.map(|one| (one.id, hash(&[id, one.id.0]))).collect();
-    record
+    let incarnations = members.map(|one| (one.id, hash(&[id, one.id.0]))).collect();
+    Lineage { history: History::Named(HistoryId(id)), incarnations }
 }
 
 /// Splits the v2 store into the part to import and the part to drop.

@@ -17,6 +17,8 @@ use crate::consensus::{Member, RestorePoint};
 use crate::export::schema::TAKEOVER;
 use crate::storage::read_at::ReadAt;
 use crate::types::identity::Identity;
+use crate::types::ids::MemberId;
+use crate::types::origin::Origin;
 
 /// How much of a database has been read, for another thread to report.
 #[derive(Debug, Default)]
@@ -100,6 +102,17 @@ impl Source {
     pub(super) fn origin(&self) -> RestorePoint {
         let (term, position) = self.applied;
         RestorePoint { term, position, members: self.members.present() }
+    }
+
+    /// The origin of a store that is built from this one. No single place has all the members that
+    /// have served: that depends on the release, and on when the last `.snap` file was written.
+    pub(super) fn converted_origin(&self) -> Result<Origin, BackupError> {
+        let mut served = self.members.published(&self.log);
+        served.extend(self.contents.published_members()?);
+        served.extend([self.log.member, MemberId(self.log.state.vote)]);
+        let present = self.members.present();
+        served.retain(|id| present.iter().any(|member| member.id == *id));
+        Ok(Origin::Converted { cluster: self.log.cluster, served })
     }
 
     /// The entries that the database does not reflect, in order.

@@ -14,16 +14,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::error::ServerError;
-use super::hardening;
 use super::listeners::Listeners;
 use super::service_status::{Phase, StatusReporter};
 use crate::api::interim;
 use crate::backup::blocking;
 use crate::backup::contents::database;
-use crate::bootstrap::{Missing, Prepared, go_members, wait_for_majority};
+use crate::bootstrap::{Identity, Missing, Prepared, go_members, wait_for_majority};
 use crate::config::Config;
 use crate::consensus::{Member, Node};
-use crate::migration::conversion::{Converted, Progress, convert};
+use crate::migration::conversion::{self, Converted, Progress, convert};
 use crate::migration::go::directory::lock;
 use crate::storage::datadir::{GoDataDir, Kept};
 use crate::storage::encryption::MasterKeys;
@@ -35,34 +34,36 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const REPEAT_AFTER: Duration = Duration::from_secs(30);
 const MAX_CALLERS: usize = 64;
 
-/// The data directory, if it is the Go etcd's and is to be converted. Fails while that one runs.
-pub(super) fn find(config: &Config) -> Result<Option<GoDataDir>, ServerError> {
-    let member = &config.member;
-    let root = &member.data_dir;
-    let wal_dir = member.wal_dir.as_deref();
-    GoDataDir::clean_up(root, wal_dir)?;
-    let found = member.convert_data_dir.then(|| GoDataDir::find(root, wal_dir));
-    let Some(dir) = found.transpose()?.flatten() else { return Ok(None) };
-    // A running Go etcd also has the ports, and the error of binding them would say less.
-    lock(&database(dir.root())).map_err(|error| refusal(config, error))?;
-    hardening::apply_modes(config)?;
-    Ok(Some(dir))
+/// Fails while the Go etcd runs on the data directory.
+pub(super) fn check_is_stopped(config: &Config) -> Result<(), ServerError> {
+    lock(&database(&config.member.data_dir)).map(drop).map_err(|error| refusal(config, error))
 }
 
-/// Builds our store, waits for a majority, and puts the store in the place of the Go etcd's.
+/// The identity in the Go etcd's data directory, and the members that it knows.
+pub(super) async fn members(config: &Config) -> Result<(Identity, Vec<Member>), ServerError> {
+    let root = config.member.data_dir.clone();
+    let wal_dir = config.member.wal_dir.clone();
+    let read = blocking(move || conversion::members(&root, wal_dir.as_deref())).await;
+    read.map_err(|error| refusal(config, error))
+}
+
+/// Builds our store, waits for a majority unless the member `is_alone`, and puts the store in the
+/// place of the Go etcd's.
 pub(super) async fn run(
     config: &Config,
     keys: &MasterKeys,
-    dir: GoDataDir,
+    is_alone: bool,
     bound: &Listeners,
     reporter: &StatusReporter,
 ) -> Result<(), ServerError> {
+    let dir = GoDataDir::find(&config.member.data_dir, config.member.wal_dir.as_deref())?;
+    let dir = dir.ok_or_else(|| refusal(config, "it has changed during the start"))?;
     let (prepared, own) = watch::channel(None);
     let (posted, mut callers) = mpsc::channel(MAX_CALLERS);
     let listeners =
         bound.serve_for_a_while(&interim::peer_router(own, posted), &interim::converting())?;
-    let converted = build(config, keys, dir, reporter).await?;
-    if !config.cluster.force_new {
+    let converted = build(config, keys, dir, is_alone, reporter).await?;
+    if !is_alone {
         let own = Prepared::new(converted.identity, &converted.members, converted.committed);
         prepared.send_replace(Some(own.clone()));
         let credentials = bound.peer_credentials();
@@ -92,6 +93,7 @@ async fn build(
     config: &Config,
     keys: &MasterKeys,
     dir: GoDataDir,
+    is_alone: bool,
     reporter: &StatusReporter,
 ) -> Result<Converted, ServerError> {
     tracing::info!("data-dir" = %dir.root().display(), "converting the data directory of the Go etcd");
@@ -100,7 +102,6 @@ async fn build(
     let interrupt = Interrupt::default();
     let progress = Arc::default();
     let keys = keys.clone();
-    let is_alone = config.cluster.force_new;
     let stop = Arc::clone(&interrupt.0);
     let counter = Arc::clone(&progress);
     let converted = tokio::select! {

@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 use super::service_status::{Phase, StatusReporter};
 use crate::config::{Config, KeySource};
 use crate::files::loose_mode;
+use crate::key_sources::{self, KeyService};
 use crate::storage::datadir::is_within;
 use crate::storage::encryption::{KeyError, MasterKeys};
-use crate::storage::key_sources::{self, KeyService};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -1,7 +1,6 @@
 //! The server's composition root: builds a member from the lower layers, reports readiness, and
 //! shuts it down in order.
 
-mod arrival;
 mod auth_tokens;
 mod certificates;
 mod constant_metrics;
@@ -20,6 +19,7 @@ mod reload;
 mod service_status;
 mod start;
 mod start_log;
+mod steps;
 mod stop;
 mod watchdog;
 

@@ -6,54 +6,157 @@ use std::time::Duration;
 use super::auth_tokens::Authenticators;
 use super::error::ServerError;
 use super::service_status::{Phase, StatusReporter};
-use crate::config::{ClusterState, Config};
+use super::steps::Entry;
+use super::{encryption, hardening, start_log};
+use crate::config::Config;
+use crate::consensus::{Member, stored_members};
 use crate::failpoint::scaled;
+use crate::lifecycle::Contents;
 use crate::state::{self, CompactionThrottle, Machine, Reader, SnapshotInbox};
-use crate::storage::datadir::{DataDir, stored_identity};
+use crate::storage::datadir::{self, DataDir, GoDataDir};
 use crate::storage::disk_space::{FreeSpace, Space};
+use crate::storage::encryption::MasterKeys;
 use crate::storage::engine::{self, Engine};
-use crate::storage::go_etcd_data;
 use crate::storage::wal::{Recovered, Synced, Wal, WalOptions};
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::{Registry, buckets};
+use crate::types::identity::Identity;
+use crate::types::ids::MemberId;
 
 /// A WAL sync that takes longer is logged, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Refuses to bootstrap an empty store in a default directory near the data of a Go etcd, and warns
-/// if the directory is explicit. This server may have replaced that etcd, whose clients would then
-/// find their keys gone.
-pub(super) fn check_for_go_etcd_data(config: &Config) -> Result<(), ServerError> {
-    let member = &config.member;
-    let root = &member.data_dir;
-    if go_etcd_data::has_log(root) && matches!(stored_identity(root), Ok(Some(_))) {
-        tracing::warn!(
-            "data-dir" = %root.display(),
-            "the Go etcd has run on this directory without --wal-dir, and began an empty store in \
-             member/wal and member/snap; what clients wrote to it is not in this member's store"
-        );
-    }
-    // A joining member receives all data from the cluster.
-    if config.cluster.initial_cluster_state == ClusterState::Existing {
-        return Ok(());
-    }
-    let Some(old) = go_etcd_data::beside(&member.data_dir) else { return Ok(()) };
-    let new = std::path::absolute(&member.data_dir).unwrap_or_else(|_| member.data_dir.clone());
-    if member.data_dir_follows {
-        return Err(ServerError::InPlaceOf { old, new });
-    }
-    tracing::warn!(
-        "data-dir" = %new.display(),
-        found = %old.display(),
-        "beginning an empty store, as --data-dir names a new directory; the data of a Go etcd that was found near \
-         it is not read; {}",
-        go_etcd_data::KEEP_KEYS
-    );
-    Ok(())
+/// What the stores of a starting member are opened with.
+pub(super) struct StoreOpener<'a> {
+    pub(super) config: &'a Config,
+    pub(super) keys: &'a MasterKeys,
+    pub(super) access: &'a Authenticators,
+    pub(super) reporter: &'a StatusReporter,
+    pub(super) registry: &'a Registry,
+    pub(super) supervisor: &'a Supervisor,
 }
 
-pub(super) fn open_wal(
+/// A locked data directory whose WAL is open. Its state is open only if a step has needed it.
+pub(super) struct OpenLog {
+    state: Option<(Machine, Reader)>,
+    wal: Wal,
+    recovered: Recovered,
+    space: Space,
+    pub(super) data_dir: DataDir,
+}
+
+impl OpenLog {
+    pub(super) fn is_empty(&self) -> bool {
+        self.recovered.is_empty()
+    }
+}
+
+pub(super) struct Stores {
+    pub(super) data_dir: DataDir,
+    pub(super) space: Space,
+    pub(super) wal: Wal,
+    pub(super) recovered: Recovered,
+    pub(super) machine: Machine,
+    pub(super) reader: Reader,
+}
+
+impl StoreOpener<'_> {
+    /// Locks the data directory. Fails unless it still has the `contents` that the start has read.
+    pub(super) fn open_data_dir(&self, contents: &Contents) -> Result<DataDir, ServerError> {
+        let member = &self.config.member;
+        GoDataDir::clean_up(&member.data_dir, member.wal_dir.as_deref())?;
+        let data_dir = hardening::open_data_dir(self.config, self.keys)?;
+        let locked = data_dir.identity().and_then(|text| Identity::from_text(text).ok());
+        if locked != contents.store().map(|store| store.identity) {
+            let dir = member.data_dir.display();
+            return Err(ServerError::Failed(format!(
+                "the data directory {dir} has changed during the start: start again"
+            )));
+        }
+        Ok(data_dir)
+    }
+
+    pub(super) async fn open_log(&self, contents: &Contents) -> Result<OpenLog, ServerError> {
+        let mut data_dir = self.open_data_dir(contents)?;
+        let opened = async {
+            data_dir.prepare_log()?;
+            let space = Space::new(&data_dir.state(), &data_dir.wal());
+            wait_for_space(&space, self.reporter).await;
+            encryption::apply(&mut data_dir, self.reporter, self.registry)?;
+            self.reporter.set_phase(Phase::Working("opening the log"));
+            Ok((space, open_wal(self.config, &data_dir, self.registry)?))
+        };
+        match opened.await {
+            Ok((space, (wal, recovered))) => {
+                Ok(OpenLog { state: None, wal, recovered, space, data_dir })
+            }
+            Err(error) => Err(self.abandon(data_dir, error)),
+        }
+    }
+
+    /// The members that the store of the member `id` knows.
+    pub(super) async fn members(
+        &self,
+        log: &mut OpenLog,
+        id: MemberId,
+    ) -> Result<Vec<Member>, ServerError> {
+        let state = self.state(log)?;
+        let (machine, _) = log.state.insert(state);
+        Ok(stored_members(&log.wal, &log.recovered, machine, id).await?)
+    }
+
+    /// Opens the state, and stores the IDs of a new member. That comes after the WAL and the state
+    /// exist, and before the first vote; see "Header" in docs/format.md.
+    pub(super) fn open_state(
+        &self,
+        mut log: OpenLog,
+        entry: &Entry,
+    ) -> Result<Stores, ServerError> {
+        start_log::member_ids(entry.identity, !entry.is_new(), self.registry);
+        let state = self.state(&mut log);
+        let OpenLog { wal, recovered, space, mut data_dir, .. } = log;
+        let (machine, reader) = match state {
+            Ok(state) => state,
+            Err(error) => {
+                drop(wal);
+                return Err(self.abandon(data_dir, error));
+            }
+        };
+        if entry.is_new() {
+            data_dir.mark_started(entry.identity.to_text().as_bytes())?;
+        }
+        Ok(Stores { data_dir, space, wal, recovered, machine, reader })
+    }
+
+    fn state(&self, log: &mut OpenLog) -> Result<(Machine, Reader), ServerError> {
+        if let Some(state) = log.state.take() {
+            return Ok(state);
+        }
+        self.reporter.set_phase(Phase::Working("opening the state"));
+        open_state(
+            self.config,
+            &log.data_dir,
+            &log.space,
+            self.access,
+            self.supervisor,
+            self.registry,
+        )
+    }
+
+    /// Leaves nothing of a first start that fails with `error`.
+    fn abandon(&self, data_dir: DataDir, error: ServerError) -> ServerError {
+        if data_dir.identity().is_none() {
+            drop(data_dir);
+            let member = &self.config.member;
+            // What stays counts as empty, and `error` says more than this one would.
+            let _ = datadir::abandon(&member.data_dir, member.wal_dir.as_deref());
+        }
+        error
+    }
+}
+
+fn open_wal(
     config: &Config,
     data_dir: &DataDir,
     registry: &Registry,
@@ -75,7 +178,7 @@ pub(super) fn open_wal(
 
 /// Waits until the disk has space instead of failing, so that a member that a full disk has stopped
 /// recovers by itself.
-pub(super) async fn wait_for_space(space: &Space, reporter: &StatusReporter) {
+async fn wait_for_space(space: &Space, reporter: &StatusReporter) {
     let mut is_reported = false;
     while space.refresh() == FreeSpace::Full || !space.grants() {
         if !is_reported {
@@ -92,7 +195,7 @@ pub(super) async fn wait_for_space(space: &Space, reporter: &StatusReporter) {
 }
 
 /// Opens the state machine at its last durably applied entry.
-pub(super) fn open_state(
+fn open_state(
     config: &Config,
     data_dir: &DataDir,
     space: &Space,

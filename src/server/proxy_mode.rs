@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use super::error::ServerError;
 use super::{Ending, listeners, stop_signal};
-use crate::bootstrap::{ClusterUrls, DiscoveryError, PlanError, cluster_urls, initial_peer_urls};
+use crate::bootstrap::{
+    ClusterUrls, DiscoveryError, Inquiry, PlanError, cluster_urls, initial_peer_urls,
+};
 use crate::client::Options;
 use crate::config::{Config, ProxyMode, Tls, initial_members};
+use crate::lifecycle::{Step, decide};
 use crate::proxy::{self, Proxy, Settings};
-use crate::storage::proxy_dir::{Owner, ProxyDir, owner};
+use crate::storage::proxy_dir::ProxyDir;
 use crate::systemd::Notifier;
 use crate::tasks::{Signals, Supervisor};
 use crate::telemetry::logging::LogHandle;
@@ -25,18 +28,12 @@ const KEEPALIVE_TIME: Duration = Duration::from_secs(30);
 
 /// Whether to run as a proxy. As in etcd, an existing data directory overrides `--proxy`.
 pub(super) fn is_proxy(config: &Config) -> bool {
-    let is_requested = config.proxying.mode != ProxyMode::Off;
-    match owner(&config.member.data_dir) {
-        Owner::Proxy => true,
-        Owner::Nobody => is_requested,
-        Owner::Member => {
-            if is_requested {
-                let dir = config.member.data_dir.display();
-                tracing::warn!("data-dir" = %dir, "--proxy changes nothing: the data directory is a member's");
-            }
-            false
-        }
+    let is_proxy = Inquiry::new(config, None).is_ok_and(|it| decide(&it.facts) == Step::Proxy);
+    if !is_proxy && config.proxying.mode != ProxyMode::Off {
+        let dir = config.member.data_dir.display();
+        tracing::warn!("data-dir" = %dir, "--proxy changes nothing: the data directory is a member's");
     }
+    is_proxy
 }
 
 /// The cluster's peer URLs, if `error` says that the discovered cluster is full and the fallback is

@@ -3,22 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::sync::{Semaphore, watch};
 
-use super::arrival::Arrival;
 use super::auth_tokens::Authenticators;
 use super::constant_metrics::registry;
 use super::error::ServerError;
 use super::listeners::Listeners;
-use super::open_stores::{check_for_go_etcd_data, open_state, open_wal, wait_for_space};
+use super::open_stores::{StoreOpener, Stores};
 use super::own_membership::{record_membership, warn_if_moved};
 use super::service_status::{Phase, Serving, StatusReporter};
-use super::{
-    certificates, conversion, encryption, hardening, listeners, master_keys, start_log, watchdog,
-};
+use super::steps::{self, Entry, Steps};
+use super::{certificates, conversion, hardening, listeners, master_keys, start_log, watchdog};
 use crate::api::{Backend, Health, RateLimits, Tracer, peer};
 use crate::audit::AuditLog;
-use crate::bootstrap::{Identity, Plan, PlanError, local_address, plan};
+use crate::bootstrap::{Identity, local_address};
 use crate::config::Config;
 use crate::consensus::{self, Node, PeerIdentity, Settings};
 use crate::lessor::{Lessor, LessorParts};
@@ -28,10 +27,10 @@ use crate::maintenance::{
 };
 use crate::state::Reader;
 use crate::statefulset::Pod;
-use crate::storage::datadir::DataDir;
+use crate::storage::datadir::{self, DataDir};
 use crate::storage::disk_space::Space;
 use crate::storage::history_file::HistoryFile;
-use crate::storage::wal::{Recovered, Wal};
+use crate::storage::wal::Wal;
 use crate::systemd::Notifier;
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::Registry;
@@ -67,18 +66,15 @@ pub(super) async fn start(
 ) -> Result<Running, ServerError> {
     let registry = registry(config);
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
-    let (opened, entry) = open(config, &registry, &reporter, inherited, supervisor).await?;
-    let Opened { mut data_dir, mut bound, plan, space, wal, recovered, access, audit } = opened;
-    let identity = plan.identity();
-    let served_before = !plan.is_new();
-    let (machine, reader) = open_state(config, &data_dir, &space, &access, supervisor, &registry)?;
+    let opened = open(config, &registry, &reporter, inherited, supervisor).await?;
+    let Opened { stores, mut bound, entry, pod, access, audit } = opened;
+    let Stores { mut data_dir, space, wal, recovered, machine, reader } = stores;
+    let identity = entry.identity;
+    let served_before = !entry.is_new();
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
-    // The identity is recorded after the WAL and state exist and before the first vote; see "First
-    // start" in docs/architecture.md.
-    record_identity(&mut data_dir, &plan)?;
     let node = Node::start(consensus::Parts {
-        identity: peer_identity(config, &plan, bound.peer_credentials().cloned()),
-        bootstrap: plan.bootstrap(&entry.config),
+        identity: peer_identity(config, &entry, bound.peer_credentials().cloned()),
+        bootstrap: entry.bootstrap.clone(),
         history: HistoryFile::of(data_dir.root()),
         wal: wal.clone(),
         recovered,
@@ -107,7 +103,7 @@ pub(super) async fn start(
     // changed while this member was down.
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     serve_before_quorum(&mut bound, config, served_before, &backend, supervisor).await?;
-    enter_cluster(config, &backend, &entry, &bound, &reporter, supervisor).await?;
+    enter_cluster(config, &backend, &entry, pod.as_ref(), &bound, &reporter, supervisor).await?;
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();
     confirm(&mut data_dir)?;
@@ -128,19 +124,8 @@ pub(super) async fn start(
         member: identity.member,
         election_timeout: config.member.election_timeout,
         reporter,
-        pod: entry.pod,
+        pod,
     })
-}
-
-/// How a member comes to its cluster.
-struct Entry {
-    /// The settings of the bootstrap, which a repair may have changed.
-    config: Config,
-    pod: Option<Pod>,
-    /// Whether the data directory was the Go etcd's.
-    converted: bool,
-    /// The members that a joining one has learnt of before its log has any.
-    peers: Vec<(MemberId, Vec<String>)>,
 }
 
 /// Waits until there is a leader, and the cluster has accepted this member.
@@ -148,35 +133,33 @@ async fn enter_cluster(
     config: &Config,
     backend: &Backend,
     entry: &Entry,
+    pod: Option<&Pod>,
     bound: &Listeners,
     reporter: &StatusReporter,
     supervisor: &Supervisor,
 ) -> Result<(), ServerError> {
     let node = &backend.node;
     start_log::urls(Identity { member: backend.member, cluster: backend.cluster }, config);
-    if let Some(pod) = &entry.pod {
+    if let Some(pod) = pod {
         pod.follow(node).await;
     }
     // Writes pause until the converted members have a leader, so they do not wait for a timeout.
-    if entry.converted && node.members().len() > 1 {
+    if entry.is_converted && node.members().len() > 1 {
         node.campaign().await?;
     }
     let publishing = publish_self(config, node, &backend.reader, supervisor);
     let credentials = bound.peer_credentials();
     conversion::naming_go_peers(publishing, config, credentials, node, &entry.peers, reporter)
         .await?;
-    match &entry.pod {
+    let rejoins = config.cluster.auto_rejoin && !config.cluster.force_new && !entry.needs_operator;
+    match pod {
         Some(pod) => pod.check_history(node).await.map_err(ServerError::Failed),
+        // The others were silent when the start asked them. The service manager repeats a failed start.
+        None if rejoins && node.removed().now_or_never().is_some() => Err(ServerError::Failed(
+            "the cluster has removed this member's ID, so it starts anew in order to rejoin".into(),
+        )),
         None => Ok(()),
     }
-}
-
-/// Stores the member and cluster IDs of a new member.
-fn record_identity(data_dir: &mut DataDir, plan: &Plan) -> Result<(), ServerError> {
-    if plan.is_new() {
-        data_dir.mark_started(plan.identity().to_text().as_bytes())?;
-    }
-    Ok(())
 }
 
 /// Records in the data directory that the cluster accepted this member; a full disk defers this.
@@ -189,12 +172,10 @@ fn confirm(data_dir: &mut DataDir) -> Result<(), ServerError> {
 
 /// What a starting server opens before any task runs, such as its data directory and listeners.
 struct Opened {
-    data_dir: DataDir,
+    stores: Stores,
     bound: Listeners,
-    plan: Plan,
-    space: Space,
-    wal: Wal,
-    recovered: Recovered,
+    entry: Entry,
+    pod: Option<Pod>,
     access: Authenticators,
     audit: Option<AuditLog>,
 }
@@ -205,46 +186,23 @@ async fn open(
     reporter: &StatusReporter,
     inherited: Inherited,
     supervisor: &Supervisor,
-) -> Result<(Opened, Entry), ServerError> {
+) -> Result<Opened, ServerError> {
     let access = Authenticators::open(config, registry)?;
-    let go_data_dir = conversion::find(config)?;
-    check_for_go_etcd_data(config)?;
+    steps::refuse_go_data(config)?;
     let keys = master_keys::load(config, reporter).await?;
     let mut pod = Pod::start(config, supervisor).await.map_err(ServerError::Failed)?;
-    let converted = go_data_dir.is_some();
-    let arrival = Arrival::of(config, go_data_dir, pod.as_mut());
-    let is_plain = matches!(arrival, Arrival::Plain);
-    let data_dir = is_plain.then(|| hardening::open_data_dir(config, &keys)).transpose()?;
-    // Bind before the WAL is written, so that a port in use does not leave a half-bootstrapped
-    // member.
+    hardening::apply_modes(config)?;
+    // A second process on the directory would also find the ports taken, which says less.
+    datadir::check_is_free(&config.member.data_dir, config.member.wal_dir.as_deref())?;
     let bound = listeners::bind(config, registry, inherited).await?;
     let audit = AuditLog::start(&config.audit, &config.member.name, registry, supervisor)?;
     if let Some(log) = audit.clone() {
         bound.counters().events.observe(move |event| log.record_certificate_event(event));
     }
-    let adapted = arrival.run(config, &keys, &bound, reporter).await?;
-    let config = &adapted;
-    let peer_credentials = bound.peer_credentials();
-    let mut data_dir = data_dir.map_or_else(|| hardening::open_data_dir(config, &keys), Ok)?;
-    let plan = match plan(config, data_dir.identity(), peer_credentials).await {
-        Err(error @ PlanError::MemberFile(_)) => {
-            // The remedy may be a restore, which needs an empty directory.
-            data_dir.abandon()?;
-            return Err(error.into());
-        }
-        plan => plan?,
-    };
-    data_dir.prepare_log()?;
-    let space = Space::new(&data_dir.state(), &data_dir.wal());
-    wait_for_space(&space, reporter).await;
-    encryption::apply(&mut data_dir, reporter, registry)?;
-    reporter.set_phase(Phase::Working("opening the log"));
-    let (wal, recovered) = open_wal(config, &data_dir, registry)?;
-    let plan = plan.with_log(recovered.is_empty(), config, peer_credentials).await?;
-    start_log::member_ids(plan.identity(), !plan.is_new(), registry);
-    reporter.set_phase(Phase::Working("opening the state"));
-    let entry = Entry { config: adapted, pod, converted, peers: plan.peers().to_vec() };
-    Ok((Opened { data_dir, bound, plan, space, wal, recovered, access, audit }, entry))
+    let opener =
+        StoreOpener { config, keys: &keys, access: &access, reporter, registry, supervisor };
+    let (entry, stores) = Steps::new(&opener, &bound, pod.as_mut())?.run().await?;
+    Ok(Opened { stores, bound, entry, pod, access, audit })
 }
 
 /// Starts the peer and metrics listeners, which must work before there is a leader.
@@ -283,9 +241,8 @@ async fn initial_corruption_check(
     }
 }
 
-fn peer_identity(config: &Config, plan: &Plan, credentials: Option<Credentials>) -> PeerIdentity {
-    let Identity { cluster, member } = plan.identity();
-    let initial_peers = plan.peers().to_vec();
+fn peer_identity(config: &Config, entry: &Entry, credentials: Option<Credentials>) -> PeerIdentity {
+    let Identity { cluster, member } = entry.identity;
     let timeout = config.member.election_timeout;
     let local_address = local_address(config);
     if let Some(address) = local_address {
@@ -296,7 +253,8 @@ fn peer_identity(config: &Config, plan: &Plan, credentials: Option<Credentials>)
         );
     }
     PeerIdentity {
-        initial_peers,
+        initial_peers: entry.peers.clone(),
+        witness: entry.witness.clone(),
         local_address,
         ..PeerIdentity::new(cluster, member, credentials, timeout)
     }

@@ -2,7 +2,9 @@
 
 use crate::bootstrap::Identity;
 use crate::config::{ClusterState, Config, Loaded, Retention};
+use crate::lifecycle::Contents;
 use crate::state::quota;
+use crate::storage::go_etcd_data;
 use crate::telemetry::metrics::Registry;
 use crate::types::go_formats;
 use crate::types::url::Url;
@@ -73,6 +75,30 @@ pub(super) fn member_ids(identity: Identity, served_before: bool, registry: &Reg
     tracing::info!("local-member-id" = %member, "cluster-id" = %cluster, "{which}");
     let id = member.to_string();
     registry.fact("etcd_server_id", "Server or member ID in hexadecimal format.", "server_id", &id);
+}
+
+/// Warns of data of a Go etcd that this start does not read. This server may have replaced that
+/// etcd, whose clients would then find their keys gone.
+pub(super) fn go_etcd_data(config: &Config, contents: &Contents) {
+    let root = &config.member.data_dir;
+    if contents.store().is_some() && go_etcd_data::has_log(root) {
+        tracing::warn!(
+            "data-dir" = %root.display(),
+            "the Go etcd has run on this directory without --wal-dir, and began an empty store in \
+             member/wal and member/snap; what clients wrote to it is not in this member's store"
+        );
+    }
+    // A joining member receives all data from the cluster.
+    let joins = config.cluster.initial_cluster_state == ClusterState::Existing;
+    if let Some(old) = go_etcd_data::beside(root).filter(|_| !joins) {
+        tracing::warn!(
+            "data-dir" = %std::path::absolute(root).unwrap_or_else(|_| root.clone()).display(),
+            found = %old.display(),
+            "beginning an empty store, as --data-dir names a new directory; the data of a Go etcd that was found near \
+             it is not read; {}",
+            go_etcd_data::KEEP_KEYS
+        );
+    }
 }
 
 /// Logs the listen and advertise URLs.

@@ -2,7 +2,7 @@
 //!
 //! All pods have the same settings, so each reads from the Kubernetes API what an operator would
 //! tell it: how many members there should be, whether the cluster has been founded, and where the
-//! other pods are. `bootstrap::rejoin` makes the changes, as for a packaged member.
+//! other pods are. `lifecycle` decides from that, as for a packaged member.
 
 mod addresses;
 mod api;
@@ -12,16 +12,18 @@ mod departure;
 mod reconcile;
 mod record;
 mod recovery;
+mod waiting;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{ClusterState, Config};
+use crate::config::Config;
+use crate::lifecycle::{Source, is_surplus};
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::types::url::Url;
 use api::Api;
-use arrival::Origin;
+use arrival::Arrival;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause between requests while a pod waits for something.
@@ -35,7 +37,8 @@ pub struct Pod {
     api: Arc<Api>,
     ordinal: u32,
     peer_url: Url,
-    origin: Origin,
+    source: Source,
+    arrival: Arrival,
     supervisor: Supervisor,
 }
 
@@ -50,8 +53,9 @@ impl Pod {
         let api = Arc::new(Api::open(config)?);
         let config = Arc::new(config.clone());
         let supervisor = supervisor.clone();
-        let pod =
-            Self { config, api, ordinal, peer_url, origin: Origin::Existing(None), supervisor };
+        let source = Source::Existing(None);
+        let arrival = Arrival::default();
+        let pod = Self { config, api, ordinal, peer_url, source, arrival, supervisor };
         tokio::join!(addresses::start(&pod), certificates::start(&pod));
         Ok(Some(pod))
     }
@@ -74,16 +78,6 @@ impl Pod {
         (self.peer_url(ordinal) == url).then_some(ordinal)
     }
 
-    /// The settings of a member of a cluster that exists on `replicas` pods.
-    fn config_among(&self, replicas: u32) -> Config {
-        let mut config = Config::clone(&self.config);
-        let others = (0..replicas).filter(|ordinal| *ordinal != self.ordinal);
-        let member = |ordinal| (self.config.statefulset.pod(ordinal), vec![self.peer_url(ordinal)]);
-        config.cluster.initial_members = others.chain([self.ordinal]).map(member).collect();
-        config.cluster.initial_cluster_state = ClusterState::Existing;
-        config
-    }
-
     /// Runs a task until the member stops.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.supervisor.stop_token(Stage::Maintenance);
@@ -94,11 +88,6 @@ impl Pod {
             }
         });
     }
-}
-
-/// Whether a pod is to leave the cluster. A StatefulSet without replicas is only switched off.
-fn is_surplus(ordinal: u32, replicas: u32) -> bool {
-    replicas > 0 && ordinal >= replicas
 }
 
 /// A log for a condition that is checked again and again.

@@ -2,10 +2,10 @@
 
 use tokio::time::sleep;
 
-use super::arrival::Origin;
-use super::record::{self, Record, Recovery};
+use super::record::{self, Record};
 use super::{POLL_INTERVAL, Pod, RETRY, is_surplus, quiet_log};
 use crate::consensus::{Change, Member, Node};
+use crate::lifecycle::{Recovery, Source};
 use crate::types::history::{History, HistoryId};
 
 impl Pod {
@@ -29,8 +29,12 @@ impl Pod {
                 sleep(POLL_INTERVAL).await;
                 let has_leader = node.status().leader.is_some();
                 let votes = node.members().iter().any(|it| it.id == node.id() && !it.is_learner);
-                if !has_leader && !had_leader && votes {
-                    advice.log(|_| pod.log_lost_quorum(&node));
+                if !has_leader
+                    && !had_leader
+                    && votes
+                    && let Ok((term, index)) = node.last_entry().await
+                {
+                    advice.log(|_| pod.log_lost_quorum(term, index));
                 }
                 had_leader = has_leader;
             }
@@ -41,7 +45,7 @@ impl Pod {
     /// the member is still part of it. A restored store has no ID before its first election.
     pub async fn check_history(&self, node: &Node) -> Result<(), String> {
         let check = async {
-            let Origin::Existing(Some(recorded)) = self.origin else { return Ok(()) };
+            let Source::Existing(Some(recorded)) = self.source else { return Ok(()) };
             let own = history(node, false).await;
             let name = record::name(self);
             if own == recorded {
@@ -59,10 +63,10 @@ impl Pod {
     }
 
     async fn record_new_history(&self, node: &Node) -> Result<(), String> {
-        let recovery = match &self.origin {
-            Origin::Existing(_) => return Ok(()),
-            Origin::Founded => None,
-            Origin::Recovered(recovery) => Some(recovery),
+        let recovery = match &self.source {
+            Source::Existing(_) => return Ok(()),
+            Source::Bootstrapped => None,
+            Source::Recovered(recovery) => Some(recovery),
         };
         // Until this member leads, a restart would find its old membership and need the request.
         let history = history(node, matches!(recovery, Some(Recovery::Survivor(_)))).await;
@@ -114,8 +118,7 @@ impl Pod {
         ordinals.any(|ordinal| is_surplus(ordinal, replicas))
     }
 
-    fn log_lost_quorum(&self, node: &Node) {
-        let (term, index) = node.last_entry();
+    fn log_lost_quorum(&self, term: u64, index: u64) {
         tracing::warn!(
             "log-term" = term,
             "log-index" = index,

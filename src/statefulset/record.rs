@@ -3,6 +3,7 @@
 
 use super::api::{Changes, Object};
 use super::{Pod, is_surplus};
+use crate::lifecycle::{ClusterRecord, Recovery};
 use crate::types::history::HistoryId;
 
 const HISTORY: &str = "history";
@@ -12,15 +13,6 @@ const RECOVER_FROM: &str = "recover-from";
 const RESTORE: &str = "restore";
 /// The last value of [`RESTORE`] that was carried out.
 const RESTORED: &str = "restored";
-
-/// The data with which the cluster is to go on, in place of what its members have agreed on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Recovery {
-    /// The store of the pod with this name.
-    Survivor(String),
-    /// The restored store with this ID, in the volume of the first pod.
-    Restore(String),
-}
 
 pub(super) struct Record {
     object: Object,
@@ -78,15 +70,19 @@ impl Record {
         restore.map(Recovery::Restore).or_else(|| self.get(RECOVER_FROM).map(Recovery::Survivor))
     }
 
-    pub(super) fn says_empty(&self, pod: &str) -> bool {
+    /// What a start decides from.
+    pub(super) fn facts(&self, pod: &Pod, replicas: u32) -> ClusterRecord {
+        let says_empty = |ordinal: &u32| self.says_empty(&pod.config.statefulset.pod(*ordinal));
+        let empty = (0..replicas).chain([pod.ordinal]).filter(says_empty).collect();
+        ClusterRecord { replicas, history: self.history, request: self.recovery(), empty }
+    }
+
+    fn says_empty(&self, pod: &str) -> bool {
         self.get(&format!("{EMPTY}{pod}")).is_some()
     }
 
     /// Records whether this pod has no data.
     pub(super) async fn set_empty(&self, pod: &Pod, is_empty: bool) -> Result<(), String> {
-        if self.says_empty(pod.name()) == is_empty {
-            return Ok(());
-        }
         let change = (format!("{EMPTY}{}", pod.name()), is_empty.then(|| "true".to_owned()));
         pod.api.patch(&self.object, &Changes::from([change])).await
     }

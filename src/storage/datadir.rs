@@ -3,6 +3,7 @@
 mod first_start;
 mod go_data_dir;
 mod headers;
+mod inspect;
 mod key_change;
 mod keys;
 mod layout;
@@ -35,7 +36,7 @@ pub use super::wal::segments;
 use crate::failpoint::{self, Point};
 pub(super) use first_start::discard as discard_first_start;
 pub use go_data_dir::{GoDataDir, Kept, check_is_exchangeable};
-pub(super) use headers::find as find_member;
+pub use inspect::{check_takes_a_store, inspect, may_hold_data};
 pub use key_change::KeyChangeError;
 use keys::{Key, Keys};
 pub(super) use layout::{Layout, resolve};
@@ -43,9 +44,7 @@ pub(crate) use layout::{is_same, is_within};
 use log_owner::{STORE, STORE_UNFINISHED};
 pub use read_only::{StoppedMember, StoreFiles};
 pub use reversion::{Reversion, Reverted, Staging};
-pub use set_aside::{
-    has_used_log, replace_store, set_aside, set_aside_under_other_keys, stored_identity,
-};
+pub use set_aside::{replace_store, set_aside, set_aside_under_other_keys};
 
 pub(super) const LOCK: &str = "lock";
 pub(super) const FORMAT: &str = "format";
@@ -249,21 +248,24 @@ impl DataDir {
         create_snap(&self.layout)
     }
 
-    /// Removes the remains of a first start that was refused, so that a tool can fill the directory.
-    pub(crate) fn abandon(mut self) -> Result<(), StorageError> {
-        // Keep the lock of the data directory; that of the WAL directory is taken again.
-        self._locks.truncate(1);
-        let wal_dir = Some(self.layout.wal.as_path());
-        let wal_dir = wal_dir.filter(|wal| *wal != self.layout.default_wal());
-        first_start::discard(&self.layout.root, wal_dir)
-    }
-
     /// Marks the member's identity as verified, so that the top-level `format` cannot override it.
     pub fn confirm(&mut self) -> Result<(), StorageError> {
         self.header.confirmed = true;
         headers::write(&self.layout, &self.header)?;
         create_snap(&self.layout)
     }
+}
+
+/// Creates the data directory. Fails if it is not writable, or another process holds it.
+pub(crate) fn check_is_free(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
+    Layout::new(root, wal_dir).check_wal_dir()?;
+    claim(root, "data-dir").map(drop)
+}
+
+/// Removes the remains of a first start that has failed, so that a tool can fill the directory.
+pub(crate) fn abandon(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
+    let _lock = claim(root, "data-dir")?;
+    first_start::discard(root, wal_dir)
 }
 
 /// Creates the empty `member/snap`, by which start scripts tell that a member has data. The header

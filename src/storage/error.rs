@@ -8,6 +8,7 @@ use super::encryption::{CipherError, KeyError};
 use super::fjall_workarounds::verify::is_damage;
 use super::go_etcd_data::KEEP_KEYS;
 use crate::telemetry::engine_errors::failed_journal_sync;
+use crate::types::identity::IdentityError;
 
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -70,6 +71,8 @@ pub enum StorageError {
         "{} is encrypted under master key {master_id}, which is not among those given ({given}): name it with --encryption-key, or with --encryption-old-keys to change to another", dir.display()
     )]
     WrongKey { dir: PathBuf, master_id: String, given: String },
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
     #[error(transparent)]
     MasterKey(#[from] KeyError),
     #[error("encryption at rest: {0}")]

@@ -19,7 +19,7 @@ pub(crate) fn format(bytes: &[u8]) {
             Some(header)
         );
     }
-    let _ = super::history_file::HistoryRecord::decode(bytes);
+    let _ = super::history_file::decode(bytes);
     if let Some(number) = generations::read_current(&text) {
         assert_eq!(generations::current_text(number), text);
     }

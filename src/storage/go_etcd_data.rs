@@ -3,8 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use super::datadir::{Layout, MEMBER, find_member, holds_files, is_within, list};
+use super::datadir::{MEMBER, holds_files, inspect, is_within, list};
 use super::error::StorageError;
+use crate::lifecycle::Contents;
 
 /// Advice on moving a Go etcd's data, for error messages.
 pub const KEEP_KEYS: &str = "to keep its keys, stop its server and start this one with the same --data-dir and \
@@ -32,11 +33,9 @@ pub(super) fn refuse(root: &Path, wal: &Path) -> Result<(), StorageError> {
 }
 
 /// Searches the parent, siblings and children of an unused data directory for a Go etcd's store.
-/// Returns `None` if `root` itself is such a store, since opening it fails anyway.
 pub fn beside(root: &Path) -> Option<PathBuf> {
     let root = std::path::absolute(root).ok()?;
-    let begun = matches!(find_member(&Layout::new(&root, None)), Ok(Some(_)));
-    if begun || is_store(&root) {
+    if !matches!(inspect(&root, None), Ok(Contents::Empty(_))) {
         return None;
     }
     let around = root.parent()?.to_path_buf();

@@ -1,44 +1,17 @@
-//! `member/history`: the history that a store belongs to, and the incarnations of the members that
+//! `member/history`: the history and the origin of a store, and the incarnations of the members that
 //! it has worked with. Earlier releases ignore the file, and it is never encrypted.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use serde::{Deserialize, Serialize};
-
 use super::datadir::MEMBER;
 use super::error::StorageError;
 use super::format;
-use crate::types::history::{History, HistoryId, Lineage};
-use crate::types::identity::Identity;
+use crate::lifecycle::HistoryRecord;
 
-/// The contents of the file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HistoryRecord {
-    /// The member and cluster IDs that the record is about, as in the header.
-    identity: String,
-    pub lineage: Lineage,
-    /// The history that `--force-new-cluster` continued.
-    pub previous: Option<HistoryId>,
-    /// Whether the member is known to have lost data, so that it must not use its ID again.
-    pub lost: bool,
-}
-
-impl HistoryRecord {
-    pub fn new(identity: Identity, history: History) -> Self {
-        let identity = identity.to_text();
-        let lineage = Lineage::of(history);
-        Self { identity, lineage, previous: None, lost: false }
-    }
-
-    pub fn identity(&self) -> Option<Identity> {
-        Identity::from_text(self.identity.as_bytes()).ok()
-    }
-
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (json, sum) = std::str::from_utf8(bytes).ok()?.split_once("\nchecksum: ")?;
-        serde_json::from_str(json).ok().filter(|_| sum == format::checksum(json))
-    }
+pub(super) fn decode(bytes: &[u8]) -> Option<HistoryRecord> {
+    let (json, sum) = std::str::from_utf8(bytes).ok()?.split_once("\nchecksum: ")?;
+    serde_json::from_str(json).ok().filter(|_| sum == format::checksum(json))
 }
 
 /// The file in one data directory, which need not exist.
@@ -57,7 +30,7 @@ impl HistoryFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(StorageError::io("read", &self.0))?,
         };
-        let record = HistoryRecord::decode(&bytes);
+        let record = decode(&bytes);
         if record.is_none() {
             tracing::warn!(path = %self.0.display(), "ignored a damaged history file");
         }
@@ -76,6 +49,8 @@ impl HistoryFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::history::{History, HistoryId};
+    use crate::types::identity::Identity;
     use crate::types::ids::{ClusterId, MemberId};
 
     #[test]

@@ -22,7 +22,6 @@ pub mod generations;
 pub mod go_etcd_data;
 pub(crate) mod gradual_removal;
 pub mod history_file;
-pub mod key_sources;
 mod keyspace;
 pub mod new_data_dir;
 pub mod proxy_dir;

@@ -17,8 +17,11 @@ use super::datadir::{
 use super::encryption::{Cipher, MasterKeys};
 use super::error::StorageError;
 use super::format;
-use super::history_file::{HistoryFile, HistoryRecord};
+use super::history_file::HistoryFile;
 use super::scratch::ScratchFile;
+use crate::lifecycle::HistoryRecord;
+use crate::types::identity::Identity;
+use crate::types::origin::Origin;
 
 /// Name of the staging directory: inside the target if that exists, otherwise a suffix of the
 /// target's name.
@@ -177,6 +180,12 @@ impl NewDataDir {
     /// [`Self::finish`].
     pub fn scratch_folder(&self) -> PathBuf {
         self.staging.join(SCRATCH)
+    }
+
+    /// Like [`Self::finish`], for a store that begins a history with data of this origin.
+    pub fn finish_from(self, origin: Origin, identity: Identity) -> Result<(), StorageError> {
+        self.set_history(&HistoryRecord::filled(identity, origin))?;
+        self.finish(identity.to_text().as_bytes())
     }
 
     /// Turns the staging directory into the data directory of the member `identity`. Its contents

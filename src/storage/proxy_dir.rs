@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::datadir::{
-    Layout, Lock, PROXY, claim, create_private, discard_first_start, find_member,
-};
+use super::datadir::{Lock, PROXY, claim, create_private, discard_first_start};
 use super::error::StorageError;
 use super::format;
 
@@ -29,26 +27,8 @@ struct Cluster {
     peer_urls: Vec<String>,
 }
 
-/// What kind of process a data directory belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner {
-    Nobody,
-    Member,
-    Proxy,
-}
-
-/// Determines whether a data directory belongs to a member or a proxy, or is unused.
-pub fn owner(root: &Path) -> Owner {
-    match find_member(&Layout::new(root, None)) {
-        Ok(None) | Err(StorageError::Foreign { .. }) if file(root).exists() => Owner::Proxy,
-        Ok(None) => Owner::Nobody,
-        // An unreadable directory counts as a member's. So does a Go etcd's store, because that
-        // etcd refuses to start once `proxy/` exists beside it.
-        Ok(Some(_)) | Err(_) => Owner::Member,
-    }
-}
-
-fn file(root: &Path) -> PathBuf {
+/// The file whose existence marks a directory as a proxy's.
+pub(super) fn file(root: &Path) -> PathBuf {
     root.join(PROXY).join("cluster")
 }
 
@@ -97,7 +77,8 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::storage::datadir::{DataDir, MEMBER};
+    use crate::lifecycle::Contents;
+    use crate::storage::datadir::{DataDir, MEMBER, inspect};
 
     #[test]
     fn the_members_are_remembered_in_etcds_form() {
@@ -105,14 +86,15 @@ mod tests {
         let urls = vec!["http://a:1".to_owned(), "http://b:1".to_owned()];
         // Leave behind the files of a member that was refused at its first start.
         drop(DataDir::open(home.path(), None).unwrap());
-        assert_eq!(owner(home.path()), Owner::Nobody);
+        assert!(matches!(inspect(home.path(), None), Ok(Contents::Empty(_))));
         let dir = ProxyDir::open(home.path(), None).unwrap();
         assert!(matches!(ProxyDir::open(home.path(), None), Err(StorageError::Locked { .. })));
         assert!(dir.peer_urls().is_empty() && !home.path().join(MEMBER).exists());
         dir.remember(&urls).unwrap();
         let text = fs::read_to_string(dir.file()).unwrap();
         assert_eq!(text, r#"{"PeerURLs":["http://a:1","http://b:1"]}"#);
-        assert_eq!((dir.peer_urls(), owner(home.path())), (urls, Owner::Proxy));
+        assert_eq!(dir.peer_urls(), urls);
+        assert_eq!(inspect(home.path(), None).unwrap(), Contents::Proxy);
         for damaged in ["", "{}", r#"{"PeerURLs":3}"#, "\0\0"] {
             fs::write(dir.file(), damaged).unwrap();
             assert!(dir.peer_urls().is_empty(), "{damaged:?}");
@@ -139,7 +121,7 @@ mod tests {
         let store = home.path().join(MEMBER).join("snap/db");
         fs::create_dir_all(store.parent().unwrap()).unwrap();
         fs::write(&store, "x").unwrap();
-        assert_eq!(owner(home.path()), Owner::Member);
+        assert!(matches!(inspect(home.path(), None), Err(StorageError::Foreign { .. })));
         let opened = ProxyDir::open(home.path(), None);
         assert!(matches!(opened, Err(StorageError::Foreign { .. })) && store.exists());
     }
@@ -147,9 +129,9 @@ mod tests {
     #[test]
     fn a_member_stays_one() {
         let home = tempfile::tempdir().unwrap();
-        DataDir::open(home.path(), None).unwrap().mark_started(b"me").unwrap();
+        DataDir::open(home.path(), None).unwrap().mark_started(b"member=1 cluster=2").unwrap();
         fs::create_dir(home.path().join(PROXY)).unwrap();
         fs::write(file(home.path()), "{}").unwrap();
-        assert_eq!(owner(home.path()), Owner::Member);
+        assert!(matches!(inspect(home.path(), None), Ok(Contents::Member(_))));
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::ids::MemberId;
 
 /// The random ID of a history. Text form is unpadded lower-case hex.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HistoryId(pub u64);
 
 impl HistoryId {
@@ -28,7 +28,7 @@ impl fmt::Display for HistoryId {
 }
 
 /// The history that a store belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum History {
     /// The store began empty and has not followed a leader yet, so it holds nothing.
     Blank,
@@ -64,7 +64,7 @@ impl fmt::Display for History {
 
 /// A store's history, and the incarnations that it knows of, including its own. The text form is
 /// the history followed by ` MEMBER=INCARNATION` for each member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Lineage {
     pub history: History,
@@ -117,88 +117,9 @@ fn hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
-/// One of two members that meet.
-#[derive(Clone, Copy, Debug)]
-pub struct Party<'a> {
-    pub member: MemberId,
-    pub lineage: &'a Lineage,
-    /// Whether its state says that it has served. This and the next field stand in for the
-    /// incarnations that an earlier release did not keep.
-    pub has_served: bool,
-    /// Whether its state says that the other party has served.
-    pub saw_other_serve: bool,
-}
-
-/// Why two members must not work together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Conflict {
-    /// Either may be the right one; only an operator can say which.
-    OtherHistory,
-    /// This member had another store before, and lacks what it promised with that one.
-    LostData(MemberId),
-}
-
-impl Party<'_> {
-    /// The same for both parties, unless both have lost data.
-    pub fn conflict_with(self, other: Self) -> Option<Conflict> {
-        if self.lineage.history.differs_from(other.lineage.history) {
-            return Some(Conflict::OtherHistory);
-        }
-        self.fault(other).or_else(|| other.fault(self))
-    }
-
-    /// What `witness` knows against this party.
-    fn fault(self, witness: Self) -> Option<Conflict> {
-        let own = self.lineage.history;
-        let theirs = witness.lineage.history;
-        let is_another_store = match witness.lineage.incarnations.get(&self.member) {
-            Some(known) => Some(known) != self.lineage.incarnations.get(&self.member),
-            None if own.id().is_some() => false,
-            None if witness.saw_other_serve => !self.has_served,
-            // It has served in a cluster, and the witness's cluster has never heard of it.
-            None => self.has_served && theirs.id().is_some(),
-        };
-        // A store with data of its own, such as a restored one, has lost nothing.
-        let has_lost = own == History::Blank || own.id().is_some() && own == theirs;
-        let conflict =
-            if has_lost { Conflict::LostData(self.member) } else { Conflict::OtherHistory };
-        is_another_store.then_some(conflict)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const OTHER: Option<Conflict> = Some(Conflict::OtherHistory);
-    const LOST: Option<Conflict> = Some(Conflict::LostData(MemberId(1)));
-
-    /// What one side of a conflict brings along.
-    #[derive(Clone, Copy)]
-    struct Knowledge<'a> {
-        lineage: &'a str,
-        /// The members that it has seen serve.
-        served: &'a [u64],
-    }
-
-    fn knows<'a>(lineage: &'a str, served: &'a [u64]) -> Knowledge<'a> {
-        Knowledge { lineage, served }
-    }
-
-    /// The conflict of members 1 and 2.
-    fn conflict(first: Knowledge<'_>, second: Knowledge<'_>) -> Option<Conflict> {
-        let lineages = [first.lineage, second.lineage].map(|text| Lineage::parse(text).unwrap());
-        let party = |id: u64, lineage, served: &[u64]| Party {
-            member: MemberId(id),
-            lineage,
-            has_served: served.contains(&id),
-            saw_other_serve: served.contains(&(3 - id)),
-        };
-        let one = party(1, &lineages[0], first.served);
-        let two = party(2, &lineages[1], second.served);
-        assert_eq!(one.conflict_with(two), two.conflict_with(one));
-        one.conflict_with(two)
-    }
 
     #[test]
     fn a_lineage_reads_back() {
@@ -208,33 +129,5 @@ mod tests {
         for text in ["", "named", "blank 1", "blank 1=x"] {
             assert_eq!(Lineage::parse(text), None, "{text}");
         }
-    }
-
-    #[test]
-    fn founders_latecomers_and_upgraded_members_work_together() {
-        assert_eq!(conflict(knows("blank 1=a", &[]), knows("blank 2=b", &[])), None);
-        assert_eq!(conflict(knows("blank 1=a", &[]), knows("7 2=b 3=c", &[2, 3])), None);
-        assert_eq!(
-            conflict(knows("unnamed 1=a", &[]), knows("7 2=b 3=c", &[2, 3])),
-            None,
-            "restored late"
-        );
-        assert_eq!(conflict(knows("unnamed 1=a", &[1, 2]), knows("7 2=b", &[1, 2])), None);
-        assert_eq!(conflict(knows("7 1=a 2=b", &[]), knows("7 1=a 2=b", &[1, 2])), None);
-    }
-
-    #[test]
-    fn a_member_with_a_new_store_has_lost_data() {
-        assert_eq!(conflict(knows("blank 1=f", &[]), knows("7 1=a 2=b", &[])), LOST);
-        assert_eq!(conflict(knows("7 1=f", &[]), knows("7 1=a 2=b", &[])), LOST);
-        assert_eq!(conflict(knows("blank 1=f", &[]), knows("unnamed 2=b", &[1, 2])), LOST);
-    }
-
-    #[test]
-    fn a_second_founding_or_a_restore_is_another_history() {
-        assert_eq!(conflict(knows("8 1=f", &[1]), knows("7 1=a 2=b", &[1, 2])), OTHER);
-        assert_eq!(conflict(knows("8 1=f", &[1]), knows("unnamed 2=b", &[1, 2])), OTHER);
-        assert_eq!(conflict(knows("unnamed 1=f", &[]), knows("7 1=a 2=b", &[1, 2])), OTHER);
-        assert_eq!(conflict(knows("unnamed 1=f", &[]), knows("unnamed 2=b", &[1, 2])), OTHER);
     }
 }

@@ -1,8 +1,11 @@
 //! The member id and cluster id that a data directory belongs to.
 
+use serde::{Deserialize, Serialize};
+
 use super::ids::{ClusterId, MemberId};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct Identity {
     pub member: MemberId,
     pub cluster: ClusterId,
@@ -35,6 +38,20 @@ impl Identity {
                 })
             })
             .ok_or_else(|| IdentityError { found: text.chars().take(80).collect() })
+    }
+}
+
+impl TryFrom<String> for Identity {
+    type Error = IdentityError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Self::from_text(text.as_bytes())
+    }
+}
+
+impl From<Identity> for String {
+    fn from(identity: Identity) -> Self {
+        identity.to_text()
     }
 }
 

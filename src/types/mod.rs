@@ -16,6 +16,7 @@ pub mod identity;
 pub mod ids;
 pub mod keys;
 pub mod method;
+pub mod origin;
 pub mod range;
 pub mod revision;
 pub mod roles;

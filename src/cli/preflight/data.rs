@@ -7,7 +7,9 @@ use super::report::Report;
 use super::running::{self, Access};
 use crate::backup::BackupError;
 use crate::backup::contents::database;
+use crate::bootstrap::Inquiry;
 use crate::config::Config;
+use crate::lifecycle::{Contents, Step, decide};
 use crate::migration::conversion::{self, Inspection};
 use crate::migration::go::v2::V2Counts;
 use crate::types::byte_size::byte_size;
@@ -47,8 +49,13 @@ pub(super) fn check(config: &Config, access: &Access, report: &mut Report) {
         }
     };
     report.fact("Data", directory.display());
-    if !member.convert_data_dir {
-        report.refused("the directory is the Go etcd's, and --convert-data-dir is false");
+    let inquiry = Inquiry::new(config, None);
+    if let Ok(Inquiry { facts, .. }) = &inquiry {
+        match (decide(facts), &facts.contents) {
+            (Step::Refuse(refusal), _) => report.refused(refusal),
+            (_, Contents::GoEtcd | Contents::Converting) => {}
+            (step, _) => report.refused(format!("a start would convert nothing: {step}")),
+        }
     }
     let findings = match conversion::inspect(&directory, member.wal_dir.as_deref()) {
         Ok(inspection) => of_stopped(&inspection, file_bytes, report),
@@ -59,6 +66,10 @@ pub(super) fn check(config: &Config, access: &Access, report: &mut Report) {
                 .unchecked("the rest of the data, space and time: run this again afterwards");
         }
     };
+    // What the conversion finds wrong with the files says more, and has ended the check.
+    if let Err(error) = inquiry {
+        report.refused(error);
+    }
     cost(&findings, report);
     differences(config, &findings, report);
     if findings.members != Some(1) {

@@ -6,8 +6,8 @@ use crate::args::{Flag, Values};
 use crate::backup::encryption::{Identities, Recipients};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::config::{Encryption, KeySource};
+use crate::key_sources;
 use crate::storage::encryption::MasterKeys;
-use crate::storage::key_sources;
 
 pub const KEY: Flag<String> = Flag::new(
     "encryption-key",

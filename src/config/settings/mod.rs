@@ -29,6 +29,8 @@ use super::invisible;
 use super::schema::{self, Setting};
 use super::stack::{Entry, Origin, Stack};
 use super::value::Kind;
+use crate::lifecycle::Contents;
+use crate::storage::datadir::inspect;
 use audit::Audit;
 use auth::Auth;
 use cluster::Cluster;
@@ -112,7 +114,8 @@ impl Config {
         let discovery = DiscoveryFlags::extract(stack, errors);
         let proxying = Proxying::extract(stack, errors).with_fallback_for(&discovery, stack);
         let has_data = || {
-            proxying.mode == discovery::ProxyMode::Off && member.data_dir.join("member").is_dir()
+            let contents = inspect(&member.data_dir, None);
+            proxying.mode == discovery::ProxyMode::Off && !matches!(contents, Ok(Contents::EMPTY))
         };
         let cluster =
             Cluster::extract(stack, errors).with_members(discovery.into(), has_data, stack, errors);

@@ -9,11 +9,12 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use super::connections::Links;
-use super::history::{CALLER_LOST_DATA, HistoryGuard, OTHER_HISTORY, history_in};
-use crate::state::Reader;
+use super::history::{
+    CALLER_HAD_ANOTHER_STORE, CALLER_LOST_DATA, HistoryGuard, OTHER_HISTORY, REMOVED,
+};
+use crate::lifecycle::{Conflict, Witness};
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::Credentials;
-use crate::types::history::{Conflict, History};
 use crate::types::ids::{ClusterId, MemberId};
 
 /// Headers of every peer request; the IDs are hexadecimal, as in etcd.
@@ -24,8 +25,6 @@ pub(super) const TO: &str = "x-raft-to";
 pub(super) const PROTOCOL: &str = "x-etcd-rs-protocol";
 pub(super) const VERSION: &str = "1";
 
-/// The error message by which a member learns that it was removed.
-const REMOVED: &str = "the member has been permanently removed from the cluster";
 /// Prefixes of the errors for a wrong cluster ID and a wrong protocol version.
 const MISMATCH: &str = "cluster ID mismatch";
 const INCOMPATIBLE: &str = "incompatible version";
@@ -47,6 +46,8 @@ pub struct PeerIdentity {
     /// The peer URLs that a joining member fetched from the cluster. Until its log has a
     /// membership, only these peers can report that it was removed.
     pub initial_peers: Vec<(MemberId, Vec<String>)>,
+    /// What another member has said of its store to this one, which is new.
+    pub witness: Option<Witness>,
     /// Dials peers over the simulated network instead of real sockets.
     #[cfg(test)]
     pub(crate) dialer: Option<crate::consensus::simulation::SimulatedDialer>,
@@ -66,6 +67,7 @@ impl PeerIdentity {
             ping_timeout,
             local_address: None,
             initial_peers: Vec::new(),
+            witness: None,
             #[cfg(test)]
             dialer: None,
         }
@@ -77,13 +79,12 @@ impl PeerIdentity {
 pub(super) struct Admission {
     links: Links,
     history: HistoryGuard,
-    reader: Reader,
     quiet: std::sync::Arc<RateLimitedLog>,
 }
 
 impl Admission {
-    pub(super) fn new(links: Links, history: HistoryGuard, reader: Reader) -> Self {
-        Self { links, history, reader, quiet: std::sync::Arc::default() }
+    pub(super) fn new(links: Links, history: HistoryGuard) -> Self {
+        Self { links, history, quiet: std::sync::Arc::default() }
     }
 
     /// Returns the ID of the calling member, or the error to send back. Logs refusals,
@@ -110,7 +111,8 @@ impl Admission {
         } else if to != local.0 {
             format!("{WRONG_RECIPIENT}: caller wants {to:x}, this member is {local}")
         } else {
-            return self.admit_member(MemberId(from), metadata);
+            let from = MemberId(from);
+            return self.history.admit(from, metadata, || !self.links.is_empty()).map(|()| from);
         };
         // The first two messages are etcd's; operators and start scripts search for them.
         let message = if cluster != ours {
@@ -133,23 +135,6 @@ impl Admission {
         });
         Err(Status::failed_precondition(refusal))
     }
-
-    /// Checks a caller that has this cluster's ID.
-    fn admit_member(&self, from: MemberId, metadata: &MetadataMap) -> Result<MemberId, Status> {
-        let members = self.reader.members();
-        if members.is_removed(from) && !self.history.is_unrelated(metadata) {
-            return Err(Status::new(Code::PermissionDenied, REMOVED));
-        }
-        // Nobody joins without the knowledge of a sole member. This also stops earlier releases,
-        // which send no lineage.
-        if members.present().eq([self.links.identity().member]) && self.links.is_empty() {
-            let theirs = history_in(metadata).unwrap_or(History::Unnamed);
-            if theirs != self.history.history() {
-                return Err(self.history.refuse(from, theirs, Conflict::OtherHistory));
-            }
-        }
-        self.history.admit(from, metadata).map(|()| from)
-    }
 }
 
 /// Whether a peer's error says that the calling member was removed from the cluster.
@@ -157,9 +142,12 @@ pub(super) fn is_removed_error(status: &Status) -> bool {
     status.code() == Code::PermissionDenied && status.message() == REMOVED
 }
 
-/// Whether a peer's error says that the calling member has lost data.
-pub(super) fn is_lost_data_error(status: &Status) -> bool {
-    refuses(status, CALLER_LOST_DATA)
+/// What a peer's error holds against the calling member `own`, if it is about lost data.
+pub(super) fn lost_data_in(status: &Status, own: MemberId) -> Option<Conflict> {
+    if refuses(status, CALLER_HAD_ANOTHER_STORE) {
+        return Some(Conflict::LostData(own));
+    }
+    refuses(status, CALLER_LOST_DATA).then_some(Conflict::Suspected(own))
 }
 
 /// Whether a peer's error says that the two members have different histories.

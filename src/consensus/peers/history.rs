@@ -1,7 +1,7 @@
 //! Keeps members of different histories apart, and a member that has lost data out of Raft.
 //!
-//! Every peer call carries the caller's [`Lineage`]. The receiver refuses a [`Conflict`]; otherwise
-//! it stores what is new to it before the call reaches Raft. Earlier releases send no lineage.
+//! Every peer call carries the caller's lineage and origin. The receiver refuses a [`Conflict`];
+//! otherwise it stores what is new to it before the call reaches Raft.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,23 +13,29 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use crate::consensus::applying::apply::Durable;
 use crate::consensus::error::ConsensusError;
 use crate::consensus::settings::{Bootstrap, Parts};
+use crate::lifecycle::{Beginning, Caller, Conflict, HistoryRecord, Roster, Witness};
 use crate::state::Reader;
-use crate::storage::history_file::{HistoryFile, HistoryRecord};
+use crate::storage::history_file::HistoryFile;
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::IntCounter;
 use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::types::history::{Conflict, History, HistoryId, Lineage, Party};
+use crate::types::history::{History, HistoryId, Lineage};
 use crate::types::identity::Identity;
 use crate::types::ids::MemberId;
 
-/// Header with the caller's lineage.
-const LINEAGE: &str = "x-etcd-rs-lineage";
 /// Header that names those of `caller` and `receiver` that have served, by the caller's state.
 const SERVED: &str = "x-etcd-rs-served";
+
+/// Header of the error for a caller that `--force-new-cluster` has removed.
+const FORCED: &str = "x-etcd-rs-forced";
 
 /// Prefixes of the errors for a caller of another history, and for one that has lost data.
 pub(super) const OTHER_HISTORY: &str = "history mismatch";
 pub(super) const CALLER_LOST_DATA: &str = "the caller has lost data";
+/// The whole error for a caller whose loss is certain. The prefix alone states only a suspicion.
+pub(super) const CALLER_HAD_ANOTHER_STORE: &str = "the caller has lost data: it had another store";
+/// The error message by which a member learns that it was removed.
+pub(super) const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 /// This member's lineage. Clones share it.
 #[derive(Clone)]
@@ -49,7 +55,7 @@ struct Inner {
 
 struct Kept {
     record: HistoryRecord,
-    header: Option<AsciiMetadataValue>,
+    headers: Vec<(&'static str, AsciiMetadataValue)>,
     /// False while a full disk keeps the record out of the file.
     is_saved: bool,
 }
@@ -68,7 +74,7 @@ impl HistoryGuard {
         Ok(Self(Arc::new(Inner {
             member: parts.identity.member,
             file: parts.history.clone(),
-            kept: Mutex::new(Kept { header: header(&record), record, is_saved }),
+            kept: Mutex::new(Kept { headers: headers(&record), record, is_saved }),
             is_lost: AtomicBool::new(false),
             reader: parts.reader.clone(),
             supervisor: parts.supervisor.clone(),
@@ -81,6 +87,10 @@ impl HistoryGuard {
         self.0.kept.lock().record.lineage.clone()
     }
 
+    pub(crate) fn witness(&self) -> Witness {
+        self.0.kept.lock().record.witness()
+    }
+
     pub(crate) fn history(&self) -> History {
         self.0.kept.lock().record.lineage.history
     }
@@ -88,16 +98,29 @@ impl HistoryGuard {
     /// Gives the history its ID, unless it has one.
     pub(crate) fn name(&self, id: HistoryId) {
         if self.history().id().is_none() {
-            self.update(&mut self.0.kept.lock(), |record| name(record, id));
+            self.update(&mut self.0.kept.lock(), |record| record.name(id));
         }
     }
 
-    /// Notes that the store is about to take entries or a snapshot from a leader.
-    pub(super) fn follow(&self) {
+    /// Notes that the store is about to take entries or a snapshot from the caller.
+    pub(super) fn follow(&self, from: MemberId, metadata: &MetadataMap) {
+        self.fill(caller(from, metadata).history());
+    }
+
+    /// Notes that this member leads.
+    pub(crate) fn lead(&self) {
+        self.fill(History::Blank);
+    }
+
+    fn fill(&self, leader: History) {
         let mut kept = self.0.kept.lock();
         if kept.record.lineage.history == History::Blank {
-            self.update(&mut kept, |record| record.lineage.history = History::Unnamed);
+            self.update(&mut kept, |record| record.fill(leader));
         }
+    }
+
+    pub(super) fn may_elect_an_empty_log(&self) -> bool {
+        self.0.kept.lock().record.may_elect_an_empty_log()
     }
 
     /// Repeats a write that found the disk full.
@@ -116,8 +139,11 @@ impl HistoryGuard {
         }
     }
 
-    /// Like [`Self::lose`], because `witness` knows this member with another store.
-    pub(super) fn lose_by(&self, witness: MemberId) {
+    /// Like [`Self::lose`], if what `witness` holds against this member proves a loss.
+    pub(super) fn judge(&self, witness: MemberId, conflict: Conflict) {
+        if !self.0.kept.lock().record.is_convicted_by(conflict) {
+            return;
+        }
         let member = self.0.member;
         let advice = self.0.member.replacement_advice();
         self.lose(format!(
@@ -145,79 +171,88 @@ impl HistoryGuard {
             [false, false] => "neither",
         };
         metadata.insert(SERVED, AsciiMetadataValue::from_static(served));
-        if let Some(header) = self.0.kept.lock().header.clone() {
-            metadata.insert(LINEAGE, header);
+        for (name, value) in &self.0.kept.lock().headers {
+            metadata.insert(*name, value.clone());
         }
         Ok(())
     }
 
-    /// Whether the caller's history is neither this member's nor the one that it continues. That
-    /// this member's history has removed such a caller's ID says nothing about the caller.
-    pub(super) fn is_unrelated(&self, metadata: &MetadataMap) -> bool {
-        let record = &self.0.kept.lock().record;
-        history_in(metadata).is_some_and(|history| {
-            history.differs_from(record.lineage.history) && history.id() != record.previous
-        })
-    }
-
-    /// Refuses a caller that conflicts with this member, and learns from any other.
-    pub(super) fn admit(&self, from: MemberId, metadata: &MetadataMap) -> Result<(), Status> {
-        let Some(theirs) = lineage_in(metadata) else { return Ok(()) };
-        let served = text(metadata, SERVED).unwrap_or("");
+    /// Refuses a caller that conflicts with this member, and learns from any other. `has_peers` says
+    /// whether this member knows the address of another one.
+    pub(super) fn admit(
+        &self,
+        from: MemberId,
+        metadata: &MetadataMap,
+        has_peers: impl Fn() -> bool,
+    ) -> Result<(), Status> {
+        let caller = caller(from, metadata);
         let members = self.0.reader.members();
-        let caller = Party {
-            member: from,
-            lineage: &theirs,
-            has_served: served.contains("caller"),
-            saw_other_serve: served.contains("receiver"),
+        let roster = Roster {
+            has_published: members.get(self.0.member).is_some(),
+            saw_caller_publish: members.get(from).is_some(),
+            has_removed_caller: members.is_removed(from),
+            is_alone: members.present().eq([self.0.member]) && !has_peers(),
         };
         let mut kept = self.0.kept.lock();
-        let own = Party {
-            member: self.0.member,
-            lineage: &kept.record.lineage,
-            has_served: members.get(self.0.member).is_some(),
-            saw_other_serve: members.get(from).is_some(),
-        };
-        if let Some(conflict) = own.conflict_with(caller) {
+        if let Some(conflict) = kept.record.conflict_with(&caller, roster) {
+            if caller.store.as_ref().is_some_and(|witness| kept.record.heed(witness)) {
+                self.update(&mut kept, |_| ());
+            }
             drop(kept);
-            return Err(self.refuse(from, theirs.history, conflict));
+            return Err(self.refuse(&caller, conflict));
         }
-        let is_present = |id: &MemberId| *id == self.0.member || !members.is_removed(*id);
-        let is_new = |id: &MemberId| !own.lineage.incarnations.contains_key(id) && is_present(id);
-        let id = theirs.history.id().filter(|_| own.lineage.history.id().is_none());
-        if id.is_some() || theirs.incarnations.keys().any(is_new) {
-            self.update(&mut kept, |record| {
-                id.into_iter().for_each(|id| name(record, id));
-                let known = &mut record.lineage.incarnations;
-                for (member, incarnation) in &theirs.incarnations {
-                    known.entry(*member).or_insert(*incarnation);
-                }
-                known.retain(|id, _| is_present(id));
-            });
+        let is_present = |id| !members.is_removed(id);
+        if let Some(witness) = caller.store.filter(|it| kept.record.can_learn(it, is_present)) {
+            self.update(&mut kept, |record| record.learn(&witness, is_present));
         }
         Ok(())
     }
 
     /// Counts and logs the refusal of a caller, and returns the error to send back.
-    pub(super) fn refuse(&self, from: MemberId, theirs: History, conflict: Conflict) -> Status {
-        self.0.refusals.inc();
-        let member = self.0.member;
-        let own = self.history();
+    fn refuse(&self, caller: &Caller, conflict: Conflict) -> Status {
+        let from = caller.member;
+        if conflict != Conflict::Removed && conflict != Conflict::Suspected(from) {
+            self.0.refusals.inc();
+        }
         match conflict {
-            Conflict::LostData(lost) if lost == member => {
-                self.lose_by(from);
+            Conflict::Removed => {
+                let mut status = Status::permission_denied(REMOVED);
+                if caller.history().differs_from(self.history()) {
+                    status.metadata_mut().insert(FORCED, AsciiMetadataValue::from_static("true"));
+                }
+                status
+            }
+            Conflict::LostData(lost) | Conflict::Suspected(lost) if lost == self.0.member => {
+                self.judge(from, conflict);
                 Status::unavailable("the member has lost data")
             }
+            Conflict::Suspected(_) => Status::failed_precondition(CALLER_LOST_DATA),
             Conflict::LostData(lost) => {
                 let error = format!("member {lost} has lost data. {}", lost.replacement_advice());
                 self.0.quiet.log(|hidden| tracing::error!(error, hidden, "a member has lost data"));
-                Status::failed_precondition(CALLER_LOST_DATA)
+                Status::failed_precondition(CALLER_HAD_ANOTHER_STORE)
             }
             Conflict::OtherHistory => {
+                let own = describe(&self.witness());
+                let theirs = caller.store.as_ref().map_or(History::Unnamed.to_string(), describe);
                 let reason = format!("{OTHER_HISTORY}: caller has {theirs}, receiver has {own}");
                 self.log_other_history(from, &reason);
                 Status::failed_precondition(reason)
             }
+        }
+    }
+
+    /// Warns if the cluster that has removed this member was forced without it.
+    pub(super) fn was_removed(&self, by: MemberId, status: &Status) {
+        if status.metadata().contains_key(FORCED) {
+            self.0.quiet.log(|_| {
+                tracing::error!(
+                    "remote-peer-id" = %by,
+                    "--force-new-cluster on a peer has removed this member, whose store may have \
+                     writes that the forced one lacks; keep this data directory, or save it with \
+                     `etcdutl snapshot save`, until you know that they are not needed"
+                );
+            });
         }
     }
 
@@ -234,7 +269,7 @@ impl HistoryGuard {
                 "remote-peer-id" = %peer,
                 reason,
                 hidden,
-                "a peer has another history: one of the two was founded, restored or forced anew \
+                "a peer has another history: one of the two was bootstrapped, restored, converted or forced anew \
                  without the other, and they refuse each other; find out which has the right data, \
                  and run `etcd rejoin` on the other one, or add it again with an empty data directory"
             );
@@ -243,8 +278,10 @@ impl HistoryGuard {
 
     /// Changes the record and writes it. On a full disk it holds in memory until [`Self::save`].
     fn update(&self, kept: &mut Kept, change: impl FnOnce(&mut HistoryRecord)) {
+        let before = kept.record.lineage.history;
         change(&mut kept.record);
-        kept.header = header(&kept.record);
+        log_if_named(before, &kept.record);
+        kept.headers = headers(&kept.record);
         let written = self.0.file.write(&kept.record);
         kept.is_saved = written.is_ok();
         if let Some(error) = written.err().filter(|error| !error.is_no_space()) {
@@ -259,68 +296,52 @@ fn record_at_start(
     stored: Option<HistoryRecord>,
 ) -> Result<HistoryRecord, ConsensusError> {
     let identity = Identity { member: parts.identity.member, cluster: parts.identity.cluster };
-    let is_own = |record: &HistoryRecord| {
-        record.identity() == Some(identity)
-            && record.lineage.incarnations.contains_key(&identity.member)
+    let before = stored.as_ref().map_or(History::Blank, |record| record.lineage.history);
+    let has_others = state.membership.nodes().any(|(id, _)| *id != identity.member.0);
+    let beginning = Beginning {
+        identity,
+        is_new: matches!(parts.bootstrap, Bootstrap::Found(_) | Bootstrap::Join),
+        witness: parts.identity.witness.as_ref(),
+        is_sole_founder: matches!(&parts.bootstrap, Bootstrap::Found(all) if all.len() == 1),
+        leaves_others: parts.bootstrap == Bootstrap::Alone && has_others,
+        has_applied: state.applied.is_some(),
+        committed: parts.reader.members().history(),
+        incarnation: random()?,
+        history: HistoryId(random()?),
     };
-    let mut record = match stored.filter(is_own) {
-        Some(record) => record,
-        None => {
-            let is_new = matches!(parts.bootstrap, Bootstrap::Found(_) | Bootstrap::Join);
-            let history = if is_new { History::Blank } else { History::Unnamed };
-            let mut record = HistoryRecord::new(identity, history);
-            record.lineage.incarnations.insert(identity.member, random()?);
-            record
-        }
-    };
-    // An earlier release may have filled the store meanwhile.
-    if record.lineage.history == History::Blank && state.applied.is_some() {
-        record.lineage.history = History::Unnamed;
-    }
-    if let Some(id) = parts.reader.members().history() {
-        name(&mut record, id);
-    }
-    let leaves_others = state.membership.nodes().any(|(id, _)| *id != identity.member.0);
-    match &parts.bootstrap {
-        Bootstrap::Found(founders) if founders.len() == 1 => {
-            name(&mut record, HistoryId(random()?))
-        }
-        // The operator declares this store's data to be all there is.
-        Bootstrap::Alone if leaves_others => {
-            record.previous = record.lineage.history.id();
-            record.lineage.history = History::Named(HistoryId(random()?));
-            record.lost = false;
-        }
-        _ => {}
-    }
+    let record = HistoryRecord::at_start(stored, &beginning);
+    log_if_named(before, &record);
     if record.lost { Err(ConsensusError::LostData(identity.member)) } else { Ok(record) }
 }
 
-fn name(record: &mut HistoryRecord, id: HistoryId) {
-    if record.lineage.history.id().is_none() {
-        tracing::info!("history-id" = %id, "set the history of this member");
-        record.lineage.history = History::Named(id);
+fn log_if_named(before: History, record: &HistoryRecord) {
+    if let Some(id) = record.lineage.history.id().filter(|id| before.id() != Some(*id)) {
+        let origin = record.origin.as_ref().map(ToString::to_string);
+        tracing::info!("history-id" = %id, origin, "set the history of this member");
     }
+}
+
+fn describe(store: &Witness) -> String {
+    let history = store.lineage.history;
+    store.origin.as_ref().map_or(history.to_string(), |origin| format!("{history} ({origin})"))
 }
 
 pub(crate) fn random() -> Result<u64, ConsensusError> {
     getrandom::u64().map_err(|error| ConsensusError::Core(format!("no random numbers: {error}")))
 }
 
-/// The text of a lineage is always a valid header value.
-fn header(record: &HistoryRecord) -> Option<AsciiMetadataValue> {
-    record.lineage.to_string().parse().ok()
+/// The texts of a lineage and of an origin are always valid header values.
+fn headers(record: &HistoryRecord) -> Vec<(&'static str, AsciiMetadataValue)> {
+    record.witness().headers().filter_map(|(name, text)| Some((name, text.parse().ok()?))).collect()
 }
 
-/// The caller's history; `None` for an earlier release.
-pub(super) fn history_in(metadata: &MetadataMap) -> Option<History> {
-    lineage_in(metadata).map(|lineage| lineage.history)
-}
-
-fn lineage_in(metadata: &MetadataMap) -> Option<Lineage> {
-    Lineage::parse(text(metadata, LINEAGE)?)
-}
-
-fn text<'a>(metadata: &'a MetadataMap, name: &str) -> Option<&'a str> {
-    metadata.get(name)?.to_str().ok()
+fn caller(member: MemberId, metadata: &MetadataMap) -> Caller {
+    let header = |name: &str| metadata.get(name)?.to_str().ok();
+    let served = header(SERVED).unwrap_or("");
+    Caller {
+        member,
+        store: Witness::from_headers(header),
+        has_published: served.contains("caller"),
+        saw_receiver_publish: served.contains("receiver"),
+    }
 }

@@ -24,7 +24,7 @@ use openraft::{AnyError, OptionalSend};
 use tokio::sync::mpsc;
 use tonic::{Response, Status};
 
-use super::admission::{is_history_error, is_lost_data_error, is_removed_error, mismatch_reason};
+use super::admission::{is_history_error, is_removed_error, lost_data_in, mismatch_reason};
 use super::connections::{Links, PeerChannel};
 use super::log_reversion::{self, Acknowledged};
 use super::removal::Removal;
@@ -97,11 +97,16 @@ impl Network {
     pub(super) fn call_failed(&self, by: MemberId, status: &Status) {
         self.links.metrics().send_failed(by);
         if is_removed_error(status) {
+            if let Some(history) = self.links.history() {
+                history.was_removed(by, status);
+            }
             self.removal.set();
         }
-        match self.links.history() {
-            Some(history) if is_lost_data_error(status) => history.lose_by(by),
-            Some(history) if is_history_error(status) => history.was_refused(by, status.message()),
+        match (self.links.history(), lost_data_in(status, self.links.identity().member)) {
+            (Some(history), Some(conflict)) => history.judge(by, conflict),
+            (Some(history), None) if is_history_error(status) => {
+                history.was_refused(by, status.message());
+            }
             _ => {}
         }
         if let Some(error) = mismatch_reason(status) {

@@ -27,6 +27,7 @@ use crate::consensus::node::Core;
 use crate::consensus::propose::proposer::Shared;
 use crate::consensus::raft::early_election::leader_loss;
 use crate::consensus::raft::types::TypeConfig;
+use crate::consensus::raft::types::position;
 use crate::consensus::read::linearizable_reads::LinearReader;
 use crate::proto::peer::raft_server::{Raft, RaftServer};
 use crate::proto::peer::{
@@ -35,7 +36,7 @@ use crate::proto::peer::{
     SnapshotAnswer, SnapshotPiece, TermAnswer, TermQuestion, TransferAnswer, TransferRequest,
     TunnelBytes, VoteAnswer, VoteRequest,
 };
-use crate::state::{Reader, SnapshotInbox};
+use crate::state::SnapshotInbox;
 use crate::storage::disk_space::{FreeSpace, Space};
 use crate::tasks::{Stage, Supervisor};
 use crate::types::ids::MemberId;
@@ -64,7 +65,6 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 pub(crate) struct Host {
     pub(crate) links: Links,
-    pub(crate) reader: Reader,
     pub(crate) linear: LinearReader,
     pub(crate) history: HistoryGuard,
     /// Where received snapshots are stored.
@@ -79,10 +79,10 @@ impl PeerService {
         host: Host,
         supervisor: Supervisor,
     ) -> Self {
-        let Host { links, reader, linear, history, intake } = host;
+        let Host { links, linear, history, intake } = host;
         let space = intake.as_ref().map_or_else(Space::unlimited, |it| it.engine.space.clone());
         let snapshots = SnapshotReceiver::new(core.clone(), intake, shared.metrics.peers.clone());
-        let admission = Admission::new(links.clone(), history.clone(), reader);
+        let admission = Admission::new(links.clone(), history.clone());
         let forwarded = ForwardedBatches::new(core.clone(), Arc::clone(&shared));
         Self {
             core,
@@ -124,6 +124,17 @@ impl PeerService {
         let opening = open_tunnels(links, services, supervisor.clone(), stop);
         supervisor.spawn("tunnels", Stage::Consensus, opening);
     }
+
+    /// Fails if this member must not vote for a candidate whose log ends at this 1-based index. The
+    /// first entry is the one that each founder writes by itself. A member that has applied more
+    /// leaves the refusal to Raft.
+    fn check_candidate(&self, last_index: u64) -> Result<(), Status> {
+        let (applied, _) = self.shared.progress.applied();
+        if last_index > 1 || applied > 1 || self.history.may_elect_an_empty_log() {
+            return Ok(());
+        }
+        Err(Status::unavailable("the candidate has an empty log, and the cluster has data"))
+    }
 }
 
 #[tonic::async_trait]
@@ -138,7 +149,7 @@ impl Raft for PeerService {
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let from = self.admit(&request)?;
-        self.history.follow();
+        self.history.follow(from, request.metadata());
         let metrics = self.shared.metrics.peers.clone();
         let traffic = metrics.traffic(from);
         let inbound = traffic.clone();
@@ -177,6 +188,7 @@ impl Raft for PeerService {
         self.admit(&request)?;
         let own = self.core.with_raft_state(|state| *state.vote_ref()).await.ok();
         let request = wire::to_vote_request(request.get_ref(), own).map_err(|e| malformed(&e))?;
+        self.check_candidate(request.last_log_id.map_or(0, position))?;
         let response = self.core.vote(request).await.map_err(|error| gone(&error))?;
         Ok(Response::new(wire::from_vote_response(&response)))
     }
@@ -187,6 +199,7 @@ impl Raft for PeerService {
     ) -> Result<Response<VoteAnswer>, Status> {
         self.admit(&request)?;
         let request = wire::to_vote_request(request.get_ref(), None).map_err(|e| malformed(&e))?;
+        self.check_candidate(request.last_log_id.map_or(0, position))?;
         let response = self.core.pre_vote(request).await.map_err(|error| gone(&error))?;
         Ok(Response::new(wire::from_vote_response(&response)))
     }
@@ -216,7 +229,7 @@ impl Raft for PeerService {
         request: Request<Streaming<SnapshotPiece>>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let from = self.admit(&request)?;
-        self.history.follow();
+        self.history.follow(from, request.metadata());
         let (responses, sent) = mpsc::channel(1);
         let snapshots = self.snapshots.clone();
         let chunks = request.into_inner();

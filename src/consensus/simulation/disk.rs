@@ -107,6 +107,12 @@ impl SimDisk {
         Self { world: Arc::clone(world), member, state: Arc::new(Mutex::new(state)) }
     }
 
+    /// Another disk with everything that was written to this one.
+    pub(super) fn copy(&self) -> Self {
+        let names = fresh(&self.state.lock().names, |content| content.now.clone());
+        Self::with(&self.world, self.member, names)
+    }
+
     /// Makes all further syncs fail, as when the power is failing.
     pub(super) fn fail(&self) {
         self.state.lock().health = Health::Dying;

@@ -111,6 +111,7 @@ impl Cluster {
         let mut others = self.others(old);
         others.retain(|index| !self.pending_removals.contains(index));
         while !others.iter().all(|index| self.knows(*index, done)) {
+            self.start(new).await;
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
         self.crash(old, Crash::Process);

@@ -7,10 +7,13 @@ use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 
 use super::member::{Crash, ELECTION, Running};
+use super::neighbours::Neighbours;
 use super::run::{Cluster, LEADER};
+use super::start::NoStart;
 use super::world::World;
 use crate::consensus::ConsensusError;
 use crate::consensus::tests::put;
+use crate::lifecycle::{Refusal, Step};
 use crate::proto::etcdserverpb::RangeRequest;
 
 /// The seed chooses the scenario by its remainder, and the victim and all timing at random.
@@ -67,11 +70,12 @@ impl Cluster {
     }
 
     /// Starts a machine on an empty disk as one of `founders`. Its failure does not end the run, and
-    /// it stays up, as a process does while it shuts down.
+    /// it stays up, as a process does while it shuts down. Its start reaches nobody, so that only the
+    /// rule for members that meet can stop it.
     async fn wipe(&mut self, index: usize, founders: usize) -> Arc<Running> {
         let slot = self.slots.get_mut(&index).unwrap();
         slot.wipe(founders);
-        slot.start().await.unwrap()
+        slot.start(&Neighbours::default()).await.unwrap()
     }
 
     /// Checks that a wiped member has taken nothing, knows what it has lost, and does not start again.
@@ -83,7 +87,12 @@ impl Cluster {
         assert!(wiped.node.vote().is_none_or(|vote| vote == wiped.node.id()), "it has voted");
         let slot = self.slots.get_mut(&index).unwrap();
         slot.crash(wiped, Crash::Power);
-        assert!(matches!(slot.start().await, Err(ConsensusError::LostData(_))));
+        match slot.start(&Neighbours::default()).await.err() {
+            Some(NoStart::Failed(ConsensusError::LostData(_))) => {}
+            Some(NoStart::Decided(step))
+                if matches!(*step, Step::Refuse(Refusal::AlreadyBootstrapped(_))) => {}
+            other => panic!("the loss is forgotten: {other:?}"),
+        }
     }
 
     async fn wiped_while_all_are_down(&mut self) {

@@ -20,16 +20,18 @@ use super::world::World;
 use super::{LeaderHistory, durable};
 use crate::consensus::members::Rules;
 use crate::consensus::{Bootstrap, ConsensusError, Member, Node, Parts, PeerIdentity, Settings};
+use crate::lifecycle::Witness;
 use crate::state::{Machine, Options, Reader, SnapshotInbox};
 use crate::storage::datadir::DataDir;
 use crate::storage::engine::{self, Engine};
 use crate::storage::history_file::HistoryFile;
 use crate::storage::wal::stepped::Stepper;
-use crate::storage::wal::{Wal, WalOptions};
+use crate::storage::wal::{Recovered, Wal, WalOptions};
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::transport::Connection;
-use crate::types::ids::{ClusterId, MemberId};
+use crate::types::identity::Identity;
+use crate::types::ids::MemberId;
 
 pub(super) const ELECTION: Duration = Duration::from_millis(200);
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(50);
@@ -53,20 +55,34 @@ impl DiskLatency {
 
 /// The identity and disk of a simulated member, which outlast its crashes.
 pub(super) struct Slot {
-    world: Arc<World>,
+    pub(super) world: Arc<World>,
     network: Arc<Network>,
     terms: Arc<LeaderHistory>,
-    index: usize,
+    pub(super) index: usize,
     /// The current member ID; it changes when the member is replaced.
     pub(super) id: MemberId,
     /// The number of founding members; `None` if this member joined later.
-    founders: Option<usize>,
-    disk: SimDisk,
-    dir: PathBuf,
-    lives: u32,
+    pub(super) founders: Option<usize>,
+    pub(super) auto_rejoin: bool,
+    pub(super) disk: SimDisk,
+    pub(super) dir: PathBuf,
+    pub(super) lives: u32,
     pub(super) pace: Arc<Mutex<DiskLatency>>,
     /// Whether the member starts without the peer method `Forward`, like an earlier release.
     pub(super) lacks_forward: bool,
+}
+
+pub(super) struct Log {
+    pub(super) wal: Wal,
+    pub(super) recovered: Recovered,
+    pub(super) stepper: Stepper,
+}
+
+/// How a member comes to its cluster.
+pub(super) struct Arrival {
+    pub(super) identity: Identity,
+    pub(super) bootstrap: Bootstrap,
+    pub(super) witness: Option<Witness>,
 }
 
 pub(super) struct Running {
@@ -107,6 +123,7 @@ impl Slot {
             index,
             id,
             founders,
+            auto_rejoin: false,
             disk: SimDisk::new(&cluster.world, index),
             dir: cluster.dir.join(format!("{index}-0")),
             lives: 0,
@@ -115,26 +132,29 @@ impl Slot {
         }
     }
 
-    /// Starts the member on the data that its last run left.
-    pub(super) async fn start(&self) -> Result<Arc<Running>, ConsensusError> {
-        self.world.note(format_args!("{} starts", self.index));
-        let mut data = DataDir::open(&self.dir, None).unwrap();
-        if data.identity().is_none() {
-            data.mark_started(b"simulation").unwrap();
-        }
-        let supervisor = Supervisor::new();
+    pub(super) fn open_log(&self) -> Log {
         let disk = Arc::new(self.disk.clone());
         let options = WalOptions { segment_bytes: 64 << 10, ..WalOptions::default() };
         let (wal, recovered, stepper) =
             Wal::open_stepped(disk, Path::new("/wal"), options).unwrap_or_else(|e| panic!("{e}"));
         self.world.count("torn_logs", usize::from(recovered.torn.is_some()));
+        Log { wal, recovered, stepper }
+    }
+
+    /// Runs the member as its start has decided.
+    pub(super) async fn launch(
+        &self,
+        arrival: Arrival,
+        log: Log,
+    ) -> Result<Arc<Running>, ConsensusError> {
+        let Arrival { identity: own, bootstrap, witness } = arrival;
+        let Log { wal, recovered, stepper } = log;
+        let mut data = DataDir::open(&self.dir, None).unwrap();
+        if data.identity().is_none() {
+            data.mark_started(own.to_text().as_bytes()).unwrap();
+        }
+        let supervisor = Supervisor::new();
         let stepper = Arc::new(Mutex::new(stepper));
-        let blank = recovered.last.is_none() && recovered.vote.is_none();
-        let bootstrap = match self.founders {
-            Some(count) if blank => Bootstrap::Found(founders(count)),
-            None if blank => Bootstrap::Join,
-            _ => Bootstrap::Resume,
-        };
         self.run_disk(&supervisor, wal.clone(), Arc::clone(&stepper));
         let registry = Registry::new();
         let (machine, reader) = open_state(&data, &registry);
@@ -142,7 +162,7 @@ impl Slot {
         let safe = Arc::new(Mutex::new(state_dir::safe(&first_state)));
         let states = data.generations();
         let watched = Arc::clone(&safe);
-        durable::watch(self.id, move || {
+        durable::watch(own.member, move || {
             *watched.lock() = state_dir::safe(&states.state());
         });
         let dialer = SimulatedDialer {
@@ -150,7 +170,8 @@ impl Slot {
             from: self.index,
             life: self.lives,
         };
-        let mut identity = PeerIdentity::new(ClusterId(7), self.id, None, ELECTION);
+        let mut identity = PeerIdentity::new(own.cluster, own.member, None, ELECTION);
+        identity.witness = witness;
         identity.dialer = Some(dialer);
         let come = self.network.listen(self.index, self.lives);
         let parts = Parts {
@@ -201,7 +222,7 @@ impl Slot {
     /// Reports every term in which this member leads, to check that no term has two leaders.
     fn watch_terms(&self, supervisor: &Supervisor, node: &Node) {
         let terms = Arc::clone(&self.terms);
-        let id = self.id;
+        let id = node.id();
         let mut server = node.core.server_metrics();
         supervisor.spawn("terms", Stage::Maintenance, async move {
             loop {
@@ -224,9 +245,7 @@ impl Slot {
         self.world.note(format_args!("{} is {id} from now on", self.index));
         self.id = id;
         self.founders = None;
-        self.disk = SimDisk::new(&self.world, self.index);
-        self.lives += 1;
-        self.dir = self.dir.with_file_name(format!("{}-{}", self.index, self.lives));
+        self.discard_store();
     }
 
     /// Empties the disk of a member that is down. It starts under its old ID, as one of `founders`.
@@ -243,7 +262,7 @@ impl Slot {
         self.world.count(if matches!(death, Crash::Power) { "power_cuts" } else { "kills" }, 1);
         self.world.count("received", usize::from(running.has_received()));
         running.dead.send_replace(true);
-        durable::forget(self.id);
+        durable::forget(running.node.id());
         let power = matches!(death, Crash::Power);
         self.network.sever(self.index, power);
         if power && self.world.chance(700) {
@@ -306,9 +325,12 @@ impl Running {
     }
 }
 
+pub(super) fn engine_options() -> engine::Options {
+    engine::Options { cache_bytes: 1 << 20, worker_threads: 1, ..engine::Options::default() }
+}
+
 fn open_state(data: &DataDir, registry: &Registry) -> (Machine, Reader) {
-    let engine_options =
-        engine::Options { cache_bytes: 1 << 20, worker_threads: 1, ..engine::Options::default() };
+    let engine_options = engine_options();
     let engine =
         Engine::open(&data.state(), &engine_options).unwrap_or_else(|error| panic!("{error}"));
     let options = Options {

@@ -11,9 +11,11 @@
 //! | `world.rs` | the random generator, the event trace, the first failure |
 //! | `disk.rs`, `state_dir.rs` | what a crash leaves of WAL and state |
 //! | `network.rs` | connections |
-//! | `member.rs` | start and crash of one member |
+//! | `member.rs` | run and crash of one member |
+//! | `start.rs`, `neighbours.rs` | its start by `lifecycle::decide`, and what the others say to it |
 //! | `client.rs`, `locks.rs` | clients of keys and of a lock |
 //! | `faults.rs` | random faults |
+//! | `accidents.rs`, `stores.rs` | random wipes, old copies and restores, and rejoining |
 //! | `script.rs`, `scenarios` | scripted faults |
 //! | `partitions.rs` | every partial partition of the network |
 //! | `forwarding.rs` | writes whose connection or leader fails |
@@ -27,6 +29,7 @@ mod checker;
 #[path = "../../../tests/it/cluster/linearizability/operation.rs"]
 mod operation;
 
+mod accidents;
 mod check;
 mod child;
 mod client;
@@ -38,12 +41,15 @@ mod joint_consensus;
 mod locks;
 mod lost_data;
 mod member;
+mod neighbours;
 mod network;
 mod partitions;
 mod replacement;
 mod run;
 mod script;
+mod start;
 mod state_dir;
+mod stores;
 mod time_bounds;
 
 mod tests;

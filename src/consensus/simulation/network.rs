@@ -118,9 +118,7 @@ impl SimulatedDialer {
         loop {
             let changed = network.changed.notified();
             let delay = network.delay() + network.delay();
-            let made = Dial { from: self.from, to };
-            let open = network.is_open(self.from, to, made) && network.is_open(to, self.from, made);
-            if open {
+            if network.can_call(self.from, to) {
                 tokio::time::sleep(delay).await;
                 if !network.lives(self.from, self.life) {
                     return Err("this member has crashed".to_owned());
@@ -232,6 +230,12 @@ impl Network {
 
     fn lives(&self, member: usize, life: u32) -> bool {
         matches!(self.state.lock().hosts.get(&member), Some(Host::Up(now, _)) if *now == life)
+    }
+
+    /// Whether a request of `from` would get to `to`, and the response back.
+    pub(super) fn can_call(&self, from: usize, to: usize) -> bool {
+        let made = Dial { from, to };
+        self.is_open(from, to, made) && self.is_open(to, from, made)
     }
 
     /// Whether neither the way from `from` to `to` is cut nor the dial direction `made` is blocked.

@@ -59,7 +59,7 @@ impl Cluster {
         let via = self.retry_change(index, add, |error| error == ChangeError::UrlExists).await;
         let id = known(&via, &address(index)).await;
         self.slots.get_mut(&index).unwrap().renew(id);
-        self.start(index).await;
+        self.keep_starting(index).await;
         if self.world.chance(300) {
             self.crash_random_member().await;
         }
@@ -73,7 +73,7 @@ impl Cluster {
         let unlucky = self.world.pick(&self.indexes());
         self.die(unlucky).await;
         self.pause(0, 300).await;
-        self.start(unlucky).await;
+        self.keep_starting(unlucky).await;
     }
 
     /// Retries a change through other members until it succeeds, or `is_made` shows that it already

@@ -14,8 +14,9 @@ use super::joint_consensus::Exchange;
 use super::locks::{self, Lock};
 use super::member::{Crash, ELECTION, Running, Slot, founder};
 use super::network::Network;
+use super::replacement::RETRY_INTERVAL;
 use super::script::Script;
-
+use super::start::NoStart;
 use super::world::World;
 use crate::tasks::{Stage, Supervisor};
 
@@ -80,6 +81,9 @@ async fn rounds(world: &Arc<World>, dir: &Path) -> Result<(), String> {
                 cluster.fault().await;
                 cluster.has_leader().await?;
             }
+            if world.chance(500) {
+                cluster.accident().await?;
+            }
         }
     }
     cluster.pause(100, 500).await;
@@ -128,18 +132,34 @@ impl Cluster {
         self.slots.keys().copied().collect()
     }
 
-    /// Starts a member unless it is running.
+    /// Starts a member unless it is running. A joiner stays down if it reaches nobody who expects it.
     pub(super) async fn start(&self, index: usize) {
         if self.members.lock().contains_key(&index) {
             return;
         }
-        let running = match self.slots[&index].start().await {
-            Ok(running) => running,
-            Err(error) => {
-                self.world.fail(format!("member {index} does not start: {error}"));
-                return std::future::pending().await;
-            }
+        let slot = &self.slots[&index];
+        let error = match slot.start(&self.neighbours(index)).await {
+            Ok(running) => return self.adopt(index, running),
+            Err(NoStart::Decided(_)) if slot.founders.is_none() => return,
+            Err(NoStart::Decided(step)) => step.to_string(),
+            Err(NoStart::Failed(error)) => error.to_string(),
         };
+        self.world.fail(format!("member {index} does not start: {error}"));
+        std::future::pending::<()>().await;
+    }
+
+    /// Repeats a start for a while, as a service manager does.
+    pub(super) async fn keep_starting(&self, index: usize) {
+        let end = self.world.now() + LEADER;
+        self.start(index).await;
+        while self.running(index).is_none() && self.world.now() < end {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            self.start(index).await;
+        }
+    }
+
+    /// Lets clients use a started member, whose failure ends the run from now on.
+    pub(super) fn adopt(&self, index: usize, running: Arc<Running>) {
         self.members.lock().insert(index, Arc::clone(&running));
         let world = Arc::clone(&self.world);
         self.owner.spawn("watch", Stage::Serving, async move {
@@ -154,6 +174,10 @@ impl Cluster {
     pub(super) async fn start_all(&self) {
         for index in self.indexes() {
             self.start(index).await;
+        }
+        // A joiner may have come before the members that know it.
+        for index in self.indexes() {
+            self.keep_starting(index).await;
         }
     }
 

@@ -5,7 +5,7 @@ use std::process::Output;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use super::{child, forwarding, lost_data, partitions, run, time_bounds};
+use super::{accidents, child, forwarding, lost_data, partitions, run, time_bounds};
 
 /// The prefix of the summary line of a successful seed.
 const SUCCESS: &str = "all is right: ";
@@ -65,17 +65,21 @@ fn whatever_fails_no_promise_is_broken() {
     let began = Instant::now();
     let next = AtomicU64::new(first);
     let failed = AtomicUsize::new(0);
+    let reports = parking_lot::Mutex::new(Vec::new());
     let lane = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= first + seeds {
                 return;
             }
-            if let Err(output_text) = play(seed) {
-                failed.fetch_add(1, Ordering::Relaxed);
-                eprintln!(
-                    "{output_text}\nagain: SIMULATION_SEED={seed} cargo test --lib simulation"
-                );
+            match play(seed) {
+                Ok(report) => reports.lock().push(report),
+                Err(output_text) => {
+                    failed.fetch_add(1, Ordering::Relaxed);
+                    eprintln!(
+                        "{output_text}\nagain: SIMULATION_SEED={seed} cargo test --lib simulation"
+                    );
+                }
             }
         }
     };
@@ -89,6 +93,19 @@ fn whatever_fails_no_promise_is_broken() {
     let took = Instant::now() - began;
     println!("{seeds} seeds from {first} on took {took:?}, {failed} failed");
     assert_eq!(failed, 0, "seeds failed; what they said stands above");
+    if seeds >= SEEDS {
+        let reports = reports.into_inner();
+        for counter in accidents::COUNTERS {
+            assert!(total(&reports, counter) > 0, "no seed has counted any {counter}");
+        }
+    }
+}
+
+/// The sum of a counter over summary lines.
+fn total(reports: &[String], counter: &str) -> usize {
+    let words = reports.iter().flat_map(|report| report.split(' '));
+    let counts = words.filter_map(|word| word.strip_prefix(counter)?.strip_prefix('='));
+    counts.map(|count| count.parse::<usize>().unwrap()).sum()
 }
 
 #[test]

@@ -8,6 +8,7 @@ use prost::Message;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::entry::v2_request;
 use super::log::{Entry, GoLog};
 use super::snapshot::GoSnapshot;
 use crate::backup::BackupError;
@@ -39,6 +40,8 @@ struct MemberAttributes {
     #[serde(rename = "isLearner")]
     is_learner: bool,
     name: String,
+    #[serde(rename = "clientURLs")]
+    client_urls: Option<Vec<String>>,
     #[serde(rename = "isPromote")]
     is_promote: bool,
 }
@@ -57,6 +60,8 @@ pub(in crate::migration) enum MemberChange {
 pub(in crate::migration) struct GoMembers {
     present: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,
+    /// The members that have client URLs in the `.snap` file.
+    published: BTreeSet<MemberId>,
     /// The membership changes accepted since the `.snap` file, by log index.
     pub(in crate::migration) accepted: BTreeMap<u64, MemberChange>,
 }
@@ -80,7 +85,7 @@ impl GoMembers {
             None => Self {
                 present: rows.iter().map(|row| (row.id.0, row.clone())).collect(),
                 removed: removed.clone(),
-                accepted: BTreeMap::new(),
+                ..Self::default()
             },
         };
         let ever_added = rows.iter().map(|row| row.id.0).chain(removed.iter().copied()).collect();
@@ -157,6 +162,16 @@ impl GoMembers {
         self.present.values().cloned().collect()
     }
 
+    /// The members that have published their attributes, by the `.snap` file or by `log`.
+    pub(in crate::migration) fn published(&self, log: &GoLog) -> BTreeSet<MemberId> {
+        let publisher = |entry: &Entry| {
+            let path = v2_request(entry)?.path;
+            let id = str::from_utf8(&path).ok()?.strip_prefix("/0/members/")?;
+            u64::from_str_radix(id.strip_suffix("/attributes")?, 16).ok().map(MemberId)
+        };
+        log.entries.values().filter_map(publisher).chain(self.published.iter().copied()).collect()
+    }
+
     pub(in crate::migration) fn removed(&self) -> Vec<MemberId> {
         self.removed.iter().map(|id| MemberId(*id)).collect()
     }
@@ -185,6 +200,9 @@ pub(in crate::migration) fn members_in(tree: &Value) -> Result<GoMembers, String
         let raft = value("raftAttributes")?;
         let own = value("attributes")?;
         let id = id(&text)?;
+        if own.client_urls.is_some_and(|urls| !urls.is_empty()) {
+            members.published.insert(MemberId(id));
+        }
         let is_learner = raft.is_learner;
         let name = own.name;
         let peer_urls = raft.peer_urls;

@@ -9,6 +9,7 @@ mod roll_call;
 mod v2_api;
 mod v2_reader;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,6 +35,7 @@ use crate::state::lease::Lease;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::identity::Identity;
 use crate::types::ids::ClusterId;
+use crate::types::origin::Origin;
 use comparison::Comparison;
 use replay::Replay;
 use retry::Retry;
@@ -141,6 +143,7 @@ pub async fn follow(
     let old = Cluster { client };
     let retry = &Retry::new(&old, stop, warn);
     let begun = retry.run(async || old.status().await).await?.revision;
+    let source = ClusterId(retry.run(async || old.header().await).await?.cluster_id);
     let may_serve_v2 = retry.run(async || old.may_serve_v2().await).await?;
     let announcement = &Announcement::new(identity, &founding.members);
     let without_v2 = V2Options::default();
@@ -182,7 +185,8 @@ pub async fn follow(
     let cluster = ClusterId(identity.cluster.0 ^ end.cast_unsigned());
     let identity = Identity { cluster, ..identity };
     if let Some(new) = Arc::into_inner(follower.new) {
-        new.finish(identity.to_text().as_bytes())?;
+        // The new cluster has members of its own, of which none has served.
+        new.finish_from(Origin::Converted { cluster: source, served: BTreeSet::new() }, identity)?;
     }
     Ok(followed)
 }

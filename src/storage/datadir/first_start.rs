@@ -43,7 +43,7 @@ pub(in crate::storage) fn discard(root: &Path, wal_dir: Option<&Path>) -> Result
 /// Refuses to clear a data directory that holds a real member. A format file that says `starting`
 /// proves nothing: a member may have been moved in beside it. But an unfinished first start creates
 /// the WAL before the state database, and appends nothing to the WAL.
-fn check_is_unused(layout: &Layout) -> Result<(), StorageError> {
+pub(super) fn check_is_unused(layout: &Layout) -> Result<(), StorageError> {
     let mut has_state = false;
     for folder in list(&layout.states())? {
         has_state |= folder.is_dir() && !is_within(&layout.wal, &folder) && holds_files(&folder)?;

@@ -27,7 +27,7 @@ const BUILT: [&str; 2] = [".go-conversion", ".go-conversion.unfinished"];
 /// on a second line the WAL directory if that is not `member/wal`.
 const MARKER: &str = "exchanging";
 /// What our store has in `member/` beside its WAL, in the order in which it moves there.
-const STORE_PARTS: [&str; 3] = ["state", "index", FORMAT];
+const STORE_PARTS: [&str; 4] = ["state", "index", "history", FORMAT];
 
 /// A data directory of the Go etcd, locked against other processes of this program.
 pub struct GoDataDir {
@@ -48,7 +48,7 @@ impl GoDataDir {
     /// Undoes an interrupted exchange, and removes what an interrupted conversion has built.
     pub fn clean_up(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
         let layout = Layout::new(root, wal_dir);
-        if layout.member.join(MARKER).exists() || BUILT.iter().any(|it| root.join(it).exists()) {
+        if is_converting(&layout) {
             Self { _lock: claim(root, "data-dir")?, layout }.recover()?;
         }
         Ok(())
@@ -206,8 +206,13 @@ fn is_plain_part(folder: &Path, root: &Path) -> bool {
     !folder.is_symlink() && device(folder) == device(root)
 }
 
+/// Whether a conversion runs, or was interrupted.
+pub(super) fn is_converting(layout: &Layout) -> bool {
+    layout.member.join(MARKER).exists() || BUILT.iter().any(|name| layout.root.join(name).exists())
+}
+
 /// Whether the directory has the database and the log of a Go etcd, and no data of ours.
-fn holds_go_member(layout: &Layout) -> Result<bool, StorageError> {
+pub(super) fn holds_go_member(layout: &Layout) -> Result<bool, StorageError> {
     if !layout.member.join("snap/db").is_file()
         || !matches!(headers::find(layout), Err(StorageError::Foreign { .. }))
     {

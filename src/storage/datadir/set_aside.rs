@@ -8,23 +8,12 @@ use std::path::{Path, PathBuf};
 use super::layout::{Layout, is_within};
 use super::log_owner::STORE;
 use super::{
-    FORMAT, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private, headers, list,
+    FORMAT, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private, list,
     lock_file,
 };
 use crate::files::parent;
 use crate::storage::{format, wal};
 use crate::types::clock::unix_time;
-
-/// The identity in the header of a data directory, which may be in use; `None` without a store.
-pub fn stored_identity(root: &Path) -> Result<Option<Vec<u8>>, StorageError> {
-    let header = headers::find(&Layout::new(root, None))?;
-    Ok(header.and_then(|header| header.identity().map(<[u8]>::to_vec)))
-}
-
-/// Whether the WAL holds a vote or an entry, as it may after the loss of the data directory's disk.
-pub fn has_used_log(root: &Path, wal_dir: Option<&Path>) -> Result<bool, StorageError> {
-    wal::is_used(&Layout::new(root, wal_dir).wal)
-}
 
 /// Moves the store into `set-aside/<n>`, which is a data directory itself, and a separate WAL into
 /// `set-aside/<n>` of its own directory. Returns the first of these that was needed. Fails while a
@@ -151,7 +140,6 @@ mod tests {
         Wal::open(&log, WalOptions::default()).unwrap().0.close().unwrap();
         dir.mark_started(b"me").unwrap();
         assert!(matches!(set_aside(&root, Some(&log)), Err(StorageError::Locked { .. })));
-        assert_eq!(stored_identity(&root).unwrap().as_deref(), Some(&b"me"[..]));
         drop(dir);
 
         let kept = set_aside(&root, Some(&log)).unwrap().unwrap();

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use etcd::proto::members::ReplaceRequest;
+use etcd::storage::datadir::DataDir;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::task::block_in_place;
@@ -196,9 +197,9 @@ fn a_member_folder_is_whole_wherever_it_is_put() {
     host.shell("mkdir copy; cp -a data/member copy");
     assert_eq!(host.serves(&["--data-dir=copy"]), "new");
     host.make_earlier("copy", "copy/member/wal");
-    host.refuses(&["--data-dir=failed", "--name=unknown"], "couldn't find local name");
-    // Move `member/` beside three outer headers: this release's, an earlier release's, and a failed
-    // first start's.
+    drop(DataDir::open(&host.path("failed"), None).unwrap());
+    // Move `member/` beside three outer headers: this release's, an earlier release's, and an
+    // interrupted first start's.
     for data in ["data", "copy", "failed"] {
         host.restore("s.db --data-dir=restored --initial-cluster-token=second");
         let header = fs::read(host.path("restored/format")).unwrap();
@@ -224,7 +225,7 @@ fn a_member_folder_of_an_earlier_release_is_kept_until_its_header_follows() {
     let host = Host::used(&[]);
     host.restore("s.db --data-dir=earlier --initial-cluster-token=second");
     host.make_earlier("earlier", "earlier/member/wal");
-    host.refuses(&["--data-dir=failed", "--name=unknown"], "couldn't find local name");
+    drop(DataDir::open(&host.path("failed"), None).unwrap());
     for data in ["empty", "data", "failed"] {
         let flag = format!("--data-dir={data}");
         host.shell(&format!("mkdir -p {data}; rm -rf {data}/member; cp -a earlier/member {data}"));

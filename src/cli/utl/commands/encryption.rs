@@ -12,8 +12,8 @@ use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed};
 use crate::cli::utl::encryption::{KEY, master_keys};
+use crate::key_sources::create_key_file;
 use crate::storage::datadir::{OWN, StoreFiles, is_within, list, set_aside_under_other_keys};
-use crate::storage::key_sources::create_key_file;
 use crate::types::go_formats::io_error;
 
 const UNFINISHED: &str = "a change of key is unfinished, so files may be under either key or in \

@@ -13,9 +13,10 @@ use super::members::RESTART;
 use super::report::{Finding, Report, Severity};
 use super::survey::{Probe, Survey};
 use crate::cli::preflight::start_refusals;
-use crate::cli::rejoin::{self, RejoinError};
+use crate::cli::rejoin::{self, Contents, Inquiry, Obstacle, RejoinError, Step};
 use crate::config::{Config, Launch, Loaded, Service};
 use crate::ctl::session::Environment;
+use crate::storage::datadir::inspect;
 use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Metrics};
 use crate::types::url::Url;
@@ -128,7 +129,7 @@ impl LocalService {
 fn is_new(config: &Config) -> bool {
     let is_missing = |path: &Path| path.try_exists().is_ok_and(|exists| !exists);
     config.pki_dir.as_ref().is_some_and(|dir| is_missing(&dir.join("ca.crt")))
-        && is_missing(&config.member.data_dir.join("member"))
+        && inspect(&config.member.data_dir, None).is_ok_and(|it| it == Contents::EMPTY)
         && config.member.member_file.as_deref().is_none_or(is_missing)
 }
 
@@ -145,13 +146,27 @@ async fn membership(config: &Config) -> Membership {
         Ok(credentials) => credentials,
         Err(why) => return Membership::Unchecked(why),
     };
-    match rejoin::diagnose(config, credentials.as_ref()).await {
-        Ok(repair) if repair.is_needed() => Membership::Mendable(repair.to_string()),
-        Ok(repair) if !repair.is_checked() => Membership::Unchecked(repair.to_string()),
-        // A machine without a store and without others founds a cluster.
-        Ok(_) | Err(RejoinError::NoOthers) => Membership::Sound,
-        Err(error @ RejoinError::Unreachable { .. }) => Membership::Unchecked(error.to_string()),
-        Err(error) => Membership::Broken(error.to_string()),
+    let mut inquiry = match Inquiry::new(config, credentials.as_ref()) {
+        Ok(inquiry) => inquiry,
+        Err(error) => return Membership::Broken(error.to_string()),
+    };
+    if matches!(inquiry.facts.contents, Contents::Empty(_) | Contents::Member(_)) {
+        match rejoin::diagnose(config, credentials.as_ref()).await {
+            Ok(repair) if repair.is_needed() => return Membership::Mendable(repair.to_string()),
+            Ok(repair) if !repair.is_checked() => return Membership::Unchecked(repair.to_string()),
+            // A machine without a store and without others may bootstrap a cluster.
+            Ok(_) | Err(RejoinError::Obstacle(Obstacle::NoOthers)) => {}
+            Err(RejoinError::Obstacle(error @ Obstacle::Unreachable { .. })) => {
+                return Membership::Unchecked(error.to_string());
+            }
+            Err(error) => return Membership::Broken(error.to_string()),
+        }
+    }
+    match inquiry.preview().await {
+        Ok(Step::Refuse(refusal)) => Membership::Broken(format!("a start is refused: {refusal}")),
+        Ok(step @ Step::Wait(_)) => Membership::Broken(format!("a start waits: {step}")),
+        Ok(_) => Membership::Sound,
+        Err(error) => Membership::Broken(format!("a start is refused: {error}")),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Tests of the repair that member 1 of three chooses.
 
 use super::*;
-use crate::config::{MemberFile, RecordedMember};
-use crate::types::history::Lineage;
+use crate::lifecycle::{Contents, Flags, Remembered};
+use crate::types::history::{HistoryId, Lineage};
 use crate::types::identity::Identity;
 
 const OURS: &str = "7 1=a 2=b 3=c";
@@ -23,6 +23,7 @@ fn standing(member: u64, lineage: &str) -> Standing {
         cluster: 9,
         member,
         lineage: Lineage::parse(lineage).unwrap(),
+        origin: None,
         has_quorum: true,
         members: (1..=3).map(listed).collect(),
         removed: Vec::new(),
@@ -30,36 +31,46 @@ fn standing(member: u64, lineage: &str) -> Standing {
     }
 }
 
+/// A machine without a store or a member file.
+fn new_machine() -> Facts {
+    let flags = Flags { name: "m1".into(), peer_urls: vec![url(1)], ..Flags::default() };
+    Facts::new(flags, Contents::EMPTY)
+}
+
 /// A machine with a member file, and with a store if it has a lineage.
-fn machine(lineage: Option<&str>) -> Local {
+fn machine(lineage: Option<&str>) -> Facts {
     let identity = Identity { member: MemberId(1), cluster: ClusterId(9) };
-    let store = lineage.map(|text| Store { identity, lineage: Lineage::parse(text).unwrap() });
-    let file = MemberFile {
-        data_dir: "/data".into(),
-        cluster: 9,
-        member: 1,
-        history: "7".into(),
-        name: "m1".into(),
-        members: (1..=3).map(|id| RecordedMember { id, peer_urls: Vec::new() }).collect(),
+    let store = |text| Store {
+        identity,
+        lineage: Lineage::parse(text).unwrap(),
+        origin: None,
+        is_lost: false,
     };
-    Local { has_log: store.is_some(), store, lost: None, file: Some(file) }
+    let file = Remembered {
+        identity,
+        history: Some(HistoryId(7)),
+        size: 3,
+        others: 2,
+        store_elsewhere: None,
+        path: "/member.json".into(),
+        data_dir: "/data".into(),
+    };
+    let contents = lineage.map(store).map_or(Contents::EMPTY, Contents::Member);
+    Facts { contents, member_file: Ok(Some(file)), ..new_machine() }
 }
 
 /// The sentence of the repair or of the refusal.
-fn outcome(local: &Local, standings: &[Standing]) -> String {
-    let mut config = Config::default();
-    config.member.name = "m1".into();
-    config.member.initial_advertise_peer_urls = vec![url(1)];
+fn outcome(facts: &Facts, standings: &[Standing]) -> String {
     let views = standings.iter().map(|one| (url(one.member + 10), one.clone())).collect();
-    match decide(&config, local, Survey { views, failures: Vec::new() }) {
-        Ok(Verdict::Repair(repair)) => repair.to_string(),
-        Ok(Verdict::Member { .. }) => "accepted".to_owned(),
+    match diagnose(facts, &Survey { views, failures: Vec::new() }) {
+        Ok(Repair::Nothing) => "accepted".to_owned(),
+        Ok(repair) => repair.to_string(),
         Err(error) => error.to_string(),
     }
 }
 
 #[track_caller]
-fn check(local: &Local, standings: &[Standing], words: &str) {
+fn check(local: &Facts, standings: &[Standing], words: &str) {
     let outcome = outcome(local, standings);
     assert!(outcome.contains(words), "{outcome}");
 }
@@ -90,12 +101,12 @@ fn the_old_self_is_found_by_id_name_or_peer_url() {
     check(&machine(Some("7 1=f")), &[standing(2, OURS)], "has lost data");
     let mut cluster = standing(2, OURS);
     cluster.members[0].peer_urls.clear();
-    check(&Local::default(), &[cluster.clone()], "replace member 1");
+    check(&new_machine(), &[cluster.clone()], "replace member 1");
     cluster.members[0].name.clear();
-    check(&Local::default(), &[cluster.clone()], "be added");
+    check(&new_machine(), &[cluster.clone()], "be added");
     check(&machine(None), &[cluster.clone()], "replace member 1");
     cluster.members[0].peer_urls = listed(1).peer_urls;
-    check(&Local::default(), &[cluster], "replace member 1");
+    check(&new_machine(), &[cluster], "replace member 1");
 }
 
 #[test]
@@ -116,9 +127,9 @@ fn what_would_endanger_the_quorum_or_data_is_refused() {
     check(&empty, &[Standing { has_quorum: false, ..cluster.clone() }], "--force-new-cluster");
     check(&empty, &[Standing { cluster: 5, ..cluster.clone() }], "belongs to cluster 5");
     check(&empty, &[cluster.clone(), standing(1, OURS)], "still responds");
-    check(&Local::default(), &[cluster, standing(3, THEIRS)], "different clusters or histories");
-    check(&Local::default(), &[], "knows no other member");
+    check(&new_machine(), &[cluster, standing(3, THEIRS)], "different clusters or histories");
+    check(&new_machine(), &[], "knows no other member");
     let mut alone = empty;
-    alone.file.as_mut().unwrap().members.truncate(1);
+    alone.member_file.as_mut().unwrap().as_mut().unwrap().others = 0;
     check(&alone, &[], "the only member");
 }

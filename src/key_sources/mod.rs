@@ -6,8 +6,8 @@ mod kms;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::encryption::{KeyError, MasterKey, MasterKeys};
 use crate::config::{Encryption, KeySource};
+use crate::storage::encryption::{KeyError, MasterKey, MasterKeys};
 use file::FileKey;
 pub use file::create_key_file;
 pub use kms::KeyService;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::peers::ListedCluster;
 use crate::types::history::HistoryId;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
@@ -10,7 +11,11 @@ use crate::types::url::Url;
 pub enum Repair {
     Nothing,
     /// There is no store, and the cluster waits for this member's first start.
-    Expected(MemberId),
+    Expected {
+        member: MemberId,
+        url: Url,
+        cluster: ListedCluster,
+    },
     /// There is a store, and the cluster cannot be asked for this reason.
     Unchecked(String),
     /// The store is intact, and the cluster has other peer URLs for it.
@@ -35,9 +40,9 @@ pub enum Repair {
 /// The member through which the membership is changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contact {
-    pub(super) url: Url,
-    pub(super) cluster: u64,
-    pub(super) history: Option<HistoryId>,
+    pub url: Url,
+    pub cluster: u64,
+    pub history: Option<HistoryId>,
 }
 
 /// Why a member cannot go on under its ID.
@@ -80,7 +85,7 @@ impl fmt::Display for Repair {
                 out,
                 "This member has its store and its membership, so there is nothing to mend."
             ),
-            Self::Expected(id) => write!(
+            Self::Expected { member: id, .. } => write!(
                 out,
                 "The cluster expects this machine as member {id}, so it only needs to start."
             ),

@@ -1,0 +1,82 @@
+//! Exchanges the store of a machine whose member is down: for none, an old copy or a restored one.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+
+use super::disk::SimDisk;
+use super::member::{Log, Slot, engine_options};
+use super::start::CLUSTER;
+use super::state_dir;
+use crate::consensus::raft::types::{Vote, encode_vote};
+use crate::consensus::{Member, RestorePoint, term_after};
+use crate::lifecycle::HistoryRecord;
+use crate::state::{self, StateError, StateMetadata};
+use crate::storage::datadir::DataDir;
+use crate::storage::engine::Engine;
+use crate::storage::history_file::HistoryFile;
+use crate::storage::wal::LogPos;
+use crate::types::identity::Identity;
+use crate::types::origin::Origin;
+
+/// A copy of a data directory and of its WAL's disk.
+pub(super) struct StoreCopy {
+    dir: PathBuf,
+    disk: SimDisk,
+}
+
+impl Slot {
+    /// Leaves the machine its flags, and nothing else.
+    pub(super) fn discard_store(&mut self) {
+        self.disk = SimDisk::new(&self.world, self.index);
+        self.lives += 1;
+        self.dir = self.dir.with_file_name(format!("{}-{}", self.index, self.lives));
+    }
+
+    pub(super) fn copy_store(&self) -> StoreCopy {
+        let dir = self.dir.with_file_name(format!("{}-{}-copy", self.index, self.lives));
+        state_dir::copy(&self.dir, &dir);
+        StoreCopy { dir, disk: self.disk.copy() }
+    }
+
+    pub(super) fn put_back(&mut self, copy: StoreCopy) {
+        self.dir = copy.dir;
+        self.disk = copy.disk;
+    }
+
+    /// Restores a snapshot from before the first write, under the same member and cluster IDs.
+    pub(super) fn restore_store(&mut self, members: Vec<Member>) {
+        self.discard_store();
+        let point = RestorePoint::after(0, members);
+        let metadata = StateMetadata {
+            log_id: point.log_id(),
+            applied: point.position,
+            membership: point.membership().unwrap(),
+            members: point.members.iter().map(|member| member.id).collect(),
+            compacted: -1,
+            swept: -1,
+            ..StateMetadata::default()
+        };
+        let mut data = DataDir::open(&self.dir, None).unwrap();
+        let engine = Engine::open(&data.state(), &engine_options()).unwrap();
+        let records = std::iter::empty::<Result<(Bytes, Bytes), StateError>>();
+        let revision = state::build(&engine, records, &metadata).unwrap().revision;
+        drop(engine);
+        let identity = Identity { member: self.id, cluster: CLUSTER };
+        let record = HistoryRecord::filled(identity, Origin::Restored { revision });
+        HistoryFile::of(&self.dir).write(&record).unwrap();
+        data.mark_started(identity.to_text().as_bytes()).unwrap();
+        self.begin_log(&point);
+    }
+
+    /// As [`RestorePoint::begin_log`], which needs a real disk and a thread.
+    fn begin_log(&self, point: &RestorePoint) {
+        let Log { wal, mut stepper, .. } = self.open_log();
+        wal.purge_to(LogPos { index: point.position - 1, id: point.log_id() }, Result::unwrap);
+        let vote = Vote::new(term_after(point.term), self.id.0);
+        wal.save_vote(encode_vote(&vote), Result::unwrap);
+        while stepper.begin() {
+            stepper.complete();
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Chooses the next step of a start. `docs/architecture.md` has the same rules as a table.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use super::contents::{Contents, Remains};
+use super::diagnose::diagnose;
+use super::facts::{Facts, OpenStore};
+use super::first_start::first_start;
+use super::peers::Standing;
+use super::pod;
+use super::refusal::{Obstacle, Refusal};
+use super::repair::{Cause, Repair};
+use super::step::{Note, Step, Wait};
+use crate::types::history::History;
+use crate::types::ids::MemberId;
+use crate::types::origin::Origin;
+
+/// `Break` has the next step; `Continue` has a finding for the later rules.
+pub(super) type Rule<T> = ControlFlow<Step, T>;
+
+/// How the member is to start, once its directory needs no change.
+#[derive(Debug, Default)]
+pub(super) struct Intent {
+    pub(super) forces: bool,
+    /// Whether the cluster is known to exist, whatever `--initial-cluster-state` says.
+    pub(super) only_joins: bool,
+    pub(super) note: Note,
+}
+
+pub fn decide(facts: &Facts) -> Step {
+    let (Break(step) | Continue(step)) = next_step(facts);
+    step
+}
+
+fn next_step(facts: &Facts) -> Rule<Step> {
+    let flags = &facts.flags;
+    match facts.contents {
+        Contents::Proxy => return Break(Step::Proxy),
+        Contents::Empty(_) if flags.proxy => return Break(Step::Proxy),
+        Contents::Converting => return Break(Step::UndoConversion),
+        Contents::GoEtcd if !flags.converts => return Break(Step::Refuse(Refusal::GoEtcd)),
+        Contents::GoEtcd => {
+            let is_alone = flags.force_new && majority_without_this(facts)?.is_none();
+            return Break(Step::Convert { is_alone });
+        }
+        // A joining member receives all data from the cluster.
+        Contents::Empty(_) if facts.hides_go_data && !flags.joins => {
+            return Break(Step::Refuse(Refusal::HidesGoData));
+        }
+        Contents::Empty(_) | Contents::Member(_) => {}
+    }
+    let mut intent = match &facts.pod {
+        // Writes pause until the converted members have a leader.
+        _ if facts.is_converted => Intent::default(),
+        Some(pod) => pod::intent(facts, pod)?,
+        None if flags.auto_rejoin && !flags.force_new => rejoin(facts)?,
+        None => Intent::default(),
+    };
+    match facts.contents {
+        Contents::Empty(Remains { has_log: true, .. }) => {
+            return Break(Step::Refuse(Refusal::LogWithoutStore));
+        }
+        Contents::Member(_) if !open_store(facts)?.is_log_empty => {}
+        _ => return first_start(facts, intent.only_joins),
+    }
+    if flags.force_new {
+        match majority_without_this(facts)? {
+            Some(serving) => intent.note = Note::NotForced(serving),
+            None => intent.forces = true,
+        }
+    }
+    Continue(if intent.forces { Step::ForceNew } else { Step::Resume(intent.note) })
+}
+
+/// A fact, or else the step that finds it out.
+pub(super) fn known<T>(fact: Option<&T>, step: Step) -> Rule<&T> {
+    fact.map_or(Break(step), Continue)
+}
+
+fn open_store(facts: &Facts) -> Rule<&OpenStore> {
+    known(facts.open.as_ref(), Step::OpenStore)
+}
+
+/// The members that serve this store's history without it, if they are a majority. A copy of the
+/// store at another address takes nothing from them, and so has none.
+fn majority_without_this(facts: &Facts) -> Rule<Option<Vec<MemberId>>> {
+    let store = open_store(facts)?;
+    let own = store.identity.member.0;
+    let entry = store.members.iter().find(|member| member.id == own);
+    if store.members.iter().all(|member| member.id == own)
+        || entry.is_some_and(|entry| facts.moved_from(entry).is_some())
+    {
+        return Continue(None);
+    }
+    let standings = known(facts.standings.as_ref(), Step::SurveyStandings)?;
+    let is_fellow = |other: &&Standing| {
+        other.cluster == store.identity.cluster.0
+            && other.member != own
+            && other.lineage.history != History::Blank
+            && facts.contents.store().map_or_else(
+                || other.origin.as_ref().is_none_or(Origin::has_data),
+                |store| !store.party().has_other_data_than(other.party_facing(MemberId(own))),
+            )
+    };
+    let fellows: Vec<&Standing> =
+        standings.views.iter().map(|(_, standing)| standing).filter(is_fellow).collect();
+    let mut serving: Vec<MemberId> = fellows.iter().map(|it| MemberId(it.member)).collect();
+    serving.sort_unstable();
+    serving.dedup();
+    // They may be in the election that this member's restart has caused.
+    let voters = store.members.iter().filter(|member| !member.is_learner);
+    let responding = voters.clone().filter(|voter| serving.contains(&MemberId(voter.id)));
+    let is_majority = 2 * responding.count() > voters.count();
+    Continue((is_majority || fellows.iter().any(|it| it.has_quorum)).then_some(serving))
+}
+
+/// `--auto-rejoin`.
+fn rejoin(facts: &Facts) -> Rule<Intent> {
+    // A first start bootstraps as usual, which checks again that no cluster exists.
+    let may_bootstrap = !facts.flags.joins && facts.former_ids().next().is_none();
+    match mend(facts)? {
+        Ok(note) => Continue(Intent { note, ..Intent::default() }),
+        Err(Obstacle::Unreachable { .. }) if may_bootstrap => Continue(Intent::default()),
+        // Discovery may still find the other members.
+        Err(Obstacle::NoOthers) => Continue(Intent::default()),
+        Err(Obstacle::MemberFile(error)) => Break(Step::Refuse(error.into())),
+        Err(obstacle) => Break(Step::Wait(Wait::Rejoin(obstacle))),
+    }
+}
+
+/// Repairs the membership without an operator. The error is for a machine without usable data.
+pub(super) fn mend(facts: &Facts) -> Rule<Result<Note, Obstacle>> {
+    let has_data = facts.contents.intact_data().is_some();
+    let found = match &facts.repaired {
+        Some(Err(obstacle)) => Err(obstacle.clone()),
+        Some(Ok(())) if has_data => Ok(Repair::Nothing),
+        _ => diagnose(facts, known(facts.standings.as_ref(), Step::SurveyStandings)?),
+    };
+    match found {
+        Ok(Repair::Rejoin { cause: Cause::OtherHistory, .. }) => Continue(Ok(Note::OtherHistory)),
+        Ok(repair) if repair.is_needed() => Break(Step::Repair(repair)),
+        // Founders that wait for each other expect this member too, and it bootstraps with them.
+        Ok(Repair::Expected { member, url, cluster })
+            if cluster.exists() || facts.pod.is_some() =>
+        {
+            Break(Step::Join { member, url, cluster })
+        }
+        Ok(Repair::Unchecked(reason)) => Continue(Ok(Note::Unchecked(reason))),
+        Ok(_) => Continue(Ok(Note::None)),
+        Err(obstacle) if has_data => Continue(Ok(Note::NotMended(obstacle))),
+        Err(obstacle) => Continue(Err(obstacle)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

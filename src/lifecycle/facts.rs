@@ -1,0 +1,148 @@
+//! Everything that a start knows. The optional facts are `None` until a step has found them out.
+
+use std::path::PathBuf;
+
+use super::contents::Contents;
+use super::peers::{ListedCluster, ListedMember, Standing, Survey};
+use super::pod::PodFacts;
+use super::refusal::{JoinError, MemberFileError, Obstacle};
+use crate::types::history::HistoryId;
+use crate::types::identity::Identity;
+use crate::types::ids::MemberId;
+use crate::types::url::Url;
+
+#[derive(Clone, Debug)]
+pub struct Facts {
+    pub flags: Flags,
+    pub contents: Contents,
+    pub member_file: Result<Option<Remembered>, MemberFileError>,
+    /// Whether the data directory is only a default, and data of a Go etcd lies near it.
+    pub hides_go_data: bool,
+    /// `None` outside a StatefulSet.
+    pub pod: Option<PodFacts>,
+    pub initial: Option<Initial>,
+    pub lists: Option<Survey<ListedCluster>>,
+    /// The listed member that `--initial-cluster` means by this one's name, if host names resolve.
+    pub matched: Option<Result<MemberId, JoinError>>,
+    pub standings: Option<Survey<Standing>>,
+    /// The entries of this member in `standings` and in `open` that lead elsewhere.
+    pub moved: Vec<Moved>,
+    pub open: Option<OpenStore>,
+    /// Whether this start has converted the directory.
+    pub is_converted: bool,
+    /// How the last repair of this start has ended.
+    pub repaired: Option<Result<(), Obstacle>>,
+}
+
+/// The settings that decide a start.
+#[derive(Clone, Debug, Default)]
+pub struct Flags {
+    pub name: String,
+    pub peer_urls: Vec<Url>,
+    /// The number of members in `--initial-cluster`.
+    pub initial_size: usize,
+    /// Whether `--initial-cluster-state` is `existing`.
+    pub joins: bool,
+    pub force_new: bool,
+    pub auto_rejoin: bool,
+    pub converts: bool,
+    pub proxy: bool,
+}
+
+/// What the member file says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remembered {
+    pub identity: Identity,
+    pub history: Option<HistoryId>,
+    /// The number of members, and of those that are not this one.
+    pub size: usize,
+    pub others: usize,
+    /// The recorded data directory, if that is not the configured one and holds a store.
+    pub store_elsewhere: Option<PathBuf>,
+    /// The file and the configured data directory, for messages.
+    pub path: PathBuf,
+    pub data_dir: PathBuf,
+}
+
+/// What the `--initial-*` flags, or discovery, make of a first start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Initial {
+    Founder(Identity),
+    Joiner,
+    /// `--initial-cluster` does not describe this member, for this reason.
+    Unlisted(String),
+}
+
+/// Listed peer URLs of this member that are not its present ones.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Moved {
+    pub listed: Vec<String>,
+    pub present: Vec<String>,
+    /// The `etcdctl` command that updates the member list.
+    pub command: String,
+}
+
+/// What only the opened store shows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenStore {
+    pub identity: Identity,
+    /// Whether the log has neither a vote nor an entry, so that it has promised nothing.
+    pub is_log_empty: bool,
+    /// Its members. They are read only for `--force-new-cluster`.
+    pub members: Vec<ListedMember>,
+}
+
+impl Facts {
+    /// The facts of a machine without a member file, of which nothing more has been found out.
+    pub fn new(flags: Flags, contents: Contents) -> Self {
+        Self {
+            flags,
+            contents,
+            member_file: Ok(None),
+            hides_go_data: false,
+            pod: None,
+            initial: None,
+            lists: None,
+            matched: None,
+            standings: None,
+            moved: Vec::new(),
+            open: None,
+            is_converted: false,
+            repaired: None,
+        }
+    }
+
+    /// The member file. Fails if it forbids a start without a store.
+    pub(super) fn checked_member_file(&self) -> Result<Option<&Remembered>, MemberFileError> {
+        let Some(file) = self.member_file.as_ref().map_err(Clone::clone)? else { return Ok(None) };
+        match &file.store_elsewhere {
+            Some(recorded) => Err(MemberFileError::StoreElsewhere {
+                path: file.path.clone(),
+                configured: file.data_dir.clone(),
+                recorded: recorded.clone(),
+            }),
+            None => Ok(Some(file)),
+        }
+    }
+
+    pub(super) fn remembered(&self) -> Option<&Remembered> {
+        self.member_file.as_ref().ok()?.as_ref()
+    }
+
+    /// The IDs under which this machine has been a member, the newest first.
+    pub(super) fn former_ids(&self) -> impl Iterator<Item = MemberId> {
+        let stored = self.contents.data().map(|store| store.identity);
+        let recorded = self.remembered().map(|file| file.identity);
+        [stored, recorded, self.contents.lost()].into_iter().flatten().map(|it| it.member)
+    }
+
+    pub(super) fn moved_from(&self, entry: &ListedMember) -> Option<&Moved> {
+        self.moved.iter().find(|moved| moved.listed == entry.peer_urls)
+    }
+}
+
+impl Remembered {
+    pub(super) fn only_member(&self) -> MemberFileError {
+        MemberFileError::OnlyMember { path: self.path.clone(), data_dir: self.data_dir.clone() }
+    }
+}

@@ -1,0 +1,34 @@
+//! The rules of a member's life, as pure functions: [`decide`] chooses the next step of a start, and
+//! [`HistoryRecord::conflict_with`] says whether two members that meet may work together.
+//!
+//! `bootstrap` gathers the [`Facts`], and `server` carries out each [`Step`]. The tests in `search`
+//! play every short life of a cluster through these functions.
+
+mod contents;
+mod decide;
+mod diagnose;
+mod facts;
+mod first_start;
+mod meeting;
+mod peers;
+mod pod;
+mod record;
+mod refusal;
+mod repair;
+#[cfg(test)]
+mod search;
+mod step;
+
+pub use contents::{Contents, MemberDir, Remains, Store};
+pub use decide::decide;
+pub use diagnose::diagnose;
+pub use facts::{Facts, Flags, Initial, Moved, OpenStore, Remembered};
+pub use meeting::{Caller, Conflict, Roster};
+pub use peers::{Failure, ListedCluster, ListedMember, Standing, Survey};
+pub use pod::{
+    ApiFailure, ClusterRecord, PodFacts, PodWait, Recovery, RestoreProgress, Source, is_surplus,
+};
+pub use record::{Beginning, HistoryRecord, Witness};
+pub use refusal::{JoinError, MemberFileError, Obstacle, Refusal};
+pub use repair::{Cause, Contact, Entry, Repair};
+pub use step::{Note, Step, Wait};

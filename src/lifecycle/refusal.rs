@@ -1,0 +1,186 @@
+//! Why a member does not start, or is not taken back into its cluster.
+
+use std::path::PathBuf;
+
+use crate::types::identity::Identity;
+use crate::types::ids::{ClusterId, MemberId};
+
+/// Why a start ends.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// `--initial-cluster` does not match this member; the message is etcd's.
+    #[error("{0}")]
+    Founding(String),
+    /// The cluster already runs, and this member has served in it before but has no data.
+    #[error(
+        "member {member} has already been bootstrapped, and its data directory is empty. If --data-dir is \
+         wrong, correct it. {advice}",
+        member = .0.member,
+        advice = .0.member.replacement_advice()
+    )]
+    AlreadyBootstrapped(Identity),
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    #[error(transparent)]
+    MemberFile(#[from] MemberFileError),
+    #[error("the directory is the Go etcd's, and --convert-data-dir is false")]
+    GoEtcd,
+    #[error(
+        "the default data directory is empty, and data of a Go etcd lies near it: name the directory \
+         to use with --data-dir"
+    )]
+    HidesGoData,
+    #[error(
+        "the WAL directory holds a log, and the data directory holds no store: check --data-dir and \
+         --wal-dir"
+    )]
+    LogWithoutStore,
+}
+
+impl Refusal {
+    /// The member that has lost data, which the data directory is to remember.
+    pub fn lost(&self) -> Option<Identity> {
+        match self {
+            Self::AlreadyBootstrapped(lost) | Self::Join(JoinError::LostData(lost)) => Some(*lost),
+            _ => None,
+        }
+    }
+}
+
+/// Why a cluster cannot be joined; the messages are etcd's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JoinError {
+    #[error(
+        "cannot fetch cluster info from peer urls: could not retrieve cluster information from the \
+         given URLs"
+    )]
+    NoResponse,
+    #[error(
+        "cannot fetch cluster info from peer urls: failed to get raft cluster member(s) from the \
+         given URLs"
+    )]
+    Empty,
+    /// The cluster lacks this member, and `--initial-cluster` names more or fewer than it has.
+    #[error("error validating peerURLs {cluster}: member count is unequal")]
+    Count { cluster: String },
+    #[error(
+        "error validating peerURLs {cluster}: PeerURLs: no match found for existing member ({id}, \
+         [{urls}]), last resolver error ({reason})"
+    )]
+    NoMatch {
+        cluster: String,
+        id: MemberId,
+        urls: String,
+        /// The DNS error, if a name could not be resolved.
+        reason: String,
+    },
+    /// This member has no data, but has served in the cluster before. It could vote twice in one
+    /// term.
+    #[error(
+        "member {member} has lost data: it has served in this cluster, and its data directory is empty. If \
+         --data-dir is wrong, correct it. {advice}",
+        member = .0.member,
+        advice = .0.member.replacement_advice()
+    )]
+    LostData(Identity),
+    /// The cluster version is outside the range that this release's peer protocol supports.
+    #[error("incompatible with current running cluster: it works at version {0}")]
+    Version(String),
+    #[error(
+        "the member at {0} runs the Go etcd, whose peer protocol this program does not speak: join \
+         with the Go etcd, or first exchange the program on the members that have the data"
+    )]
+    GoEtcd(String),
+    /// `--initial-cluster` gives another member the name of this one.
+    #[error(
+        "{cause}; --initial-cluster calls {url} {name:?} too, and this member is not advertised there: \
+         if another one is, give this one a name of its own, in --name and in --initial-cluster"
+    )]
+    SameName { cause: Box<JoinError>, name: String, url: String },
+}
+
+/// Why the member file forbids a start on an empty data directory.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MemberFileError {
+    #[error(
+        "the member file {} cannot be read ({reason}), so this machine may have been a member: \
+         repair the file, or delete it to go on without it", path.display()
+    )]
+    Unreadable { path: PathBuf, reason: String },
+    #[error(
+        "the data directory {} is empty, and this member's store is in {}, as {} records: set \
+         --data-dir to that directory, or move its contents to the new one",
+        configured.display(), recorded.display(), path.display()
+    )]
+    StoreElsewhere { path: PathBuf, configured: PathBuf, recorded: PathBuf },
+    #[error(
+        "the data directory {} holds no usable store, and {} records this machine as the only member \
+         of a cluster, so nobody else has its data: mount the disk if it is missing, or restore a \
+         backup with `etcdutl snapshot restore` or `etcdctl archive restore`; to begin empty on purpose, \
+         delete {}",
+        data_dir.display(), path.display(), path.display()
+    )]
+    OnlyMember { path: PathBuf, data_dir: PathBuf },
+    #[error(
+        "the data directory {} is empty, {} records this machine as member {member:x} of a cluster, \
+         and {reason}: mount the disk if it is missing, or run `etcd rejoin`; if all members have \
+         lost their data, restore a backup, or delete {} to begin empty on purpose",
+        data_dir.display(), path.display(), path.display()
+    )]
+    NotExpected { path: PathBuf, data_dir: PathBuf, member: u64, reason: String },
+}
+
+/// Why a member is not taken back into its cluster.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    #[error(transparent)]
+    MemberFile(#[from] MemberFileError),
+    #[error(
+        "this machine has no usable store and knows no other member: name the present members in \
+         --initial-cluster"
+    )]
+    NoOthers,
+    #[error(
+        "no other member can be asked ({reasons}): start them, and check --initial-cluster, the \
+         network and this machine's peer certificate"
+    )]
+    Unreachable { reasons: String },
+    #[error(
+        "the other members have no quorum, so they cannot take this one back: start those that are \
+         down; if they are lost for good, start a surviving member once with --force-new-cluster, \
+         or restore a backup"
+    )]
+    NoQuorum,
+    #[error(
+        "member {id}, which this machine would replace, still responds at {url}: stop it there, or \
+         give this machine another name"
+    )]
+    StillResponds { id: MemberId, url: String },
+    #[error(
+        "{url} belongs to cluster {found}, and this machine to cluster {own}: correct \
+         --initial-cluster; to leave the old cluster on purpose, delete the member file and move \
+         the store away"
+    )]
+    OtherCluster { url: String, found: ClusterId, own: ClusterId },
+    #[error(
+        "the members that respond, such as {url}, have another history than this machine and are no \
+         majority of its cluster, so they may have been founded anew by accident: start the other \
+         members; if that history is the right one, delete the member file and move the store away"
+    )]
+    OtherHistory { url: String },
+    #[error(
+        "{one} and {other} belong to different clusters or histories: name only members of the \
+         right one in --initial-cluster"
+    )]
+    Ambiguous { one: String, other: String },
+    #[error(
+        "this member has new peer URLs, and the other voters have no quorum without it: start those \
+         that are down, or, while this one runs, run `{command}`"
+    )]
+    NeededForQuorum { command: String },
+    #[error(
+        "the cluster did not make the change ({reason}): check `etcdctl member list` and that the \
+         other members are healthy, then try again"
+    )]
+    Refused { reason: String },
+}

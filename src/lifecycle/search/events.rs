@@ -1,0 +1,342 @@
+//! What can happen next in a life: ordinary steps, and accidents.
+
+use std::fmt;
+
+use super::properties::Checked;
+use super::raft::Proposal;
+use super::world::{Bug, Disk, Group, Setup, World};
+use crate::lifecycle::{ClusterRecord, Contents, MemberDir, Recovery, Remains};
+use crate::types::history::History;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Accident {
+    Wipe,
+    WipeAll,
+    /// A copy is taken, and may be put back at any later step.
+    Copy,
+    /// From now on either of two stores may act as the member.
+    Clone,
+    Damage,
+    Restore,
+    RestoreOlder,
+    RestoreAll,
+    /// `--force-new-cluster`, on purpose or left over; for a pod, `recover-from`.
+    Force,
+    Revert,
+    FailedFirstStart,
+    LostMemberFile,
+    LostConfigMap,
+    FewerReplicas,
+    PreviousRelease,
+}
+
+/// How long the ordinary steps are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Grain {
+    /// Each start, call and election is a step, and a call may arrive long after it was signed.
+    Fine,
+    /// In one step a group of machines starts, meets and elects.
+    Coarse,
+}
+
+/// Which lives a search plays.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    pub(super) grain: Grain,
+    pub(super) max_accidents: usize,
+    /// Of the ordinary steps before, between and after the accidents. The way back comes on top of them.
+    pub(super) max_steps: usize,
+}
+
+/// A group is the other machines that are up and reachable.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Event {
+    Start(usize, Group),
+    StartWithoutApi(usize),
+    Call(usize, usize),
+    Sign(usize, usize),
+    Deliver,
+    Lead(usize, Group, Proposal),
+    Gather(Group, Proposal),
+    GoWrite(Group),
+    Rejoin(usize, Grain),
+    UseSpare(usize),
+    MoreReplicas,
+    Strike(Accident, usize, Group),
+}
+
+impl Event {
+    pub(super) fn needs_no_operator(self) -> bool {
+        matches!(
+            self,
+            Self::Start(..) | Self::Call(..) | Self::Deliver | Self::Lead(..) | Self::Gather(..)
+        )
+    }
+}
+
+impl World {
+    pub(super) fn events(&self, bounds: Bounds) -> Vec<Event> {
+        let mut events = if self.steps >= bounds.max_steps {
+            Vec::new()
+        } else {
+            self.ordinary_steps(bounds.grain)
+        };
+        if self.accidents.len() < bounds.max_accidents && self.in_flight.is_none() {
+            self.all().iter().for_each(|index| self.add_accidents(index, &mut events));
+        }
+        events
+    }
+
+    fn ordinary_steps(&self, grain: Grain) -> Vec<Event> {
+        let mut events = Vec::new();
+        let running = self.running();
+        let is_pods = self.setup == Setup::Pods;
+        if grain == Grain::Coarse {
+            let proposals = self.proposals();
+            for group in self.all().subsets().skip(1) {
+                events.extend(proposals.iter().map(|proposal| Event::Gather(group, *proposal)));
+            }
+        }
+        for index in self.all().iter() {
+            let machine = &self.machines[index];
+            let others = running.without(index);
+            // Otherwise a restart finds its store, asks nobody, and changes nothing.
+            let may_mend = is_pods || self.setup == Setup::AutoRejoin;
+            if grain == Grain::Fine && (!machine.runs || may_mend) {
+                events.extend(others.subsets().map(|reached| Event::Start(index, reached)));
+            }
+            if grain == Grain::Coarse && machine.runs && may_mend {
+                events.push(Event::Start(index, others));
+            }
+            if grain == Grain::Fine && machine.runs {
+                self.add_events_of_member(index, &mut events);
+            }
+            if !machine.runs && is_pods {
+                events.push(Event::StartWithoutApi(index));
+            }
+            if !is_pods && !machine.runs && !self.accidents.is_empty() {
+                events.push(Event::Rejoin(index, grain));
+            }
+            if machine.spare.is_some() && !machine.has_failed_start {
+                events.push(Event::UseSpare(index));
+            }
+        }
+        events.extend(self.in_flight.as_ref().map(|_| Event::Deliver));
+        if !self.keeps_write() {
+            let is_go = |index: &usize| matches!(self.machines[*index].disk, Disk::Go(..));
+            let go = Group::of(self.all().iter().filter(is_go));
+            events.extend(go.subsets().filter(|group| group.0 != 0).map(Event::GoWrite));
+        }
+        if (self.config_map.replicas as usize) < self.machines.len() {
+            events.push(Event::MoreReplicas);
+        }
+        events
+    }
+
+    fn add_events_of_member(&self, index: usize, events: &mut Vec<Event>) {
+        let others = self.running().without(index);
+        events.extend(others.iter().map(|to| Event::Call(index, to)));
+        // Only a store without a named history says something that is wrong a moment later.
+        let is_new = self.store(index).record.lineage.history == History::Blank;
+        if is_new && self.accidents.is_empty() && self.in_flight.is_none() {
+            events.extend(others.iter().map(|to| Event::Sign(index, to)));
+        }
+        let proposals = self.proposals();
+        for quorum in others.subsets().filter(|quorum| self.could_elect(index, *quorum)) {
+            events.extend(proposals.iter().map(|proposal| Event::Lead(index, quorum, *proposal)));
+        }
+    }
+
+    fn proposals(&self) -> Vec<Proposal> {
+        let mut proposals = vec![Proposal::Nothing];
+        proposals.extend((!self.keeps_write()).then_some(Proposal::Write));
+        if self.setup == Setup::Packages {
+            let is_new = |machine: &usize| {
+                self.logs().all(|log| log.seats[*machine].is_none())
+                    && self.machines[*machine].disk == Disk::Empty(None)
+            };
+            proposals.extend(self.all().iter().find(is_new).map(Proposal::Add));
+        }
+        proposals
+    }
+
+    fn add_accidents(&self, index: usize, events: &mut Vec<Event>) {
+        let machine = &self.machines[index];
+        let is_pods = self.setup == Setup::Pods;
+        let has_led = matches!(&machine.disk, Disk::Store(store) if store.log.line.is_some());
+        let is_empty = machine.disk == Disk::Empty(None);
+        let is_first = index == 0;
+        let possible = [
+            (Accident::Wipe, !is_empty),
+            (Accident::WipeAll, is_first && self.logs().count() > 1),
+            (Accident::Copy, has_led && machine.spare.is_none()),
+            (Accident::Clone, has_led && machine.spare.is_none()),
+            (Accident::Damage, has_led),
+            (Accident::Restore, !is_pods),
+            (Accident::RestoreOlder, !is_pods && self.keeps_write()),
+            (Accident::RestoreAll, is_first),
+            (Accident::Force, has_led && is_pods),
+            (Accident::Revert, has_led && !is_pods),
+            (Accident::FailedFirstStart, is_empty && !is_pods && !machine.has_failed_start),
+            (Accident::LostMemberFile, machine.file.is_some()),
+            (Accident::LostConfigMap, is_first && self.config_map.history.is_some()),
+            (Accident::FewerReplicas, is_pods && index > 0),
+            (Accident::PreviousRelease, is_empty && !machine.is_previous_release),
+        ];
+        let possible = possible.into_iter().filter(|(_, is_possible)| *is_possible);
+        events.extend(possible.map(|(accident, _)| Event::Strike(accident, index, Group(0))));
+        if !is_pods && machine.disk.log().is_some_and(|log| log.line.is_some()) {
+            let groups = self.running().without(index).subsets();
+            events.extend(groups.map(|reached| Event::Strike(Accident::Force, index, reached)));
+        }
+    }
+
+    /// An event that turns out to be impossible may leave the effects of its calls.
+    pub(super) fn play(&mut self, event: Event) -> Checked {
+        match event {
+            Event::Start(machine, reached) => return self.start(machine, reached),
+            Event::StartWithoutApi(machine) => return self.start_without_api(machine),
+            Event::Call(from, to) => return self.call(from, to).map(drop),
+            Event::Sign(from, to) => self.in_flight = self.sign(from, to).map(|call| (call, to)),
+            Event::Deliver => {
+                if let Some((caller, to)) = self.in_flight.take() {
+                    self.deliver(&caller, to)?;
+                }
+            }
+            Event::Lead(leader, quorum, proposal) => return self.lead(leader, quorum, proposal),
+            Event::Gather(group, proposal) => return self.gather(group, proposal),
+            Event::GoWrite(group) => self.write_to_go_etcd(group),
+            Event::Rejoin(machine, grain) => {
+                // The command starts the member, and waits until it votes.
+                if self.rejoin(machine).is_ok() && grain == Grain::Coarse {
+                    return self.gather(self.running().with(machine), Proposal::Nothing);
+                }
+            }
+            Event::UseSpare(index) => {
+                let keeps_both = self.accidents.contains(&Accident::Clone);
+                let spare = self.machines[index].spare.take().unwrap();
+                let old = self.replace_disk(index, *spare);
+                self.machines[index].spare = keeps_both.then(|| Box::new(old));
+            }
+            Event::MoreReplicas => self.config_map.replicas = self.machines.len() as u32,
+            Event::Strike(accident, machine, reached) => {
+                self.accidents.push(accident);
+                self.accidents.sort_unstable();
+                return self.strike(accident, machine, reached);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn replace_disk(&mut self, index: usize, disk: Disk) -> Disk {
+        let machine = &mut self.machines[index];
+        machine.runs = false;
+        self.forgetful.extend(machine.disk.member());
+        std::mem::replace(&mut machine.disk, disk)
+    }
+
+    pub(super) fn wipe(&mut self, index: usize) {
+        self.replace_disk(index, Disk::Empty(None));
+        self.machines[index].is_held = false;
+        self.machines[index].has_failed_start = false;
+    }
+
+    fn strike(&mut self, accident: Accident, index: usize, reached: Group) -> Checked {
+        let is_pods = self.setup == Setup::Pods;
+        let has_write = self.keeps_write();
+        let machine = &mut self.machines[index];
+        match accident {
+            Accident::Wipe => self.wipe(index),
+            Accident::WipeAll => self.all().iter().for_each(|index| self.wipe(index)),
+            Accident::Copy | Accident::Clone => {
+                machine.spare = Some(Box::new(machine.disk.clone()))
+            }
+            Accident::Damage => drop(self.replace_disk(index, Disk::Damaged)),
+            Accident::Restore => self.restore(index, has_write),
+            Accident::RestoreOlder => self.restore(index, false),
+            Accident::RestoreAll if is_pods => self.request(Recovery::Restore("1".to_owned())),
+            Accident::RestoreAll => {
+                self.all().iter().for_each(|index| self.restore(index, has_write))
+            }
+            Accident::Force if is_pods => self.request(Recovery::Survivor(format!("m{index}"))),
+            Accident::Force => return self.force(index, reached),
+            Accident::Revert => {
+                let store = self.store(index).clone();
+                self.replace_disk(index, Disk::Go(store.record.identity, store.log));
+            }
+            Accident::FailedFirstStart => {
+                let remains = Remains { member_dir: MemberDir::Begun, ..Remains::default() };
+                let counts = Contents::Empty(remains).holds_data()
+                    || self.has_bug(index, Bug::FailedStartCountsAsData);
+                self.machines[index].has_failed_start = counts;
+            }
+            Accident::LostMemberFile => machine.file = None,
+            Accident::LostConfigMap => {
+                let replicas = self.config_map.replicas;
+                self.config_map = ClusterRecord { replicas, ..ClusterRecord::default() };
+            }
+            Accident::FewerReplicas => self.config_map.replicas = index as u32,
+            Accident::PreviousRelease => machine.is_previous_release = true,
+        }
+        Ok(())
+    }
+
+    /// After a failed first start, the restore goes into another directory beside the default one.
+    fn restore(&mut self, index: usize, has_write: bool) {
+        let restored = self.restored(index, self.machines.len(), has_write);
+        let machine = &mut self.machines[index];
+        if machine.has_failed_start && machine.disk == Disk::Empty(None) {
+            machine.spare = Some(Box::new(restored));
+        } else {
+            self.replace_disk(index, restored);
+        }
+    }
+
+    /// Every running pod reads the request, holds itself and stops.
+    pub(super) fn request(&mut self, recovery: Recovery) {
+        self.config_map.request = Some(recovery);
+        for machine in self.machines.iter_mut().filter(|machine| machine.runs) {
+            machine.runs = false;
+            machine.is_held = true;
+        }
+    }
+}
+
+impl fmt::Display for Group {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<String> = self.iter().map(|machine| format!("m{machine}")).collect();
+        out.write_str(&if names.is_empty() { "nobody".to_owned() } else { names.join(" and ") })
+    }
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Start(machine, reached) => {
+                write!(out, "m{machine} starts, and reaches {reached}")
+            }
+            Self::StartWithoutApi(machine) => {
+                write!(out, "m{machine} starts while the API is down")
+            }
+            Self::Call(from, to) => write!(out, "m{from} calls m{to}"),
+            Self::Sign(from, to) => write!(out, "m{from} signs a call to m{to}"),
+            Self::Deliver => write!(out, "that call arrives"),
+            Self::Lead(leader, quorum, proposal) => {
+                write!(out, "m{leader} leads {quorum}, and commits {proposal:?}")
+            }
+            Self::Gather(group, proposal) => {
+                write!(out, "{group} are up, and a leader would commit {proposal:?}")
+            }
+            Self::GoWrite(group) => write!(out, "the Go etcd acknowledges a write on {group}"),
+            Self::Rejoin(machine, _) => write!(out, "`etcd rejoin` runs on m{machine}"),
+            Self::UseSpare(machine) => write!(out, "m{machine} goes on with its copy"),
+            Self::MoreReplicas => write!(out, "the StatefulSet gets all its replicas again"),
+            Self::Strike(Accident::Force, machine, reached) => {
+                write!(out, "ACCIDENT Force at m{machine}, which reaches {reached}")
+            }
+            Self::Strike(accident, machine, _) => {
+                write!(out, "ACCIDENT {accident:?} at m{machine}")
+            }
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Plays every short life of a cluster through [`super::decide`] and the rule for two members that
+//! meet, breadth first, so that a failure comes with its shortest story.
+//!
+//! Raft is trusted, and is one step: a leader is elected, and its quorum takes its log. Any machine
+//! may be down or cut off at any step, so that is a choice of each step and not part of the state.
+//!
+//! | file | subject |
+//! |---|---|
+//! | `world.rs` | the machines, their disks and their abstract logs |
+//! | `events.rs` | what can happen next: steps and accidents |
+//! | `starts.rs` | a start and `etcd rejoin`, with the facts that they would find |
+//! | `raft.rs` | calls, elections and writes |
+//! | `properties.rs` | what must hold, and the named exceptions |
+//! | `way_back.rs` | the advised commands |
+//! | `fingerprint.rs` | which states count as the same |
+
+mod events;
+mod fingerprint;
+mod properties;
+mod raft;
+mod starts;
+mod tests;
+mod way_back;
+mod world;
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+
+use events::{Bounds, Event};
+use properties::{Exception, Violation};
+use world::World;
+
+/// What a search has seen.
+#[derive(Default)]
+struct Outcome {
+    states: usize,
+    /// The shortest story that needs each exception.
+    exceptions: BTreeMap<Exception, String>,
+    /// The first violation that no exception covers, and its story.
+    failure: Option<(Violation, String)>,
+}
+
+/// How each state was first reached: from which earlier one, and by which event.
+struct Trail(Vec<(usize, Event)>);
+
+impl Trail {
+    /// State 0 is the first one, and state `n` is the result of entry `n - 1`.
+    fn story(&self, mut state: usize, last: Option<Event>) -> String {
+        let mut events = Vec::from_iter(last);
+        while let Some(entry) = state.checked_sub(1) {
+            let (parent, event) = self.0[entry];
+            events.push(event);
+            state = parent;
+        }
+        events.iter().rev().map(|event| format!("  {event}\n")).collect()
+    }
+}
+
+struct Search {
+    bounds: Bounds,
+    outcome: Outcome,
+    trail: Trail,
+    seen: HashSet<u64>,
+    queue: VecDeque<(usize, World)>,
+    /// The results of accidents, by fingerprint. They wait until all lives with fewer accidents are
+    /// played, so that each state is seen with the fewest.
+    struck: BTreeMap<u64, (usize, Event, World)>,
+}
+
+fn search(first: World, bounds: Bounds) -> Outcome {
+    let mut search = Search {
+        bounds,
+        outcome: Outcome::default(),
+        trail: Trail(Vec::new()),
+        seen: HashSet::from([first.fingerprint()]),
+        queue: VecDeque::from([(0, first)]),
+        struck: BTreeMap::new(),
+    };
+    while search.outcome.failure.is_none() {
+        match search.queue.pop_front() {
+            Some((state, world)) => search.expand(state, &world),
+            None if search.struck.is_empty() => break,
+            None => {
+                let mut struck = Vec::from_iter(std::mem::take(&mut search.struck).into_values());
+                struck.sort_by_key(|(parent, ..)| *parent);
+                for (parent, event, world) in struck {
+                    search.reach(parent, event, world);
+                }
+            }
+        }
+    }
+    Outcome { states: search.seen.len(), ..search.outcome }
+}
+
+impl Search {
+    fn expand(&mut self, state: usize, world: &World) {
+        // Further stories of such a life would show nothing new.
+        if Exception::of_life(world).is_some_and(|it| self.outcome.exceptions.contains_key(&it)) {
+            return;
+        }
+        let mut leads_on = false;
+        for event in world.events(self.bounds) {
+            let mut next = world.clone();
+            if let Err(violation) = next.play(event)
+                && !self.judge(&next, violation, state, Some(event))
+            {
+                continue;
+            }
+            if let Event::Strike(..) = event {
+                next.steps = 0;
+                self.struck.entry(next.fingerprint()).or_insert((state, event, next));
+            } else if next != *world {
+                next.steps += 1;
+                leads_on |= self.reach(state, event, next) && event.needs_no_operator();
+            }
+        }
+        // A state that leads to a later one by itself has that one's way back.
+        if !leads_on && let Err(violation) = world.clone().find_way_back() {
+            self.judge(world, violation, state, None);
+        }
+    }
+
+    /// Returns whether the state is new.
+    fn reach(&mut self, parent: usize, event: Event, world: World) -> bool {
+        let is_new = self.seen.insert(world.fingerprint());
+        if is_new {
+            self.trail.0.push((parent, event));
+            self.queue.push_back((self.trail.0.len(), world));
+        }
+        is_new
+    }
+
+    /// Returns whether the life goes on.
+    fn judge(
+        &mut self,
+        world: &World,
+        violation: Violation,
+        state: usize,
+        last: Option<Event>,
+    ) -> bool {
+        let story = || self.trail.story(state, last);
+        match Exception::covering(violation, world) {
+            Some(exception) => {
+                self.outcome.exceptions.entry(exception).or_insert_with(story);
+                violation == Violation::SecondHistory
+            }
+            None => {
+                self.outcome.failure.get_or_insert_with(|| (violation, story()));
+                false
+            }
+        }
+    }
+}

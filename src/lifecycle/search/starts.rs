@@ -1,0 +1,390 @@
+//! A start and `etcd rejoin`: the facts that they would find, and what their steps do.
+
+use super::properties::{Checked, Violation};
+use super::raft::Proposal;
+use super::world::{
+    Bug, Disk, Group, Line, Log, Seat, Setup, Stored, World, founder, machine_of, member_id,
+};
+use crate::lifecycle::{
+    ApiFailure, Beginning, Contents, Entry, Facts, Failure, Flags, HistoryRecord, Initial,
+    JoinError, ListedCluster, ListedMember, Obstacle, OpenStore, PodFacts, Remains, Remembered,
+    Repair, RestoreProgress, Source, Standing, Step, Store, Survey, Witness, decide, diagnose,
+};
+use crate::types::history::{History, HistoryId};
+use crate::types::identity::Identity;
+use crate::types::ids::MemberId;
+use crate::types::url::{Scheme, Url};
+
+const NAMES: [&str; 5] = ["m0", "m1", "m2", "m3", "m4"];
+const URLS: [&str; 5] = ["http://m0", "http://m1", "http://m2", "http://m3", "http://m4"];
+/// No start takes more steps than this.
+const MAX_STEPS: usize = 16;
+
+fn url(machine: usize) -> Url {
+    Url { scheme: Scheme::Http, authority: NAMES[machine].to_owned() }
+}
+
+fn listed(log: &Log) -> Vec<ListedMember> {
+    let member = |seat: &Seat| ListedMember {
+        id: seat.id.0,
+        peer_urls: vec![URLS[machine_of(seat.id)].to_owned()],
+        name: NAMES[machine_of(seat.id)].to_owned(),
+        client_urls: seat.publisher.map(|_| String::new()).into_iter().collect(),
+        is_learner: seat.is_learner,
+    };
+    log.seats.iter().flatten().filter(|_| log.position > 0).map(member).collect()
+}
+
+impl World {
+    /// `None` for a directory that cannot be read.
+    pub(super) fn contents(&self, machine: usize) -> Option<Contents> {
+        Some(match &self.machines[machine].disk {
+            Disk::Empty(lost) => Contents::Empty(Remains { lost: *lost, ..Remains::default() }),
+            Disk::Go(..) => Contents::GoEtcd,
+            Disk::Store(Stored { record, .. }) => Contents::Member(Store {
+                identity: record.identity,
+                lineage: record.lineage.clone(),
+                origin: record.origin.clone(),
+                is_lost: record.lost,
+            }),
+            Disk::Damaged => return None,
+        })
+    }
+
+    /// The number of members in `--initial-cluster`.
+    fn initial_size(&self, machine: usize) -> usize {
+        let is_alone = self.setup == Setup::Pods || self.setup == Setup::Packages && machine == 0;
+        if is_alone && !self.machines[machine].names_all { 1 } else { self.machines.len() }
+    }
+
+    fn facts(&self, machine: usize) -> Option<Facts> {
+        let flags = Flags {
+            name: NAMES[machine].to_owned(),
+            peer_urls: vec![url(machine)],
+            initial_size: self.initial_size(machine),
+            joins: self.setup == Setup::Packages && machine > 0,
+            auto_rejoin: self.setup == Setup::AutoRejoin,
+            converts: true,
+            ..Flags::default()
+        };
+        let mut facts = Facts::new(flags, self.contents(machine)?);
+        facts.member_file = Ok(self.machines[machine].file.map(|file| Remembered {
+            identity: file.identity,
+            history: file.history,
+            size: file.members.iter().count(),
+            others: file.members.without(machine).iter().count(),
+            store_elsewhere: None,
+            path: "member.json".into(),
+            data_dir: "data".into(),
+        }));
+        facts.pod = (self.setup == Setup::Pods).then(|| PodFacts {
+            ordinal: machine as u32,
+            is_held: self.machines[machine].is_held,
+            record: Ok(self.config_map.clone()),
+            restore: RestoreProgress::Written,
+        });
+        Some(facts)
+    }
+
+    /// The machines whose addresses a start knows.
+    fn known_to(&self, machine: usize, facts: &Facts) -> Group {
+        let mut known = match self.setup {
+            Setup::Pods => Group::of(0..self.config_map.replicas as usize),
+            _ => Group::of(0..self.initial_size(machine)),
+        };
+        known.0 |= self.machines[machine].file.map_or(0, |file| file.members.0);
+        let stored = facts.open.iter().flat_map(|store| &store.members);
+        known.0 |= Group::of(stored.map(|member| machine_of(MemberId(member.id)))).0;
+        known.without(machine)
+    }
+
+    fn survey<T>(known: Group, reached: Group, view: impl Fn(usize) -> T) -> Survey<T> {
+        let silence = || Failure { reason: String::new(), is_refusal: false };
+        Survey {
+            views: Group(known.0 & reached.0).iter().map(|it| (url(it), view(it))).collect(),
+            failures: Group(known.0 & !reached.0).iter().map(|it| (url(it), silence())).collect(),
+        }
+    }
+
+    fn standing(&self, machine: usize, reached: Group) -> Standing {
+        let Stored { record, log, .. } = self.store(machine);
+        let learners = log.seats.iter().flatten().filter(|seat| seat.is_learner);
+        Standing {
+            cluster: record.identity.cluster.0,
+            member: record.identity.member.0,
+            lineage: record.lineage.clone(),
+            origin: record.origin.clone(),
+            has_quorum: self.quorum_of(machine, reached).is_some(),
+            members: listed(log),
+            removed: log.removed.iter().map(|id| id.0).collect(),
+            promotions: learners.map(|seat| seat.id.0).collect(),
+        }
+    }
+
+    /// The known members pass on the addresses of the rest.
+    fn standings(&self, known: Group, reached: Group) -> Survey<Standing> {
+        let seats = Group(known.0 & reached.0).iter().flat_map(|it| self.store(it).log.seats);
+        let listed = Group::of(seats.flatten().map(|seat| machine_of(seat.id)));
+        Self::survey(Group(known.0 | listed.0 & reached.0), reached, |it| {
+            self.standing(it, reached)
+        })
+    }
+
+    fn list(&self, machine: usize) -> ListedCluster {
+        let Stored { record, log, .. } = self.store(machine);
+        let witness =
+            Some(record.witness()).filter(|_| !self.has_bug(machine, Bug::StoresHaveNoOrigin));
+        ListedCluster { id: record.identity.cluster, members: listed(log), witness }
+    }
+
+    pub(super) fn start(&mut self, machine: usize, reached: Group) -> Checked {
+        self.start_with(machine, reached, |_| ())
+    }
+
+    pub(super) fn force(&mut self, machine: usize, reached: Group) -> Checked {
+        self.start_with(machine, reached, |facts| facts.flags.force_new = true)
+    }
+
+    pub(super) fn start_without_api(&mut self, machine: usize) -> Checked {
+        self.start_with(machine, Group(0), |facts| {
+            if let Some(pod) = &mut facts.pod {
+                pod.record = Err(ApiFailure { error: String::new(), is_lasting: true });
+            }
+        })
+    }
+
+    fn start_with(
+        &mut self,
+        machine: usize,
+        reached: Group,
+        adapt: impl Fn(&mut Facts),
+    ) -> Checked {
+        self.machines[machine].runs = false;
+        self.in_flight.take_if(|(caller, _)| machine_of(caller.member) == machine);
+        let Some(mut facts) = self.facts(machine) else { return Ok(()) };
+        adapt(&mut facts);
+        for _ in 0..MAX_STEPS {
+            let step = decide(&facts);
+            if self.find_out(machine, reached, &step, &mut facts) {
+                continue;
+            }
+            if self.end_start(machine, reached, &step, &facts)? {
+                return Ok(());
+            }
+            let mut changed = self.facts(machine).unwrap();
+            adapt(&mut changed);
+            changed.is_converted = facts.is_converted || matches!(step, Step::Convert { .. });
+            changed.standings = facts.standings.filter(|_| changed.is_converted);
+            if let (Some(pod), Step::TakeRestore(_)) = (&mut changed.pod, step) {
+                pod.restore = RestoreProgress::Taken;
+            }
+            facts = changed;
+        }
+        Err(Violation::EndlessStart)
+    }
+
+    /// Returns whether the step only finds out a fact.
+    fn find_out(&self, machine: usize, reached: Group, step: &Step, facts: &mut Facts) -> bool {
+        let known = self.known_to(machine, facts);
+        match step {
+            Step::OpenStore => {
+                let (identity, log) = match &self.machines[machine].disk {
+                    Disk::Go(identity, log) => (*identity, log),
+                    _ => (self.store(machine).record.identity, &self.store(machine).log),
+                };
+                let surveys =
+                    facts.flags.force_new && !self.has_bug(machine, Bug::ForcesWithoutSurvey);
+                let members = if surveys { listed(log) } else { Vec::new() };
+                facts.open = Some(OpenStore { identity, is_log_empty: log.position == 0, members });
+            }
+            Step::ReadInitialCluster if facts.flags.joins => facts.initial = Some(Initial::Joiner),
+            Step::ReadInitialCluster => {
+                facts.initial =
+                    Some(Initial::Founder(founder(machine, self.initial_size(machine))));
+            }
+            Step::ListMembers => {
+                facts.lists = Some(Self::survey(known, reached, |it| self.list(it)))
+            }
+            Step::MatchUrls(_) => facts.matched = Some(Err(JoinError::Empty)),
+            Step::SurveyStandings => facts.standings = Some(self.standings(known, reached)),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Takes a step, and returns whether it ends the start. One that waits counts as ended.
+    fn end_start(
+        &mut self,
+        machine: usize,
+        reached: Group,
+        step: &Step,
+        facts: &Facts,
+    ) -> Checked<bool> {
+        let reached = Group(reached.0 & self.known_to(machine, facts).0);
+        match step {
+            Step::Resume(_) => self.run(machine, facts, None, false)?,
+            Step::ForceNew => {
+                self.check_force(machine, reached)?;
+                self.run(machine, facts, None, true)?;
+            }
+            Step::Bootstrap { identity, witness } => {
+                self.begin_store(*identity, Log::of_founders(self.initial_size(machine)), reached);
+                self.run(machine, facts, witness.as_ref(), false)?;
+            }
+            Step::Join { member, cluster, .. } => {
+                let mut log = Log::default();
+                for id in cluster.members.iter().map(|listed| MemberId(listed.id)) {
+                    log.seats[machine_of(id)] =
+                        Some(Seat { id, is_learner: true, publisher: None });
+                }
+                self.begin_store(Identity { member: *member, cluster: cluster.id }, log, reached);
+                self.run(machine, facts, cluster.witness.as_ref(), false)?;
+            }
+            Step::Refuse(refusal) => {
+                if let Some(lost) = refusal.lost() {
+                    self.mark_lost(machine, lost)?;
+                }
+            }
+            Step::Wait(_) => {}
+            other => return self.change_facts(machine, other).map(|()| false),
+        }
+        Ok(true)
+    }
+
+    fn change_facts(&mut self, machine: usize, step: &Step) -> Checked {
+        match step {
+            Step::Convert { .. } => self.convert(machine),
+            Step::Repair(Repair::Rejoin { contact, entry, .. }) => {
+                let contact = NAMES.iter().position(|name| *name == contact.url.authority).unwrap();
+                self.check_set_aside(machine, Some(contact))?;
+                self.repair(machine, contact, *entry);
+            }
+            Step::SetAside => {
+                self.check_set_aside(machine, None)?;
+                self.replace_disk(machine, Disk::Empty(None));
+            }
+            Step::TakeRestore(_) => {
+                self.replace_disk(machine, self.restored(machine, 1, self.keeps_write()));
+            }
+            Step::Hold => self.machines[machine].is_held = true,
+            Step::RecordEmpty(true) => drop(self.config_map.empty.insert(machine as u32)),
+            Step::RecordEmpty(false) => drop(self.config_map.empty.remove(&(machine as u32))),
+            other => panic!("no life has the step {other:?}"),
+        }
+        Ok(())
+    }
+
+    /// A store that has begun under these IDs before keeps its record.
+    fn begin_store(&mut self, identity: Identity, log: Log, reached: Group) {
+        let index = machine_of(identity.member);
+        let has_data = |other: usize| {
+            let other = self.store(other);
+            other.record.identity.cluster == identity.cluster && other.log.has_data()
+        };
+        let machine = &self.machines[index];
+        let is_hidden = machine.has_failed_start && machine.spare.is_some();
+        let is_recorded = machine.file.is_some() || self.config_map.history.is_some();
+        let knows_of_data = reached.iter().any(has_data) || is_hidden || is_recorded;
+        let record = match &machine.disk {
+            Disk::Store(store) if store.record.identity == identity => store.record.clone(),
+            _ => HistoryRecord::new(identity, History::Blank),
+        };
+        let is_kept = matches!(&machine.disk, Disk::Store(store) if store.record == record);
+        let disk = Disk::Store(Stored { record, log, knows_of_data });
+        if is_kept {
+            self.machines[index].disk = disk;
+        } else {
+            self.replace_disk(index, disk);
+        }
+    }
+
+    /// Starts Raft on the machine's store.
+    fn run(
+        &mut self,
+        machine: usize,
+        facts: &Facts,
+        witness: Option<&Witness>,
+        forces: bool,
+    ) -> Checked {
+        let number = self.next_number();
+        let has_no_origin = self.has_bug(machine, Bug::StoresHaveNoOrigin);
+        let Stored { record, log, .. } = self.store_mut(machine);
+        let others =
+            Group::of(log.seats.iter().flatten().map(|it| machine_of(it.id))).without(machine);
+        let beginning = Beginning {
+            identity: record.identity,
+            is_new: log.line.is_none(),
+            witness: witness.filter(|_| !has_no_origin),
+            is_sole_founder: log.line.is_none() && log.position == 1 && others.0 == 0,
+            leaves_others: forces && others.0 != 0,
+            has_applied: log.line.is_some(),
+            committed: log.history,
+            incarnation: number,
+            history: HistoryId(number),
+        };
+        let before = record.clone();
+        *record = HistoryRecord::at_start(Some(before.clone()), &beginning);
+        if beginning.leaves_others {
+            others.iter().for_each(|other| log.remove(other));
+            log.seats[machine] =
+                Some(Seat { id: record.identity.member, is_learner: false, publisher: None });
+            log.line = Some(Line::Forced(number));
+            log.position = number;
+        }
+        record.origin.take_if(|_| has_no_origin);
+        let is_unchanged = *record == before;
+        self.machines[machine].runs = !record.lost;
+        self.machines[machine].is_held = false;
+        // A restart that has changed nothing leads back to the very same state.
+        self.counter -= u64::from(is_unchanged);
+        match facts.pod.as_ref().map(PodFacts::source) {
+            Some(Source::Bootstrapped | Source::Recovered(_)) => {
+                self.lead(machine, Group(0), Proposal::Nothing)?;
+                self.record_history(machine);
+            }
+            None | Some(Source::Existing(_)) => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn record_history(&mut self, machine: usize) {
+        self.config_map.history = self.store(machine).record.lineage.history.id();
+        self.config_map.request = None;
+        self.config_map.empty.clear();
+    }
+
+    /// The quorum around `contact` changes the members, and the machine's store is set aside.
+    fn repair(&mut self, machine: usize, contact: usize, entry: Entry) {
+        let quorum = self.quorum_of(contact, self.running().without(machine)).unwrap();
+        if !matches!(entry, Entry::Listed { .. }) {
+            let number = self.next_number();
+            for member in quorum.iter() {
+                let log = &mut self.store_mut(member).log;
+                log.remove(machine);
+                let id = member_id(machine, number);
+                log.seats[machine] = Some(Seat { id, is_learner: true, publisher: None });
+                log.position = number;
+            }
+        }
+        self.replace_disk(machine, Disk::Empty(None));
+    }
+
+    /// `etcd rejoin`, with all members named in `--initial-cluster`. The error is its refusal,
+    /// or `None` if it cannot read the directory.
+    pub(super) fn rejoin(&mut self, machine: usize) -> Result<(), Option<Obstacle>> {
+        let facts = self.facts(machine).filter(|facts| facts.contents != Contents::GoEtcd);
+        let Some(facts) = facts else { return Err(None) };
+        let others = self.all().without(machine);
+        if self.setup == Setup::Packages && machine == 0 {
+            self.machines[0].names_all = true;
+        }
+        match diagnose(&facts, &self.standings(others, self.running().without(machine))) {
+            Ok(Repair::Rejoin { contact, entry, .. }) => {
+                let contact = NAMES.iter().position(|name| *name == contact.url.authority).unwrap();
+                self.repair(machine, contact, entry);
+                Ok(())
+            }
+            found => found.map(drop).map_err(Some),
+        }
+    }
+}

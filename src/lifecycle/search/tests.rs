@@ -1,0 +1,95 @@
+//! The searches: of today's rules, and of each rule of 0.7.0 that lost data or accused a member.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use super::events::{Bounds, Grain};
+use super::properties::{Exception, Violation};
+use super::search;
+use super::world::{Bug, Setup, World};
+
+const fn bounds(grain: Grain, max_accidents: usize) -> Bounds {
+    Bounds { grain, max_accidents, max_steps: usize::MAX }
+}
+
+/// Each way to run a cluster of `count` machines, with a name for the report.
+fn first_states(count: usize) -> Vec<(String, World)> {
+    let all = [Setup::Flags, Setup::AutoRejoin, Setup::Packages, Setup::Pods];
+    let new = all.map(|setup| (format!("{setup:?}"), World::new(setup, count)));
+    let of_go = |setup| (format!("{setup:?}, converted"), World::of_go_etcd(setup, count));
+    new.into_iter().chain([Setup::Flags, Setup::AutoRejoin].map(of_go)).collect()
+}
+
+/// Fails with the shortest story of a violation, and returns the exceptions that were needed.
+fn search_all(count: usize, bounds: Bounds) -> BTreeSet<Exception> {
+    let mut needed = BTreeSet::new();
+    for (name, mut first) in first_states(count) {
+        // A few steps would not get a cluster this far.
+        if bounds.max_steps < usize::MAX && first.logs().next().is_none() {
+            first.grow();
+        }
+        let began = Instant::now();
+        let outcome = search(first, bounds);
+        if let Some((violation, story)) = outcome.failure {
+            panic!("{name}: {violation:?} after\n{story}");
+        }
+        println!("{name}: {} states in {:.1?}", outcome.states, began.elapsed());
+        for (exception, story) in outcome.exceptions {
+            if needed.insert(exception) {
+                println!("the exception \"{}\" is needed after\n{story}", exception.name());
+            }
+        }
+    }
+    needed
+}
+
+#[test]
+fn every_life_with_two_accidents_needs_only_the_exceptions_that_the_manual_names() {
+    assert_eq!(search_all(3, bounds(Grain::Coarse, 2)), BTreeSet::from(Exception::ALL));
+    let page = include_str!("../../../docs/guarantees.md").to_lowercase();
+    for name in Exception::ALL.map(Exception::name) {
+        assert!(page.contains(&format!("- **{name}**")), "docs/guarantees.md lacks \"{name}\"");
+    }
+}
+
+#[test]
+fn without_an_accident_no_order_of_starts_and_calls_draws_a_verdict() {
+    assert_eq!(search_all(3, bounds(Grain::Fine, 0)), BTreeSet::new());
+}
+
+#[test]
+fn the_rules_that_lost_data_or_accused_a_member_are_found_out() {
+    let flags = World::new(Setup::Flags, 3);
+    let converted = World::of_go_etcd(Setup::Flags, 3);
+    let one_accident = bounds(Grain::Coarse, 1);
+    for (bug, first, bounds, expected) in [
+        (Bug::ConversionForgetsWhoServed, &converted, one_accident, Violation::LostWrite),
+        (Bug::StoresHaveNoOrigin, &flags, one_accident, Violation::Differs),
+        (Bug::SuspicionConvicts, &flags, bounds(Grain::Fine, 0), Violation::FalseVerdict),
+        (Bug::FailedStartCountsAsData, &flags, bounds(Grain::Coarse, 2), Violation::Empty),
+        (Bug::ForcesWithoutSurvey, &flags, one_accident, Violation::LostWrite),
+    ] {
+        let failure = search(World { bug: Some(bug), ..first.clone() }, bounds).failure;
+        let (violation, story) = failure.unwrap_or_else(|| panic!("nobody noticed {bug:?}"));
+        println!("{bug:?}: {violation:?} after\n{story}");
+        assert_eq!(violation, expected, "{bug:?}");
+    }
+}
+
+#[test]
+#[ignore = "takes minutes; the release tier runs it"]
+fn every_order_of_starts_and_calls_with_one_accident() {
+    search_all(3, bounds(Grain::Fine, 1));
+}
+
+#[test]
+#[ignore = "takes minutes; the release tier runs it"]
+fn every_life_with_three_accidents() {
+    search_all(3, bounds(Grain::Coarse, 3));
+}
+
+#[test]
+#[ignore = "takes minutes; the release tier runs it"]
+fn short_lives_of_five_machines_with_two_accidents() {
+    search_all(5, Bounds { max_steps: 1, ..bounds(Grain::Coarse, 2) });
+}

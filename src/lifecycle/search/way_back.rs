@@ -1,0 +1,133 @@
+//! The commands that the messages and the manual advise, until the cluster is healthy.
+
+use super::properties::{Checked, Violation};
+use super::raft::Proposal;
+use super::world::{Disk, Group, Setup, World};
+use crate::lifecycle::{Obstacle, Recovery};
+
+/// Each round starts all machines, and then takes one piece of advice.
+const MAX_ROUNDS: usize = 8;
+
+impl World {
+    /// What the commands violate on the way is found where the search takes the same steps.
+    pub(super) fn find_way_back(mut self) -> Checked {
+        self.in_flight = None;
+        self.config_map.replicas = self.machines.len() as u32;
+        let mut has_moved_by_hand = false;
+        for _ in 0..MAX_ROUNDS {
+            self.start_all();
+            match self.elect_anyone() {
+                Some((_, quorum)) if quorum == self.all() => {
+                    return if has_moved_by_hand {
+                        Err(Violation::UnreadableStore)
+                    } else {
+                        Ok(())
+                    };
+                }
+                Some((_, quorum)) => self.bring_back(Group(self.all().0 & !quorum.0)),
+                None => self.recover_quorum(),
+            }
+            for machine in self.all().iter() {
+                if self.machines[machine].disk == Disk::Damaged {
+                    self.wipe(machine);
+                    has_moved_by_hand = true;
+                }
+            }
+        }
+        Err(Violation::NoWayBack)
+    }
+
+    /// Starts and adds members, until each machine has one that has served.
+    pub(super) fn grow(&mut self) {
+        for machine in self.all().iter().skip(1).chain([0]) {
+            let adds = self.setup == Setup::Packages;
+            let proposal = if adds { Proposal::Add(machine) } else { Proposal::Nothing };
+            self.gather(self.all(), proposal).unwrap();
+        }
+        assert_eq!(self.quorum_of(0, self.running()), Some(self.all()));
+    }
+
+    /// The first pod bootstraps only once the others have said that they are empty.
+    fn start_all(&mut self) {
+        for machine in self.all().iter().chain(self.all().iter()) {
+            if !self.machines[machine].runs {
+                let _ = self.start(machine, self.running());
+            }
+        }
+        for from in self.all().iter() {
+            for to in self.all().without(from).iter() {
+                if self.machines[from].runs && self.machines[to].runs {
+                    let _ = self.call(from, to);
+                }
+            }
+        }
+    }
+
+    /// The leader with the most followers, and its quorum.
+    fn elect_anyone(&mut self) -> Option<(usize, Group)> {
+        let mut groups: Vec<Group> = self.running().subsets().collect();
+        groups.sort_by_key(|group| std::cmp::Reverse(group.iter().count()));
+        for group in groups {
+            for leader in group.iter() {
+                let followers = group.without(leader);
+                if !self.could_elect(leader, followers) {
+                    continue;
+                }
+                let mut next = self.clone();
+                let _ = next.lead(leader, followers, Proposal::Nothing);
+                if next.running().0 & group.0 == group.0
+                    && next.quorum_of(leader, group) == Some(group)
+                {
+                    *self = next;
+                    return Some((leader, group));
+                }
+            }
+        }
+        None
+    }
+
+    /// `etcd rejoin` on each. A pod needs that, or an empty volume, only if it has kept a store.
+    fn bring_back(&mut self, outside: Group) {
+        let is_stuck = |machine: &usize| {
+            self.setup != Setup::Pods || self.contents(*machine).is_some_and(|it| it.holds_data())
+        };
+        let stuck = Group::of(outside.iter().filter(is_stuck));
+        outside.iter().for_each(|machine| self.machines[machine].runs = false);
+        for machine in stuck.iter() {
+            let advises_to_leave = |obstacle: &Obstacle| {
+                matches!(obstacle, Obstacle::OtherCluster { .. } | Obstacle::OtherHistory { .. })
+            };
+            if matches!(self.rejoin(machine), Err(Some(it)) if advises_to_leave(&it)) {
+                self.wipe(machine);
+                self.machines[machine].file = None;
+                let _ = self.rejoin(machine);
+            }
+        }
+    }
+
+    /// Forces the store with the newest log, or begins empty on purpose if there is none.
+    fn recover_quorum(&mut self) {
+        let rank = |machine: usize| {
+            let disk = &self.machines[machine].disk;
+            let log = disk.log().filter(|log| log.line.is_some())?;
+            log.seat(disk.member()?)?;
+            Some((log.rank(), machine))
+        };
+        let survivor = self.all().iter().filter_map(rank).max().map(|(_, machine)| machine);
+        match survivor {
+            Some(machine) if self.setup == Setup::Pods => {
+                self.request(Recovery::Survivor(format!("m{machine}")));
+            }
+            Some(machine) => {
+                self.machines.iter_mut().for_each(|machine| machine.runs = false);
+                let _ = self.force(machine, Group(0));
+            }
+            None => {
+                self.all().iter().for_each(|machine| self.wipe(machine));
+                self.machines.iter_mut().for_each(|machine| machine.file = None);
+                self.config_map.history = None;
+                self.config_map.request = None;
+            }
+        }
+    }
+}

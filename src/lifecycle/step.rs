@@ -1,0 +1,155 @@
+//! The steps of a start, and their reasons.
+
+use std::fmt;
+
+use super::peers::ListedCluster;
+use super::pod::PodWait;
+use super::record::Witness;
+use super::refusal::{Obstacle, Refusal};
+use super::repair::Repair;
+use crate::types::identity::Identity;
+use crate::types::ids::MemberId;
+use crate::types::url::Url;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    // These end the decision.
+    /// Go on with the store, which is open.
+    Resume(Note),
+    ForceNew,
+    /// `witness` is another founder, which may know more than the flags.
+    Bootstrap {
+        identity: Identity,
+        witness: Option<Witness>,
+    },
+    /// Join the cluster that the member at `url` has listed.
+    Join {
+        member: MemberId,
+        url: Url,
+        cluster: ListedCluster,
+    },
+    Proxy,
+    Refuse(Refusal),
+
+    // These find out a fact.
+    OpenStore,
+    ReadInitialCluster,
+    ListMembers,
+    MatchUrls(ListedCluster),
+    SurveyStandings,
+
+    // These change the facts.
+    UndoConversion,
+    Convert {
+        is_alone: bool,
+    },
+    Repair(Repair),
+    SetAside,
+    TakeRestore(String),
+    /// Keep this pod from starting with its store while the ConfigMap is unreadable or empty.
+    Hold,
+    /// Say in the ConfigMap whether this pod has no data.
+    RecordEmpty(bool),
+    Wait(Wait),
+}
+
+/// What an operator should know of a start that goes on with its store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Note {
+    #[default]
+    None,
+    /// The cluster cannot be asked about the store, for this reason.
+    Unchecked(String),
+    /// The others may need this member for their quorum.
+    NotMended(Obstacle),
+    OtherHistory,
+    /// The Kubernetes API fails with this error, and may depend on this cluster.
+    WithoutApi(String),
+    /// `--force-new-cluster` is set, and these members serve without this one.
+    NotForced(Vec<MemberId>),
+}
+
+impl Note {
+    /// Whether the start has found other data, between which only an operator can choose.
+    pub fn needs_operator(&self) -> bool {
+        use Obstacle::{Ambiguous, OtherCluster, OtherHistory};
+        matches!(
+            self,
+            Self::OtherHistory
+                | Self::NotMended(OtherHistory { .. } | OtherCluster { .. } | Ambiguous { .. })
+        )
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// What listens at `url` may be a member of a cluster that exists.
+    PeerRefuses {
+        url: Url,
+        reason: String,
+    },
+    Rejoin(Obstacle),
+    Pod(PodWait),
+}
+
+impl Step {
+    /// The name of the step in the log and in the manual.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Resume(_) => "resume",
+            Self::ForceNew => "force-new",
+            Self::Bootstrap { .. } => "bootstrap",
+            Self::Join { .. } => "join",
+            Self::Proxy => "proxy",
+            Self::Refuse(_) => "refuse",
+            Self::OpenStore => "open-store",
+            Self::ReadInitialCluster => "read-initial-cluster",
+            Self::ListMembers => "list-members",
+            Self::MatchUrls(_) => "match-urls",
+            Self::SurveyStandings => "survey-standings",
+            Self::UndoConversion => "undo-conversion",
+            Self::Convert { .. } => "convert",
+            Self::Repair(_) => "repair",
+            Self::SetAside => "set-aside",
+            Self::TakeRestore(_) => "take-restore",
+            Self::Hold => "hold",
+            Self::RecordEmpty(_) => "record-empty",
+            Self::Wait(_) => "wait",
+        }
+    }
+}
+
+/// The reason for the step.
+impl fmt::Display for Step {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reason = match self {
+            Self::Resume(_) | Self::OpenStore => "the data directory holds a store",
+            Self::ForceNew => "a new cluster is to be forced, and no majority serves without it",
+            Self::Bootstrap { .. } => {
+                "there is no data, this member is a founder, and nobody knows that it has served"
+            }
+            Self::Join { member, url, .. } => {
+                return write!(out, "there is no data, and {url} expects the member {member}");
+            }
+            Self::Proxy => "the data directory is a proxy's, or is empty and --proxy is set",
+            Self::Refuse(refusal) => return refusal.fmt(out),
+            Self::ReadInitialCluster => "there is no data, so the initial cluster counts",
+            Self::ListMembers => "the other members may know whether this one has served",
+            Self::MatchUrls(_) => "no listed member has the advertised peer URLs as written",
+            Self::SurveyStandings => "the other members may know this one with another store",
+            Self::UndoConversion => "a conversion was interrupted",
+            Self::Convert { .. } => "the data directory is the Go etcd's",
+            Self::Repair(repair) => return repair.fmt(out),
+            Self::SetAside => "a quorum runs with the recorded history, and this store has another",
+            Self::TakeRestore(_) => "the ConfigMap requests a restore, which is written",
+            Self::Hold => "the ConfigMap requests a recovery or records other data",
+            Self::RecordEmpty(_) => "the ConfigMap records no history",
+            Self::Wait(Wait::PeerRefuses { url, reason }) => {
+                return write!(out, "{url} refuses to say whether the cluster exists ({reason})");
+            }
+            Self::Wait(Wait::Rejoin(obstacle)) => return obstacle.fmt(out),
+            Self::Wait(Wait::Pod(_)) => "this pod cannot start without risking a second history",
+        };
+        out.write_str(reason)
+    }
+}

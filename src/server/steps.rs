@@ -1,0 +1,345 @@
+//! Carries out the steps that `lifecycle::decide` chooses, until the member can start Raft.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::conversion;
+use super::error::ServerError;
+use super::listeners::Listeners;
+use super::open_stores::{OpenLog, StoreOpener, Stores};
+use super::service_status::{Phase, StatusReporter};
+use super::start_log;
+use crate::api::interim;
+use crate::bootstrap::{self, Identity, Inquiry, PlanError, RejoinError, mark_lost};
+use crate::config::Config;
+use crate::consensus::{Bootstrap, Member};
+use crate::lifecycle::{
+    Contents, ListedMember, Note, Obstacle, OpenStore, Refusal, Repair, Step, Wait, Witness, decide,
+};
+use crate::statefulset::Pod;
+use crate::storage::datadir::{self, GoDataDir};
+use crate::storage::go_etcd_data;
+use crate::telemetry::rate_limited_log::RateLimitedLog;
+use crate::types::ids::MemberId;
+
+const RETRY: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const SEARCHING: &str = "looking for the other members";
+
+/// How a member comes to its cluster.
+pub(super) struct Entry {
+    pub(super) identity: Identity,
+    pub(super) bootstrap: Bootstrap,
+    /// What a new member has heard of the cluster before its log has anything.
+    pub(super) witness: Option<Witness>,
+    pub(super) peers: Vec<(MemberId, Vec<String>)>,
+    /// Whether the data directory was the Go etcd's.
+    pub(super) is_converted: bool,
+    /// Whether only an operator can repair the member, so that another start would be no different.
+    pub(super) needs_operator: bool,
+}
+
+impl Entry {
+    pub(super) fn is_new(&self) -> bool {
+        matches!(self.bootstrap, Bootstrap::Found(_) | Bootstrap::Join)
+    }
+}
+
+/// Refuses the data of a Go etcd before anything is created or bound: that etcd may still have the
+/// ports, and the error of binding them would say less.
+pub(super) fn refuse_go_data(config: &Config) -> Result<(), ServerError> {
+    // An unusable directory is reported once it is locked.
+    let Ok(inquiry) = Inquiry::new(config, None) else { return Ok(()) };
+    match decide(&inquiry.facts) {
+        Step::Refuse(refusal @ (Refusal::GoEtcd | Refusal::HidesGoData)) => {
+            Err(refused(config, &inquiry, refusal))
+        }
+        _ if inquiry.facts.contents == Contents::GoEtcd => conversion::check_is_stopped(config),
+        _ => {
+            start_log::go_etcd_data(config, &inquiry.facts.contents);
+            Ok(())
+        }
+    }
+}
+
+/// A start, between its steps.
+pub(super) struct Steps<'a> {
+    config: &'a Config,
+    opener: &'a StoreOpener<'a>,
+    bound: &'a Listeners,
+    reporter: &'a StatusReporter,
+    pod: Option<&'a mut Pod>,
+    inquiry: Inquiry<'a>,
+    log: Option<OpenLog>,
+    quiet: RateLimitedLog,
+}
+
+impl<'a> Steps<'a> {
+    pub(super) fn new(
+        opener: &'a StoreOpener<'a>,
+        bound: &'a Listeners,
+        pod: Option<&'a mut Pod>,
+    ) -> Result<Self, ServerError> {
+        let StoreOpener { config, reporter, .. } = *opener;
+        let inquiry = Inquiry::new(config, bound.peer_credentials())?;
+        let quiet = RateLimitedLog::once_in(LOG_INTERVAL);
+        Ok(Self { config, opener, bound, reporter, pod, inquiry, log: None, quiet })
+    }
+
+    pub(super) async fn run(mut self) -> Result<(Entry, Stores), ServerError> {
+        let is_go_data =
+            matches!(self.inquiry.facts.contents, Contents::GoEtcd | Contents::Converting);
+        // A conversion serves the ports itself, and needs nothing from Kubernetes.
+        self.pod = self.pod.filter(|_| !is_go_data);
+        let serve = |_| self.bound.serve_for_a_while(&interim::waiting(), &interim::waiting());
+        let listeners = self.pod.as_ref().map(serve).transpose()?;
+        self.reporter.set_phase(Phase::Waiting(SEARCHING));
+        self.read_pod().await;
+        let entry = loop {
+            let step = self.inquiry.next_step().await?;
+            if !matches!(step, Step::Wait(_) | Step::Refuse(_) | Step::OpenStore) {
+                tracing::info!(step = step.name(), reason = %step, "decided how to go on with the start");
+            }
+            if let Some(entry) = self.take(step).await? {
+                break entry;
+            }
+        };
+        if let Some(listeners) = listeners {
+            listeners.stop().await;
+        }
+        if let Some((pod, facts)) = self.pod.as_mut().zip(self.inquiry.facts.pod.as_ref()) {
+            pod.arrive(facts);
+        }
+        let log = match self.log {
+            Some(log) => log,
+            None => self.opener.open_log(&self.inquiry.facts.contents).await?,
+        };
+        let stores = self.opener.open_state(log, &entry)?;
+        Ok((entry, stores))
+    }
+
+    /// Returns how the member starts, if this step is the last one.
+    async fn take(&mut self, step: Step) -> Result<Option<Entry>, ServerError> {
+        let config = self.config;
+        match step {
+            Step::Resume(note) => {
+                log_note(&note);
+                let needs_operator = note.needs_operator();
+                let entry = self.with_store(Bootstrap::Resume);
+                return Ok(entry.map(|entry| Entry { needs_operator, ..entry }));
+            }
+            Step::ForceNew => return Ok(self.with_store(Bootstrap::Alone)),
+            Step::Bootstrap { identity, witness } => {
+                let bootstrap = Bootstrap::Found(self.inquiry.founders().to_vec());
+                return Ok(Some(Entry { witness, ..self.entry(identity, bootstrap) }));
+            }
+            Step::Join { member, url, cluster } => {
+                self.inquiry.check_can_join(member, &url, &cluster).await?;
+                let entry = self.entry(Identity { member, cluster: cluster.id }, Bootstrap::Join);
+                let peers = cluster.members.into_iter().map(|it| (MemberId(it.id), it.peer_urls));
+                return Ok(Some(Entry {
+                    witness: cluster.witness,
+                    peers: peers.collect(),
+                    ..entry
+                }));
+            }
+            Step::Refuse(refusal) => return Err(self.refuse(refusal)),
+            Step::OpenStore => self.open_store().await?,
+            Step::UndoConversion => {
+                GoDataDir::clean_up(&config.member.data_dir, config.member.wal_dir.as_deref())?;
+                self.inquiry.reread()?;
+            }
+            Step::Convert { is_alone } => {
+                conversion::run(config, self.opener.keys, is_alone, self.bound, self.reporter)
+                    .await?;
+                self.inquiry.facts.is_converted = true;
+                self.inquiry.facts.open = None;
+                self.inquiry.reread()?;
+            }
+            Step::Repair(repair) => self.repair(repair).await?,
+            Step::Wait(Wait::PeerRefuses { url, reason }) => {
+                self.quiet.log(|hidden| {
+                    tracing::warn!(
+                        address = %url,
+                        error = reason,
+                        hidden,
+                        "a peer refuses to say whether the cluster exists, so this member does not found it \
+                         yet; check the peer certificates and what listens at that address"
+                    );
+                });
+                sleep(RETRY).await;
+                self.inquiry.facts.lists = None;
+                if self.log.is_none() {
+                    self.inquiry.reread()?;
+                }
+            }
+            Step::Wait(Wait::Rejoin(obstacle)) => self.wait_to_rejoin(&obstacle).await?,
+            other => match self.pod.as_mut() {
+                Some(pod) => {
+                    pod.take_step(&other, &self.inquiry.facts).await;
+                    self.begin_anew().await?;
+                }
+                None => return Err(ServerError::Failed(format!("no member can start: {other}"))),
+            },
+        }
+        Ok(None)
+    }
+
+    fn entry(&self, identity: Identity, bootstrap: Bootstrap) -> Entry {
+        let is_converted = self.inquiry.facts.is_converted;
+        Entry {
+            identity,
+            bootstrap,
+            witness: None,
+            peers: Vec::new(),
+            is_converted,
+            needs_operator: false,
+        }
+    }
+
+    fn with_store(&self, bootstrap: Bootstrap) -> Option<Entry> {
+        Some(self.entry(self.inquiry.facts.open.as_ref()?.identity, bootstrap))
+    }
+
+    async fn read_pod(&mut self) {
+        if let Some(pod) = self.pod.as_mut() {
+            let (facts, peer_urls) = pod.facts(&self.inquiry.facts.contents).await;
+            self.inquiry.set_pod(facts, peer_urls);
+        }
+    }
+
+    /// Forgets all that may have changed.
+    async fn begin_anew(&mut self) -> Result<(), ServerError> {
+        self.inquiry.forget_peers();
+        self.inquiry.reread()?;
+        self.read_pod().await;
+        Ok(())
+    }
+
+    async fn open_store(&mut self) -> Result<(), ServerError> {
+        let listed = |member: Member| ListedMember {
+            id: member.id.0,
+            peer_urls: member.peer_urls,
+            name: member.name,
+            client_urls: Vec::new(),
+            is_learner: member.is_learner,
+        };
+        let contents = &self.inquiry.facts.contents;
+        let (identity, members) = match contents.store() {
+            None => conversion::members(self.config).await?,
+            Some(store) => {
+                let log = self.log.insert(self.opener.open_log(contents).await?);
+                let mut members = Vec::new();
+                if self.config.cluster.force_new {
+                    members = self.opener.members(log, store.identity.member).await?;
+                }
+                (store.identity, members)
+            }
+        };
+        let is_log_empty = self.log.as_ref().is_some_and(OpenLog::is_empty);
+        let members = members.into_iter().map(listed).collect();
+        self.inquiry.set_open(OpenStore { identity, is_log_empty, members }).await;
+        self.reporter.set_phase(Phase::Waiting(SEARCHING));
+        Ok(())
+    }
+
+    async fn repair(&mut self, repair: Repair) -> Result<(), ServerError> {
+        tracing::warn!(%repair, "rejoining the cluster");
+        let repaired = bootstrap::repair(self.config, self.bound.peer_credentials(), repair).await;
+        let outcome = match repaired {
+            Ok(lines) => {
+                for line in lines {
+                    tracing::info!("{line}");
+                }
+                self.inquiry.forget_peers();
+                self.inquiry.reread()?;
+                Ok(())
+            }
+            Err(RejoinError::Obstacle(obstacle)) => Err(obstacle),
+            Err(error) => return Err(error.into()),
+        };
+        self.inquiry.facts.repaired = Some(outcome);
+        Ok(())
+    }
+
+    async fn wait_to_rejoin(&mut self, obstacle: &Obstacle) -> Result<(), ServerError> {
+        self.reporter.set_phase(Phase::Waiting(match obstacle {
+            Obstacle::Unreachable { .. } => "waiting for the other members in order to rejoin",
+            Obstacle::NoQuorum => "waiting for a quorum of the other members in order to rejoin",
+            _ => "waiting to rejoin the cluster; the log has the reason",
+        }));
+        let has_file = matches!(self.inquiry.facts.member_file, Ok(Some(_)));
+        let hint = (has_file && matches!(obstacle, Obstacle::Unreachable { .. })).then_some(
+            "members that wait like this one do not respond; if all have lost their data, restore \
+             a backup on each, or delete the member files to begin empty on purpose",
+        );
+        self.quiet.log(|hidden| {
+            tracing::warn!(error = %obstacle, hint, hidden, "cannot rejoin the cluster yet; trying again");
+        });
+        sleep(RETRY).await;
+        self.begin_anew().await
+    }
+
+    fn refuse(&self, refusal: Refusal) -> ServerError {
+        match (refusal.lost(), &self.log) {
+            (Some(lost), Some(log)) => mark_lost(&log.data_dir, lost),
+            (Some(lost), None) => match self.opener.open_data_dir(&self.inquiry.facts.contents) {
+                Ok(data_dir) => mark_lost(&data_dir, lost),
+                Err(error) => return error,
+            },
+            (None, _) => {}
+        }
+        // The remedy may be a restore, which needs a directory without the remains of earlier starts.
+        if matches!(refusal, Refusal::MemberFile(_)) && self.log.is_none() {
+            let member = &self.config.member;
+            if let Err(error) = datadir::abandon(&member.data_dir, member.wal_dir.as_deref()) {
+                return error.into();
+            }
+        }
+        refused(self.config, &self.inquiry, refusal)
+    }
+}
+
+/// The error of a refusal, with the files that it is about.
+fn refused(config: &Config, inquiry: &Inquiry<'_>, refusal: Refusal) -> ServerError {
+    let root = &config.member.data_dir;
+    let detailed = match refusal {
+        Refusal::GoEtcd | Refusal::LogWithoutStore => {
+            let checked = datadir::check_takes_a_store(root, config.member.wal_dir.as_deref());
+            checked.err().map(ServerError::from)
+        }
+        Refusal::HidesGoData => go_etcd_data::beside(root).map(|old| ServerError::InPlaceOf {
+            old,
+            new: std::path::absolute(root).unwrap_or_else(|_| root.clone()),
+        }),
+        _ => None,
+    };
+    detailed.unwrap_or_else(|| PlanError::from(inquiry.explain(refusal)).into())
+}
+
+fn log_note(note: &Note) {
+    match note {
+        Note::None => {}
+        Note::Unchecked(reason) => tracing::info!("{}", Repair::Unchecked(reason.clone())),
+        Note::NotMended(error) => {
+            tracing::warn!(%error, "this member is not mended, and starts with its store");
+        }
+        Note::OtherHistory => tracing::error!(
+            "this member has another history than the other members, and only an operator can say \
+             which is right; to give up this one, run `etcd rejoin` or empty the data directory"
+        ),
+        Note::WithoutApi(error) => {
+            tracing::warn!(error, "this pod starts with its store, without the Kubernetes API");
+        }
+        Note::NotForced(serving) => {
+            let serving: Vec<String> = serving.iter().map(ToString::to_string).collect();
+            tracing::warn!(
+                "serving-members" = serving.join(","),
+                "ignoring --force-new-cluster, because a majority of the cluster runs without this \
+                 member and may have newer writes; remove the setting, or stop those members if \
+                 their data is to be given up"
+            );
+        }
+    }
+}

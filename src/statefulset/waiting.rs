@@ -1,0 +1,93 @@
+//! What a pod says while it waits, with the commands that end the wait.
+
+use super::Pod;
+use super::record::{self, forget_command, recover_command, withdraw_command};
+use super::recovery::restored_dir;
+use crate::lifecycle::{Facts, Obstacle, PodWait};
+use crate::types::history::History;
+
+pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
+    let withdraw = withdraw_command(pod);
+    let go_on_here = recover_command(pod, pod.name());
+    match wait {
+        PodWait::Api(reason) | PodWait::RestoreUnusable(reason) => reason.clone(),
+        PodWait::OtherSurvivor(name) => format!(
+            "the cluster is to go on with the data of the pod {name:?}; see its log, or withdraw the \
+             request by {withdraw}"
+        ),
+        PodWait::SurvivorIsEmpty => format!(
+            "the cluster is to go on with the data of this pod, which has no data: name another by \
+             {}, or withdraw the request by {withdraw}",
+            recover_command(pod, "POD")
+        ),
+        PodWait::RestoreElsewhere(id) => {
+            format!("the restore {id} is not complete; see the log of the first pod")
+        }
+        PodWait::RestoreNotWritten(id) => format!(
+            "the restore {id} has not written a store to {} yet; see the log of its Job, or withdraw \
+             the request to go on with the present data",
+            restored_dir(&pod.config, id).display()
+        ),
+        PodWait::StillRuns(url) => {
+            format!("a recovery begins once the member at {url} has stopped")
+        }
+        PodWait::NoQuorumOfRecorded { recorded, own } => format!(
+            "its store has the history {own}, and no quorum runs with the history {recorded} that \
+             the ConfigMap {} records: start its pods; if this one has the right data, run {go_on_here}",
+            record::name(pod)
+        ),
+        PodWait::Held => format!(
+            "the cluster may have gone on with other data than this pod's: start the other pods; if \
+             this one has the right data, run {go_on_here}"
+        ),
+        PodWait::Surplus { replicas } => format!("the StatefulSet has only {replicas} replicas"),
+        PodWait::Rejoin(obstacle) => explain(pod, obstacle, facts),
+    }
+}
+
+/// Why a pod without a usable store cannot join, and what to do.
+fn explain(pod: &Pod, obstacle: &Obstacle, facts: &Facts) -> String {
+    use Obstacle::{NoOthers, NoQuorum, Unreachable};
+    let record = facts.pod.as_ref().and_then(|pod| pod.record.as_ref().ok());
+    let (Some(record), NoQuorum | Unreachable { .. } | NoOthers) = (record, obstacle) else {
+        return obstacle.to_string();
+    };
+    let others = facts.standings.iter().flat_map(|survey| &survey.views);
+    let survivors = others.filter(|(_, other)| other.lineage.history != History::Blank);
+    let survivors: Vec<_> = survivors.filter_map(|(url, _)| url.host().split('.').next()).collect();
+    if record.history.is_none() && survivors.is_empty() {
+        let unknown = (0..record.replicas).filter(|ordinal| !record.empty.contains(ordinal));
+        let unknown: Vec<_> = unknown.map(|ordinal| pod.config.statefulset.pod(ordinal)).collect();
+        return format!(
+            "the first pod founds the cluster once every pod has started and has found its volume \
+             empty; these have not: {}",
+            unknown.join(", ")
+        );
+    }
+    let remedy = match &survivors[..] {
+        [only] => format!(
+            "go on with the data of {only}, the only pod that runs with any, by {}, or restore a backup",
+            recover_command(pod, only)
+        ),
+        [_, ..] => format!(
+            "of {}, choose the pod that logs the highest log-term, then log-index, and go on with its \
+             data by {}, or restore a backup",
+            survivors.join(" and "),
+            recover_command(pod, "POD")
+        ),
+        [] => format!(
+            "no pod responds with data. Go on with the data of one that has any by {}, restore a \
+             backup, or begin empty on purpose by {}",
+            recover_command(pod, "POD"),
+            forget_command(pod)
+        ),
+    };
+    let cause = match obstacle {
+        Unreachable { reasons } => format!(" ({reasons})"),
+        _ => String::new(),
+    };
+    format!(
+        "it has no data and founds nothing, since the cluster exists and has no quorum. Start the \
+         pods that are down. If a majority of the volumes is lost: {remedy}{cause}"
+    )
+}

@@ -1,0 +1,119 @@
+//! Says what a data directory holds. Every part of the programs that needs to know calls this.
+
+use std::path::Path;
+
+use super::layout::Layout;
+use super::{StorageError, first_start, go_data_dir, headers, list};
+use crate::lifecycle::{Contents, MemberDir, Remains, Store};
+use crate::storage::history_file::HistoryFile;
+use crate::storage::{new_data_dir, proxy_dir, wal};
+use crate::types::history::{History, Lineage};
+use crate::types::identity::Identity;
+
+/// Only reads, and needs neither the lock nor the encryption key.
+///
+/// # Errors
+/// The directory is unreadable or damaged, holds only a part of a member, or a tool has not
+/// finished its work on it. It may then hold data.
+pub fn inspect(root: &Path, wal_dir: Option<&Path>) -> Result<Contents, StorageError> {
+    let layout = Layout::new(root, wal_dir);
+    match headers::find(&layout) {
+        Ok(Some(header)) => {
+            store(root, header.identity().unwrap_or_default()).map(Contents::Member)
+        }
+        // A Go etcd's own store counts for nothing once `proxy/` is beside it.
+        Ok(None) | Err(StorageError::Foreign { .. }) if proxy_dir::file(root).exists() => {
+            Ok(Contents::Proxy)
+        }
+        _ if go_data_dir::is_converting(&layout) => Ok(Contents::Converting),
+        Err(StorageError::Foreign { .. }) if go_data_dir::holds_go_member(&layout)? => {
+            Ok(Contents::GoEtcd)
+        }
+        Err(error) => Err(error),
+        Ok(None) => {
+            new_data_dir::refuse_unfinished(root)?;
+            let record = HistoryFile::of(root).read()?;
+            let lost = record.filter(|record| record.lost).map(|record| record.identity);
+            let member_dir = match list(&layout.member)?.first() {
+                Some(_) => MemberDir::Begun,
+                None if layout.member.is_dir() => MemberDir::Empty,
+                None => MemberDir::Missing,
+            };
+            Ok(Contents::Empty(Remains { lost, has_log: wal::is_used(&layout.wal)?, member_dir }))
+        }
+    }
+}
+
+/// False only if the directory is known to hold no data.
+pub fn may_hold_data(root: &Path) -> bool {
+    !inspect(root, None).is_ok_and(|contents| !contents.holds_data())
+}
+
+fn store(root: &Path, identity: &[u8]) -> Result<Store, StorageError> {
+    let identity = Identity::from_text(identity)?;
+    Ok(match HistoryFile::of(root).read()?.filter(|record| record.identity == identity) {
+        Some(record) => {
+            Store { identity, lineage: record.lineage, origin: record.origin, is_lost: record.lost }
+        }
+        None => {
+            Store { identity, lineage: Lineage::of(History::Unnamed), origin: None, is_lost: false }
+        }
+    })
+}
+
+/// Fails with the files that keep a new store out of a directory, such as those of the Go etcd.
+pub fn check_takes_a_store(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
+    let layout = Layout::new(root, wal_dir);
+    headers::find(&layout)?;
+    first_start::check_is_unused(&layout)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::lifecycle::HistoryRecord;
+    use crate::storage::datadir::DataDir;
+    use crate::types::ids::{ClusterId, MemberId};
+
+    const IDENTITY: Identity = Identity { member: MemberId(1), cluster: ClusterId(2) };
+
+    #[test]
+    fn a_directory_holds_data_only_once_its_member_has_a_history() {
+        let home = tempfile::tempdir().unwrap();
+        let root = home.path().join("data");
+        let contents = || inspect(&root, None).unwrap();
+        assert_eq!(contents(), Contents::EMPTY);
+        let mut dir = DataDir::open(&root, None).unwrap();
+        let given_up = Remains { member_dir: MemberDir::Begun, ..Remains::default() };
+        assert_eq!(contents(), Contents::Empty(given_up));
+        dir.mark_started(IDENTITY.to_text().as_bytes()).unwrap();
+        assert!(contents().holds_data(), "a store of a release without history files");
+        HistoryFile::of(&root).write(&HistoryRecord::new(IDENTITY, History::Blank)).unwrap();
+        assert!(contents().store().is_some() && !contents().holds_data());
+    }
+
+    #[test]
+    fn the_files_of_other_programs_and_of_tools_are_recognised() {
+        let go = ["member/snap/db", "member/wal/0000000000000000-0000000000000000.wal"];
+        for (files, expected) in [
+            (&go[..], Some(Contents::GoEtcd)),
+            (&[go[0], go[1], "member/exchanging"], Some(Contents::Converting)),
+            (&[go[0], go[1], "proxy/cluster"], Some(Contents::Proxy)),
+            (&["proxy/cluster"], Some(Contents::Proxy)),
+            (&["lock", "set-aside/1/member/format"], Some(Contents::EMPTY)),
+            (&go[..1], None),
+            (&["member/format"], None),
+            (&["member/state/CURRENT"], None),
+            (&[".unfinished/lock"], None),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            for file in files.iter().map(|file| root.path().join(file)) {
+                fs::create_dir_all(file.parent().unwrap()).unwrap();
+                fs::write(file, "x").unwrap();
+            }
+            assert_eq!(inspect(root.path(), None).ok(), expected, "{files:?}");
+        }
+    }
+}
