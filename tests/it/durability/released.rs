@@ -34,6 +34,9 @@ const WITH_LIMITS: &str = "format-1-limits/killed.tgz";
 /// The three members of the first format, after a start that has named their history.
 const WITH_HISTORY: &str = "format-1-history/three.tgz";
 
+/// Three sole members: bootstrapped, converted and restored.
+const WITH_ORIGINS: &str = "format-1-origin/three.tgz";
+
 const ONE: &str = "revision 166 compacted at 60, 102 keys with hash 56839531; leases \
                    [\"619fa29f2bd04201 of 86400 s with 1 keys\", \"619fa29f2bd04202 of 864000000 s with 0 keys\"]; \
                    users [\"ann\", \"root\"], roles [\"reader\"], enabled: true";
@@ -175,6 +178,15 @@ fn released_history_files_are_read() {
     let expected = "4b7353072aa5e70d 53e9b92750da329c=dd60dbd2235b24ba 6dc10d0f17031163=3baea457c680e1f3 \
                     9f885db18f987744=d4d51b123c53bdf";
     assert_eq!(data_dirs(unpacked.path()).iter().map(lineage).collect::<Vec<_>>(), [expected; 3]);
+}
+
+#[test]
+fn released_origins_are_read() {
+    let unpacked = unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(STORES).join(WITH_ORIGINS));
+    let origin =
+        |data: &PathBuf| HistoryFile::of(data).read().unwrap().unwrap().origin.unwrap().to_string();
+    let expected = ["bootstrapped", "converted cdf818194e3a8c32 8e9e05c52164694d", "restored 2"];
+    assert_eq!(data_dirs(unpacked.path()).iter().map(origin).collect::<Vec<_>>(), expected);
 }
 
 /// Asserts that `etcdutl wal` accepts the WAL of a store, and dumps it up to its last entry.
