@@ -62,3 +62,19 @@ async fn a_copy_at_other_peer_urls_forces_and_serves_alone_while_the_others_run(
     assert_eq!(cluster.list(1).await.len(), 3);
     assert!(!has_key(&cluster, 1, "alone").await);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_were_down_during_a_forced_start_keep_their_stores_and_say_why() {
+    // A standing says that there is a quorum only if a read succeeds within the election timeout.
+    let mut cluster = Cluster::start(Plan::of(3).paced(100, 3_000)).await;
+    (0..3).for_each(|member| logs(&cluster, member, "set the history of this member"));
+    (0..3).for_each(|member| cluster.stop(member));
+    cluster.launch_with(0, &["--force-new-cluster"]);
+    cluster.wait_ready(0).await;
+    for (member, flags) in [(1, &[][..]), (2, &["--auto-rejoin"])] {
+        cluster.launch_with(member, flags);
+        assert_eq!(cluster.members[member].wait_end().code(), Some(0), "{flags:?}");
+        logs(&cluster, member, "may have writes that the forced one lacks");
+        assert!(!cluster.members[member].data().join("set-aside").exists());
+    }
+}

@@ -16,6 +16,7 @@ mod recovery;
 mod refusals;
 mod removal;
 mod replace;
+mod two_accidents;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

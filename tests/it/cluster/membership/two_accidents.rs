@@ -1,0 +1,126 @@
+//! Stories from the search of short lives, in which empty members meet those that know of data.
+
+use std::fs;
+use std::process::Command;
+
+use super::{OTHER_HISTORY, has_key, has_not_logged, logs, restore, save_snapshot, wipe, write};
+use crate::support::cluster::requests::try_get;
+use crate::support::cluster::{Cluster, Plan};
+use crate::support::wait::eventually;
+
+const RAFT_RUNS: &str = "now serving peer/client/metrics";
+const ELECTED: &str = "elected leader";
+
+/// Members 0 and 1 have written the key `kept`, and are down. Member 2 has never started.
+async fn two_founders_have_served() -> Cluster {
+    let mut cluster = Cluster::found(Plan::of(3).on_a_network());
+    (0..2).for_each(|member| cluster.launch(member));
+    for member in 0..2 {
+        cluster.wait_ready(member).await;
+    }
+    write(&cluster, 0, "kept").await;
+    (0..2).for_each(|member| cluster.kill(member));
+    cluster
+}
+
+/// Member 1 starts on an empty directory, and cannot reach member 0.
+fn boot_empty_and_cut_off(cluster: &mut Cluster) {
+    wipe(cluster, 1);
+    cluster.network().part(&[0], &[1]);
+    cluster.launch(1);
+    logs(cluster, 1, RAFT_RUNS);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_founder_that_has_reached_data_makes_no_quorum_with_a_wiped_member() {
+    let mut cluster = two_founders_have_served().await;
+    cluster.launch(0);
+    logs(&cluster, 0, RAFT_RUNS);
+    boot_empty_and_cut_off(&mut cluster);
+    cluster.launch(2);
+    assert_eq!(cluster.members[1].wait_end().code(), Some(1));
+    logs(&cluster, 1, "has lost data");
+    cluster.wait_ready(2).await;
+    assert!(has_key(&cluster, 2, "kept").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn founders_that_a_forced_member_has_left_bootstrap_nothing_once_one_has_reached_it() {
+    let mut cluster = two_founders_have_served().await;
+    cluster.launch_with(0, &["--force-new-cluster"]);
+    cluster.wait_ready(0).await;
+    boot_empty_and_cut_off(&mut cluster);
+    cluster.launch(2);
+    assert_eq!(cluster.members[2].wait_end().code(), Some(0));
+    (1..3).for_each(|member| has_not_logged(&cluster, member, ELECTED));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_founder_that_refuses_a_restored_member_elects_no_empty_leader() {
+    let mut source = Cluster::start(Plan::of(1)).await;
+    let file = save_snapshot(&source, 0);
+    source.kill(0);
+    let mut cluster = Cluster::found(Plan::of(5).on_a_network());
+    for member in 0..2 {
+        cluster.launch(member);
+        logs(&cluster, member, RAFT_RUNS);
+    }
+    cluster.kill(0);
+    wipe(&cluster, 0);
+    restore(&cluster, 0, &file);
+    cluster.launch(0);
+    logs(&cluster, 1, OTHER_HISTORY);
+    logs(&cluster, 0, OTHER_HISTORY);
+    cluster.kill(0);
+
+    (2..4).for_each(|member| cluster.launch(member));
+    for member in 2..4 {
+        logs(&cluster, member, RAFT_RUNS);
+        let history = fs::read_to_string(cluster.members[member].data().join("member/history"));
+        assert!(history.unwrap().contains(r#""origin":"restored"#));
+    }
+    assert!(try_get(&cluster.client(3), "k").await.is_err(), "an empty store serves");
+    (1..4).for_each(|member| has_not_logged(&cluster, member, ELECTED));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repaired_founder_that_restarts_before_it_has_heard_its_leader_does_not_bootstrap() {
+    let plan = Plan::of(3).on_a_network().paced(100, 2_000).flags(&["--auto-rejoin"]);
+    let mut cluster = Cluster::start(plan).await;
+    let leader = cluster.leader().await;
+    let repaired = cluster.follower().await;
+    cluster.kill(repaired);
+    wipe(&cluster, repaired);
+    cluster.network().part(&[repaired], &[leader]);
+    cluster.launch(repaired);
+    logs(&cluster, repaired, RAFT_RUNS);
+    (0..3).for_each(|member| cluster.kill(member));
+
+    cluster.launch(repaired);
+    // It resumes if the other follower has come to lead meanwhile.
+    let ends = ["cannot fetch cluster info", RAFT_RUNS];
+    eventually("the start to be decided", || {
+        let mut lines = cluster.members[repaired].output().into_iter();
+        lines.find(|line| ends.iter().any(|end| line.contains(end)))
+    });
+    has_not_logged(&cluster, repaired, r#""step":"bootstrap""#);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_cluster_has_forgotten_it_has_another_history_and_keeps_its_store() {
+    let mut cluster = Cluster::start(Plan::of(1)).await;
+    let data = cluster.members[0].data();
+    let copy = data.with_extension("copy");
+    cluster.stop(0);
+    assert!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status().unwrap().success());
+    cluster.restart(0).await;
+    let added = cluster.grow(0).await;
+    (0..2).for_each(|member| cluster.kill(member));
+    wipe(&cluster, 0);
+    fs::rename(&copy, &data).unwrap();
+    cluster.restart(0).await;
+
+    cluster.launch_with(added, &["--auto-rejoin"]);
+    logs(&cluster, added, "have another history than this machine");
+    assert!(!cluster.members[added].data().join("set-aside").exists());
+}
