@@ -82,8 +82,9 @@ fn tls_errors_are_found_before_the_cluster_is_bootstrapped() {
     assert_eq!(refused.status.code(), Some(1));
     let stderr = text(&refused.stderr);
     assert!(stderr.contains("failed to start etcd") && stderr.contains("absent.crt"), "{stderr}");
-    let restarted = text(&std::fs::read(dir.path().join("default.etcd/format")).unwrap());
-    assert!(restarted.contains("phase: starting"), "nothing was founded: {restarted}");
+    for left in ["default.etcd/format", "default.etcd/member"] {
+        assert!(!dir.path().join(left).exists(), "the failed start left {left}");
+    }
 }
 
 #[test]
