@@ -1,4 +1,4 @@
-//! The rules of a member's life, as pure functions: [`decide`] chooses the next step of a start, and
+//! The rules of a member's life, as pure functions: `decide` chooses the next step of a start, and
 //! [`HistoryRecord::conflict_with`] says whether two members that meet may work together.
 //!
 //! `bootstrap` gathers the [`Facts`], and `server` carries out each [`Step`]. The tests in `search`
