@@ -12,21 +12,36 @@ use crate::consensus::raft::types::{
 };
 use crate::proto::peer::{self, append_answer, transfer_answer};
 
-/// A peer message that lacks a required field or holds an undecodable log record.
+/// No cluster reaches a higher term or index, not even by a restore, and adding to it cannot overflow.
+const MAX_NUMBER: u64 = u64::MAX / 2;
+
+/// A peer message that no member sends.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Malformed {
     #[error("message from a member lacks its {0}")]
     Lacks(&'static str),
     #[error("message from a member: {0}")]
     Record(#[source] io::Error),
+    #[error("message from a member has the impossible {0} {1}")]
+    OutOfRange(&'static str, u64),
+    #[error("message from a member has entry {got} where {expected} should follow")]
+    Gap { expected: u64, got: u64 },
+}
+
+fn in_range(what: &'static str, number: u64) -> Result<u64, Malformed> {
+    if number <= MAX_NUMBER { Ok(number) } else { Err(Malformed::OutOfRange(what, number)) }
 }
 
 pub(crate) fn from_log_id(id: LogId) -> peer::LogId {
     peer::LogId { term: id.leader_id.term, index: id.index }
 }
 
-pub(crate) fn to_log_id(id: peer::LogId) -> LogId {
-    LogId::new_term_index(id.term, id.index)
+fn to_log_id(id: peer::LogId) -> Result<LogId, Malformed> {
+    Ok(LogId::new_term_index(in_range("term", id.term)?, in_range("index", id.index)?))
+}
+
+fn to_optional(id: Option<peer::LogId>) -> Result<Option<LogId>, Malformed> {
+    id.map(to_log_id).transpose()
 }
 
 pub(crate) fn from_vote(vote: &Vote) -> peer::VoteRecord {
@@ -40,7 +55,7 @@ pub(crate) fn from_vote(vote: &Vote) -> peer::VoteRecord {
 pub(crate) fn to_vote(vote: Option<peer::VoteRecord>) -> Result<Vote, Malformed> {
     let vote = vote.ok_or(Malformed::Lacks("vote"))?;
     let make = if vote.committed { Vote::new_committed } else { Vote::new };
-    Ok(make(vote.term, vote.candidate))
+    Ok(make(in_range("term", vote.term)?, vote.candidate))
 }
 
 pub(crate) fn from_append(request: &AppendEntriesRequest<TypeConfig>) -> peer::AppendRequest {
@@ -62,14 +77,21 @@ pub(crate) fn to_append(
 ) -> Result<AppendEntriesRequest<TypeConfig>, Malformed> {
     let entry = |entry: peer::Entry| {
         let id = entry.id.ok_or(Malformed::Lacks("entry's id"))?;
-        decode_entry(to_log_id(id), entry.record).map_err(Malformed::Record)
+        decode_entry(to_log_id(id)?, entry.record).map_err(Malformed::Record)
     };
-    Ok(AppendEntriesRequest {
+    in_range("acknowledged index", request.acknowledged)?;
+    let append = AppendEntriesRequest::<TypeConfig> {
         vote: to_vote(request.vote)?,
-        prev_log_id: request.previous.map(to_log_id),
+        prev_log_id: to_optional(request.previous)?,
         entries: request.entries.into_iter().map(entry).collect::<Result<_, _>>()?,
-        leader_commit: request.committed.map(to_log_id),
-    })
+        leader_commit: to_optional(request.committed)?,
+    };
+    let first = append.prev_log_id.map_or(0, |previous| previous.index + 1);
+    let mut indexes = (first..).zip(append.entries.iter().map(|entry| entry.log_id.index));
+    match indexes.find(|(expected, got)| expected != got) {
+        Some((expected, got)) => Err(Malformed::Gap { expected, got }),
+        None => Ok(append),
+    }
 }
 
 pub(crate) fn from_appended(result: &AppendResult<TypeConfig>) -> peer::AppendAnswer {
@@ -87,8 +109,8 @@ pub(crate) fn to_appended(
 ) -> Result<AppendResult<TypeConfig>, Malformed> {
     use append_answer::Result::{Conflict, HigherVote, Matched};
     Ok(match response.result.ok_or(Malformed::Lacks("result"))? {
-        Matched(matched) => Ok(matched.last.map(to_log_id)),
-        Conflict(at) => Err(AppendError::Conflict { log_id: to_log_id(at), hint: None }),
+        Matched(matched) => Ok(to_optional(matched.last)?),
+        Conflict(at) => Err(AppendError::Conflict { log_id: to_log_id(at)?, hint: None }),
         HigherVote(vote) => Err(AppendError::HigherVote(to_vote(Some(vote))?)),
     })
 }
@@ -108,7 +130,7 @@ pub(crate) fn to_vote_request(
     own: Option<Vote>,
 ) -> Result<VoteRequest<TypeConfig>, Malformed> {
     let mut vote =
-        VoteRequest::<TypeConfig>::new(to_vote(request.vote)?, request.last.map(to_log_id));
+        VoteRequest::<TypeConfig>::new(to_vote(request.vote)?, to_optional(request.last)?);
     let previous_term = vote.vote.leader_id.term.checked_sub(1);
     vote.leadership_transfer_from =
         own.filter(|own| request.leadership_transfer && Some(own.leader_id.term) == previous_term);
@@ -126,7 +148,7 @@ pub(crate) fn from_vote_response(response: &VoteResponse<TypeConfig>) -> peer::V
 pub(crate) fn to_vote_response(
     response: &peer::VoteAnswer,
 ) -> Result<VoteResponse<TypeConfig>, Malformed> {
-    Ok(VoteResponse::new(to_vote(response.vote)?, response.last.map(to_log_id), response.granted))
+    Ok(VoteResponse::new(to_vote(response.vote)?, to_optional(response.last)?, response.granted))
 }
 
 pub(crate) fn from_transfer(request: &TransferLeaderRequest<TypeConfig>) -> peer::TransferRequest {
@@ -140,7 +162,7 @@ pub(crate) fn from_transfer(request: &TransferLeaderRequest<TypeConfig>) -> peer
 pub(crate) fn to_transfer(
     request: &peer::TransferRequest,
 ) -> Result<TransferLeaderRequest<TypeConfig>, Malformed> {
-    let last = request.last.map(to_log_id);
+    let last = to_optional(request.last)?;
     Ok(TransferLeaderRequest::new(to_vote(request.from_leader)?, request.to, last))
 }
 
@@ -170,7 +192,7 @@ pub(crate) fn to_transferred(
         }),
         Some(NotFlushed(actual)) => Err(TransferLeaderError::LogNotFlushed {
             expected: request.last_log_id().copied(),
-            actual: actual.last.map(to_log_id),
+            actual: to_optional(actual.last)?,
         }),
     })
 }
@@ -209,6 +231,40 @@ mod tests {
         }
         assert!(to_append(peer::AppendRequest::default()).is_err());
         assert!(to_appended(peer::AppendAnswer::default()).is_err());
+    }
+
+    #[test]
+    fn a_number_that_could_overflow_and_a_gap_are_refused_in_every_field() {
+        let entries = vec![LogEntry { log_id: ID(5), payload: EntryPayload::Blank }];
+        let vote = Vote::new_committed(3, 9);
+        let append = from_append(&AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(ID(4)),
+            entries,
+            leader_commit: Some(ID(4)),
+        });
+        let fields: [fn(&mut peer::AppendRequest) -> &mut u64; 8] = [
+            |it| &mut it.vote.as_mut().unwrap().term,
+            |it| &mut it.previous.as_mut().unwrap().term,
+            |it| &mut it.previous.as_mut().unwrap().index,
+            |it| &mut it.entries[0].id.as_mut().unwrap().term,
+            |it| &mut it.entries[0].id.as_mut().unwrap().index,
+            |it| &mut it.committed.as_mut().unwrap().term,
+            |it| &mut it.committed.as_mut().unwrap().index,
+            |it| &mut it.acknowledged,
+        ];
+        for field in fields {
+            let mut changed = append.clone();
+            *field(&mut changed) = MAX_NUMBER + 1;
+            assert!(matches!(to_append(changed), Err(Malformed::OutOfRange(..))));
+        }
+        let gap = peer::AppendRequest { previous: Some(from_log_id(ID(3))), ..append.clone() };
+        assert!(matches!(to_append(gap), Err(Malformed::Gap { expected: 4, got: 5 })));
+        assert!(to_append(append).is_ok());
+        let last = Some(peer::LogId { term: 1, index: u64::MAX });
+        let request =
+            peer::VoteRequest { vote: Some(from_vote(&vote)), last, ..Default::default() };
+        assert!(matches!(to_vote_request(&request, None), Err(Malformed::OutOfRange(..))));
     }
 
     #[test]

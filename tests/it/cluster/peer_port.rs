@@ -2,7 +2,7 @@
 
 use etcd::proto::etcdserverpb::DowngradeRequest;
 use etcd::proto::peer::raft_client::RaftClient;
-use etcd::proto::peer::{ProposeRequest, VoteRecord, VoteRequest};
+use etcd::proto::peer::{AppendRequest, LogId, ProposeRequest, VoteRecord, VoteRequest};
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
@@ -129,5 +129,40 @@ async fn raft_requests_of_non_members_are_refused_with_the_reason() {
     let endless = ProposeRequest { record: vec![0; ENDLESS].into() };
     assert_eq!(client.propose(endless).await.unwrap_err().code(), Code::OutOfRange);
     put(&cluster.members[leader].client, "still", "1").await;
+    assert!(cluster.term().await < TERM);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_append_with_the_highest_term_or_index_changes_nothing() {
+    let mut cluster = Cluster::start(Plan::of(3).steady()).await;
+    let leader = cluster.status(cluster.leader().await).await.header.unwrap();
+    let follower = cluster.follower().await;
+    let to = cluster.id(follower).await;
+    for (term, index) in [(u64::MAX, 1), (leader.raft_term, u64::MAX)] {
+        let append = AppendRequest {
+            vote: Some(VoteRecord { term, candidate: leader.member_id, committed: true }),
+            previous: Some(LogId { term: leader.raft_term, index }),
+            ..AppendRequest::default()
+        };
+        let mut request = Request::new(futures::stream::iter([append]));
+        for (name, id) in [
+            ("x-etcd-cluster-id", leader.cluster_id),
+            ("x-server-from", leader.member_id),
+            ("x-raft-to", to),
+            ("x-etcd-rs-protocol", 1),
+        ] {
+            request.metadata_mut().insert(name, format!("{id:x}").parse().unwrap());
+        }
+        let mut client = RaftClient::new(connected(&address(&cluster, follower)).await);
+        let mut responses = client.append(request).await.unwrap().into_inner();
+        assert_eq!(responses.message().await.unwrap(), None);
+    }
+    let refusal = "has the impossible index";
+    eventually("the refusal", || {
+        cluster.members[follower].output().into_iter().find(|line| line.contains(refusal))
+    });
+    cluster.stop(follower);
+    cluster.restart(follower).await;
+    put(&cluster.client(follower), "still", "1").await;
     assert!(cluster.term().await < TERM);
 }
