@@ -87,6 +87,16 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: an alarm CORRUPT is raised; members hold different data, nobody writes until it is looked at"
+      - alert: EtcdStoreDamaged
+        expr: etcd_rs_store_damaged{job="etcd"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: a file of the store is damaged; `etcdctl doctor` says what to do"
+      - alert: EtcdStoreRepaired
+        expr: etcd_rs_damaged_stores_set_aside{job="etcd"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a damaged store was replaced; check the disk, then delete that store from set-aside"
       - alert: EtcdFilesNearlyUsed
         expr: process_open_fds{job="etcd"} / process_max_fds{job="etcd"} > 0.8
         for: 10m

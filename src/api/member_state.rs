@@ -34,6 +34,11 @@ impl Backend {
         full.into_iter().chain(raised.iter().map(|alarm| alarm.alarm())).collect()
     }
 
+    /// What the health checks say of a damaged store. They need no login, so they name no file.
+    pub(super) fn damage(&self) -> Option<&'static str> {
+        self.reader.damage().found().map(|_| "a file of the store is damaged; the log names it")
+    }
+
     pub(super) fn lacks_disk_space(&self) -> bool {
         self.disk.room() < FreeSpace::Ample
     }

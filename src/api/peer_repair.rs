@@ -48,6 +48,7 @@ async fn standing(State(backend): State<Arc<Backend>>) -> Response {
         lineage,
         origin,
         has_quorum: confirmed.is_some(),
+        is_damaged: backend.reader.damage().found().is_some(),
         members: confirmed.unwrap_or_else(|| backend.members()).into_iter().map(listed).collect(),
         removed: backend.reader.members().removed().map(|id| id.0).collect(),
         promotions: backend.node.changes().promotions().into_iter().map(|id| id.0).collect(),

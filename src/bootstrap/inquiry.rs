@@ -31,7 +31,9 @@ pub struct Inquiry<'a> {
     /// The peer URLs in the member file.
     recorded: Vec<Url>,
     /// The peer URLs of the pods, which take the place of `--initial-cluster`.
-    pods: Option<Vec<Url>>,
+    pub(super) pods: Option<Vec<Url>>,
+    /// The error of damage with which this start has failed to open the store.
+    fatal_damage: Option<String>,
     discovered: Option<Discovered>,
     founders: Vec<Member>,
 }
@@ -58,6 +60,7 @@ impl<'a> Inquiry<'a> {
             joins: config.cluster.initial_cluster_state == ClusterState::Existing,
             force_new: config.cluster.force_new,
             auto_rejoin: config.cluster.auto_rejoin,
+            rejoins_on_damage: config.cluster.rejoin_on_damage,
             converts: config.member.convert_data_dir,
             proxy: config.proxying.mode != ProxyMode::Off,
         };
@@ -67,6 +70,7 @@ impl<'a> Inquiry<'a> {
             dialer: Dialer::for_member(config, credentials),
             recorded: Vec::new(),
             pods: None,
+            fatal_damage: None,
             discovered: None,
             founders: Vec::new(),
         };
@@ -77,7 +81,12 @@ impl<'a> Inquiry<'a> {
     /// Reads the local files again, after a step has changed them or time has passed.
     pub fn reread(&mut self) -> Result<(), StorageError> {
         let member = &self.config.member;
-        self.facts.contents = datadir::inspect(&member.data_dir, member.wal_dir.as_deref())?;
+        let wal_dir = member.wal_dir.as_deref();
+        self.facts.contents = match &self.fatal_damage {
+            Some(error) => datadir::inspect_damaged(&member.data_dir, wal_dir, error)?,
+            None => datadir::inspect(&member.data_dir, wal_dir)?,
+        };
+        self.fatal_damage.take_if(|_| self.facts.contents.store().is_none());
         self.facts.hides_go_data =
             member.data_dir_follows && go_etcd_data::beside(&member.data_dir).is_some();
         self.read_member_file();
@@ -98,6 +107,12 @@ impl<'a> Inquiry<'a> {
         self.facts.matched = None;
         self.facts.standings = None;
         self.facts.repaired = None;
+    }
+
+    /// Notes that the store has failed to open with `error`, until it is set aside.
+    pub fn set_damaged(&mut self, error: String) {
+        self.fatal_damage = Some(error);
+        self.facts.open = None;
     }
 
     pub fn set_pod(&mut self, facts: PodFacts, peer_urls: Vec<Url>) {

@@ -26,5 +26,7 @@ pub use member_file::keep_member_file;
 pub use peer_urls::{local_address, peer_url_mismatch};
 pub use programs::{Missing, PREPARED_PATH, Prepared, go_members, wait_for_majority};
 pub use proxied_cluster::{ClusterUrls, cluster_urls, initial_peer_urls};
-pub use rejoin::{RejoinError, diagnose, repair, set_aside, standings, stored_identity};
+pub use rejoin::{
+    RejoinError, diagnose, next_repair, repair, set_aside, standings, stored_identity,
+};
 pub use repair_messages::{REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step};

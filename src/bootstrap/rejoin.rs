@@ -10,7 +10,7 @@ use super::inquiry::Inquiry;
 use super::probe::{self, Dialer};
 use super::repair_messages::{REPAIR_PATH, Refusal, RepairRequest, Step};
 use crate::config::Config;
-use crate::lifecycle::{self, Contact, Contents, Entry, Obstacle, Repair, Standing};
+use crate::lifecycle::{self, Cause, Contact, Contents, Entry, Obstacle, Repair, Standing};
 use crate::storage::{StorageError, datadir};
 use crate::transport::Credentials;
 use crate::types::identity::Identity;
@@ -44,6 +44,22 @@ pub async fn diagnose(
     }
     let survey = inquiry.survey().await;
     Ok(lifecycle::diagnose(&inquiry.facts, &survey)?)
+}
+
+/// The repair that the next start of this running member would make by itself. `pods` has the peer
+/// URLs of a StatefulSet.
+pub async fn next_repair(
+    config: &Config,
+    credentials: Option<&Credentials>,
+    pods: Option<Vec<Url>>,
+) -> Result<Repair, RejoinError> {
+    let mut inquiry = Inquiry::new(config, credentials)?;
+    inquiry.pods = pods;
+    let survey = inquiry.survey().await;
+    Ok(match lifecycle::automatic_repair(&inquiry.facts, &survey)? {
+        repair @ Repair::Rejoin { cause: Cause::Damaged, .. } => repair,
+        _ => Repair::Nothing,
+    })
 }
 
 /// The standings of the other members that run, with their peer URLs.

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use crate::storage::StorageError;
 use crate::storage::wal::WalError;
+use crate::storage::{REPAIR, StorageError};
 use crate::types::ids::MemberId;
 
 /// Why a proposal has no outcome.
@@ -85,14 +85,12 @@ pub enum ConsensusError {
     /// The state has applied entries beyond the end of the log, so the end of the log was lost.
     #[error(
         "the state has applied entry {applied} but the log ends at {last}: \
-         the newest log file is missing, or this log belongs to another store; check --wal-dir, or restore the data \
-         directory from a backup"
+         the newest log file is missing, or this log belongs to another store; check --wal-dir; otherwise, {REPAIR}"
     )]
     LogBehindState { applied: u64, last: u64 },
     #[error(
         "the state has applied entries up to {applied} but the log holds none before {purged}: \
-         the state database was damaged; restore the data directory from a backup, or replace \
-         this member"
+         the state database was damaged; {REPAIR}"
     )]
     StateBehindLog { applied: u64, purged: u64 },
     #[error("heartbeat and election timers: {0}")]

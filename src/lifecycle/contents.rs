@@ -1,5 +1,6 @@
 //! What a data directory holds. `storage::datadir::inspect` finds it out.
 
+use super::damage::Damage;
 use crate::types::history::{History, Lineage};
 use crate::types::identity::Identity;
 use crate::types::origin::Origin;
@@ -44,6 +45,7 @@ pub struct Store {
     pub origin: Option<Origin>,
     /// Whether it is known to lack data that it has acknowledged.
     pub is_lost: bool,
+    pub damage: Option<Damage>,
 }
 
 impl Contents {
@@ -64,7 +66,16 @@ impl Contents {
 
     /// The store, if it has data with which it can take part in Raft.
     pub fn intact_data(&self) -> Option<&Store> {
-        self.data().filter(|store| !store.is_lost)
+        self.data().filter(|store| !store.is_lost && self.fatal_damage().is_none())
+    }
+
+    pub fn damage(&self) -> Option<&Damage> {
+        self.store()?.damage.as_ref()
+    }
+
+    /// The error of damage that keeps the store from being opened.
+    pub fn fatal_damage(&self) -> Option<&str> {
+        self.damage()?.fatal.as_deref()
     }
 
     /// Whether a start in another directory would leave anything behind that a cluster has given.

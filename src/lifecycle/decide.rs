@@ -3,7 +3,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use super::contents::{Contents, Remains};
-use super::diagnose::diagnose;
+use super::damage::automatic_repair;
 use super::facts::{Facts, OpenStore};
 use super::first_start::first_start;
 use super::peers::Standing;
@@ -53,9 +53,12 @@ fn next_step(facts: &Facts) -> Rule<Step> {
         // Writes pause until the converted members have a leader.
         _ if facts.is_converted => Intent::default(),
         Some(pod) => pod::intent(facts, pod)?,
-        None if flags.auto_rejoin && !flags.force_new => rejoin(facts)?,
+        None if rejoins(facts) => rejoin(facts)?,
         None => Intent::default(),
     };
+    if let Some(error) = facts.contents.fatal_damage() {
+        return Break(Step::Refuse(Refusal::Damaged(error.to_owned())));
+    }
     match facts.contents {
         Contents::Empty(Remains { has_log: true, .. }) => {
             return Break(Step::Refuse(Refusal::LogWithoutStore));
@@ -114,7 +117,13 @@ fn majority_without_this(facts: &Facts) -> Rule<Option<Vec<MemberId>>> {
     Continue((is_majority || fellows.iter().any(|it| it.has_quorum)).then_some(serving))
 }
 
-/// `--auto-rejoin`.
+/// Whether `--auto-rejoin` or `--rejoin-on-damage` applies to this start.
+fn rejoins(facts: &Facts) -> bool {
+    let flags = &facts.flags;
+    let was_damaged = facts.contents.damage().is_some() || facts.repaired.is_some();
+    (flags.auto_rejoin || flags.rejoins_on_damage && was_damaged) && !flags.force_new
+}
+
 fn rejoin(facts: &Facts) -> Rule<Intent> {
     // A first start bootstraps as usual, which checks again that no cluster exists.
     let may_bootstrap = !facts.flags.joins && facts.former_ids().next().is_none();
@@ -122,7 +131,7 @@ fn rejoin(facts: &Facts) -> Rule<Intent> {
         Ok(note) => Continue(Intent { note, ..Intent::default() }),
         Err(Obstacle::Unreachable { .. }) if may_bootstrap => Continue(Intent::default()),
         // Discovery may still find the other members.
-        Err(Obstacle::NoOthers) => Continue(Intent::default()),
+        Err(Obstacle::NoOthers | Obstacle::DamagedAlone) => Continue(Intent::default()),
         Err(Obstacle::MemberFile(error)) => Break(Step::Refuse(error.into())),
         Err(obstacle) => Break(Step::Wait(Wait::Rejoin(obstacle))),
     }
@@ -134,7 +143,7 @@ pub(super) fn mend(facts: &Facts) -> Rule<Result<Note, Obstacle>> {
     let found = match &facts.repaired {
         Some(Err(obstacle)) => Err(obstacle.clone()),
         Some(Ok(())) if has_data => Ok(Repair::Nothing),
-        _ => diagnose(facts, known(facts.standings.as_ref(), Step::SurveyStandings)?),
+        _ => automatic_repair(facts, known(facts.standings.as_ref(), Step::SurveyStandings)?),
     };
     match found {
         Ok(Repair::Rejoin { cause: Cause::OtherHistory, .. }) => Continue(Ok(Note::OtherHistory)),

@@ -44,7 +44,9 @@ pub fn diagnose(facts: &Facts, survey: &Survey<Standing>) -> Result<Repair, Obst
         Some(new) => Entry::Listed { id: MemberId(new.id), is_learner: new.is_learner },
         None => entry(old_self(facts, standing).or(here), &views)?,
     };
-    if !standing.has_quorum {
+    // A member with a damaged store may still run, and be part of that quorum.
+    let is_needed = |store: &Store| !is_dispensable(store.identity.member, standing, &views);
+    if !standing.has_quorum || cause == Cause::Damaged && store.is_some_and(is_needed) {
         return Err(Obstacle::NoQuorum);
     }
     Ok(Repair::Rejoin { contact, cause, entry })
@@ -61,18 +63,20 @@ fn of_accepted_store(
         return Ok(Repair::Unchecked("the other members have no quorum without it".into()));
     };
     let id = MemberId(own.id);
-    let responds = |id: u64| views.iter().any(|(_, view)| view.member == id);
-    let others = standing.members.iter().filter(|other| other.id != own.id && !other.is_learner);
-    let is_dispensable = 2 * others.filter(|other| responds(other.id)).count() > standing.voters();
     match facts.moved_from(own) {
         // The others must change the membership alone, once this one has stopped.
-        Some(moved) if !own.is_learner && !is_dispensable => {
+        Some(moved) if !own.is_learner && !is_dispensable(id, standing, views) => {
             Err(Obstacle::NeededForQuorum { command: moved.command.clone() })
         }
         Some(moved) => Ok(Repair::Move { contact, id, peer_urls: moved.present.clone() }),
         None if standing.is_stranded(own) => Ok(Repair::Promote { contact, id }),
         None => Ok(Repair::Nothing),
     }
+}
+
+/// Whether the other members that respond are a quorum.
+fn is_dispensable(own: MemberId, standing: &Standing, views: &[View<'_>]) -> bool {
+    standing.has_majority_without(own, |id| views.iter().any(|(_, view)| view.member == id))
 }
 
 impl Store {
@@ -157,6 +161,11 @@ fn of_one_history<'a>(facts: &Facts, mut views: Vec<View<'a>>) -> Result<Vec<Vie
 
 /// The outcome when no other member has responded; `reasons` is `None` if none is known.
 fn without_others(facts: &Facts, reasons: Option<String>) -> Result<Repair, Obstacle> {
+    if facts.contents.damage().is_some() {
+        return Err(
+            reasons.map_or(Obstacle::DamagedAlone, |reasons| Obstacle::Unreachable { reasons })
+        );
+    }
     let can_start = facts.contents.store().is_some_and(|store| !store.is_lost);
     match (can_start, reasons, facts.remembered().filter(|file| file.others == 0)) {
         (true, None, Some(_)) => Ok(Repair::Nothing),
@@ -190,6 +199,8 @@ fn cause(facts: &Facts, standing: &Standing) -> Option<Cause> {
     } else if standing.has_quorum && standing.get(id).is_none() {
         // The cluster has forgotten that it added this member, so it may lack its writes too.
         Some(Cause::OtherHistory)
+    } else if store.damage.is_some() {
+        Some(Cause::Damaged)
     } else {
         has_lost.then_some(Cause::LostData)
     }

@@ -45,6 +45,7 @@ pub struct Flags {
     pub joins: bool,
     pub force_new: bool,
     pub auto_rejoin: bool,
+    pub rejoins_on_damage: bool,
     pub converts: bool,
     pub proxy: bool,
 }

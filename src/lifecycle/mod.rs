@@ -5,6 +5,7 @@
 //! play every short life of a cluster through these functions.
 
 mod contents;
+mod damage;
 mod decide;
 mod diagnose;
 mod facts;
@@ -20,6 +21,7 @@ mod search;
 mod step;
 
 pub use contents::{Contents, MemberDir, Remains, Store};
+pub use damage::{Damage, automatic_repair};
 pub use decide::decide;
 pub use diagnose::diagnose;
 pub use facts::{Facts, Flags, Initial, Moved, OpenStore, Remembered};

@@ -80,6 +80,9 @@ pub struct Standing {
     pub origin: Option<Origin>,
     /// Whether a quorum has confirmed that the rest is current.
     pub has_quorum: bool,
+    /// Releases before 0.8.0 never say so.
+    #[serde(default)]
+    pub is_damaged: bool,
     pub members: Vec<ListedMember>,
     pub removed: Vec<u64>,
     /// The learners that the leader promotes by itself.
@@ -91,8 +94,11 @@ impl Standing {
         self.members.iter().find(|member| member.id == id.0)
     }
 
-    pub(super) fn voters(&self) -> usize {
-        self.members.iter().filter(|member| !member.is_learner).count()
+    /// Whether the voters other than `own` that `count` are a majority of all voters.
+    pub(super) fn has_majority_without(&self, own: MemberId, counts: impl Fn(u64) -> bool) -> bool {
+        let voters = self.members.iter().filter(|member| !member.is_learner);
+        let others = voters.clone().filter(|voter| voter.id != own.0 && counts(voter.id));
+        2 * others.count() > voters.count()
     }
 
     /// Whether the member has published its client URLs in this history.

@@ -35,6 +35,9 @@ pub enum Refusal {
          --wal-dir"
     )]
     LogWithoutStore,
+    /// The store cannot be opened, with this error.
+    #[error("{0}")]
+    Damaged(String),
 }
 
 impl Refusal {
@@ -183,4 +186,26 @@ pub enum Obstacle {
          other members are healthy, then try again"
     )]
     Refused { reason: String },
+    #[error(
+        "this member's store is damaged, and no other member is known that has its data: name the \
+         other members in --initial-cluster, or restore a backup"
+    )]
+    DamagedAlone,
+    #[error(
+        "the other members that run and have no damage are no quorum: start those that are down; \
+         if several are damaged, run `etcd rejoin` on one after the other"
+    )]
+    NoHealthyQuorum,
+    #[error("member {0} is still catching up, and only one member is replaced at a time")]
+    OtherRejoins(MemberId),
+    #[error(
+        "{kept} damaged stores are set aside here already, so the disk may be failing: replace it, \
+         or delete those stores from set-aside in the data directory"
+    )]
+    FailingDisk { kept: usize },
+    #[error(
+        "the disk has no room for a new store beside the damaged one: free twice the store's size, \
+         or run `etcd rejoin` and delete the store that it sets aside"
+    )]
+    NoRoom,
 }

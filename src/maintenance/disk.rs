@@ -91,7 +91,8 @@ impl DiskWatch {
         loop {
             tokio::time::sleep(INTERVAL).await;
             if self.room() < FreeSpace::Ample && parts.node.status().is_leader {
-                transfer_to_member_with_space(&parts.node, parts.election).await;
+                transfer_to_sound_member(&parts.node, parts.election, "the disk is nearly full")
+                    .await;
             }
         }
     }
@@ -205,19 +206,21 @@ impl Metrics {
     }
 }
 
-/// Transfers leadership to the voter with the longest log among those with free space. If there is
-/// none it does nothing, or members that share a full disk would pass leadership round for ever.
-async fn transfer_to_member_with_space(node: &Node, probe_timeout: Duration) {
+/// Transfers leadership to the voter with the longest log among those with free space and without
+/// damage. If there is none it does nothing, or members that share a full disk would pass leadership
+/// round for ever.
+pub async fn transfer_to_sound_member(node: &Node, probe_timeout: Duration, reason: &str) {
     let members = node.members();
     let is_voter = |id: MemberId| members.iter().any(|voter| voter.id == id && !voter.is_learner);
     let voters = node.replicated().into_iter().filter(|(id, _)| is_voter(*id));
     let probes = voters.map(|(id, matched)| async move {
         let mut client = RaftClient::new(node.peer(id)?);
         let response = timeout(probe_timeout, client.probe(ProbeQuestion {})).await.ok()?.ok()?;
-        (!response.get_ref().low_on_space).then_some((matched, id))
+        let state = response.into_inner();
+        (!state.low_on_space && !state.damaged).then_some((matched, id))
     });
     let Some((_, target)) = join_all(probes).await.into_iter().flatten().max() else { return };
-    tracing::warn!(transferee = %target, "the disk is nearly full; handing leadership over");
+    tracing::warn!(transferee = %target, "{reason}; handing leadership over");
     if let Err(error) = node.move_leader(target).await {
         tracing::warn!(transferee = %target, %error, "leadership was not taken");
     }

@@ -9,6 +9,7 @@ mod crl_exchange;
 mod defragment;
 pub mod disk;
 pub mod publish;
+mod scrub;
 
 pub use compaction::AutoCompaction;
 pub use corruption::{CorruptionChecker, CorruptionCheckerParts, HashMismatch};
@@ -19,3 +20,4 @@ mod tests;
 pub use alarm::{QuotaWatch, raise_no_space};
 pub use crl_exchange::{CrlExchange, CrlExchangeParts};
 pub use disk::{DiskParts, DiskWatch};
+pub use scrub::Scrubber;

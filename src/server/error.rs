@@ -104,3 +104,17 @@ pub enum ServerError {
     #[error(transparent)]
     Certs(#[from] CertError),
 }
+
+impl ServerError {
+    /// Whether the start has failed because the store is damaged.
+    pub(super) fn is_damage(&self) -> bool {
+        use ConsensusError::{LogBehindState, StateBehindLog};
+        match self {
+            Self::Storage(error) => error.is_damage(),
+            Self::Wal(error) | Self::Consensus(ConsensusError::Wal(error)) => error.is_damage(),
+            Self::State(error) => error.is_damage(),
+            Self::Consensus(LogBehindState { .. } | StateBehindLog { .. }) => true,
+            _ => false,
+        }
+    }
+}

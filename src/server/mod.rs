@@ -5,6 +5,7 @@ mod auth_tokens;
 mod certificates;
 mod constant_metrics;
 mod conversion;
+mod damage;
 mod embedded;
 mod encryption;
 mod error;

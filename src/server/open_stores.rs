@@ -13,6 +13,7 @@ use crate::consensus::{Member, stored_members};
 use crate::failpoint::scaled;
 use crate::lifecycle::Contents;
 use crate::state::{self, CompactionThrottle, Machine, Reader, SnapshotInbox};
+use crate::storage::damage::DamageRecord;
 use crate::storage::datadir::{self, DataDir, GoDataDir};
 use crate::storage::disk_space::{FreeSpace, Space};
 use crate::storage::encryption::MasterKeys;
@@ -43,6 +44,7 @@ pub(super) struct OpenLog {
     wal: Wal,
     recovered: Recovered,
     space: Space,
+    damage: DamageRecord,
     pub(super) data_dir: DataDir,
 }
 
@@ -79,17 +81,18 @@ impl StoreOpener<'_> {
 
     pub(super) async fn open_log(&self, contents: &Contents) -> Result<OpenLog, ServerError> {
         let mut data_dir = self.open_data_dir(contents)?;
+        let damage = DamageRecord::of(data_dir.root());
         let opened = async {
             data_dir.prepare_log()?;
             let space = Space::new(&data_dir.state(), &data_dir.wal());
             wait_for_space(&space, self.reporter).await;
             encryption::apply(&mut data_dir, self.reporter, self.registry)?;
             self.reporter.set_phase(Phase::Working("opening the log"));
-            Ok((space, open_wal(self.config, &data_dir, self.registry)?))
+            Ok((space, open_wal(self.config, &data_dir, &damage, self.registry)?))
         };
         match opened.await {
             Ok((space, (wal, recovered))) => {
-                Ok(OpenLog { state: None, wal, recovered, space, data_dir })
+                Ok(OpenLog { state: None, wal, recovered, space, damage, data_dir })
             }
             Err(error) => Err(self.abandon(data_dir, error)),
         }
@@ -134,14 +137,7 @@ impl StoreOpener<'_> {
             return Ok(state);
         }
         self.reporter.set_phase(Phase::Working("opening the state"));
-        open_state(
-            self.config,
-            &log.data_dir,
-            &log.space,
-            self.access,
-            self.supervisor,
-            self.registry,
-        )
+        open_state(self.config, log, self.access, self.supervisor, self.registry)
     }
 
     /// Leaves nothing of a first start that fails with `error`.
@@ -159,11 +155,16 @@ impl StoreOpener<'_> {
 fn open_wal(
     config: &Config,
     data_dir: &DataDir,
+    damage: &DamageRecord,
     registry: &Registry,
 ) -> Result<(Wal, Recovered), ServerError> {
     let must_exist = data_dir.identity().is_some();
-    let options =
-        WalOptions { must_exist, cipher: data_dir.cipher(), ..wal_options(config, registry) };
+    let options = WalOptions {
+        must_exist,
+        cipher: data_dir.cipher(),
+        damage: damage.clone(),
+        ..wal_options(config, registry)
+    };
     let (wal, recovered) = Wal::open(&data_dir.wal(), options)?;
     if let Some(torn) = &recovered.torn {
         tracing::warn!(
@@ -197,15 +198,18 @@ async fn wait_for_space(space: &Space, reporter: &StatusReporter) {
 /// Opens the state machine at its last durably applied entry.
 fn open_state(
     config: &Config,
-    data_dir: &DataDir,
-    space: &Space,
+    log: &OpenLog,
     access: &Authenticators,
     supervisor: &Supervisor,
     registry: &Registry,
 ) -> Result<(Machine, Reader), ServerError> {
-    let cipher = data_dir.cipher();
-    let engine = engine::Options { space: space.clone(), cipher, ..engine::Options::default() };
-    let generations = data_dir.generations();
+    let engine = engine::Options {
+        space: log.space.clone(),
+        cipher: log.data_dir.cipher(),
+        damage: log.damage.clone(),
+        ..engine::Options::default()
+    };
+    let generations = log.data_dir.generations();
     let options = state::Options {
         checkpoint: Some(generations.checkpoint()),
         intake: Some(SnapshotInbox { generations, engine: engine.clone() }),
@@ -215,7 +219,7 @@ fn open_state(
         tokens: Arc::clone(&access.simple),
         ..state::Options::default()
     };
-    let open = || Ok(Engine::open(&data_dir.state(), &engine)?);
+    let open = || Ok(Engine::open(&log.data_dir.state(), &engine)?);
     Machine::open_with(open, engine.cipher.as_ref(), &options, registry)
 }
 

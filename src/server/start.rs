@@ -8,6 +8,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::auth_tokens::Authenticators;
 use super::constant_metrics::registry;
+use super::damage::DamageWatch;
 use super::error::ServerError;
 use super::listeners::Listeners;
 use super::open_stores::{StoreOpener, Stores};
@@ -27,6 +28,7 @@ use crate::maintenance::{
 };
 use crate::state::Reader;
 use crate::statefulset::Pod;
+use crate::storage::damage::DamageRecord;
 use crate::storage::datadir::{self, DataDir};
 use crate::storage::disk_space::Space;
 use crate::storage::history_file::HistoryFile;
@@ -72,6 +74,7 @@ pub(super) async fn start(
     let identity = entry.identity;
     let served_before = !entry.is_new();
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
+    let damage = reader.damage();
     let node = Node::start(consensus::Parts {
         identity: peer_identity(config, &entry, bound.peer_credentials().cloned()),
         bootstrap: entry.bootstrap.clone(),
@@ -84,7 +87,8 @@ pub(super) async fn start(
         supervisor: supervisor.clone(),
         registry: registry.clone(),
     })
-    .await?;
+    .await
+    .map_err(|error| recorded(error.into(), &damage))?;
     reporter.set_phase(Phase::Joining { node: node.clone(), logged });
     let (health, health_receiver) = watch::channel(Health::Serving);
     let parts = Shared {
@@ -108,6 +112,7 @@ pub(super) async fn start(
     access.simple.end_all();
     confirm(&mut data_dir)?;
     record_membership(config, identity, &node, supervisor).await;
+    watch_damage(config, pod.is_some(), &bound, &parts).await;
     bound.serve(&backend, config, supervisor)?;
     reporter.start_serving(status_sources(&parts));
     // systemd expects watchdog pings only after `READY=1`.
@@ -126,6 +131,14 @@ pub(super) async fn start(
         reporter,
         pod,
     })
+}
+
+/// Records an error that shows damage, so that the next start can repair it.
+fn recorded(error: ServerError, damage: &DamageRecord) -> ServerError {
+    if error.is_damage() {
+        damage.report(&error);
+    }
+    error
 }
 
 /// Waits until there is a leader, and the cluster has accepted this member.
@@ -298,6 +311,19 @@ fn watchdog_parts(parts: &Shared<'_>) -> watchdog::Parts {
         wal: parts.wal.clone(),
         space: parts.space.clone(),
     }
+}
+
+async fn watch_damage(config: &Config, is_pod: bool, bound: &Listeners, parts: &Shared<'_>) {
+    let watch = DamageWatch {
+        config: config.clone(),
+        is_pod,
+        node: parts.node.clone(),
+        reader: parts.reader.clone(),
+        credentials: bound.peer_credentials().cloned(),
+        supervisor: parts.supervisor.clone(),
+        registry: parts.registry.clone(),
+    };
+    watch.start(parts.wal.clone()).await;
 }
 
 fn watch_disk(config: &Config, parts: &Shared<'_>) -> DiskWatch {

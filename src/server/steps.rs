@@ -18,8 +18,10 @@ use crate::lifecycle::{
     Contents, ListedMember, Note, Obstacle, OpenStore, Refusal, Repair, Step, Wait, Witness, decide,
 };
 use crate::statefulset::Pod;
+use crate::storage::damage::DamageRecord;
 use crate::storage::datadir::{self, GoDataDir};
 use crate::storage::go_etcd_data;
+use crate::storage::history_file::HistoryFile;
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::types::ids::MemberId;
 
@@ -96,13 +98,12 @@ impl<'a> Steps<'a> {
         let listeners = self.pod.as_ref().map(serve).transpose()?;
         self.reporter.set_phase(Phase::Waiting(SEARCHING));
         self.read_pod().await;
-        let entry = loop {
-            let step = self.inquiry.next_step().await?;
-            if !matches!(step, Step::Wait(_) | Step::Refuse(_) | Step::OpenStore) {
-                tracing::info!(step = step.name(), reason = %step, "decided how to go on with the start");
-            }
-            if let Some(entry) = self.take(step).await? {
-                break entry;
+        self.record_damage();
+        let started = loop {
+            match self.advance().await {
+                Ok(Some(started)) => break started,
+                Ok(None) => {}
+                Err(error) => self.go_on_after(error).await?,
             }
         };
         if let Some(listeners) = listeners {
@@ -111,12 +112,51 @@ impl<'a> Steps<'a> {
         if let Some((pod, facts)) = self.pod.as_mut().zip(self.inquiry.facts.pod.as_ref()) {
             pod.arrive(facts);
         }
-        let log = match self.log {
+        Ok(started)
+    }
+
+    /// Takes the next step, and opens the stores if it is the last one.
+    async fn advance(&mut self) -> Result<Option<(Entry, Stores)>, ServerError> {
+        let step = self.inquiry.next_step().await?;
+        if !matches!(step, Step::Wait(_) | Step::Refuse(_) | Step::OpenStore) {
+            tracing::info!(step = step.name(), reason = %step, "decided how to go on with the start");
+        }
+        let Some(entry) = self.take(step).await? else { return Ok(None) };
+        let log = match self.log.take() {
             Some(log) => log,
             None => self.opener.open_log(&self.inquiry.facts.contents).await?,
         };
         let stores = self.opener.open_state(log, &entry)?;
-        Ok((entry, stores))
+        Ok(Some((entry, stores)))
+    }
+
+    /// Makes damage a fact of the decision. Any other error ends the start.
+    async fn go_on_after(&mut self, error: ServerError) -> Result<(), ServerError> {
+        let contents = &self.inquiry.facts.contents;
+        if !error.is_damage() || contents.store().is_none() || contents.fatal_damage().is_some() {
+            return Err(error);
+        }
+        self.log = None;
+        self.inquiry.set_damaged(error.to_string());
+        self.begin_anew().await?;
+        self.record_damage();
+        self.reporter.set_phase(Phase::Waiting(SEARCHING));
+        Ok(())
+    }
+
+    /// Leaves word for `etcd rejoin`, and for the start after this one. That includes a history file
+    /// that this start replaces, for which the other members will refuse the store.
+    fn record_damage(&self) {
+        let root = &self.config.member.data_dir;
+        let contents = &self.inquiry.facts.contents;
+        if let Some(error) = contents.fatal_damage() {
+            DamageRecord::of(root).report(&error);
+        } else if let Err(error) = HistoryFile::of(root).verified()
+            && error.is_damage()
+            && contents.store().is_some()
+        {
+            DamageRecord::of(root).report(&error);
+        }
     }
 
     /// Returns how the member starts, if this step is the last one.

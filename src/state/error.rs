@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::limits::LimitError;
-use crate::storage::StorageError;
+use crate::storage::{REPAIR, StorageError};
 use crate::types::revision::Revision;
 
 /// The state on disk cannot be read, written or trusted: the process must stop.
@@ -14,17 +14,14 @@ pub enum StateError {
     Storage(#[from] StorageError),
     /// The index refers to a record that is missing although no compaction deleted it.
     #[error(
-        "record of revision {}.{} is missing; restore the data directory from a backup",
+        "record of revision {}.{} is missing; {REPAIR}",
         .0.main, .0.sub
     )]
     MissingRecord(Revision),
-    #[error("{what} cannot be decoded ({why}); restore the data directory from a backup")]
+    #[error("{what} cannot be decoded ({why}); {REPAIR}")]
     Damaged { what: String, why: String },
     /// The stored state is inconsistent, which means that some written data is lost.
-    #[error(
-        "the state is not whole: {0}; restore the data directory from a backup, or replace this \
-         member"
-    )]
+    #[error("the state is not whole: {0}; {REPAIR}")]
     Incomplete(String),
     /// The disk failed while an index checkpoint was written.
     #[error(transparent)]
@@ -32,6 +29,16 @@ pub enum StateError {
     /// A Raft index was skipped in the entries given to apply.
     #[error("log entry {got} arrived to be applied where {expected} should follow")]
     Gap { expected: u64, got: u64 },
+}
+
+impl StateError {
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Storage(error) => error.is_damage(),
+            Self::MissingRecord(_) | Self::Damaged { .. } | Self::Incomplete(_) => true,
+            Self::Checkpoint(_) | Self::Gap { .. } => false,
+        }
+    }
 }
 
 /// Why an index checkpoint could not be written or loaded.

@@ -27,7 +27,9 @@ pub(super) fn progress(config: &Config, id: &str, contents: &Contents) -> Restor
         return RestoreProgress::Taken;
     }
     match inspect(&restored_dir(config, id), None) {
-        Ok(Contents::Member(_)) => RestoreProgress::Written,
+        Ok(found @ Contents::Member(_)) => found
+            .fatal_damage()
+            .map_or(RestoreProgress::Written, |error| RestoreProgress::Unusable(error.to_owned())),
         Ok(_) | Err(StorageError::Unfilled { .. }) => RestoreProgress::NotWritten,
         Err(error) => RestoreProgress::Unusable(error.to_string()),
     }

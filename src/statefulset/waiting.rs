@@ -47,9 +47,11 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
 
 /// Why a pod without a usable store cannot join, and what to do.
 fn explain(pod: &Pod, obstacle: &Obstacle, facts: &Facts) -> String {
-    use Obstacle::{NoOthers, NoQuorum, Unreachable};
+    use Obstacle::{DamagedAlone, NoOthers, NoQuorum, Unreachable};
     let record = facts.pod.as_ref().and_then(|pod| pod.record.as_ref().ok());
-    let (Some(record), NoQuorum | Unreachable { .. } | NoOthers) = (record, obstacle) else {
+    let (Some(record), NoQuorum | Unreachable { .. } | NoOthers | DamagedAlone) =
+        (record, obstacle)
+    else {
         return obstacle.to_string();
     };
     let others = facts.standings.iter().flat_map(|survey| &survey.views);

@@ -1,5 +1,6 @@
 //! The data directory: locking, layout and first start. `docs/format.md` lists its files.
 
+mod damaged;
 mod first_start;
 mod go_data_dir;
 mod headers;
@@ -34,13 +35,15 @@ use super::generations::Generations;
 use super::wal;
 pub use super::wal::segments;
 use crate::failpoint::{self, Point};
+pub use damaged::{damaged_stores_set_aside, verify_small_files};
 pub(super) use first_start::discard as discard_first_start;
 pub use go_data_dir::{GoDataDir, Kept, check_is_exchangeable};
-pub use inspect::{check_takes_a_store, inspect, may_hold_data};
+pub use inspect::{check_takes_a_store, inspect, inspect_damaged, may_hold_data};
 pub use key_change::KeyChangeError;
 use keys::{Key, Keys};
 pub(super) use layout::{Layout, resolve};
 pub(crate) use layout::{is_same, is_within};
+pub(super) use log_owner::has_log_owner;
 use log_owner::{STORE, STORE_UNFINISHED};
 pub use read_only::{StoppedMember, StoreFiles};
 pub use reversion::{Reversion, Reverted, Staging};

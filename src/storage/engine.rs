@@ -14,13 +14,14 @@ use bytes::Bytes;
 use fjall::Keyspace;
 use parking_lot::{Mutex, RwLock};
 
+use super::damage::DamageRecord;
 use super::disk_space::Space as DiskSpace;
 use super::encryption::Cipher;
 use super::error::StorageError;
 use super::fjall_workarounds::journal_repair;
 use super::fjall_workarounds::memtable_release::Memtables;
 use super::fjall_workarounds::pending_writes::{Changes, Pending};
-use super::fjall_workarounds::verify::{self, is_damage};
+use super::fjall_workarounds::verify;
 use super::fjall_workarounds::writeback::Writeback;
 use super::gradual_removal;
 pub use super::keyspace::Space;
@@ -29,6 +30,7 @@ pub(super) use database::Database;
 use database::check_cut;
 pub use runs::Run;
 use runs::{BoundedRun, RunQueue};
+pub use tables::Table;
 pub use view::{Scan, View};
 
 /// Keys per batch of [`Engine::delete_many`]; one such batch takes about a millisecond.
@@ -46,6 +48,8 @@ pub struct Options {
     pub space: DiskSpace,
     /// What the database is encrypted with, from its creation on.
     pub cipher: Option<Cipher>,
+    /// Where a read reports damage.
+    pub damage: DamageRecord,
 }
 
 impl Default for Options {
@@ -58,6 +62,7 @@ impl Default for Options {
             worker_threads: 3,
             space: DiskSpace::unlimited(),
             cipher: None,
+            damage: DamageRecord::default(),
         }
     }
 }
@@ -124,7 +129,7 @@ impl Engine {
         self.inner.pending.commit_pending(|changes| {
             self.write_runs()?;
             failpoint::hit(Point::ApplyUncommitted);
-            self.write_or_bypass(changes).inspect_err(|_| self.give_up())?;
+            self.write_or_bypass(changes).inspect_err(|error| self.give_up(error))?;
             failpoint::hit(Point::ApplyCommitted);
             Ok(())
         })
@@ -159,20 +164,6 @@ impl Engine {
         StorageError::Closed { dir: self.inner.dir.clone() }
     }
 
-    /// Converts fjall's error from a read. If it indicates corruption, finds and names the damaged
-    /// table.
-    pub(super) fn read_error(
-        &self,
-        database: &Database,
-        what: &'static str,
-        error: fjall::Error,
-    ) -> StorageError {
-        match is_damage(&error).then(|| verify::damaged_table(&database.spaces)).flatten() {
-            Some(path) => StorageError::Damaged { path, why: error.to_string() },
-            None => StorageError::engine(what, &self.inner.dir)(error),
-        }
-    }
-
     /// Sets whether the process survives a failed write to this database, as it does while a
     /// snapshot is received into it. An expendable database is closed and removed normally after a
     /// failure.
@@ -186,9 +177,16 @@ impl Engine {
 
     /// Handles a failed write, which ends the process. Leaks the database, because closing it would
     /// repeat the failed write and sync.
-    fn give_up(&self) {
+    fn give_up(&self, error: &StorageError) {
         if self.is_expendable() {
             return;
+        }
+        // A compaction of fjall that meets damage leaves no more than a poisoned database.
+        if let StorageError::Engine { source, .. } = error
+            && (error.is_damage() || matches!(source, fjall::Error::Poisoned))
+            && let Some(database) = self.inner.database.try_read().and_then(|open| open.clone())
+        {
+            self.find_damage(&database, source);
         }
         std::mem::forget(self.clone());
         journal_repair::mark_unsynced(&self.inner.dir);
@@ -356,6 +354,7 @@ mod encrypted;
 mod journal_bypass;
 mod reopen;
 mod runs;
+mod tables;
 mod view;
 mod writing;
 

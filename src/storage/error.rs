@@ -3,12 +3,17 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::damage::is_unreadable;
 use super::disk_space::is_full;
 use super::encryption::{CipherError, KeyError};
 use super::fjall_workarounds::verify::is_damage;
 use super::go_etcd_data::KEEP_KEYS;
 use crate::telemetry::engine_errors::failed_journal_sync;
 use crate::types::identity::IdentityError;
+
+/// The advice for damage. One file from an older copy would not fit the others.
+pub(crate) const REPAIR: &str =
+    "in a cluster, replace this member with `etcd rejoin`; for a sole member, restore a backup";
 
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -88,7 +93,7 @@ pub enum StorageError {
     )]
     Reverting { segment: PathBuf },
     /// A file fails its checksum or cannot be parsed.
-    #[error("{} is damaged ({why}): restore it from a backup, or replace this member", path.display())]
+    #[error("{} is damaged ({why}): {REPAIR}", path.display())]
     Damaged { path: PathBuf, why: String },
     #[error("{} is no part of the state database: move the folder away", path.display())]
     Stray { path: PathBuf },
@@ -124,6 +129,17 @@ impl StorageError {
     pub fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| Self::Io { what, path, source }
+    }
+
+    /// Whether a file of the store is damaged or missing, as opposed to a wrong setting or a disk
+    /// that refuses writes.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Damaged { .. } => true,
+            Self::Engine { source, .. } => is_damage(source),
+            Self::Io { what, source, .. } => *what == "read" && is_unreadable(source),
+            _ => false,
+        }
     }
 
     /// Whether a write failed on a full disk and may be retried. A failed fsync is never retried,
@@ -178,16 +194,16 @@ fn cause(source: &fjall::Error) -> String {
 
 /// An explanation or remedy for fjall errors whose own text gives none.
 fn advice(source: &fjall::Error) -> String {
-    let advice = if matches!(source, fjall::Error::Poisoned) {
+    if matches!(source, fjall::Error::Poisoned) {
         // Another thread may see the poisoned database before the thread whose sync failed has
         // reported it.
-        failed_journal_sync().unwrap_or(
+        let cause = failed_journal_sync().unwrap_or(
             "a table could not be written in the background: the preceding log lines say why",
-        )
+        );
+        format!("; {cause}")
     } else if is_damage(source) {
-        "a file of it is damaged or missing: restore the data directory from a backup, or replace this member"
+        format!("; a file of it is damaged or missing: {REPAIR}")
     } else {
-        return String::new();
-    };
-    format!("; {advice}")
+        String::new()
+    }
 }

@@ -26,15 +26,23 @@ impl HistoryFile {
     /// `None` if the file is missing or damaged. The store then gets a new incarnation, which other
     /// members refuse, and a sole member goes on.
     pub fn read(&self) -> Result<Option<HistoryRecord>, StorageError> {
+        match self.verified() {
+            Err(StorageError::Damaged { .. }) => {
+                tracing::warn!(path = %self.0.display(), "ignored a damaged history file");
+                Ok(None)
+            }
+            read => read,
+        }
+    }
+
+    /// Like [`Self::read`], but fails if the file is damaged.
+    pub fn verified(&self) -> Result<Option<HistoryRecord>, StorageError> {
         let bytes = match fs::read(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(StorageError::io("read", &self.0))?,
         };
-        let record = decode(&bytes);
-        if record.is_none() {
-            tracing::warn!(path = %self.0.display(), "ignored a damaged history file");
-        }
-        Ok(record)
+        let why = "the checksum does not match".to_owned();
+        decode(&bytes).map(Some).ok_or_else(|| StorageError::Damaged { path: self.0.clone(), why })
     }
 
     /// Replaces the file atomically and durably.

@@ -8,6 +8,7 @@
 
 pub mod bbolt;
 pub mod bulk_load;
+pub mod damage;
 pub mod datadir;
 pub mod disk_space;
 pub mod encryption;
@@ -29,4 +30,5 @@ pub mod read_at;
 pub mod scratch;
 pub mod wal;
 
+pub(crate) use error::REPAIR;
 pub use error::StorageError;

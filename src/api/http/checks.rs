@@ -15,8 +15,10 @@ use crate::api::Backend;
 use crate::proto::etcdserverpb::AlarmType;
 use crate::telemetry::metrics::{IntCounterVec, IntGaugeVec};
 
-/// A check of `/readyz` that etcd lacks. It is listed only while it fails, so that the usual output stays etcd's.
+/// The checks of `/readyz` that etcd lacks. They are listed only while they fail, so that the usual
+/// output stays etcd's.
 const DISK_SPACE: &str = "disk_space";
+const STORE_DAMAGE: &str = "store_damage";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
@@ -137,8 +139,9 @@ impl Checks {
         }
         let pairs = query.map(|Query(pairs)| pairs).unwrap_or_default();
         let excluded = excluded(&pairs);
-        let missing: Vec<_> =
-            excluded.iter().filter(|name| known(name).is_none() && **name != DISK_SPACE).collect();
+        let exists =
+            |name: &str| known(name).is_some() || [DISK_SPACE, STORE_DAMAGE].contains(&name);
+        let missing: Vec<_> = excluded.iter().filter(|name| !exists(name)).collect();
         if !missing.is_empty() {
             tracing::warn!("missing-health-checks" = ?missing, "some health checks cannot be excluded");
         }
@@ -151,9 +154,13 @@ impl Checks {
         let checks: Vec<Check> = kind.checks().iter().copied().filter(chosen).collect();
         let (mut lines, mut good) = self.run(kind, &checks).await;
         if kind == Kind::Ready && only.is_none() {
-            if self.backend.lacks_disk_space() && !excluded.contains(&DISK_SPACE) {
-                lines += "[-]disk_space failed: writes are refused until there is space\n";
-                good = false;
+            let is_full = self.backend.lacks_disk_space();
+            let full = is_full.then_some("writes are refused until there is space");
+            for (name, failure) in [(DISK_SPACE, full), (STORE_DAMAGE, self.backend.damage())] {
+                if let Some(reason) = failure.filter(|_| !excluded.contains(&name)) {
+                    let _ = writeln!(lines, "[-]{name} failed: {reason}");
+                    good = false;
+                }
             }
             // Rejected certificate files do not fail the check: the previous ones stay in use.
             for error in self.backend.refused_files() {

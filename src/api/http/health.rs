@@ -38,8 +38,8 @@ impl Health {
         Router::new().route("/health", any(serve)).with_state(self)
     }
 
-    /// Checks alarms, the leader, disk latency, a read and a commit, in this order. The first
-    /// failure is the reason.
+    /// Checks alarms, damage, the leader, disk latency, a read and a commit, in this order. The
+    /// first failure is the reason.
     async fn verdict(&self, excluded: &[&str], serializable: bool) -> Result<(), String> {
         for alarm in self.backend.alarms() {
             let name = alarm.as_str_name();
@@ -50,6 +50,10 @@ impl Health {
             tracing::warn!(alarm = name, "serving /health false due to an alarm");
             let known = matches!(alarm, AlarmType::Nospace | AlarmType::Corrupt);
             return Err(format!("ALARM {}", if known { name } else { "UNKNOWN" }));
+        }
+        if !serializable && let Some(error) = self.backend.damage() {
+            tracing::warn!("serving /health false; the store is damaged");
+            return Err(format!("STORE DAMAGED: {error}"));
         }
         if !serializable && self.backend.node.status().leader.is_none() {
             tracing::warn!("serving /health false; no leader");

@@ -46,6 +46,9 @@ settings! {
         /// At start, rejoin the cluster if this member has lost its data, was removed or
         /// has new peer URLs; wait for the other members if need be.
         pub auto_rejoin: bool = Bool("auto-rejoin", "false");
+        /// Set a damaged store aside and rejoin the cluster, once a healthy quorum runs without this
+        /// member. --auto-rejoin includes this.
+        pub rejoin_on_damage: bool = Bool("rejoin-on-damage", "false");
         /// Reject membership changes that would cause quorum loss.
         pub strict_reconfig_check: bool = Bool("strict-reconfig-check", "true");
         /// Maximum number of learners in the cluster.

@@ -37,6 +37,9 @@ settings! {
         /// Dedicated directory of the write-ahead log (WAL). Every write waits for the WAL, so
         /// it is best kept on a disk of its own.
         pub wal_dir: Option<PathBuf> = Text("wal-dir", "") as WAL_DIR;
+        /// Interval at which the member reads its store slowly in the background, in order to find
+        /// damage; 0 is never.
+        pub scrub_interval: Duration = Time("scrub-interval", "24h0m0s");
         /// Convert a data directory of the Go etcd at start, and keep its files; if false, refuse
         /// such a directory.
         pub convert_data_dir: bool = Bool("convert-data-dir", "true");

@@ -37,6 +37,7 @@ use crate::proto::peer::{
     TunnelBytes, VoteAnswer, VoteRequest,
 };
 use crate::state::SnapshotInbox;
+use crate::storage::damage::DamageRecord;
 use crate::storage::disk_space::{FreeSpace, Space};
 use crate::tasks::{Stage, Supervisor};
 use crate::types::ids::MemberId;
@@ -58,6 +59,7 @@ pub struct PeerService {
     admission: Admission,
     history: HistoryGuard,
     space: Space,
+    damage: DamageRecord,
     supervisor: Supervisor,
 }
 
@@ -81,6 +83,7 @@ impl PeerService {
     ) -> Self {
         let Host { links, linear, history, intake } = host;
         let space = intake.as_ref().map_or_else(Space::unlimited, |it| it.engine.space.clone());
+        let damage = intake.as_ref().map(|it| it.engine.damage.clone()).unwrap_or_default();
         let snapshots = SnapshotReceiver::new(core.clone(), intake, shared.metrics.peers.clone());
         let admission = Admission::new(links.clone(), history.clone());
         let forwarded = ForwardedBatches::new(core.clone(), Arc::clone(&shared));
@@ -95,6 +98,7 @@ impl PeerService {
             admission,
             history,
             space,
+            damage,
             supervisor,
         }
     }
@@ -158,14 +162,14 @@ impl Raft for PeerService {
         let messages = request.into_inner().take_until(async move { stop.stopped().await });
         let acknowledged = Arc::new(AtomicU64::new(0));
         let claimed = Arc::clone(&acknowledged);
-        let messages = messages
-            .inspect_ok(move |message| claimed.store(message.acknowledged, Ordering::Relaxed));
         let messages = full_disk::hold_entries(messages, &self.space);
         // End the append stream at the first failed or malformed message; the leader reopens it.
         let requests = messages.scan((), move |(), message| {
             let message = message.inspect_err(|status| log_if_too_large(status, from)).ok();
             let message = message.inspect(|message| inbound.received(message.encoded_len()));
-            ready(message.and_then(|message| readable(message, &metrics, from)))
+            let claim = message.as_ref().map_or(0, |message| message.acknowledged);
+            let request = message.and_then(|message| readable(message, &metrics, from));
+            ready(request.inspect(|_| claimed.store(claim, Ordering::Relaxed)))
         });
         let history = self.history.clone();
         let id = self.links.identity().member;
@@ -299,6 +303,7 @@ impl Raft for PeerService {
         Ok(Response::new(ProbeAnswer {
             low_on_space: self.space.room() < FreeSpace::Ample,
             unconnected: self.links.unconnected(),
+            damaged: self.damage.found().is_some(),
             stopping: self.shared.is_stopping.load(Ordering::Relaxed),
         }))
     }

@@ -112,6 +112,7 @@ async fn standing(running: &Running) -> Standing {
         lineage,
         origin,
         has_quorum: confirmed.is_some(),
+        is_damaged: running.reader.damage().found().is_some(),
         members: listed(running, confirmed.unwrap_or_else(|| node.members())),
         removed: state.removed().map(|id| id.0).collect(),
         promotions: node.changes().promotions().into_iter().map(|id| id.0).collect(),

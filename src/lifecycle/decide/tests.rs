@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::lifecycle::{
-    ClusterRecord, Failure, Flags, Initial, ListedMember, PodFacts, Recovery, Remembered,
+    ClusterRecord, Damage, Failure, Flags, Initial, ListedMember, PodFacts, Recovery, Remembered,
     RestoreProgress, Store, Survey,
 };
 use crate::types::history::{HistoryId, Lineage};
@@ -30,9 +30,16 @@ fn members(have_served: bool) -> Vec<ListedMember> {
 fn all_contents() -> Vec<Contents> {
     let store = |lineage, is_lost| {
         let lineage = Lineage::parse(lineage).unwrap();
-        Contents::Member(Store { identity: IDENTITY, lineage, origin: None, is_lost })
+        Contents::Member(Store { identity: IDENTITY, lineage, origin: None, is_lost, damage: None })
+    };
+    let damaged = |lineage, fatal: Option<&str>| {
+        let damage = Some(Damage { fatal: fatal.map(str::to_owned), ..Damage::default() });
+        Contents::Member(Store { damage, ..store(lineage, false).store().unwrap().clone() })
     };
     vec![
+        damaged("7 1=a", None),
+        damaged("7 1=a", Some("a checksum does not match")),
+        damaged("8 1=a", Some("a checksum does not match")),
         Contents::EMPTY,
         Contents::Empty(Remains { lost: Some(IDENTITY), ..Remains::default() }),
         Contents::Empty(Remains { has_log: true, ..Remains::default() }),
@@ -59,6 +66,7 @@ fn all_surveys() -> Vec<Survey<Standing>> {
                 lineage: Lineage::parse(lineage).unwrap(),
                 origin: None,
                 has_quorum,
+                is_damaged: false,
                 members: members(lineage != "blank"),
                 removed: Vec::new(),
                 promotions: Vec::new(),
@@ -88,7 +96,7 @@ fn all_pods() -> Vec<Option<PodFacts>> {
     records.into_iter().map(pod).map(Some).chain([None]).collect()
 }
 
-/// Facts of which nothing is left to find out, with each combination of five switches.
+/// Facts of which nothing is left to find out, with each combination of six switches.
 fn all_facts(contents: &Contents, survey: &Survey<Standing>, pod: Option<&PodFacts>) -> Vec<Facts> {
     let file = Remembered {
         identity: IDENTITY,
@@ -101,8 +109,8 @@ fn all_facts(contents: &Contents, survey: &Survey<Standing>, pod: Option<&PodFac
     };
     let views: Vec<_> = survey.views.iter().map(|(url, it)| (url.clone(), it.listed())).collect();
     let facts = |switches: u8| {
-        let [joins, force_new, auto_rejoin, converts, has_file] =
-            [1, 2, 4, 8, 16].map(|bit| switches & bit != 0);
+        let [joins, force_new, auto_rejoin, rejoins_on_damage, converts, has_file] =
+            [1, 2, 4, 8, 16, 32].map(|bit| switches & bit != 0);
         let name = "m1".to_owned();
         let peer_urls = vec![url(1)];
         let flags = Flags {
@@ -112,6 +120,7 @@ fn all_facts(contents: &Contents, survey: &Survey<Standing>, pod: Option<&PodFac
             joins,
             force_new,
             auto_rejoin,
+            rejoins_on_damage,
             converts,
             proxy: false,
         };
@@ -129,7 +138,7 @@ fn all_facts(contents: &Contents, survey: &Survey<Standing>, pod: Option<&PodFac
             ..Facts::new(flags, contents.clone())
         }
     };
-    (0..32).map(facts).collect()
+    (0..64).map(facts).collect()
 }
 
 /// Whether the facts permit the step.
@@ -157,7 +166,7 @@ fn is_safe(facts: &Facts, step: &Step) -> bool {
                         && own == Some(other.lineage.history)
                 })
         }
-        Step::Resume(_) => own.is_some(),
+        Step::Resume(_) => own.is_some() && facts.contents.fatal_damage().is_none(),
         Step::OpenStore | Step::ReadInitialCluster | Step::ListMembers | Step::SurveyStandings => {
             false
         }

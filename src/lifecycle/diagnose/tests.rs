@@ -25,6 +25,7 @@ fn standing(member: u64, lineage: &str) -> Standing {
         lineage: Lineage::parse(lineage).unwrap(),
         origin: None,
         has_quorum: true,
+        is_damaged: false,
         members: (1..=3).map(listed).collect(),
         removed: Vec::new(),
         promotions: Vec::new(),
@@ -45,6 +46,7 @@ fn machine(lineage: Option<&str>) -> Facts {
         lineage: Lineage::parse(text).unwrap(),
         origin: None,
         is_lost: false,
+        damage: None,
     };
     let file = Remembered {
         identity,

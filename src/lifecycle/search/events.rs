@@ -251,7 +251,9 @@ impl World {
             Accident::Copy | Accident::Clone => {
                 machine.spare = Some(Box::new(machine.disk.clone()))
             }
-            Accident::Damage => drop(self.replace_disk(index, Disk::Damaged)),
+            Accident::Damage => {
+                self.replace_disk(index, Disk::Damaged(self.store(index).record.clone()));
+            }
             Accident::Restore => self.restore(index, has_write),
             Accident::RestoreOlder => self.restore(index, false),
             Accident::RestoreAll if is_pods => self.request(Recovery::Restore("1".to_owned())),

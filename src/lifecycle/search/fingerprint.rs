@@ -194,7 +194,11 @@ impl Writer {
                 self.bytes.push(1);
                 self.identity(*lost);
             }
-            Disk::Damaged => self.bytes.push(2),
+            Disk::Damaged(record) => {
+                self.bytes.extend([2, record.lost.into()]);
+                self.identity(record.identity);
+                self.lineage(&record.lineage, record.origin.as_ref());
+            }
             Disk::Go(identity, log) => {
                 self.bytes.push(3);
                 self.identity(*identity);

@@ -25,8 +25,6 @@ pub(super) enum Violation {
     FalseVerdict,
     /// The advised commands do not lead to a healthy cluster.
     NoWayBack,
-    /// The same, unless the operator moves a store away that `etcd rejoin` cannot read.
-    UnreadableStore,
     EndlessStart,
 }
 
@@ -39,18 +37,16 @@ pub(super) enum Exception {
     OlderCopy,
     Clone,
     DifferentSources,
-    Damage,
 }
 
 impl Exception {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 6] = [
         Self::UnreachableData,
         Self::NoWitness,
         Self::PreviousRelease,
         Self::OlderCopy,
         Self::Clone,
         Self::DifferentSources,
-        Self::Damage,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -61,7 +57,6 @@ impl Exception {
             Self::OlderCopy => "older copy",
             Self::Clone => "clone",
             Self::DifferentSources => "different sources",
-            Self::Damage => "damage",
         }
     }
 
@@ -76,9 +71,8 @@ impl Exception {
     }
 
     pub(super) fn covering(violation: Violation, world: &World) -> Option<Self> {
-        let has = |accident| world.accidents.contains(&accident);
         let is_marked_itself = |machine: usize| {
-            let is_lost = world.contents(machine).is_some_and(|it| it.lost().is_some());
+            let is_lost = world.contents(machine).lost().is_some();
             is_lost && world.machines[machine].is_previous_release
         };
         let of_life = Self::of_life(world);
@@ -88,7 +82,6 @@ impl Exception {
             Violation::FalseVerdict => {
                 world.all().iter().any(is_marked_itself).then_some(Self::PreviousRelease)
             }
-            Violation::UnreadableStore => has(Accident::Damage).then_some(Self::Damage),
             Violation::SecondHistory => Some(Self::UnreachableData),
             Violation::SourcesDiffer => Some(Self::DifferentSources),
             _ if of_life.is_some() => of_life,

@@ -6,7 +6,7 @@ use super::world::{
     Bug, Disk, Group, Line, Log, Seat, Setup, Stored, World, founder, machine_of, member_id,
 };
 use crate::lifecycle::{
-    ApiFailure, Beginning, Contents, Entry, Facts, Failure, Flags, HistoryRecord, Initial,
+    ApiFailure, Beginning, Contents, Damage, Entry, Facts, Failure, Flags, HistoryRecord, Initial,
     JoinError, ListedCluster, ListedMember, Obstacle, OpenStore, PodFacts, Remains, Remembered,
     Repair, RestoreProgress, Source, Standing, Step, Store, Survey, Witness, decide, diagnose,
 };
@@ -36,19 +36,24 @@ fn listed(log: &Log) -> Vec<ListedMember> {
 }
 
 impl World {
-    /// `None` for a directory that cannot be read.
-    pub(super) fn contents(&self, machine: usize) -> Option<Contents> {
-        Some(match &self.machines[machine].disk {
-            Disk::Empty(lost) => Contents::Empty(Remains { lost: *lost, ..Remains::default() }),
-            Disk::Go(..) => Contents::GoEtcd,
-            Disk::Store(Stored { record, .. }) => Contents::Member(Store {
+    pub(super) fn contents(&self, machine: usize) -> Contents {
+        let store = |record: &HistoryRecord, damage| {
+            Contents::Member(Store {
                 identity: record.identity,
                 lineage: record.lineage.clone(),
                 origin: record.origin.clone(),
                 is_lost: record.lost,
-            }),
-            Disk::Damaged => return None,
-        })
+                damage,
+            })
+        };
+        match &self.machines[machine].disk {
+            Disk::Empty(lost) => Contents::Empty(Remains { lost: *lost, ..Remains::default() }),
+            Disk::Go(..) => Contents::GoEtcd,
+            Disk::Store(Stored { record, .. }) => store(record, None),
+            Disk::Damaged(record) => {
+                store(record, Some(Damage { fatal: Some(String::new()), ..Damage::default() }))
+            }
+        }
     }
 
     /// The number of members in `--initial-cluster`.
@@ -57,17 +62,18 @@ impl World {
         if is_alone && !self.machines[machine].names_all { 1 } else { self.machines.len() }
     }
 
-    fn facts(&self, machine: usize) -> Option<Facts> {
+    fn facts(&self, machine: usize) -> Facts {
         let flags = Flags {
             name: NAMES[machine].to_owned(),
             peer_urls: vec![url(machine)],
             initial_size: self.initial_size(machine),
             joins: self.setup == Setup::Packages && machine > 0,
             auto_rejoin: self.setup == Setup::AutoRejoin,
+            rejoins_on_damage: self.setup == Setup::Packages,
             converts: true,
             ..Flags::default()
         };
-        let mut facts = Facts::new(flags, self.contents(machine)?);
+        let mut facts = Facts::new(flags, self.contents(machine));
         facts.member_file = Ok(self.machines[machine].file.map(|file| Remembered {
             identity: file.identity,
             history: file.history,
@@ -83,7 +89,7 @@ impl World {
             record: Ok(self.config_map.clone()),
             restore: RestoreProgress::Written,
         });
-        Some(facts)
+        facts
     }
 
     /// The machines whose addresses a start knows.
@@ -115,6 +121,7 @@ impl World {
             lineage: record.lineage.clone(),
             origin: record.origin.clone(),
             has_quorum: self.quorum_of(machine, reached).is_some(),
+            is_damaged: false,
             members: listed(log),
             removed: log.removed.iter().map(|id| id.0).collect(),
             promotions: learners.map(|seat| seat.id.0).collect(),
@@ -161,7 +168,7 @@ impl World {
     ) -> Checked {
         self.machines[machine].runs = false;
         self.in_flight.take_if(|(caller, _)| machine_of(caller.member) == machine);
-        let Some(mut facts) = self.facts(machine) else { return Ok(()) };
+        let mut facts = self.facts(machine);
         adapt(&mut facts);
         for _ in 0..MAX_STEPS {
             let step = decide(&facts);
@@ -171,7 +178,7 @@ impl World {
             if self.end_start(machine, reached, &step, &facts)? {
                 return Ok(());
             }
-            let mut changed = self.facts(machine).unwrap();
+            let mut changed = self.facts(machine);
             adapt(&mut changed);
             changed.is_converted = facts.is_converted || matches!(step, Step::Convert { .. });
             changed.standings = facts.standings.filter(|_| changed.is_converted);
@@ -370,10 +377,12 @@ impl World {
     }
 
     /// `etcd rejoin`, with all members named in `--initial-cluster`. The error is its refusal,
-    /// or `None` if it cannot read the directory.
+    /// or `None` for a directory of the Go etcd.
     pub(super) fn rejoin(&mut self, machine: usize) -> Result<(), Option<Obstacle>> {
-        let facts = self.facts(machine).filter(|facts| facts.contents != Contents::GoEtcd);
-        let Some(facts) = facts else { return Err(None) };
+        let facts = self.facts(machine);
+        if facts.contents == Contents::GoEtcd {
+            return Err(None);
+        }
         let others = self.all().without(machine);
         if self.setup == Setup::Packages && machine == 0 {
             self.machines[0].names_all = true;

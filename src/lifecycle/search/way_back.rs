@@ -2,7 +2,7 @@
 
 use super::properties::{Checked, Violation};
 use super::raft::Proposal;
-use super::world::{Disk, Group, Setup, World};
+use super::world::{Group, Setup, World};
 use crate::lifecycle::{Obstacle, Recovery};
 
 /// Each round starts all machines, and then takes one piece of advice.
@@ -13,25 +13,12 @@ impl World {
     pub(super) fn find_way_back(mut self) -> Checked {
         self.in_flight = None;
         self.config_map.replicas = self.machines.len() as u32;
-        let mut has_moved_by_hand = false;
         for _ in 0..MAX_ROUNDS {
             self.start_all();
             match self.elect_anyone() {
-                Some((_, quorum)) if quorum == self.all() => {
-                    return if has_moved_by_hand {
-                        Err(Violation::UnreadableStore)
-                    } else {
-                        Ok(())
-                    };
-                }
+                Some((_, quorum)) if quorum == self.all() => return Ok(()),
                 Some((_, quorum)) => self.bring_back(Group(self.all().0 & !quorum.0)),
                 None => self.recover_quorum(),
-            }
-            for machine in self.all().iter() {
-                if self.machines[machine].disk == Disk::Damaged {
-                    self.wipe(machine);
-                    has_moved_by_hand = true;
-                }
             }
         }
         Err(Violation::NoWayBack)
@@ -88,9 +75,8 @@ impl World {
 
     /// `etcd rejoin` on each. A pod needs that, or an empty volume, only if it has kept a store.
     fn bring_back(&mut self, outside: Group) {
-        let is_stuck = |machine: &usize| {
-            self.setup != Setup::Pods || self.contents(*machine).is_some_and(|it| it.holds_data())
-        };
+        let is_stuck =
+            |machine: &usize| self.setup != Setup::Pods || self.contents(*machine).holds_data();
         let stuck = Group::of(outside.iter().filter(is_stuck));
         outside.iter().for_each(|machine| self.machines[machine].runs = false);
         for machine in stuck.iter() {

@@ -167,7 +167,8 @@ pub(super) enum Disk {
     Empty(Option<Identity>),
     Go(Identity, Log),
     Store(Stored),
-    Damaged,
+    /// A store that cannot be opened, with the record that can still be read.
+    Damaged(HistoryRecord),
 }
 
 impl Disk {
@@ -175,14 +176,14 @@ impl Disk {
         match self {
             Self::Go(identity, _) => Some(identity.member),
             Self::Store(store) => Some(store.id()),
-            Self::Empty(_) | Self::Damaged => None,
+            Self::Empty(_) | Self::Damaged(_) => None,
         }
     }
 
     pub(super) fn log(&self) -> Option<&Log> {
         match self {
             Self::Go(_, log) | Self::Store(Stored { log, .. }) => Some(log),
-            Self::Empty(_) | Self::Damaged => None,
+            Self::Empty(_) | Self::Damaged(_) => None,
         }
     }
 }

@@ -36,8 +36,9 @@ use super::{apply, quota};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use crate::proto::internal::request::Op;
 use crate::proto::mvccpb::KeyValue;
+use crate::storage::damage::DamageRecord;
 use crate::storage::encryption::Cipher;
-use crate::storage::engine::Space;
+use crate::storage::engine::{Engine, Space};
 use crate::types::ids::LeaseId;
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
@@ -83,6 +84,15 @@ impl Reader {
     pub(super) fn records(&self) -> (Arc<Records>, DiskMetrics) {
         let records = Arc::clone(&self.shared.published.load().records);
         (records, self.shared.metrics.disk.clone())
+    }
+
+    /// The present state database. A snapshot cannot delete it while this handle exists.
+    pub fn engine(&self) -> Engine {
+        self.shared.published.load().records.engine.clone()
+    }
+
+    pub fn damage(&self) -> DamageRecord {
+        self.shared.published.load().records.engine.damage().clone()
     }
 
     /// Runs a read on the newest state, and retries if a concurrent compaction deleted a record

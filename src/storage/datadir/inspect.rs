@@ -3,23 +3,25 @@
 use std::path::Path;
 
 use super::layout::Layout;
-use super::{StorageError, first_start, go_data_dir, headers, list};
-use crate::lifecycle::{Contents, MemberDir, Remains, Store};
+use super::{StorageError, damaged, first_start, go_data_dir, headers, list};
+use crate::lifecycle::{Contents, HistoryRecord, MemberDir, Remains, Store};
+use crate::storage::damage::is_marked;
 use crate::storage::history_file::HistoryFile;
 use crate::storage::{new_data_dir, proxy_dir, wal};
-use crate::types::history::{History, Lineage};
+use crate::types::history::History;
 use crate::types::identity::Identity;
 
 /// Only reads, and needs neither the lock nor the encryption key.
 ///
 /// # Errors
-/// The directory is unreadable or damaged, holds only a part of a member, or a tool has not
-/// finished its work on it. It may then hold data.
+/// The directory is unreadable, no file says whose it is, it holds only a part of a member, or a tool
+/// has not finished its work on it. It may then hold data.
 pub fn inspect(root: &Path, wal_dir: Option<&Path>) -> Result<Contents, StorageError> {
     let layout = Layout::new(root, wal_dir);
     match headers::find(&layout) {
         Ok(Some(header)) => {
-            store(root, header.identity().unwrap_or_default()).map(Contents::Member)
+            let identity = Identity::from_text(header.identity().unwrap_or_default())?;
+            store(&layout, identity, None)
         }
         // A Go etcd's own store counts for nothing once `proxy/` is beside it.
         Ok(None) | Err(StorageError::Foreign { .. }) if proxy_dir::file(root).exists() => {
@@ -28,6 +30,13 @@ pub fn inspect(root: &Path, wal_dir: Option<&Path>) -> Result<Contents, StorageE
         _ if go_data_dir::is_converting(&layout) => Ok(Contents::Converting),
         Err(StorageError::Foreign { .. }) if go_data_dir::holds_go_member(&layout)? => {
             Ok(Contents::GoEtcd)
+        }
+        // The history file repeats the IDs, and only releases that write `member/format` write it.
+        Err(error @ (StorageError::Damaged { .. } | StorageError::Headless { .. })) => {
+            match HistoryFile::of(root).read()?.filter(|it| it.lineage.history != History::Blank) {
+                Some(record) => store(&layout, record.identity, Some(error.to_string())),
+                None => Err(error),
+            }
         }
         Err(error) => Err(error),
         Ok(None) => {
@@ -49,16 +58,36 @@ pub fn may_hold_data(root: &Path) -> bool {
     !inspect(root, None).is_ok_and(|contents| !contents.holds_data())
 }
 
-fn store(root: &Path, identity: &[u8]) -> Result<Store, StorageError> {
-    let identity = Identity::from_text(identity)?;
-    Ok(match HistoryFile::of(root).read()?.filter(|record| record.identity == identity) {
-        Some(record) => {
-            Store { identity, lineage: record.lineage, origin: record.origin, is_lost: record.lost }
+/// `fatal` is the error with which the store is known not to open.
+fn store(
+    layout: &Layout,
+    identity: Identity,
+    fatal: Option<String>,
+) -> Result<Contents, StorageError> {
+    let record = HistoryFile::of(&layout.root).read()?.filter(|record| record.identity == identity);
+    let record = record.unwrap_or_else(|| HistoryRecord::new(identity, History::Unnamed));
+    let is_damaged = fatal.is_some() || is_marked(&layout.root);
+    Ok(Contents::Member(Store {
+        identity,
+        lineage: record.lineage,
+        origin: record.origin,
+        is_lost: record.lost,
+        damage: is_damaged.then(|| damaged::describe(layout, fatal)),
+    }))
+}
+
+/// Like [`inspect`], for a store that has failed to open with the error `fatal`.
+pub fn inspect_damaged(
+    root: &Path,
+    wal_dir: Option<&Path>,
+    fatal: &str,
+) -> Result<Contents, StorageError> {
+    match inspect(root, wal_dir)? {
+        Contents::Member(found) => {
+            store(&Layout::new(root, wal_dir), found.identity, Some(fatal.to_owned()))
         }
-        None => {
-            Store { identity, lineage: Lineage::of(History::Unnamed), origin: None, is_lost: false }
-        }
-    })
+        other => Ok(other),
+    }
 }
 
 /// Fails with the files that keep a new store out of a directory, such as those of the Go etcd.
@@ -73,7 +102,6 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::lifecycle::HistoryRecord;
     use crate::storage::datadir::DataDir;
     use crate::types::ids::{ClusterId, MemberId};
 

@@ -55,7 +55,12 @@ pub(super) fn write(layout: &Layout, header: &Header) -> Result<(), StorageError
     format::write_atomically(&layout.wal.join(STORE), current_text(store).as_bytes())
 }
 
-fn read(wal: &Path) -> Result<Option<u64>, StorageError> {
+/// Whether a store has had its WAL in this directory.
+pub(in crate::storage) fn has_log_owner(wal: &Path) -> bool {
+    wal.join(STORE).exists()
+}
+
+pub(super) fn read(wal: &Path) -> Result<Option<u64>, StorageError> {
     let path = wal.join(STORE);
     match fs::read(&path) {
         Ok(bytes) => read_current(&String::from_utf8_lossy(&bytes)).map(Some).ok_or_else(|| {

@@ -254,7 +254,7 @@ impl Engine {
         for (key, value) in chunk {
             changes.set(Space::Records, key, Some(value));
         }
-        self.write(&changes).inspect_err(|_| self.give_up())?;
+        self.write(&changes).inspect_err(|error| self.give_up(error))?;
         failpoint::hit(Point::ApplyCommitted);
         self.inner.runs.advance(pairs);
         Ok(true)

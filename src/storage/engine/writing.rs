@@ -134,7 +134,8 @@ impl Engine {
     /// Makes everything committed before this call survive a power cut.
     pub fn persist(&self) -> Result<(), StorageError> {
         self.commit_pending()?;
-        self.retry_beside_commits(|database| self.sync(database)).inspect_err(|_| self.give_up())
+        self.retry_beside_commits(|database| self.sync(database))
+            .inspect_err(|error| self.give_up(error))
     }
 
     /// Flushes all memtables, so that the next start has little journal to replay. Does nothing if
@@ -149,7 +150,7 @@ impl Engine {
     fn write_out(&self, spaces: &[Space]) -> Result<(), StorageError> {
         self.commit_pending()?;
         let seal = || self.retry_while_full(|database| self.seal(database, spaces));
-        self.inner.pending.exclusively(seal).inspect_err(|_| self.give_up())?;
+        self.inner.pending.exclusively(seal).inspect_err(|error| self.give_up(error))?;
         self.retry_beside_commits(|database| {
             let wait = |space: &Space| {
                 write_stall::written_out(&database.db, *space, database.space(*space))
@@ -173,7 +174,7 @@ impl Engine {
         self.inner.merges.store(false, std::sync::atomic::Ordering::Release);
         if let Err(error) = merged.map_err(self.failed("merge")) {
             if !self.can_reopen(&database, &error) {
-                self.give_up();
+                self.give_up(&error);
                 return Err(error);
             }
             drop(database);
@@ -186,13 +187,13 @@ impl Engine {
             self.inner
                 .pending
                 .exclusively(reopen)
-                .inspect_err(|_: &StorageError| self.give_up())?;
+                .inspect_err(|error: &StorageError| self.give_up(error))?;
             return Err(StorageError::NoSpaceToMerge);
         }
         failpoint::hit(Point::MergeAfter);
         drop(database);
         let release = || self.retry_while_full(|database| self.release_replaced_tables(database));
-        self.inner.pending.exclusively(release).inspect_err(|_| self.give_up())
+        self.inner.pending.exclusively(release).inspect_err(|error| self.give_up(error))
     }
 
     /// Makes fjall delete the tables that a merge has replaced, unless a view needs them. It does so

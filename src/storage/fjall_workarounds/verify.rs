@@ -6,9 +6,11 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
 use fjall::{AbstractTree, Keyspace};
+use rustix::fs::{Advice, fadvise};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::table_archive;
@@ -20,6 +22,8 @@ const TABLES: &str = "tables";
 /// fjall's pointer file: manifest number u64 | XXH3 of the manifest u128 | checksum type u8.
 const CURRENT: &str = "current";
 const CURRENT_BYTES: usize = 25;
+/// The size of one read, and a multiple of the largest folio in the page cache.
+const PIECE_BYTES: usize = 2 << 20;
 
 /// Verifies the manifest of every keyspace in `dir`, and the section lists of its tables.
 pub(crate) fn manifests(dir: &Path) -> Result<(), StorageError> {
@@ -84,15 +88,26 @@ pub(crate) fn manifest(
     tables.iter().try_for_each(|table| table_archive::check_table(&folder.join(table.to_string())))
 }
 
-/// Finds the first table whose checksum is wrong. Reads every table, so call it only after a read
-/// has failed.
-pub(crate) fn damaged_table(spaces: &[Keyspace]) -> Option<PathBuf> {
+/// The path and the checksum of each table.
+pub(crate) fn tables(spaces: &[Keyspace]) -> Vec<(PathBuf, u128)> {
+    let mut tables = Vec::new();
+    for space in spaces {
+        let version = space.tree.current_version();
+        let all = version.iter_tables();
+        tables.extend(all.map(|table| (table.path.to_path_buf(), table.checksum().into_u128())));
+    }
+    tables
+}
+
+/// The first table whose path and checksum `matches`. No file is deleted while it is being tried.
+pub(crate) fn find_table(
+    spaces: &[Keyspace],
+    matches: impl Fn(&Path, u128) -> bool,
+) -> Option<PathBuf> {
     spaces.iter().find_map(|space| {
         let version = space.tree.current_version();
-        let damaged = version.iter_tables().find(|table| {
-            checksum(&table.path).map_or(true, |found| found != table.checksum().into_u128())
-        });
-        damaged.map(|table| table.path.to_path_buf())
+        let found = version.iter_tables().find(|it| matches(&it.path, it.checksum().into_u128()));
+        found.map(|table| table.path.to_path_buf())
     })
 }
 
@@ -122,16 +137,38 @@ pub(crate) fn is_damage(error: &fjall::Error) -> bool {
     }
 }
 
-fn checksum(path: &Path) -> io::Result<u128> {
-    let mut file = File::open(path)?;
+pub(crate) fn checksum(path: &Path) -> io::Result<u128> {
+    checksum_of(&File::open(path)?, |_| true)
+}
+
+/// Evicts each piece from the page cache before it reads it. Fails once `goes_on` returns false.
+pub(crate) fn checksum_on_disk(
+    path: &Path,
+    goes_on: &mut dyn FnMut(u64) -> bool,
+) -> io::Result<u128> {
+    let file = File::open(path)?;
+    let mut offset = 0;
+    checksum_of(&file, |read| {
+        offset += read;
+        // Without the advice, the cached copy is verified.
+        let _ = fadvise(&file, offset, NonZeroU64::new(PIECE_BYTES as u64), Advice::DontNeed);
+        goes_on(read)
+    })
+}
+
+/// `before_read` gets the size of the previous read, and says whether to go on.
+fn checksum_of(mut file: &File, mut before_read: impl FnMut(u64) -> bool) -> io::Result<u128> {
     let mut sum = Xxh3::new();
-    let mut chunk = vec![0; 256 << 10];
-    loop {
-        match file.read(&mut chunk) {
+    let size = usize::try_from(file.metadata()?.len()).unwrap_or(PIECE_BYTES);
+    let mut piece = vec![0; size.clamp(1, PIECE_BYTES)];
+    let mut read = 0;
+    while before_read(read as u64) {
+        read = match file.read(&mut piece) {
             Ok(0) => return Ok(sum.digest128()),
-            Ok(n) => sum.update(chunk.get(..n).unwrap_or_default()),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
+            read => read?,
+        };
+        sum.update(piece.get(..read).unwrap_or_default());
     }
+    Err(io::ErrorKind::Interrupted.into())
 }

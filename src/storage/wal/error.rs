@@ -3,16 +3,20 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::storage::REPAIR;
+use crate::storage::damage::is_unreadable;
+use crate::storage::datadir::has_log_owner;
+
 /// An error of the WAL. All of them are fatal for the process.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WalError {
     #[error(
-        "log segment {} is damaged at byte {offset}: {why}; replace this member, or restore the file from a backup", segment.display()
+        "log segment {} is damaged at byte {offset}: {why}; {REPAIR}", segment.display()
     )]
     Damaged { segment: PathBuf, offset: u64, why: String },
     #[error(
-        "log folder {} lacks segment {id:016x}.wal ({why}); if the member was started with another --wal-dir, give that one; otherwise replace the member, or restore the file from a backup", dir.display()
+        "log folder {} lacks segment {id:016x}.wal ({why}); if the member was started with another --wal-dir, give that one; otherwise, {REPAIR}", dir.display()
     )]
     Missing { dir: PathBuf, id: u64, why: String },
     #[error("log folder {} holds {}, which this etcd did not write: choose another folder", dir.display(), found.display())]
@@ -26,6 +30,17 @@ pub enum WalError {
 }
 
 impl WalError {
+    /// Whether a segment is damaged or missing. A folder that has never had this store's log is a
+    /// wrong `--wal-dir` instead, or a disk that is not mounted.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Damaged { .. } => true,
+            Self::Missing { dir, .. } => has_log_owner(dir),
+            Self::Io { what, source, .. } => *what == "read" && is_unreadable(source),
+            Self::Foreign { .. } | Self::OtherKey { .. } => false,
+        }
+    }
+
     /// Returns a `map_err` adapter that adds the operation and the path to an I/O error.
     pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();

@@ -53,6 +53,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::damage::DamageRecord;
 use super::encryption::Cipher;
 use disk::{Disk, RealDisk};
 pub(super) use encrypted::change_key;
@@ -87,6 +88,7 @@ struct Inner {
     shared: Arc<Shared>,
     spares: Arc<SegmentPool>,
     cipher: Option<Cipher>,
+    damage: DamageRecord,
     /// Used by the sync thread and by [`Wal::append_here`]. Unset in a stepped WAL.
     writer: OnceLock<Arc<Mutex<Writer>>>,
     /// Join handles of the helper thread and the sync thread, in that order.
@@ -139,6 +141,7 @@ impl Wal {
                 shared,
                 spares,
                 cipher: options.cipher,
+                damage: options.damage,
                 writer: OnceLock::new(),
                 threads: Mutex::default(),
             }),
@@ -283,7 +286,12 @@ impl Wal {
         };
         let mut frames = Vec::new();
         for run in runs {
-            run.read(self.inner.cipher.as_ref(), &mut frames)?;
+            run.read(self.inner.cipher.as_ref(), &mut frames).inspect_err(|error| {
+                // The segment of an entry that was purged meanwhile may be gone.
+                if error.is_damage() && self.positions().first <= range.start {
+                    self.inner.damage.report(error);
+                }
+            })?;
         }
         let size = |frame: &Frame| (frame.id.len() + frame.payload.len()) as u64;
         frames.extend(unwritten.into_iter().take_while(|frame| fits(size(frame))));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::storage::damage::DamageRecord;
 use crate::storage::encryption::Cipher;
 
 /// An entry's index with its encoded log ID, which is opaque to the WAL.
@@ -69,6 +70,8 @@ pub struct WalOptions {
     pub observer: Option<Observer>,
     /// What the entries are encrypted with.
     pub cipher: Option<Cipher>,
+    /// Where a read reports damage.
+    pub damage: DamageRecord,
 }
 
 /// The smallest allowed size of a WAL segment, in bytes.
@@ -85,6 +88,7 @@ impl Default for WalOptions {
             confirm_after: Some(Duration::from_millis(100)),
             observer: None,
             cipher: None,
+            damage: DamageRecord::default(),
         }
     }
 }

@@ -9,6 +9,7 @@ use etcd::types::clock::unix_time;
 use crate::cert::enrol;
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
+use crate::durability::damage::flip_all;
 use crate::support::cluster::address;
 
 const SETTING: &str = "# The operator's own.\nquota-backend-bytes: 3000000000\n";
@@ -52,6 +53,27 @@ fn the_first_member_rejoins_after_a_lost_disk_with_authentication_on() {
     first.start();
     assert_ne!(first.id_in(&third.wait_for_voters(3)), old);
     first.wait_for_value("k", "2");
+}
+
+#[test]
+fn a_member_that_cannot_start_for_damage_rejoins_and_keeps_that_store() {
+    let [first, mut second, _third] = Machine::three(&[]);
+    let data = second.certs.dir.path().join("m2.etcd");
+    for (round, kind) in ["member/format", ".wal"].into_iter().enumerate() {
+        let old = second.id_in(&first.wait_for_voters(3));
+        second.put("k", kind);
+        second.member.take().unwrap().kill();
+        flip_all(&data, kind);
+        second.start();
+        assert_eq!(second.member.as_mut().unwrap().wait_end().code(), Some(1));
+        let rejoined = second.etcd("rejoin");
+        assert!(rejoined.stdout.contains("has a damaged file"), "{}", rejoined.stdout);
+        rejoined.good();
+        assert_eq!(data.join("set-aside").read_dir().unwrap().count(), round + 1);
+        second.start();
+        assert_ne!(second.id_in(&first.wait_for_voters(3)), old);
+        second.wait_for_value("k", kind);
+    }
 }
 
 #[test]

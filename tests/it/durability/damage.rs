@@ -229,7 +229,7 @@ fn damage(path: &Path, what: Damage) {
 }
 
 /// Flips one bit of the byte at `offset`.
-pub(super) fn flip(path: &Path, offset: u64, bit: usize) {
+pub(crate) fn flip(path: &Path, offset: u64, bit: usize) {
     let file = File::options().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, offset).unwrap();
@@ -239,6 +239,20 @@ pub(super) fn flip(path: &Path, offset: u64, bit: usize) {
 /// Truncates a file to `length` bytes.
 pub(super) fn cut(path: &Path, length: u64) {
     File::options().write(true).open(path).unwrap().set_len(length).unwrap();
+}
+
+/// Flips a bit in each file whose path in `root` contains `part`. Returns the files and
+/// the offsets.
+pub(crate) fn flip_all(root: &Path, part: &str) -> Vec<(PathBuf, u64)> {
+    let mut found = files(root, Pattern { prefix: "member/", suffix: "" });
+    found.retain(|path| path.strip_prefix(root).unwrap().to_str().unwrap().contains(part));
+    assert!(!found.is_empty(), "no file like {part} in {}", root.display());
+    let flipped = |path: PathBuf| {
+        let offset = used(&path) * 2 / 5;
+        flip(&path, offset, 0);
+        (path, offset)
+    };
+    found.into_iter().map(flipped).collect()
 }
 
 pub(super) fn stop(mut process: Process, orderly: bool) {

@@ -1,7 +1,7 @@
 //! Acknowledged writes must survive crashes, power cuts, and failing or full disks.
 
 mod crash;
-mod damage;
+pub(crate) mod damage;
 mod decay;
 mod encrypted;
 mod faults;

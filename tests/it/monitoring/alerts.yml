@@ -185,3 +185,13 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdPrefixQuotaNearlyUsed"}', value: 1}
           - {labels: '{alertname="EtcdPrefixQuotaRefusesWrites"}', value: 1}
+  - name: a store is damaged, and then replaced
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x20}
+      - {series: 'etcd_rs_store_damaged{job="etcd", instance="a"}', values: 0x4 1x4 0x10}
+      - {series: 'etcd_rs_damaged_stores_set_aside{job="etcd", instance="a"}', values: 0x9 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 3m}
+      - {expr: *firing, eval_time: 7m, exp_samples: [{labels: '{alertname="EtcdStoreDamaged"}', value: 1}]}
+      - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="EtcdStoreRepaired"}', value: 1}]}

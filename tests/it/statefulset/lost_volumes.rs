@@ -3,6 +3,7 @@
 use super::api::{APP_SECRET, RECORD};
 use super::clients::Writer;
 use super::set::{StatefulSet, until};
+use crate::durability::damage::flip_all;
 use crate::support::cluster::requests::try_get;
 
 /// What the line of a pod that cannot join must hold: the cause, and both remedies.
@@ -33,6 +34,20 @@ async fn each_pod_replaces_its_old_self_with_authentication_enabled() {
         (status.message() == "etcdserver: permission denied").then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_pod_with_a_damaged_log_replaces_its_old_self() {
+    let mut set = StatefulSet::install(3).await;
+    set.write(1, "kept").await;
+    let before = set.voters(3).await;
+    set.kill([1]);
+    flip_all(&set.kubelet.volume(1).join("data"), ".wal");
+    set.create([1]);
+    let mut writer = Writer::default();
+    let after = writer.during(set.client(0), set.voters(3)).await;
+    assert_eq!([0, 1, 2].map(|ordinal| before[ordinal] == after[ordinal]), [true, false, true]);
+    writer.lost_nothing(&set, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -161,6 +161,7 @@ fn the_unit_says_what_is_promised() {
         ("Type", "notify"),
         ("User", "etcd"),
         ("Environment", "ETCD_MEMBER_FILE=/etc/etcd/pki/member.json"),
+        ("Environment", "ETCD_REJOIN_ON_DAMAGE=true"),
         ("EnvironmentFile", "-/etc/etcd/etcd.conf"),
         ("ExecStart", "/usr/bin/etcd"),
         ("Restart", "on-failure"),

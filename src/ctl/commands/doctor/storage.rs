@@ -25,6 +25,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     for one in seen.iter().filter(|one| !one.probe.metrics.is_empty()) {
         report.checked("disks");
         report.findings.extend(full_disk(survey, one).into_iter().chain(slow_disk(survey, one)));
+        report.findings.extend(damaged(survey, one).into_iter().chain(repaired(one)));
         if !one.probe.is_ours() {
             report.unchecked("free disk space: the Go etcd does not show it");
         }
@@ -57,6 +58,34 @@ fn full_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Fin
         Finding::new(Severity::Critical, "disk-full", summary)
             .evidence([format!("{free} are free")])
             .advice(format!("{advice}. Writes then go on by themselves."))
+    })
+}
+
+fn damaged(survey: &Survey, Seen { name, probe, id, .. }: &Seen<'_>) -> Option<Finding> {
+    probe.metrics.is_set("etcd_rs_store_damaged").then(|| {
+        let summary = format!("A file in the store of {name} is damaged, so some reads may fail.");
+        let finding = Finding::new(Severity::Critical, "damaged", summary)
+            .evidence(["its log names the file".to_owned()]);
+        match (survey.members.len(), &survey.pods) {
+            (1, _) => finding.advice("Check the disk, and restore a backup."),
+            (_, Some(_)) => replace(survey, finding, name, *id),
+            (_, None) => finding.remedy(
+                "Once the other members are a healthy quorum, run this on its machine:",
+                "etcd rejoin",
+            ),
+        }
+    })
+}
+
+fn repaired(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
+    let kept = probe.metrics.value("etcd_rs_damaged_stores_set_aside")?;
+    (kept > 0.0).then(|| {
+        let summary = format!("{name} has replaced a damaged store, so its disk may be failing.");
+        Finding::new(Severity::Warning, "repaired", summary)
+            .evidence([format!("damaged stores that it keeps: {kept}")])
+            .advice(
+                "Check the disk. Then delete those stores from set-aside in the data directory.",
+            )
     })
 }
 

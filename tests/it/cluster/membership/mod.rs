@@ -2,6 +2,7 @@
 
 mod auto_rejoin;
 mod bootstrap;
+mod damage;
 mod foreign_clusters;
 mod forgotten_force;
 mod growing;

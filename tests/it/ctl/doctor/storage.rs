@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::{Operator, advised, assert_has, finding};
+use crate::durability::damage::{flip, flip_all};
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -97,4 +98,25 @@ async fn a_full_and_a_slow_disk() {
     cluster.stop(0);
     cluster.restart(0).await;
     operator.loses(&["disk-slow"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_store_and_one_that_was_replaced() {
+    let plan = Plan::of(3).flags(&["--scrub-interval=100ms", "--strict-reconfig-check=false"]);
+    let mut cluster = Cluster::start(plan).await;
+    let operator = Operator::of(&cluster, 0);
+    let data = cluster.members[1].data();
+    let flipped = flip_all(&data, "state/CURRENT");
+    let damaged = operator.finds("damaged", "m1");
+    assert_eq!(damaged["severity"], "critical");
+    assert_eq!(advised(&damaged, "rejoin"), "etcd rejoin");
+    flipped.iter().for_each(|(path, offset)| flip(path, *offset, 0));
+    operator.loses(&["damaged"]);
+
+    cluster.stop(1);
+    flip_all(&data, "state/CURRENT");
+    cluster.launch_with(1, &["--rejoin-on-damage"]);
+    assert_eq!(operator.finds("repaired", "m1")["severity"], "warning");
+    fs::remove_dir_all(data.join("set-aside")).unwrap();
+    operator.loses(&["repaired"]);
 }

@@ -180,7 +180,7 @@ impl Member {
     }
 
     /// Whether the member has exited or was never started.
-    pub(super) fn has_ended(&mut self) -> bool {
+    pub(crate) fn has_ended(&mut self) -> bool {
         match (&self.inside, &mut self.process) {
             (Some(inside), _) => inside.has_ended(),
             (None, Some(process)) => process.has_ended(),
