@@ -24,6 +24,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "health.proto",
         "peer.proto",
         "revocation.proto",
+        "watchers.proto",
         "members.proto",
         "enrol.proto",
         "kms.proto",

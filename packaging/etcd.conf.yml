@@ -403,6 +403,11 @@ PeerTLSInfo:
 # revisions. 0 keeps all of it, so the data grows with every write.
 #auto-compaction-retention: "0"
 
+# Compact the oldest history when the space quota is nearly used, so that history never stops
+# writes, and disarm the alarm NOSPACE when there is room. Also set by a file of this name in
+# --pki-dir.
+#compact-near-quota: false
+
 # Maximum revisions deleted in one batch of a compaction: 0 is 1000, negative no limit.
 #compaction-batch-limit: 0
 

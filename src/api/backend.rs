@@ -14,7 +14,7 @@ use crate::audit::AuditLog;
 use crate::config;
 use crate::consensus::{self, LinearReader, Node, Proposer};
 use crate::lessor::Lessor;
-use crate::maintenance::{CorruptionChecker, CrlExchange, Defragmenter, DiskWatch};
+use crate::maintenance::{CorruptionChecker, CrlExchange, Defragmenter, DiskWatch, NearQuota};
 use crate::proto::etcdserverpb::{AlarmType, Member};
 use crate::state::reader::Hash;
 use crate::state::{ReadError, Reader};
@@ -59,6 +59,8 @@ pub struct Backend {
     pub verifies_certificates: bool,
     /// Whether `--auto-compaction-retention` is set.
     pub compacts_automatically: bool,
+    /// Present only with `--compact-near-quota`.
+    pub near_quota: Option<NearQuota>,
     /// Generates lease IDs.
     pub ids: RequestIds,
     pub settings: config::Member,

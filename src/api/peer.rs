@@ -14,6 +14,7 @@ use tonic::service::Routes;
 use super::backend::Backend;
 use super::http::{peer_router, respond};
 use crate::lifecycle::Witness;
+use crate::maintenance::LagService;
 use crate::proto::etcdserverpb::Member;
 use crate::types::version::is_downgrading;
 
@@ -60,6 +61,7 @@ pub fn services(backend: &Backend) -> Routes {
         .add_service(backend.lessor.server(backend.node.peers().clone()))
         .add_service(backend.corruption_checker.server(backend.node.peers().clone()))
         .add_service(backend.crl_exchange.server(backend.node.peers().clone()))
+        .add_service(LagService::server(backend.hub.clone(), backend.node.peers().clone()))
 }
 
 /// Everything served on the peer port.

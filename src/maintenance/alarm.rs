@@ -20,6 +20,8 @@ pub struct QuotaWatch {
     pub id: MemberId,
     pub reader: Reader,
     pub proposer: Proposer,
+    /// Whether `--compact-near-quota` is set, whose task raises the alarm only for live data.
+    pub compacts_near_quota: bool,
 }
 
 impl QuotaWatch {
@@ -28,6 +30,9 @@ impl QuotaWatch {
         registry
             .gauge("etcd_server_quota_backend_bytes", "Space quota, in bytes.")
             .set(i64::try_from(self.reader.quota()).unwrap_or(i64::MAX));
+        if self.compacts_near_quota {
+            return;
+        }
         let stop = supervisor.stop_token(Stage::Maintenance);
         supervisor.spawn("quota", Stage::Maintenance, async move {
             tokio::select! {
@@ -58,6 +63,22 @@ pub async fn raise_no_space(reader: &Reader, proposer: &Proposer, member: Member
     let quota_bytes = reader.quota();
     tracing::warn!(%member, quota_bytes, "space quota exceeded; raising the NOSPACE alarm");
     raise(proposer, member, AlarmType::Nospace).await;
+}
+
+/// Disarms the `NOSPACE` alarms of all members. A failure is logged; the next check tries again.
+pub(super) async fn end_no_space(reader: &Reader, proposer: &Proposer) {
+    for raised in reader.alarms().list(AlarmType::Nospace) {
+        let member = MemberId(raised.member_id);
+        tracing::info!(%member, "the space quota has room again; disarming the NOSPACE alarm");
+        let request = AlarmRequest {
+            action: AlarmAction::Deactivate as i32,
+            member_id: raised.member_id,
+            alarm: raised.alarm,
+        };
+        if let Err(error) = proposer.propose(Op::Alarm(request)).await {
+            tracing::warn!(%member, %error, "failed to disarm the NOSPACE alarm");
+        }
+    }
 }
 
 /// Raises an alarm about a member. A failure is logged; the next check tries again.

@@ -68,15 +68,7 @@ impl AutoCompaction {
         let kind = plan.name();
         tracing::info!(revision, "starting auto {kind} compaction");
         let began = Instant::now();
-        let request = CompactionRequest { revision, physical: false };
-        let failure = match self.proposer.propose(Op::Compaction(request)).await {
-            Ok(outcome) => match outcome.result {
-                // `Compacted` means that a client has already compacted at least as far.
-                Ok(_) | Err(ApplyError::Compacted) => None,
-                Err(error) => Some(error.to_string()),
-            },
-            Err(error) => Some(error.to_string()),
-        };
+        let failure = propose_compaction(&self.proposer, revision).await.err();
         let took = Instant::now().duration_since(began);
         match &failure {
             None => tracing::info!(revision, took = ?took, "completed auto {kind} compaction"),
@@ -88,6 +80,17 @@ impl AutoCompaction {
             ),
         }
         failure.is_none()
+    }
+}
+
+/// Returns once this member has applied the compaction, which deletes its records later.
+pub(super) async fn propose_compaction(proposer: &Proposer, revision: i64) -> Result<(), String> {
+    let request = CompactionRequest { revision, physical: false };
+    let outcome = proposer.propose(Op::Compaction(request)).await;
+    match outcome.map_err(|error| error.to_string())?.result {
+        // `Compacted` means that somebody else has already compacted at least as far.
+        Ok(_) | Err(ApplyError::Compacted) => Ok(()),
+        Err(error) => Err(error.to_string()),
     }
 }
 

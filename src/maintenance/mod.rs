@@ -8,6 +8,7 @@ mod corruption;
 mod crl_exchange;
 mod defragment;
 pub mod disk;
+mod near_quota;
 pub mod publish;
 mod scrub;
 
@@ -20,4 +21,5 @@ mod tests;
 pub use alarm::{QuotaWatch, raise_no_space};
 pub use crl_exchange::{CrlExchange, CrlExchangeParts};
 pub use disk::{DiskParts, DiskWatch};
+pub use near_quota::{LagService, NearQuota, NearQuotaParts};
 pub use scrub::Scrubber;

@@ -48,6 +48,10 @@ pub mod peer {
 pub mod revocation {
     tonic::include_proto!("revocation");
 }
+/// How far a member's watchers are behind, for the other members.
+pub mod watchers {
+    tonic::include_proto!("watchers");
+}
 /// The change objects of a continuous backup.
 pub mod archive {
     tonic::include_proto!("archive");

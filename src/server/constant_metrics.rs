@@ -31,7 +31,7 @@ pub(super) fn registry(config: &Config) -> Registry {
 }
 
 /// The settings that `etcdctl doctor` compares between members.
-fn shared_settings(config: &Config) -> [(&'static str, String); 6] {
+fn shared_settings(config: &Config) -> [(&'static str, String); 7] {
     let member = &config.member;
     let tls = &config.client_tls;
     let retention = match config.compaction.retention {
@@ -42,6 +42,7 @@ fn shared_settings(config: &Config) -> [(&'static str, String); 6] {
     [
         ("auto-compaction-retention", retention),
         ("client-cert-auth", (tls.client_cert_auth || tls.trusted_ca_file.is_some()).to_string()),
+        ("compact-near-quota", config.compaction.near_quota.to_string()),
         ("election-timeout", member.election_timeout.as_millis().to_string()),
         ("heartbeat-interval", member.heartbeat_interval.as_millis().to_string()),
         ("max-request-bytes", member.max_request_bytes.to_string()),

@@ -214,6 +214,7 @@ fn open_state(
         checkpoint: Some(generations.checkpoint()),
         intake: Some(SnapshotInbox { generations, engine: engine.clone() }),
         quota: config.member.quota_backend_bytes,
+        tolerates_excess: config.compaction.near_quota,
         pace: pace(config),
         supervisor: Some(supervisor.clone()),
         tokens: Arc::clone(&access.simple),

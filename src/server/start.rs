@@ -24,7 +24,8 @@ use crate::consensus::{self, Node, PeerIdentity, Settings};
 use crate::lessor::{Lessor, LessorParts};
 use crate::maintenance::{
     AutoCompaction, CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts,
-    DefragmentParts, Defragmenter, DiskParts, DiskWatch, QuotaWatch, publish,
+    DefragmentParts, Defragmenter, DiskParts, DiskWatch, NearQuota, NearQuotaParts, QuotaWatch,
+    publish,
 };
 use crate::state::Reader;
 use crate::statefulset::Pod;
@@ -369,6 +370,7 @@ fn start_maintenance(config: &Config, parts: &Shared<'_>) -> Lessor {
         id: parts.node.id(),
         reader: parts.reader.clone(),
         proposer: parts.node.proposer(),
+        compacts_near_quota: config.compaction.near_quota,
     }
     .start(parts.supervisor, parts.registry);
     Lessor::start(LessorParts {
@@ -379,6 +381,17 @@ fn start_maintenance(config: &Config, parts: &Shared<'_>) -> Lessor {
         election: config.member.election_timeout,
         checkpoint: config.features.lease_checkpoint,
         audit: parts.audit.clone(),
+        supervisor: parts.supervisor.clone(),
+        registry: parts.registry.clone(),
+    })
+}
+
+fn start_near_quota(config: &Config, parts: &Shared<'_>, hub: &Hub) -> NearQuota {
+    NearQuota::start(NearQuotaParts {
+        node: parts.node.clone(),
+        reader: parts.reader.clone(),
+        hub: hub.clone(),
+        max_request_bytes: config.member.max_request_bytes as u64,
         supervisor: parts.supervisor.clone(),
         registry: parts.registry.clone(),
     })
@@ -406,6 +419,7 @@ fn backend(
 ) -> Result<Backend, ServerError> {
     parts.access.watch_key_files(parts.supervisor);
     let started = u64::try_from(unix_time().as_millis()).unwrap_or_default();
+    let hub = Hub::start(parts.reader.clone(), parts.supervisor, parts.registry);
     Ok(Backend {
         cluster: identity.cluster,
         member: identity.member,
@@ -413,7 +427,8 @@ fn backend(
         proposer: parts.node.proposer(),
         linear: parts.node.linear(),
         reader: parts.reader.clone(),
-        hub: Hub::start(parts.reader.clone(), parts.supervisor, parts.registry),
+        near_quota: config.compaction.near_quota.then(|| start_near_quota(config, parts, &hub)),
+        hub,
         disk: watch_disk(config, parts),
         defragmenter: Defragmenter::start(DefragmentParts {
             reader: parts.reader.clone(),

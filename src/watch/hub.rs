@@ -108,6 +108,12 @@ impl Hub {
         self.inner.table.lock().report(limit)
     }
 
+    /// The newest revision that every watcher of all keys has been sent; `None` if none is behind.
+    pub fn sent_to_all(&self) -> Option<i64> {
+        let compacted = self.inner.source.compacted();
+        self.inner.table.lock().sent_to_all(compacted)
+    }
+
     /// Opens a stream; dropping it cancels its watchers.
     pub fn stream(&self, options: StreamOptions) -> WatchStream {
         let send_queue = Arc::new(SendQueue::new(Arc::clone(&self.inner.totals)));

@@ -23,6 +23,18 @@ pub struct LaggingWatcher {
 }
 
 impl WatcherTable {
+    /// See [`Hub::sent_to_all`](super::Hub::sent_to_all). Watchers below `compacted` are lost already.
+    pub(super) fn sent_to_all(&self, compacted: i64) -> Option<i64> {
+        let unsynced = self.transferring.iter().chain(&self.unsynced).take(MAX_SCANNED);
+        let is_everything =
+            |range: &KeyRange| matches!(range, KeyRange::From(start) if start[..] <= [0][..]);
+        unsynced
+            .filter_map(|number| self.watchers.get(*number))
+            .filter(|watcher| is_everything(&watcher.range) && watcher.next >= compacted)
+            .map(|watcher| watcher.next - 1)
+            .min()
+    }
+
     pub(super) fn report(&self, limit: usize) -> Watchers {
         let unsynced = self.transferring.iter().chain(&self.unsynced).take(MAX_SCANNED);
         let mut slowest: Vec<_> = unsynced

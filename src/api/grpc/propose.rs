@@ -51,10 +51,22 @@ pub(in crate::api) async fn check_write(backend: &Backend, op: &Op) -> Result<()
         FreeSpace::Low if quota::cost(op) == 0 => {}
         FreeSpace::Low | FreeSpace::Full => return Err(errors::no_space()),
     }
-    if !backend.reader.has_room(op) {
+    // Boxed, so that the rare wait does not enlarge the future of every write.
+    if !backend.reader.has_room(op) && !Box::pin(wait_for_room(backend, op)).await? {
         raise_no_space(&backend.reader, &backend.proposer, backend.member).await;
         return Err(errors::no_space());
     }
+    check_request(backend, op)
+}
+
+/// Whether a compaction has made room for a write. None is made for an invalid request.
+async fn wait_for_room(backend: &Backend, op: &Op) -> Result<bool, Status> {
+    let Some(near_quota) = &backend.near_quota else { return Ok(false) };
+    check_request(backend, op)?;
+    near_quota.wait_for_room(op).await.map_err(errors::of_propose)
+}
+
+fn check_request(backend: &Backend, op: &Op) -> Result<(), Status> {
     match op {
         Op::Put(request) => check::put(request)?,
         Op::DeleteRange(request) => check::delete_range(request)?,

@@ -180,6 +180,7 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         certificates_name_users: false,
         verifies_certificates: false,
         compacts_automatically: false,
+        near_quota: None,
         ids: RequestIds::new(MemberId(1), 1),
         settings: crate::config::Member::default(),
         master_key_id: None,

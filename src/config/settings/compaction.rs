@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::schema::settings;
-use crate::config::value::{AlphaGate, Int, Text, Time, duration};
+use crate::config::value::{AlphaGate, Bool, Int, Text, Time, duration};
 use crate::types::go_formats::syntax as go_syntax;
 
 /// How much history automatic compaction keeps.
@@ -73,6 +73,10 @@ impl RetentionFlags {
 settings! {
     /// Automatic compaction, and the pace of all compactions.
     pub struct AutoCompaction in Other {
+        /// Compact the oldest history when the space quota is nearly used, so that history never
+        /// stops writes, and disarm the alarm NOSPACE when there is room. Also set by a file of this
+        /// name in --pki-dir.
+        pub near_quota: bool = Bool("compact-near-quota", "false") as NEAR_QUOTA;
         /// Maximum revisions deleted in one batch of a compaction: 0 is 1000, negative no limit.
         pub batch_limit: usize = Int("compaction-batch-limit", "0")
             .aliases(&["experimental-compaction-batch-limit"])

@@ -68,6 +68,8 @@ pub(super) struct Tables {
     pub(super) op_totals: OpTotals,
     /// The space quota in bytes.
     pub(super) quota: u64,
+    /// See [`Options::tolerates_excess`](crate::state::Options::tolerates_excess).
+    pub(super) tolerates_excess: bool,
 }
 
 struct Apply<'a> {
@@ -120,7 +122,7 @@ impl Apply<'_> {
         let request = self.request;
         let Some(op) = &request.op else { return Err(ApplyError::UnknownOperation.into()) };
         preconditions::admit(self.tables, request, op)?;
-        let has_room = preconditions::has_room(self.tables, op);
+        let has_room = self.tables.tolerates_excess || preconditions::has_room(self.tables, op);
         let response = self.dispatch(op, physical)?;
         // As in etcd, a request that crosses the quota is applied and still returns `NoSpace`.
         if has_room { Ok(response) } else { Err(ApplyError::NoSpace.into()) }

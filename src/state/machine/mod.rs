@@ -109,8 +109,9 @@ impl Machine {
         );
         let origin = loaded.origin;
         let quota = quota::bytes(options.quota);
-        let (log_state, tables) =
+        let (log_state, mut tables) =
             loaded.into_tables(&engine, Arc::default(), options.cache_bytes, quota);
+        tables.tolerates_excess = options.tolerates_excess;
         let revision = log_state.progress.revision;
         let compacted = tables.compactions.scheduled;
         let shared = Arc::new(Shared {

@@ -15,8 +15,8 @@ const TOKEN_TTL: Duration = Duration::from_secs(300);
 /// Records between index checkpoints: less than a second of replay at startup.
 const CHECKPOINT_INTERVAL: u64 = 250_000;
 
-/// Options of a [`Machine`](crate::state::Machine). Only `quota` affects the result of applying an entry,
-/// so it should be the same on every member, as in etcd.
+/// Options of a [`Machine`](crate::state::Machine). Only `quota` and `tolerates_excess` affect the
+/// result of applying an entry, so they should be the same on every member, as in etcd.
 #[derive(Clone)]
 pub struct Options {
     /// Path of the index checkpoint; `None` disables checkpoints.
@@ -29,6 +29,9 @@ pub struct Options {
     pub recent_bytes: usize,
     /// The space quota as configured: zero is the default, below zero is none.
     pub quota: i64,
+    /// Whether a write succeeds if concurrent ones have used up the quota since it was admitted. It is
+    /// applied either way.
+    pub tolerates_excess: bool,
     /// Limits the speed of compactions.
     pub pace: CompactionThrottle,
     /// Runs the state machine's background threads for database commits, index checkpoints and
@@ -48,6 +51,7 @@ impl Default for Options {
             cache_bytes: 64 << 20,
             recent_bytes: 16 << 20,
             quota: 0,
+            tolerates_excess: false,
             pace: CompactionThrottle::default(),
             supervisor: None,
             tokens: Arc::new(SimpleTokens::new(TOKEN_TTL)),

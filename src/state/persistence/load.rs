@@ -178,6 +178,7 @@ impl Loaded {
             waiters: Vec::new(),
             op_totals: OpTotals::default(),
             quota,
+            tolerates_excess: false,
         };
         (self.log_state, tables)
     }

@@ -4,6 +4,7 @@ mod hash;
 mod history;
 mod limits;
 mod list;
+mod occupancy;
 mod stream;
 mod usage;
 
@@ -47,6 +48,7 @@ pub use super::hash::reported::Hash;
 pub use super::mvcc::read::{EncodedKvs, RangeResult};
 pub use hash::hash_history;
 pub use history::{Candidate, Change, Changes, Choice, Choose, Limits, Page};
+pub use occupancy::Occupancy;
 pub use stream::RangeStream;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -36,6 +36,7 @@ impl Machine {
         let leases = Arc::clone(&self.tables.leases);
         let (log_state, mut tables) =
             loaded.into_tables(&engine, leases, self.cache_bytes, self.tables.quota);
+        tables.tolerates_excess = self.tables.tolerates_excess;
         tables.waiters = std::mem::take(&mut self.tables.waiters);
         self.log_state = log_state;
         self.tables = tables;

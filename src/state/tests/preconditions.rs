@@ -177,3 +177,14 @@ fn the_alarm_gauge_follows_alarms_and_is_restored_at_a_restart() {
     alarm(&mut store, AlarmAction::Deactivate, 0xab, AlarmType::Nospace);
     gauge(&store, 0);
 }
+
+#[test]
+fn a_put_over_the_quota_succeeds_where_excess_is_tolerated() {
+    let mut store =
+        Store::with(Options { quota: 300, tolerates_excess: true, ..Options::default() });
+    let large = put("a", &"v".repeat(200));
+    assert!(!store.reader.has_room(&Op::Put(large.clone())));
+    assert!(store.try_put(large.clone()).is_ok());
+    alarm(&mut store, AlarmAction::Activate, 3, AlarmType::Nospace);
+    assert_eq!(store.try_put(large), Err(ApplyError::NoSpace));
+}

@@ -20,6 +20,7 @@ mod local_address;
 mod lock_waiters;
 mod membership;
 mod metrics;
+mod near_quota;
 mod peer_port;
 mod peer_tls;
 mod production;

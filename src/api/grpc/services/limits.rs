@@ -39,7 +39,7 @@ pub(crate) async fn set(
 fn warning(backend: &Backend, subject: &Kind) -> Option<&'static str> {
     let auth = backend.reader.auth();
     match subject {
-        Kind::Prefix(_) if !backend.compacts_automatically => Some(
+        Kind::Prefix(_) if !backend.compacts_automatically && backend.near_quota.is_none() => Some(
             "a quota does not count old revisions, and this member keeps all of them: a client that \
              overwrites keys within its quota can fill the store and raise NOSPACE for everyone. Set \
              --auto-compaction-retention on every member, unless a client such as kube-apiserver \

@@ -17,6 +17,7 @@ mod live;
 #[cfg(test)]
 mod model;
 mod node;
+mod reclaimable;
 mod root;
 mod shared_leaf;
 #[cfg(test)]
@@ -29,6 +30,7 @@ use crate::types::revision::Revision;
 
 pub use compacted_records::Dropped;
 pub use deletion_queue::DeletionQueue;
+pub use reclaimable::Reclaimable;
 pub use root::Root;
 pub use writer::Index;
 
