@@ -65,6 +65,7 @@ pub(crate) use flags::server_flags;
 #[doc(hidden)]
 pub use load::Launch;
 pub(crate) use member_file::{MemberFile, RecordedMember};
+pub(crate) use pki::near_quota_file;
 pub(crate) use settings::cipher_suites::supported as supported_suite;
 #[doc(hidden)]
 pub use systemd_unit::Service;

@@ -1,9 +1,10 @@
 //! `--pki-dir`: a directory made by `etcd cert`, which provides the TLS settings that are not
 //! configured. With it alone, a server serves mutual TLS on localhost.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::schema::Key;
+use super::settings::compaction::AutoCompaction;
 use super::settings::member::Member;
 use super::settings::process::General;
 use super::settings::tls::{ClientTls, PeerTls};
@@ -64,6 +65,12 @@ pub(super) fn config_file(dir: &str) -> Option<String> {
     (!dir.is_empty() && file.is_file()).then(|| file.display().to_string())
 }
 
+/// The file that turns `--compact-near-quota` on unless it is set. The package's first start makes
+/// it, which may write to no other directory with settings.
+pub(crate) fn near_quota_file(dir: &Path) -> PathBuf {
+    dir.join(AutoCompaction::NEAR_QUOTA.name)
+}
+
 /// Derives the unset TLS settings and URLs from `--pki-dir`, and returns a note to log.
 pub(super) fn derive(stack: &mut Stack) -> Option<String> {
     let dir = General::PKI_DIR.get(stack);
@@ -72,6 +79,10 @@ pub(super) fn derive(stack: &mut Stack) -> Option<String> {
     }
     for side in &SIDES {
         side.derive(stack, Path::new(&dir));
+    }
+    let file = near_quota_file(Path::new(&dir));
+    if !AutoCompaction::NEAR_QUOTA.is_set(stack) && file.is_file() {
+        AutoCompaction::NEAR_QUOTA.derive(stack, true, &file.display().to_string());
     }
     Some(format!("certificates that nothing else names are those in {dir}"))
 }

@@ -72,6 +72,8 @@ pub struct Enrolled {
     pub client_urls: Vec<String>,
     /// The cluster's members; empty if the issuer does not know them.
     pub members: Vec<Member>,
+    /// Whether the cluster is known to run with `--compact-near-quota`.
+    pub compacts_near_quota: bool,
     /// The CAs with their keys, if the token allows this machine to issue.
     pub ca_files: Vec<CaFile>,
     /// The issuers of the token, followed by the others that are known.
@@ -167,6 +169,7 @@ impl EnrolClient {
             trust,
             client_urls: response.client_urls,
             members: response.members,
+            compacts_near_quota: response.compacts_near_quota,
             ca_files: files
                 .map(|file| CaFile { name: file.name, text: file.text.into() })
                 .collect(),

@@ -76,6 +76,14 @@ impl Cluster {
         tokio::time::timeout(LIST_TIMEOUT, call).await.ok().flatten().unwrap_or_default()
     }
 
+    /// Whether the metrics of a member show `--compact-near-quota`; `false` if none responds in time.
+    pub(super) async fn compacts_near_quota(&self) -> bool {
+        const SAMPLE: &str = r#"etcd_rs_setting_info{setting="compact-near-quota",value="true"}"#;
+        let call = async { self.connect().await.ok()?.page("/metrics").await.ok() };
+        let page = tokio::time::timeout(LIST_TIMEOUT, call).await.ok().flatten();
+        page.is_some_and(|page| page.contains(SAMPLE))
+    }
+
     pub(super) async fn client_urls(&self) -> Vec<String> {
         self.listed().await.into_iter().flat_map(|member| member.client_ur_ls).collect()
     }

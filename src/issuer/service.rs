@@ -129,7 +129,10 @@ impl Service {
         let signed = self.with_signer(&from, move |signer, remote| signer.enrol(&request, remote));
         let mut response = signed.await?;
         if response.client.is_empty() {
-            response.members = public(&self.cluster.listed().await);
+            let (members, compacts_near_quota) =
+                tokio::join!(self.cluster.listed(), self.cluster.compacts_near_quota());
+            response.members = public(&members);
+            response.compacts_near_quota = compacts_near_quota;
         } else {
             response.client_urls = self.cluster.client_urls().await;
         }

@@ -25,6 +25,7 @@ resources:
   limits: {memory: 2Gi}
 
 # Further settings of the members, such as ETCD_AUTO_COMPACTION_RETENTION: 1h.
+# ETCD_COMPACT_NEAR_QUOTA is true in a new installation, and an upgrade keeps it as it is, unless it is set here.
 settings: {}
 
 # Whether members are on different nodes: preferred or required.

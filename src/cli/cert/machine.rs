@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::commands::init;
 use super::context::{self, Context};
 use super::report::CommandError;
-use super::server_config::{self, DATA_DIR, Settings};
+use super::server_config::{self, DATA_DIR, NEAR_QUOTA, Settings};
 use crate::bootstrap::stored_identity;
 use crate::certs::{Action, Layout, Side, Step, read};
 use crate::config::{Config, Launch, Loaded, Service};
@@ -145,9 +145,20 @@ impl Machine {
         Ok(())
     }
 
+    /// Whether a flag, a variable or the configuration file sets `name`.
+    pub(super) fn sets(&self, name: &str) -> Result<bool, CommandError> {
+        let is_given = |origin: &str| {
+            ["flag", "environment", "file"].iter().any(|kind| origin.starts_with(kind))
+        };
+        let provenance = load(&self.launch)?.provenance;
+        Ok(provenance.iter().any(|setting| setting.name == name && is_given(&setting.origin)))
+    }
+
     /// The keys of `settings` whose values are not the present ones.
     pub(super) fn changed(&self, settings: &Settings) -> Result<Vec<&'static str>, CommandError> {
-        let present = Settings::of(&self.config()?);
+        let config = self.config()?;
+        let mut present = Settings::of(&config);
+        present.set(NEAR_QUOTA, config.compaction.near_quota.to_string());
         let changed = settings.0.iter().filter(|(key, value)| present.get(key) != Some(value));
         Ok(changed.map(|(key, _)| *key).collect())
     }

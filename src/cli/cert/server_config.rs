@@ -18,6 +18,7 @@ const MARK: &str = "# Written by `etcd cert ";
 pub(super) const NAME: &str = "name";
 pub(super) const DATA_DIR: &str = "data-dir";
 pub(super) const INITIAL_CLUSTER: &str = "initial-cluster";
+pub(super) const NEAR_QUOTA: &str = "compact-near-quota";
 pub(super) const INITIAL_STATE: &str = "initial-cluster-state";
 
 /// Values by the names of their flags.
@@ -199,7 +200,8 @@ impl Settings {
         }
         for (key, value) in &self.0 {
             if changed.contains(key) || file.find(key).is_none() {
-                file.set(key, &format!("{key}: {}", quoted(value)));
+                let value = if *key == NEAR_QUOTA { value.clone() } else { quoted(value) };
+                file.set(key, &format!("{key}: {value}"));
             }
         }
         let path = |path: &Path| quoted(&path.display().to_string());

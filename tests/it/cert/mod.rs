@@ -10,6 +10,7 @@ mod issuers;
 mod load;
 mod machines;
 mod members;
+mod near_quota;
 mod offline;
 mod openssl_and_java;
 mod output;

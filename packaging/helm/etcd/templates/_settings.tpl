@@ -56,6 +56,25 @@
 {{- end }}
 {{- end }}
 
+{{/* On for an installation without earlier data. An upgrade keeps what the members have. */}}
+{{- define "etcd.nearQuota" -}}
+{{- $name := include "etcd.name" . }}
+{{- $variable := "ETCD_COMPACT_NEAR_QUOTA" }}
+{{- if not (hasKey .Values.settings $variable) }}
+{{- $isOn := and .Release.IsInstall (not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name))) }}
+{{- range lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "template" "spec" "containers" list }}
+{{- range .env }}
+{{- if eq .name $variable }}
+{{- $isOn = eq (toString .value) "true" }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if $isOn }}
+- {name: {{ $variable }}, value: "true"}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The names of the clients' Service, with commas. Takes the context and the namespace. */}}
 {{- define "etcd.serviceNames" -}}
 {{- $service := print (include "etcd.name" (first .)) "-client" }}

@@ -68,7 +68,7 @@ spec:
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
           env:
-            {{- print $settings (include "etcd.env" .Values.settings) | nindent 12 }}
+            {{- print $settings (include "etcd.nearQuota" .) (include "etcd.env" .Values.settings) | nindent 12 }}
           # A member does not respond before it has its certificates, nor while it rewrites its files under another key.
           startupProbe:
             httpGet: {path: /livez, port: metrics}

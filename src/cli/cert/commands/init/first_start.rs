@@ -1,11 +1,12 @@
 //! `etcd cert init --if-needed`, which the systemd unit runs before each start. It creates the
-//! missing files that the server's settings name, and changes nothing else.
+//! missing files that the server's settings name, and marks a new cluster as such.
 
 use std::path::{Path, PathBuf};
 
 use super::{Args, CommandError, Config, Context, Report, config, context};
 use crate::certs::{Layout, Lifetimes, Pki};
 use crate::cli::cert::command::PKI_DIR;
+use crate::cli::cert::new_cluster;
 use crate::config::{ClusterState, Tls};
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
@@ -16,6 +17,7 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
     let mut report = Report::default();
     report.set("changed", false.into());
     prepare(&loaded.config, args, context, &mut report)?;
+    new_cluster::mark(&loaded.config, &mut report);
     Ok(report)
 }
 

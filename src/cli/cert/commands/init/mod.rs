@@ -19,9 +19,9 @@ use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice};
 use crate::cli::cert::machine::Machine;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::cert::server_config::{
-    DATA_DIR, INITIAL_CLUSTER, Settings, initial_cluster, secure,
+    DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, Settings, initial_cluster, secure,
 };
-use crate::cli::cert::systemctl;
+use crate::cli::cert::{new_cluster, systemctl};
 use crate::cli::command::Command;
 use crate::config::{self, Config};
 use crate::issuer::{IssuerAddress, PORT};
@@ -57,7 +57,8 @@ valid for localhost, the host name, the full name, and the hosts of the server's
 from the flags, the variables and the file a server would be started with; --san adds more.
 
 --address makes this machine the first member of a cluster: it listens there, and others can join it.
-That also works on a member that has run on localhost, which keeps its data.
+That also works on a member that has run on localhost, which keeps its data. The configuration of a
+new cluster gets --compact-near-quota.
 
 Existing files are kept, so the command may be run again: it completes what is missing, or says that
 nothing is. --force replaces everything, including the CAs; certificates issued before are then no
@@ -183,6 +184,14 @@ impl Configured {
         }
         if !names(INITIAL_CLUSTER) && config.cluster.initial_members.len() == 1 {
             settings.list_self(&config);
+        }
+        if names(NEAR_QUOTA) {
+            settings.set(NEAR_QUOTA, config.compaction.near_quota.to_string());
+        } else if !machine.sets(NEAR_QUOTA)?
+            && new_cluster::is_new(&config)
+            && new_cluster::is_new(&machine.config_with(settings.flags())?)
+        {
+            settings.set(NEAR_QUOTA, "true");
         }
         Ok(Some(Self { machine, settings }))
     }

@@ -13,7 +13,7 @@ use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::machine::Machine;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::cert::server_config::{
-    self, INITIAL_CLUSTER, INITIAL_STATE, NAME, Settings, is_foreign,
+    self, INITIAL_CLUSTER, INITIAL_STATE, NAME, NEAR_QUOTA, Settings, is_foreign,
 };
 use crate::cli::cert::systemctl;
 use crate::config::{Config, MemberFile};
@@ -181,6 +181,9 @@ impl<'a> Member<'a> {
         let was_here =
             members.iter().any(|one| one.name == token.name && one.peer_urls == own_urls);
         self.list_members(members, &enrolment.enrolled.issuers, own_urls, leaves);
+        if leaves || (store.is_none() && !self.machine.sets(NEAR_QUOTA)?) {
+            self.settings.set(NEAR_QUOTA, enrolment.enrolled.compacts_near_quota.to_string());
+        }
         if leaves {
             self.leave()?;
         }
