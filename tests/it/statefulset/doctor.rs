@@ -43,6 +43,7 @@ async fn pods_that_are_down_or_wait_get_the_remedies_of_the_chart() {
         "1 pod may fail now",
         "whether pods share a node",
         "--set-string settings.ETCD_AUTO_COMPACTION_RETENTION=24h",
+        "--set-string settings.ETCD_COMPACT_NEAR_QUOTA=true",
         "auth.enabled",
     ];
     report(&set, &[0, 1, 2], false, &healthy).await;

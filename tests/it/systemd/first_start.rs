@@ -71,6 +71,23 @@ stop
 }
 
 #[test]
+fn only_a_new_installation_compacts_near_the_quota() {
+    let script = "
+shown() { ctl doctor -w json | grep -o -m1 ETCD_COMPACT_NEAR_QUOTA=true || echo on; }
+start; ready; shown; stop
+echo ETCD_COMPACT_NEAR_QUOTA=false > etc/etcd.conf
+start; ready; shown; stop
+# What an earlier release has installed.
+rm etc/etcd.conf etc/pki/compact-near-quota
+start; ready; shown; stop
+rm etc/pki/member.json
+start; ready; shown; stop
+";
+    let Some(printed) = play(script) else { return };
+    assert_eq!(printed, format!("on\n{}", "ETCD_COMPACT_NEAR_QUOTA=true\n".repeat(3)));
+}
+
+#[test]
 fn an_interrupted_cert_init_is_completed() {
     let script = "
 ( SERVICE ) > pre.log 2>&1

@@ -35,6 +35,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         report.checked("quota");
         report.checked("history");
         report.findings.extend(quota(survey, &usage).into_iter().chain(history(survey, &usage)));
+        report.findings.extend(near_quota(survey, &usage));
     }
     alarms(survey, &seen, report);
 }
@@ -189,6 +190,9 @@ fn history(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     let probe = usage.seen.probe;
     let kept = usage.revision - usage.compacted;
     let retention = probe.setting("auto-compaction-retention");
+    if probe.setting("compact-near-quota") == Some("true") {
+        return None;
+    }
     // A client such as Kubernetes may do the compactions.
     if retention.is_some_and(|retention| retention != "0") || usage.compacted > kept {
         return None;
@@ -206,6 +210,19 @@ fn history(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
         "To keep one day of history from now on, set this on one member after the other:",
         set(survey, "ETCD_AUTO_COMPACTION_RETENTION=24h"),
     ))
+}
+
+/// The Go etcd and earlier releases lack the setting, and do not show it.
+fn near_quota(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
+    (usage.seen.probe.setting("compact-near-quota") == Some("false")).then(|| {
+        let summary = "If history fills the space quota, writes stop until somebody compacts it.";
+        Finding::new(Severity::Note, "compact-near-quota", summary)
+            .evidence([usage.describe()])
+            .remedy(
+                "To give up the oldest history instead, set this on one member after the other:",
+                set(survey, "ETCD_COMPACT_NEAR_QUOTA=true"),
+            )
+    })
 }
 
 /// The alarms are read from the status, since listing them commits an entry.

@@ -34,6 +34,8 @@ async fn a_full_quota_and_history_that_nobody_compacts() {
         Cluster::start(Plan::of(1).variable("ETCD_QUOTA_BACKEND_BYTES", "2000000")).await;
     let operator = Operator::of(&cluster, 0);
     let note = finding(&operator.healthy(), "history", "").unwrap();
+    let advice = operator.finds("compact-near-quota", "writes stop");
+    assert_eq!(advice["severity"], "note");
     overflow_and_mend(&operator);
 
     for key in 0..17 {
@@ -49,6 +51,13 @@ async fn a_full_quota_and_history_that_nobody_compacts() {
     cluster.stop(0);
     cluster.restart(0).await;
     operator.loses(&["quota", "history"]);
+
+    operator.follow_to_systemd(&advice, "ETCD_COMPACT_NEAR_QUOTA", "restart etcd");
+    let settings = fs::read_to_string(operator.path("etcd.conf")).unwrap();
+    cluster.members[0].by.extend(settings.lines().last().map(String::from));
+    cluster.stop(0);
+    cluster.restart(0).await;
+    operator.loses(&["compact-near-quota"]);
 }
 
 #[test]
