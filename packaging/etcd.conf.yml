@@ -24,6 +24,10 @@
 # kept on a disk of its own.
 #wal-dir: ""
 
+# Interval at which the member reads its store slowly in the background, in order to find damage; 0
+# is never.
+#scrub-interval: 24h0m0s
+
 # Convert a data directory of the Go etcd at start, and keep its files; if false, refuse such a
 # directory.
 #convert-data-dir: true
@@ -121,6 +125,10 @@ socket-options:
 # At start, rejoin the cluster if this member has lost its data, was removed or has new peer URLs;
 # wait for the other members if need be.
 #auto-rejoin: false
+
+# Set a damaged store aside and rejoin the cluster, once a healthy quorum runs without this member.
+# --auto-rejoin includes this.
+#rejoin-on-damage: false
 
 # Reject membership changes that would cause quorum loss.
 #strict-reconfig-check: true
