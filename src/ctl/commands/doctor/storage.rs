@@ -71,7 +71,7 @@ fn damaged(survey: &Survey, Seen { name, probe, id, .. }: &Seen<'_>) -> Option<F
             (1, _) => finding.advice("Check the disk, and restore a backup."),
             (_, Some(_)) => replace(survey, finding, name, *id),
             (_, None) => finding.remedy(
-                "Once the other members are a healthy quorum, run this on its machine:",
+                "While the other members run, repair one member at a time, on its machine:",
                 "etcd rejoin",
             ),
         }
