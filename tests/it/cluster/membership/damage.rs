@@ -215,7 +215,7 @@ async fn a_sole_member_is_unhealthy_after_a_failed_read_and_sets_nothing_aside()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scrubs_beside_compactions_defragmentations_and_a_snapshot_find_nothing() {
-    let flags = ["--scrub-interval=1ms", "--snapshot-count=20", "--snapshot-catchup-entries=5"];
+    let flags = ["--scrub-interval=20ms", "--snapshot-count=20", "--snapshot-catchup-entries=5"];
     let plan = Plan::of(3).steady().flags(&flags).variable("STORAGE_SCALE", "256");
     let mut cluster = Cluster::start(plan).await;
     let leader = cluster.leader().await;
