@@ -16,7 +16,7 @@ pub struct Table {
 
 impl Table {
     /// Reads the table from the disk, not from the page cache. `goes_on` is called with the size of
-    /// each piece. An error counts only if the database still has the table afterwards.
+    /// each chunk. An error counts only if the database still has the table afterwards.
     pub fn verify(&self, goes_on: &mut dyn FnMut(u64) -> bool) -> Result<(), StorageError> {
         self.judge(verify::checksum_on_disk(&self.path, goes_on))
     }

@@ -23,7 +23,7 @@ const TABLES: &str = "tables";
 const CURRENT: &str = "current";
 const CURRENT_BYTES: usize = 25;
 /// The size of one read, and a multiple of the largest folio in the page cache.
-const PIECE_BYTES: usize = 2 << 20;
+const CHUNK_BYTES: usize = 2 << 20;
 
 /// Verifies the manifest of every keyspace in `dir`, and the section lists of its tables.
 pub(crate) fn manifests(dir: &Path) -> Result<(), StorageError> {
@@ -141,7 +141,7 @@ pub(crate) fn checksum(path: &Path) -> io::Result<u128> {
     checksum_of(&File::open(path)?, |_| true)
 }
 
-/// Evicts each piece from the page cache before it reads it. Fails once `goes_on` returns false.
+/// Evicts each chunk from the page cache before it reads it. Fails once `goes_on` returns false.
 pub(crate) fn checksum_on_disk(
     path: &Path,
     goes_on: &mut dyn FnMut(u64) -> bool,
@@ -151,7 +151,7 @@ pub(crate) fn checksum_on_disk(
     checksum_of(&file, |read| {
         offset += read;
         // Without the advice, the cached copy is verified.
-        let _ = fadvise(&file, offset, NonZeroU64::new(PIECE_BYTES as u64), Advice::DontNeed);
+        let _ = fadvise(&file, offset, NonZeroU64::new(CHUNK_BYTES as u64), Advice::DontNeed);
         goes_on(read)
     })
 }
@@ -159,16 +159,16 @@ pub(crate) fn checksum_on_disk(
 /// `before_read` gets the size of the previous read, and says whether to go on.
 fn checksum_of(mut file: &File, mut before_read: impl FnMut(u64) -> bool) -> io::Result<u128> {
     let mut sum = Xxh3::new();
-    let size = usize::try_from(file.metadata()?.len()).unwrap_or(PIECE_BYTES);
-    let mut piece = vec![0; size.clamp(1, PIECE_BYTES)];
+    let size = usize::try_from(file.metadata()?.len()).unwrap_or(CHUNK_BYTES);
+    let mut chunk = vec![0; size.clamp(1, CHUNK_BYTES)];
     let mut read = 0;
     while before_read(read as u64) {
-        read = match file.read(&mut piece) {
+        read = match file.read(&mut chunk) {
             Ok(0) => return Ok(sum.digest128()),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
             read => read?,
         };
-        sum.update(piece.get(..read).unwrap_or_default());
+        sum.update(chunk.get(..read).unwrap_or_default());
     }
     Err(io::ErrorKind::Interrupted.into())
 }
