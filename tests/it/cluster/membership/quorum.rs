@@ -75,11 +75,15 @@ async fn a_member_is_added_to_five_of_which_one_has_just_died() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_that_died_gets_no_vote_the_quorum_would_need() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
+    let client = cluster.client(0);
+    // A learner is in sync with nine tenths of the log, so its last acknowledgements may be missing.
+    for _ in 0..100 {
+        put(&client, "before", "1").await;
+    }
     let added = cluster.add(0, true).await;
     cluster.restart(added.node).await;
     cluster.same_everywhere().await;
     cluster.kill(added.node);
-    let client = cluster.client(0);
     let unhealthy = etcd_error(Code::Unavailable, "unhealthy cluster");
     assert_eq!(refusal(promote(&client, added.id).await), unhealthy);
     put(&client, "still", "1").await;
