@@ -91,6 +91,7 @@ async fn repairs(cases: impl Iterator<Item = (&'static str, usize)>) {
     let is_over = Arc::new(AtomicBool::new(false));
     let stops = Arc::clone(&is_over);
     let mut client = cluster.retrying_client(0);
+    #[expect(clippy::disallowed_methods, reason = "the test owns the task, and awaits it")]
     let writer = tokio::spawn(async move {
         let mut count = KEYS;
         while !stops.load(Ordering::Relaxed) {
