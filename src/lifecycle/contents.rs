@@ -1,6 +1,7 @@
 //! What a data directory holds. `storage::datadir::inspect` finds it out.
 
 use super::damage::Damage;
+use super::record::Exclusion;
 use crate::types::history::{History, Lineage};
 use crate::types::identity::Identity;
 use crate::types::origin::Origin;
@@ -45,6 +46,8 @@ pub struct Store {
     pub origin: Option<Origin>,
     /// Whether it is known to lack data that it has acknowledged.
     pub is_lost: bool,
+    /// Why it counts as lost, if it has all its data.
+    pub exclusion: Option<Exclusion>,
     pub damage: Option<Damage>,
 }
 

@@ -118,6 +118,7 @@ mod tests {
             lineage: lineage.clone(),
             origin: None,
             is_lost: false,
+            exclusion: None,
             damage: Some(damage.clone()),
         };
         let flags = Flags { peer_urls: vec![url(1)], rejoins_on_damage: true, ..Flags::default() };

@@ -145,6 +145,13 @@ pub(super) fn mend(facts: &Facts) -> Rule<Result<Note, Obstacle>> {
         Some(Ok(())) if has_data => Ok(Repair::Nothing),
         _ => automatic_repair(facts, known(facts.standings.as_ref(), Step::SurveyStandings)?),
     };
+    // This process does not respond yet, so a member with its ID runs on the original of this store.
+    let mut views = facts.standings.iter().flat_map(|survey| &survey.views);
+    if let Ok(Repair::Move { id, .. }) = found
+        && let Some((url, _)) = views.find(|(_, standing)| standing.member == id.0)
+    {
+        return Continue(Ok(Note::NotMended(Obstacle::StillResponds { id, url: url.to_string() })));
+    }
     match found {
         Ok(Repair::Rejoin { cause: Cause::OtherHistory, .. }) => Continue(Ok(Note::OtherHistory)),
         Ok(repair) if repair.is_needed() => Break(Step::Repair(repair)),

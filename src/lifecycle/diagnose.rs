@@ -5,6 +5,7 @@ use super::contents::Store;
 use super::facts::Facts;
 use super::meeting::{Conflict, Party};
 use super::peers::{ListedMember, Standing, Survey};
+use super::record::Exclusion;
 use super::refusal::Obstacle;
 use super::repair::{Cause, Contact, Entry, Repair};
 use crate::types::history::History;
@@ -104,10 +105,12 @@ impl Standing {
     }
 }
 
-/// Whether a standing comes from the member that runs on this store.
+/// Whether a standing comes from the member that runs on this store. A lost store does not run,
+/// but the store that it is a copy of may.
 fn is_of(store: &Store, standing: &Standing) -> bool {
     let id = store.identity.member;
-    standing.member == id.0
+    !store.is_lost
+        && standing.member == id.0
         && standing.lineage.incarnations.get(&id) == store.lineage.incarnations.get(&id)
 }
 
@@ -201,6 +204,8 @@ fn cause(facts: &Facts, standing: &Standing) -> Option<Cause> {
         Some(Cause::OtherHistory)
     } else if store.damage.is_some() {
         Some(Cause::Damaged)
+    } else if store.exclusion == Some(Exclusion::Differs) {
+        Some(Cause::Differs)
     } else {
         has_lost.then_some(Cause::LostData)
     }

@@ -1,9 +1,11 @@
 //! The rules of a member's life, as pure functions: `decide` chooses the next step of a start, and
 //! [`HistoryRecord::conflict_with`] says whether two members that meet may work together.
+//! [`Trail`], [`Content`] and [`Processes`] show members that differ, and [`outvoted`] which one stops.
 //!
 //! `bootstrap` gathers the [`Facts`], and `server` carries out each [`Step`]. The tests in `search`
 //! play every short life of a cluster through these functions.
 
+mod comparison;
 mod contents;
 mod damage;
 mod decide;
@@ -13,13 +15,16 @@ mod first_start;
 mod meeting;
 mod peers;
 mod pod;
+mod processes;
 mod record;
 mod refusal;
 mod repair;
 #[cfg(test)]
 mod search;
 mod step;
+mod trail;
 
+pub use comparison::{Arrival, Baseline, Content, Finding, Outvoted, Report, outvoted};
 pub use contents::{Contents, MemberDir, Remains, Store};
 pub use damage::{Damage, automatic_repair};
 pub use decide::decide;
@@ -30,7 +35,9 @@ pub use peers::{Failure, ListedCluster, ListedMember, Standing, Survey};
 pub use pod::{
     ApiFailure, ClusterRecord, PodFacts, PodWait, Recovery, RestoreProgress, Source, is_surplus,
 };
-pub use record::{Beginning, HistoryRecord, Witness};
+pub use processes::{Calling, Processes, Route};
+pub use record::{Beginning, Exclusion, HistoryRecord, Witness};
 pub use refusal::{JoinError, MemberFileError, Obstacle, Refusal};
 pub use repair::{Cause, Contact, Entry, Repair};
 pub use step::{Note, Step, Wait};
+pub use trail::Trail;

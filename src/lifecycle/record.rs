@@ -1,5 +1,7 @@
 //! What a store remembers of its history, and how that grows.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use crate::types::history::{History, HistoryId, Lineage};
@@ -20,6 +22,43 @@ pub struct HistoryRecord {
     /// `None` while the store is blank, and in a history that an earlier release began.
     #[serde(default)]
     pub origin: Option<Origin>,
+    /// Why `lost` is set, unless for lost data. Earlier releases know only that reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exclusion: Option<Exclusion>,
+}
+
+/// Why a store that has all its data must not take part in Raft again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Exclusion {
+    /// A majority of the voters holds other data.
+    Differs,
+    /// It has run beside the process at the member's peer URLs.
+    SecondProcess,
+}
+
+impl Exclusion {
+    pub fn advice(self) -> &'static str {
+        match self {
+            Self::Differs => {
+                "Its store is kept, and may hold the only copy of some writes: `etcdutl snapshot \
+                 save` copies it. Then run `etcd rejoin` on its machine, which sets the store aside"
+            }
+            Self::SecondProcess => {
+                "This data directory is a copy. Delete it, or start it with --force-new-cluster at \
+                 other peer URLs as a cluster of its own"
+            }
+        }
+    }
+}
+
+impl fmt::Display for Exclusion {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Differs => "differs from a majority of the cluster",
+            Self::SecondProcess => "runs in another process too",
+        })
+    }
 }
 
 /// What another member says of its store.
@@ -73,7 +112,14 @@ pub struct Beginning<'a> {
 
 impl HistoryRecord {
     pub fn new(identity: Identity, history: History) -> Self {
-        Self { identity, lineage: Lineage::of(history), previous: None, lost: false, origin: None }
+        Self {
+            identity,
+            lineage: Lineage::of(history),
+            previous: None,
+            lost: false,
+            origin: None,
+            exclusion: None,
+        }
     }
 
     /// The record of a store that a tool has filled. Its first start chooses the incarnation.
@@ -107,6 +153,7 @@ impl HistoryRecord {
             record.previous = record.lineage.history.id();
             record.lineage.history = History::Named(beginning.history);
             record.lost = false;
+            record.exclusion = None;
         }
         record
     }

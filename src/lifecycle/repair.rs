@@ -50,6 +50,7 @@ pub struct Contact {
 pub enum Cause {
     NoStore,
     LostData,
+    Differs,
     Damaged,
     Removed,
     OtherHistory,
@@ -115,6 +116,7 @@ impl fmt::Display for Cause {
         let wrong = match self {
             Self::NoStore => return out.write_str("This machine has no data, so it will"),
             Self::LostData => "This member has lost data",
+            Self::Differs => "This member differs from a majority of the cluster",
             Self::Damaged => "This member has a damaged file",
             Self::Removed => "This member was removed from the cluster",
             Self::OtherHistory => "This member has another history than the cluster",

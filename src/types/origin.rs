@@ -26,7 +26,7 @@ impl Origin {
             (Self::Converted { cluster: one, .. }, Self::Converted { cluster, .. }) => {
                 one == cluster
             }
-            _ => std::mem::discriminant(self) == std::mem::discriminant(other),
+            _ => self == other,
         }
     }
 

@@ -30,7 +30,14 @@ fn members(have_served: bool) -> Vec<ListedMember> {
 fn all_contents() -> Vec<Contents> {
     let store = |lineage, is_lost| {
         let lineage = Lineage::parse(lineage).unwrap();
-        Contents::Member(Store { identity: IDENTITY, lineage, origin: None, is_lost, damage: None })
+        Contents::Member(Store {
+            identity: IDENTITY,
+            lineage,
+            origin: None,
+            is_lost,
+            exclusion: None,
+            damage: None,
+        })
     };
     let damaged = |lineage, fatal: Option<&str>| {
         let damage = Some(Damage { fatal: fatal.map(str::to_owned), ..Damage::default() });

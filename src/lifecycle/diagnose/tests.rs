@@ -46,6 +46,7 @@ fn machine(lineage: Option<&str>) -> Facts {
         lineage: Lineage::parse(text).unwrap(),
         origin: None,
         is_lost: false,
+        exclusion: None,
         damage: None,
     };
     let file = Remembered {

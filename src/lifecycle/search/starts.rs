@@ -43,6 +43,7 @@ impl World {
                 lineage: record.lineage.clone(),
                 origin: record.origin.clone(),
                 is_lost: record.lost,
+                exclusion: record.exclusion,
                 damage,
             })
         };

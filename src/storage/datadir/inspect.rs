@@ -72,6 +72,7 @@ fn store(
         lineage: record.lineage,
         origin: record.origin,
         is_lost: record.lost,
+        exclusion: record.exclusion,
         damage: is_damaged.then(|| damaged::describe(layout, fatal)),
     }))
 }
