@@ -2,6 +2,7 @@
 
 use std::io;
 
+use crate::lifecycle::Exclusion;
 use crate::storage::wal::WalError;
 use crate::storage::{REPAIR, StorageError};
 use crate::types::ids::MemberId;
@@ -79,6 +80,8 @@ pub enum ConsensusError {
         advice = .0.replacement_advice()
     )]
     LostData(MemberId),
+    #[error("member {0} {1}, as an earlier start found. {advice}", advice = .1.advice())]
+    Excluded(MemberId, Exclusion),
     /// The Raft log could not be read, written or decoded.
     #[error("log: {0}")]
     Log(#[source] io::Error),

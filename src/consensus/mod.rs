@@ -7,6 +7,7 @@
 
 mod applying;
 mod commit_check;
+mod comparison;
 mod error;
 mod force_new_cluster;
 #[cfg(any(test, fuzzing))]

@@ -19,13 +19,14 @@ use super::applying::apply::{Apply, Durable};
 use super::applying::apply_thread::{ApplyThread, Work};
 use super::applying::state_machine::Applier;
 use super::commit_check::LastCommit;
+use super::comparison::Comparison;
 use super::error::{ConsensusError, ReadError};
 use super::members::Changes;
 use super::membership::{Member, members_of};
 use super::metrics::Metrics;
 use super::peers::{
-    HistoryGuard, Host, Links, Network, PeerChannel, PeerService, PeerState, RaftStatistics,
-    Removal, random,
+    Comparer, HistoryGuard, Host, Links, Network, PeerChannel, PeerService, PeerState,
+    RaftStatistics, Removal, random,
 };
 use super::propose::proposer::{ProposeLimits, Proposer, Shared};
 use super::raft::raft_core::{RaftCoreParts, core_config, core_error};
@@ -50,7 +51,9 @@ pub struct Node {
     reader: LinearReader,
     changes: Changes,
     peers: PeerService,
-    links: Links,
+    pub(super) links: Links,
+    pub(super) comparer: Comparer,
+    pub(super) comparison: Arc<Comparison>,
     removal: Removal,
     pub(super) history: HistoryGuard,
     /// The apply thread's queue. Weak, because that thread ends when all strong senders are
@@ -68,7 +71,7 @@ impl Node {
         let intake = parts.machine.intake();
         let id = parts.identity.member;
         let removal = Removal::new();
-        let shared = shared(&parts, &state);
+        let shared = shared(&parts, &state, &history);
 
         let apply = Apply {
             machine: parts.machine,
@@ -112,11 +115,15 @@ impl Node {
         let rules = parts.settings.rules;
         let changes = Changes::new(core.clone(), Arc::clone(&shared), links.clone(), state, rules);
         let linear = reader.clone();
-        let guard = history.clone();
-        let host = Host { links: links.clone(), linear, intake, history: guard };
+        let host = Host {
+            links: links.clone(),
+            linear,
+            intake,
+            history: history.clone(),
+            state: parts.reader.clone(),
+        };
         let owner = supervisor.clone();
         let peers = PeerService::new(core.clone(), shared.clone(), changes.clone(), host, owner);
-        let last_commit = Arc::default();
         let node = Self {
             shared,
             core,
@@ -128,7 +135,9 @@ impl Node {
             history,
             work,
             id,
-            last_commit,
+            comparer: raft.network.comparer(),
+            comparison: Arc::new(Comparison::new(&parts.registry)),
+            last_commit: Arc::default(),
         };
         Ok(node.with_tasks(parts.reader, HistoryId(random()?), &supervisor))
     }
@@ -137,6 +146,8 @@ impl Node {
         let stop = || supervisor.stop_token(Stage::Consensus);
         let replacements = self.changes.clone().run_replacements(stop());
         supervisor.spawn("replacement", Stage::Consensus, replacements);
+        let comparing = self.clone().keep_comparing(state.clone(), stop());
+        supervisor.spawn("comparison", Stage::Consensus, comparing);
         let naming = self.clone().name_history(state, candidate, stop());
         supervisor.spawn("history", Stage::Consensus, naming);
         self
@@ -337,7 +348,7 @@ impl Node {
     }
 }
 
-fn shared(parts: &Parts, state: &Durable) -> Arc<Shared> {
+fn shared(parts: &Parts, state: &Durable, history: &HistoryGuard) -> Arc<Shared> {
     let limits = ProposeLimits {
         request_bytes: parts.settings.max_request_bytes,
         base_timeout: parts.settings.request_timeout,
@@ -345,5 +356,7 @@ fn shared(parts: &Parts, state: &Durable) -> Arc<Shared> {
         priority_requests: parts.settings.priority_requests,
     };
     let applied = state.applied.map_or(0, position);
-    Arc::new(Shared::new(applied, Metrics::new(&parts.registry), limits))
+    let mut shared = Shared::new(applied, Metrics::new(&parts.registry), limits);
+    shared.trail = history.findings().trail().clone();
+    Arc::new(shared)
 }

@@ -36,6 +36,8 @@ pub struct Settings {
     pub slow_apply: Duration,
     /// Whether the lease revocations of clients have priority (feature gate `PriorityRequest`).
     pub priority_requests: bool,
+    /// The first value of [`super::Node::leave_content_to_checks`].
+    pub leaves_content_to_checks: bool,
     /// Limits on membership changes.
     pub rules: Rules,
 }
@@ -43,7 +45,7 @@ pub struct Settings {
 impl Settings {
     /// Takes the settings of consensus from the server's configuration.
     pub fn new(config: &Config) -> Self {
-        let Config { member, cluster, features, .. } = config;
+        let Config { member, cluster, features, comparisons, .. } = config;
         Self {
             heartbeat: member.heartbeat_interval,
             election: member.election_timeout,
@@ -55,6 +57,7 @@ impl Settings {
             snapshot_catchup_entries: member.snapshot_catchup_entries,
             slow_apply: member.warning_apply_duration,
             priority_requests: !features.priority_request_disabled,
+            leaves_content_to_checks: comparisons.initial || comparisons.is_periodic(),
             rules: Rules {
                 max_learners: cluster.max_learners,
                 strict: cluster.strict_reconfig_check,

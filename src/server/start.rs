@@ -74,6 +74,7 @@ pub(super) async fn start(
     let Stores { mut data_dir, space, wal, recovered, machine, reader } = stores;
     let identity = entry.identity;
     let served_before = !entry.is_new();
+    let is_filled = served_before && reader.members().get(identity.member).is_none();
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
     let damage = reader.damage();
     let node = Node::start(consensus::Parts {
@@ -109,6 +110,7 @@ pub(super) async fn start(
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     serve_before_quorum(&mut bound, config, served_before, &backend, supervisor).await?;
     enter_cluster(config, &backend, &entry, pod.as_ref(), &bound, &reporter, supervisor).await?;
+    compare_before_serving(&backend, is_filled).await;
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();
     confirm(&mut data_dir)?;
@@ -176,6 +178,16 @@ async fn enter_cluster(
     }
 }
 
+/// Waits until this member is known to hold the cluster's data, as far as that can be decided.
+async fn compare_before_serving(backend: &Backend, is_filled: bool) {
+    tokio::select! {
+        () = backend.node.compared(is_filled) => {}
+        // The alarm then decides what it serves.
+        () = backend.corruption_checker.alarmed() => {}
+        () = backend.node.removed() => {}
+    }
+}
+
 /// Records in the data directory that the cluster accepted this member; a full disk defers this.
 fn confirm(data_dir: &mut DataDir) -> Result<(), ServerError> {
     match data_dir.confirm() {
@@ -233,6 +245,7 @@ async fn serve_before_quorum(
         warn_if_moved(config, &backend.node).await;
     }
     initial_corruption_check(config, served_before, backend).await?;
+    backend.node.leave_content_to_checks(config.comparisons.is_periodic());
     // Health checks report a member that waits for a quorum as live but not ready.
     bound.serve_metrics(backend, supervisor)
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::alarm::Alarms;
 use super::auth::Auth;
+use super::hash::content::ContentHash;
 use super::hash::rolling::RollingHash;
 use super::lease::Lease;
 use super::limits::Limits;
@@ -34,7 +35,7 @@ pub(crate) fn record(bytes: &[u8]) {
 /// limit record whose first byte is the key length.
 pub(crate) fn tables(bytes: &[u8]) {
     let whole = Bytes::copy_from_slice(bytes);
-    let _ = (Progress::decode(&whole), RollingHash::decode(&whole));
+    let _ = (Progress::decode(&whole), RollingHash::decode(&whole), ContentHash::decode(&whole));
     if let Some(compactions) = Compactions::decode(bytes) {
         assert_eq!(compactions.encode(), bytes);
     }

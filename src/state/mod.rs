@@ -45,6 +45,7 @@ pub use outcome::Outcome;
 pub use reader::{Hash, Reader, hash_history};
 pub use response::Response;
 
+pub use hash::baseline::{BaselineSource, Passwords, baseline_request};
 pub use hash::rolling::AppliedHash;
 pub use request_text::{KINDS, RequestText, kind};
 pub use snapshot::build::{Built, LoadedRecords, StateMetadata, build, load_records};

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use arc_swap::ArcSwap;
 use tokio::sync::broadcast;
 
+use super::hash::baseline::Comparable;
 use super::hash::recent::RecentHashes;
 use super::hash::reported::ReportedHashes;
 use super::lease::{LeaseEvent, Leases};
@@ -20,6 +21,7 @@ pub(super) struct Shared {
     pub(super) published: ArcSwap<Published>,
     /// The rolling hash after each of the newest Raft entries.
     pub(super) recent_hashes: RecentHashes,
+    pub(super) comparable: Comparable,
     /// Cached `HashKV` results for explicitly requested revisions.
     pub(super) reported_hashes: ReportedHashes,
     pub(super) leases: Arc<Leases>,

@@ -111,6 +111,13 @@ settings! {
     }
 }
 
+impl CorruptionChecks {
+    /// Whether a check runs while the member serves.
+    pub fn is_periodic(&self) -> bool {
+        self.kept || !self.everything.is_zero()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

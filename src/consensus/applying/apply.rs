@@ -142,6 +142,7 @@ impl Apply {
 
     fn installed(&self) -> Result<(), StateError> {
         let state = self.state()?;
+        self.shared.trail.load(&self.machine, true).map_err(|error| damaged(&error))?;
         #[cfg(test)]
         simulation::is_durable(self.id);
         if let Some(last) = state.applied {
@@ -161,10 +162,7 @@ impl Apply {
     }
 
     fn state(&self) -> Result<Durable, StateError> {
-        applied_state(&self.machine).map_err(|error| StateError::Damaged {
-            what: "applied entry".into(),
-            why: error.to_string(),
-        })
+        applied_state(&self.machine).map_err(|error| damaged(&error))
     }
 
     fn apply(&mut self, entries: Vec<LogEntry>) -> Result<(), StateError> {
@@ -173,6 +171,7 @@ impl Apply {
         let batches: Vec<_> = entries.iter().map(batch_of).collect();
         let requests = entries.iter().map(backlog).sum::<u64>();
         let changes = entries.iter().any(is_membership_change);
+        self.shared.trail.save(&mut self.machine);
         let outcomes = self.machine.apply(entries.into_iter().map(state_entry).collect())?;
         if changes {
             self.observe_members();
@@ -233,6 +232,10 @@ impl Persist {
         simulation::is_durable(self.id);
         Ok(self.state)
     }
+}
+
+fn damaged(error: &std::io::Error) -> StateError {
+    StateError::Damaged { what: "applied entry".into(), why: error.to_string() }
 }
 
 fn batch_of(entry: &LogEntry) -> Option<Arc<ProposalBatch>> {

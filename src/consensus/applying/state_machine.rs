@@ -106,6 +106,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             responders.extend(responder);
             entries.push(entry);
         }
+        self.shared.trail.add(&entries);
         if let Some(last) = self.accepted {
             let position = position(last);
             self.shared.progress.commit(position, requests);

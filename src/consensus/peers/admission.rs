@@ -9,6 +9,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use super::connections::Links;
+use super::findings::SECOND_PROCESS;
 use super::history::{
     CALLER_HAD_ANOTHER_STORE, CALLER_LOST_DATA, HistoryGuard, OTHER_HISTORY, REMOVED,
 };
@@ -148,6 +149,11 @@ pub(super) fn lost_data_in(status: &Status, own: MemberId) -> Option<Conflict> {
         return Some(Conflict::LostData(own));
     }
     refuses(status, CALLER_LOST_DATA).then_some(Conflict::Suspected(own))
+}
+
+/// Whether a peer's error says that it reaches another process at the calling member's peer URLs.
+pub(super) fn is_second_process_error(status: &Status) -> bool {
+    refuses(status, SECOND_PROCESS)
 }
 
 /// Whether a peer's error says that the two members have different histories.

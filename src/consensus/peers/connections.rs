@@ -156,6 +156,11 @@ impl Links {
         }
     }
 
+    /// Whether calls to a member may go through its tunnel.
+    pub(super) fn is_tunnelled(&self, id: MemberId) -> bool {
+        self.inner.links.lock().get(&id.0).is_none_or(|link| link.connector.is_tunnelled())
+    }
+
     /// Stores a tunnel that a peer has opened, for use if that peer cannot be dialled.
     pub(super) fn offer_tunnel(&self, by: MemberId, tunnel: Tunnel) {
         if let Some(link) = self.inner.links.lock().get(&by.0) {

@@ -111,6 +111,10 @@ impl Connector {
         self.reset_backoff();
     }
 
+    pub(super) fn is_tunnelled(&self) -> bool {
+        self.is_tunnelled.load(Ordering::Relaxed)
+    }
+
     /// Whether calls to the peer go through its tunnel although it can be dialled again; if so,
     /// clears `is_tunnelled`.
     pub(super) async fn can_leave_tunnel(&self) -> bool {

@@ -10,10 +10,13 @@ use parking_lot::Mutex;
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
+use super::admission::is_second_process_error;
+use super::findings::Findings;
 use crate::consensus::applying::apply::Durable;
+use crate::consensus::applying::trail::SharedTrail;
 use crate::consensus::error::ConsensusError;
 use crate::consensus::settings::{Bootstrap, Parts};
-use crate::lifecycle::{Beginning, Caller, Conflict, HistoryRecord, Roster, Witness};
+use crate::lifecycle::{Beginning, Caller, Conflict, Exclusion, HistoryRecord, Roster, Witness};
 use crate::state::Reader;
 use crate::storage::history_file::HistoryFile;
 use crate::tasks::Supervisor;
@@ -47,6 +50,7 @@ struct Inner {
     kept: Mutex<Kept>,
     /// Repeats the record's mark, so that streams can check it without the lock.
     is_lost: AtomicBool,
+    findings: Findings,
     reader: Reader,
     supervisor: Supervisor,
     refusals: IntCounter,
@@ -70,17 +74,28 @@ impl HistoryGuard {
                 Err(error) if error.is_no_space() => false,
                 written => written.map(|()| true)?,
             };
+        let trail = SharedTrail::default();
+        // In a store that a tool has filled, nobody has published.
+        let is_exact = parts.reader.members().get(parts.identity.member).is_some();
+        trail.load(&parts.machine, is_exact).map_err(ConsensusError::Log)?;
+        let findings = Findings::new(random()?, trail, &parts.registry);
+        findings.leave_content_to_checks(parts.settings.leaves_content_to_checks);
         let help = "Calls of peers that were refused for another history or for lost data.";
         Ok(Self(Arc::new(Inner {
             member: parts.identity.member,
             file: parts.history.clone(),
             kept: Mutex::new(Kept { headers: headers(&record), record, is_saved }),
             is_lost: AtomicBool::new(false),
+            findings,
             reader: parts.reader.clone(),
             supervisor: parts.supervisor.clone(),
             refusals: parts.registry.counter("etcd_rs_peer_history_refusals_total", help),
             quiet: RateLimitedLog::default(),
         })))
+    }
+
+    pub(crate) fn findings(&self) -> &Findings {
+        &self.0.findings
     }
 
     pub(crate) fn lineage(&self) -> Lineage {
@@ -133,8 +148,30 @@ impl HistoryGuard {
 
     /// Ends this member's part in Raft at once and for every later start, and stops the process.
     pub(super) fn lose(&self, error: String) {
+        self.end(None, error);
+    }
+
+    /// Like [`Self::lose`], for a store that has lost nothing.
+    pub(crate) fn exclude(&self, exclusion: Exclusion, evidence: &str) {
+        let member = self.0.member;
+        let advice = exclusion.advice();
+        self.end(Some(exclusion), format!("member {member} {exclusion}: {evidence}. {advice}"));
+    }
+
+    /// Excludes this store if the error of a call to `by` says that it runs in a second process.
+    pub(super) fn heed_refusal(&self, by: MemberId, status: &Status) {
+        if is_second_process_error(status) {
+            let evidence = format!("member {by} reaches that one at the member's peer URLs");
+            self.exclude(Exclusion::SecondProcess, &evidence);
+        }
+    }
+
+    fn end(&self, exclusion: Option<Exclusion>, error: String) {
         if !self.0.is_lost.swap(true, Ordering::Relaxed) {
-            self.update(&mut self.0.kept.lock(), |record| record.lost = true);
+            self.update(&mut self.0.kept.lock(), |record| {
+                record.lost = true;
+                record.exclusion = exclusion;
+            });
             self.0.supervisor.fail("consensus", error);
         }
     }
@@ -160,6 +197,12 @@ impl HistoryGuard {
         Ok(())
     }
 
+    /// Fails once this member must not work with `peer` any more, as over an open stream.
+    pub(super) fn check_peer(&self, peer: MemberId) -> Result<(), Status> {
+        self.check_intact()?;
+        self.0.findings.check_peer(peer)
+    }
+
     /// Adds this member's lineage to a call to the member `to`.
     pub(super) fn sign(&self, to: MemberId, metadata: &mut MetadataMap) -> Result<(), Status> {
         self.check_intact()?;
@@ -170,6 +213,7 @@ impl HistoryGuard {
             [false, true] => "receiver",
             [false, false] => "neither",
         };
+        self.0.findings.sign(metadata);
         metadata.insert(SERVED, AsciiMetadataValue::from_static(served));
         for (name, value) in &self.0.kept.lock().headers {
             metadata.insert(*name, value.clone());
@@ -311,7 +355,11 @@ fn record_at_start(
     };
     let record = HistoryRecord::at_start(stored, &beginning);
     log_if_named(before, &record);
-    if record.lost { Err(ConsensusError::LostData(identity.member)) } else { Ok(record) }
+    match (record.lost, record.exclusion) {
+        (false, _) => Ok(record),
+        (true, None) => Err(ConsensusError::LostData(identity.member)),
+        (true, Some(exclusion)) => Err(ConsensusError::Excluded(identity.member, exclusion)),
+    }
 }
 
 fn log_if_named(before: History, record: &HistoryRecord) {

@@ -2,9 +2,11 @@
 
 mod admission;
 mod backoff;
+mod compare;
 mod connections;
 mod connector;
 mod counted_stream;
+mod findings;
 mod forwarded;
 mod full_disk;
 #[cfg(any(test, fuzzing))]
@@ -24,8 +26,10 @@ mod tunnel;
 mod wire;
 
 pub use admission::PeerIdentity;
+pub(crate) use compare::{Compared, Comparer, Depth};
 pub(crate) use connections::Links;
 pub use connections::PeerChannel;
+pub(crate) use findings::Findings;
 pub(crate) use history::{HistoryGuard, random};
 pub(crate) use metrics::PeerMetrics;
 pub(crate) use network::Network;

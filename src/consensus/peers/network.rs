@@ -107,7 +107,8 @@ impl Network {
             (Some(history), None) if is_history_error(status) => {
                 history.was_refused(by, status.message());
             }
-            _ => {}
+            (Some(history), None) => history.heed_refusal(by, status),
+            (None, _) => {}
         }
         if let Some(error) = mismatch_reason(status) {
             let identity = self.links.identity();
@@ -149,8 +150,16 @@ pub(crate) struct PeerClient {
 
 impl PeerClient {
     fn client(&self) -> Result<RaftClient<PeerChannel>, Failed> {
+        self.check_target()?;
         let channel = self.network.links.to(self.target).ok_or_else(|| self.unknown())?;
         Ok(RaftClient::new(channel))
+    }
+
+    /// Fails if this member must not work with the target.
+    pub(super) fn check_target(&self) -> Result<(), Failed> {
+        let history = self.network.links.history();
+        let checked = history.map_or(Ok(()), |history| history.check_peer(self.target()));
+        checked.map_err(|status| self.unreachable(status.message()))
     }
 
     pub(super) fn target(&self) -> MemberId {
@@ -209,9 +218,7 @@ impl PeerClient {
         term: u64,
         acknowledged: u64,
     ) -> Appended {
-        if let Some(history) = self.network.links.history() {
-            history.check_intact().map_err(|status| self.unreachable(status.message()))?;
-        }
+        self.check_target()?;
         if let Ok(Some(last)) = response {
             self.network.acknowledged.record(term, self.target(), position(last));
         }

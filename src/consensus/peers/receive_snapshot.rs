@@ -9,12 +9,13 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
+use super::findings::Findings;
 use super::metrics::{PeerMetrics, Traffic};
 use super::wire;
 use crate::consensus::applying::blocking::run_blocking;
 use crate::consensus::applying::state_machine::SnapshotHandle;
 use crate::consensus::node::Core;
-use crate::consensus::raft::types::{TypeConfig, Vote, decode_log_id, decode_membership};
+use crate::consensus::raft::types::{TypeConfig, Vote, decode_log_id, decode_membership, position};
 use crate::proto::peer::{
     SnapshotAnswer, SnapshotHead, SnapshotPiece, snapshot_answer, snapshot_piece,
 };
@@ -36,6 +37,7 @@ pub(super) struct SnapshotReceiver {
     core: Core,
     intake: Option<SnapshotInbox>,
     metrics: PeerMetrics,
+    findings: Findings,
     slot: TransferSlot,
 }
 
@@ -61,8 +63,13 @@ struct Partial {
 }
 
 impl SnapshotReceiver {
-    pub(super) fn new(core: Core, intake: Option<SnapshotInbox>, metrics: PeerMetrics) -> Self {
-        Self { core, intake, metrics, slot: TransferSlot::default() }
+    pub(super) fn new(
+        core: Core,
+        intake: Option<SnapshotInbox>,
+        metrics: PeerMetrics,
+        findings: Findings,
+    ) -> Self {
+        Self { core, intake, metrics, findings, slot: TransferSlot::default() }
     }
 
     /// Whether a snapshot is being received or installed.
@@ -176,6 +183,14 @@ impl SnapshotReceiver {
             last_log_id: last_log_id.map_err(|error| broken(&error))?,
             last_membership: last_membership.map_err(|error| broken(&error))?.unwrap_or_default(),
         };
+        // A leader of an earlier release sends its snapshot without a comparison.
+        if let Some(last) = meta.last_log_id
+            && self.findings.trail().with(|it| it.rules_out(last.leader_id.term, position(last)))
+        {
+            return Err(self
+                .findings
+                .refuse_entry(MemberId(vote.leader_id.voted_for), position(last)));
+        }
         let snapshot = SnapshotHandle::Received(Box::new(received));
         let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };
         let installed = self.core.install_full_snapshot(vote, snapshot).await;

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
+use super::compare::Depth;
 use super::connections::PeerChannel;
 use super::network::{Failed, PeerClient};
 use super::wire;
@@ -66,6 +67,12 @@ impl PeerClient {
 
     async fn send_with_retries(&self, vote: Vote, promised: Option<u64>) -> Sent {
         let to = self.target();
+        // A snapshot replaces the receiver's store, which may hold the only copy of some writes.
+        self.check_target()?;
+        let comparer = self.network.comparer();
+        let compared = comparer.compare(to, Depth::Keys).await;
+        compared.ok_or_else(|| self.unreachable("it does not respond to a comparison"))?;
+        self.check_target()?;
         let began = Instant::now();
         let sending = self.network.links.metrics().sending.begin(to);
         let number = self.network.next_transfer();

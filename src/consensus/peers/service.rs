@@ -2,10 +2,10 @@
 
 use std::future::ready;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 use prost::Message;
 use tokio::sync::mpsc;
@@ -21,7 +21,7 @@ use super::history::HistoryGuard;
 use super::metrics::PeerMetrics;
 use super::receive_snapshot::SnapshotReceiver;
 use super::tunnel::{self, Tunnel, open_tunnels};
-use super::{log_reversion, wire};
+use super::{compare, log_reversion, wire};
 use crate::consensus::members::{self, Change, Changes};
 use crate::consensus::node::Core;
 use crate::consensus::propose::proposer::Shared;
@@ -31,15 +31,16 @@ use crate::consensus::raft::types::position;
 use crate::consensus::read::linearizable_reads::LinearReader;
 use crate::proto::peer::raft_server::{Raft, RaftServer};
 use crate::proto::peer::{
-    AppendAnswer, AppendRequest, ChangeAnswer, ChangeRequest, ForwardRequest, ProbeAnswer,
-    ProbeQuestion, ProposeAnswer, ProposeRequest, ReadIndexAnswer, ReadIndexRequest,
-    SnapshotAnswer, SnapshotPiece, TermAnswer, TermQuestion, TransferAnswer, TransferRequest,
-    TunnelBytes, VoteAnswer, VoteRequest,
+    AppendAnswer, AppendRequest, ChangeAnswer, ChangeRequest, CompareAnswer, CompareQuestion,
+    ForwardRequest, ProbeAnswer, ProbeQuestion, ProposeAnswer, ProposeRequest, ReadIndexAnswer,
+    ReadIndexRequest, SnapshotAnswer, SnapshotPiece, TermAnswer, TermQuestion, TransferAnswer,
+    TransferRequest, TunnelBytes, VoteAnswer, VoteRequest,
 };
-use crate::state::SnapshotInbox;
+use crate::state::{Reader, SnapshotInbox};
 use crate::storage::damage::DamageRecord;
 use crate::storage::disk_space::{FreeSpace, Space};
 use crate::tasks::{Stage, Supervisor};
+use crate::transport::Identity;
 use crate::types::ids::MemberId;
 
 /// Maximum size of a peer message: the memory limit of a client connection, which bounds every
@@ -58,6 +59,7 @@ pub struct PeerService {
     forwarded: ForwardedBatches,
     admission: Admission,
     history: HistoryGuard,
+    state: Reader,
     space: Space,
     damage: DamageRecord,
     supervisor: Supervisor,
@@ -69,6 +71,7 @@ pub(crate) struct Host {
     pub(crate) links: Links,
     pub(crate) linear: LinearReader,
     pub(crate) history: HistoryGuard,
+    pub(crate) state: Reader,
     /// Where received snapshots are stored.
     pub(crate) intake: Option<SnapshotInbox>,
 }
@@ -81,10 +84,12 @@ impl PeerService {
         host: Host,
         supervisor: Supervisor,
     ) -> Self {
-        let Host { links, linear, history, intake } = host;
+        let Host { links, linear, history, state, intake } = host;
         let space = intake.as_ref().map_or_else(Space::unlimited, |it| it.engine.space.clone());
         let damage = intake.as_ref().map(|it| it.engine.damage.clone()).unwrap_or_default();
-        let snapshots = SnapshotReceiver::new(core.clone(), intake, shared.metrics.peers.clone());
+        let findings = history.findings().clone();
+        let snapshots =
+            SnapshotReceiver::new(core.clone(), intake, shared.metrics.peers.clone(), findings);
         let admission = Admission::new(links.clone(), history.clone());
         let forwarded = ForwardedBatches::new(core.clone(), Arc::clone(&shared));
         Self {
@@ -97,6 +102,7 @@ impl PeerService {
             forwarded,
             admission,
             history,
+            state,
             space,
             damage,
             supervisor,
@@ -113,10 +119,43 @@ impl PeerService {
 
     /// Checks the identity headers of a peer request and returns the calling member.
     pub fn admit<T>(&self, request: &Request<T>) -> Result<MemberId, Status> {
+        let from = self.admit_for_comparison(request)?;
+        self.history.findings().check_caller(from, request.metadata()).map(|()| from)
+    }
+
+    /// Like [`Self::admit`], but also admits a member whose data differs from this one's.
+    pub fn admit_for_comparison<T>(&self, request: &Request<T>) -> Result<MemberId, Status> {
         if self.supervisor.stop_token(Stage::Consensus).is_stopped() {
             return Err(Status::unavailable("the member is stopping"));
         }
-        self.admission.admit(request.metadata())
+        let from = self.admission.admit(request.metadata())?;
+        let address = request.extensions().get::<Identity>().map(|caller| &*caller.remote);
+        self.history.findings().check_process(from, request.metadata(), address).map(|()| from)
+    }
+
+    /// Ends the appends of `leader` before the first that would replace an applied entry, and leaves
+    /// the error in `refusal`. openraft would acknowledge such an entry without storing it.
+    fn keeping_applied<S: Stream<Item = AppendEntriesRequest<TypeConfig>>>(
+        &self,
+        leader: MemberId,
+        requests: S,
+        refusal: Arc<OnceLock<Status>>,
+    ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + use<S> {
+        let findings = self.history.findings().clone();
+        let linear = self.linear.clone();
+        requests.take_while(move |request| {
+            let mut ids =
+                request.prev_log_id.into_iter().chain(request.entries.iter().map(|it| it.log_id));
+            let foreign = findings
+                .trail()
+                .with(|trail| ids.find(|id| trail.rules_out(id.leader_id.term, position(*id))));
+            // A deposed leader may have any entries, and Raft refuses it.
+            let foreign = foreign.filter(|_| request.vote.leader_id.term >= linear.term());
+            if let Some(id) = foreign {
+                refusal.get_or_init(|| findings.refuse_entry(leader, position(id)));
+            }
+            ready(foreign.is_none())
+        })
     }
 
     /// Opens a tunnel to every peer and serves `services` in it, for peers that cannot dial this
@@ -171,18 +210,22 @@ impl Raft for PeerService {
             let request = message.and_then(|message| readable(message, &metrics, from));
             ready(request.inspect(|_| claimed.store(claim, Ordering::Relaxed)))
         });
+        let refusal = Arc::new(OnceLock::new());
+        let requests = self.keeping_applied(from, requests, Arc::clone(&refusal));
+        let refusal =
+            stream::once(ready(())).filter_map(move |()| ready(refusal.get().cloned().map(Err)));
         let history = self.history.clone();
         let id = self.links.identity().member;
         let responses = self.core.stream_append(requests).map(move |response| {
             let response = response.map_err(|error| gone(&error))?;
-            history.check_intact()?;
+            history.check_peer(from)?;
             let acknowledged = acknowledged.load(Ordering::Relaxed);
             if log_reversion::is_reverted(&response, acknowledged) {
                 history.lose(log_reversion::describe(id, acknowledged));
             }
             Ok(wire::from_appended(&response))
         });
-        let responses = full_disk::fail_when_stalled(responses, &self.space);
+        let responses = full_disk::fail_when_stalled(responses.chain(refusal), &self.space);
         let responses = without_repeats(responses)
             .inspect_ok(move |response| traffic.sent(response.encoded_len()));
         Ok(Response::new(Box::pin(responses)))
@@ -284,7 +327,7 @@ impl Raft for PeerService {
         let questions = request.into_inner().take_until(async move { stop.stopped().await });
         let history = self.history.clone();
         let responses = questions.map(move |question| {
-            history.check_intact()?;
+            history.check_peer(from)?;
             let question = question?;
             let response = TermAnswer { round: question.round, term: linear.term() };
             traffic.received(question.encoded_len());
@@ -308,11 +351,27 @@ impl Raft for PeerService {
         }))
     }
 
+    async fn compare(
+        &self,
+        request: Request<CompareQuestion>,
+    ) -> Result<Response<CompareAnswer>, Status> {
+        let from = self.admit_for_comparison(&request)?;
+        let findings = self.history.findings();
+        let question = *request.get_ref();
+        Ok(Response::new(compare::respond(
+            findings,
+            &self.state,
+            from,
+            request.metadata(),
+            question,
+        )))
+    }
+
     async fn tunnel(
         &self,
         request: Request<Streaming<TunnelBytes>>,
     ) -> Result<Response<Self::TunnelStream>, Status> {
-        let from = self.admit(&request)?;
+        let from = self.admit_for_comparison(&request)?;
         let (outgoing, messages) = tunnel::messages();
         self.links.offer_tunnel(from, Tunnel::new(request.into_inner(), outgoing));
         let stop = self.supervisor.stop_token(Stage::Consensus);
@@ -381,8 +440,6 @@ fn gone(error: &impl std::fmt::Display) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use futures::stream;
-
     use super::*;
     use crate::consensus::raft::types::LogId;
 

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::grant_fence::{FencedIds, GrantFence};
 use super::request_queue::{Queue, Queued};
 use super::waiters::{Budget, Permit, Waiter, Waiters};
+use crate::consensus::applying::trail::SharedTrail;
 use crate::consensus::error::ProposeError;
 use crate::consensus::metrics::Metrics;
 use crate::consensus::peers::Links;
@@ -84,6 +85,7 @@ pub(crate) struct Shared {
     pub(crate) waiters: Waiters,
     pub(crate) fenced: FencedIds,
     pub(crate) progress: Progress,
+    pub(crate) trail: SharedTrail,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) metrics: Metrics,
     pub(crate) retention: Retention,
@@ -102,6 +104,7 @@ impl Shared {
             waiters: Waiters::default(),
             fenced: FencedIds::default(),
             progress: Progress::new(applied),
+            trail: SharedTrail::default(),
             leadership: watch::Sender::new(Leadership::default()),
             metrics,
             retention: Retention::new(),

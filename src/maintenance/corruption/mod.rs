@@ -1,6 +1,9 @@
 //! Corruption checks: members compare hashes of their data. A member that differs from a quorum is
 //! named by the `CORRUPT` alarm; the cluster then refuses writes, and that member refuses reads.
 //!
+//! These checks are etcd's, and off by default. With them, the comparison that always runs
+//! (`consensus/comparison.rs`) raises the alarm too, instead of stopping the member.
+//!
 //! There are two hashes. The rolling hash of all applied changes is always kept, also covers
 //! leases, alarms and members, and finds a member that applied differently; it misses later damage
 //! to a record and what a restore put there. The hash over all keys (`HashKV`) reads every record
@@ -31,6 +34,9 @@ pub use remote::CheckService;
 
 /// The alarm names member 0 when it is unknown which member is corrupt, as in etcd.
 const UNKNOWN_MEMBER: MemberId = MemberId(0);
+
+/// How often a member that differs looks whether the alarm is raised.
+const ALARM_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The log messages after a periodic check and after a compact hash check.
 const CHECKED: &str = "finished corruption check";
@@ -89,7 +95,39 @@ impl CorruptionChecker {
         if checks.kept {
             start("compare-kept", Scope::CompactHash, checks.kept_pause);
         }
+        if checks.is_periodic() {
+            let stop = supervisor.stop_token(Stage::Maintenance);
+            let own = corruption_checker.clone();
+            supervisor.spawn("outvoted", Stage::Maintenance, async move {
+                tokio::select! {
+                    () = stop.stopped() => {}
+                    () = own.raise_while_outvoted() => {}
+                }
+            });
+        }
         corruption_checker
+    }
+
+    /// Names this member as soon as the constant comparison shows it to differ, since the next check may
+    /// be hours away.
+    async fn raise_while_outvoted(self) {
+        let node = &self.peers.node;
+        loop {
+            node.outvoted().await;
+            if !self.peers.reader.alarms().is_raised(node.id().0, AlarmType::Corrupt) {
+                alarm::raise(&self.proposer, node.id(), AlarmType::Corrupt).await;
+            }
+            tokio::time::sleep(ALARM_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the `CORRUPT` alarm names this member, or says that no member can be named.
+    pub async fn alarmed(&self) {
+        let named = [self.peers.node.id(), UNKNOWN_MEMBER];
+        while !named.iter().any(|id| self.peers.reader.alarms().is_raised(id.0, AlarmType::Corrupt))
+        {
+            tokio::time::sleep(ALARM_INTERVAL).await;
+        }
     }
 
     /// The peer service that returns this member's hashes; `peers` admits the callers.

@@ -30,7 +30,7 @@ impl checks_server::Checks for CheckService {
         &self,
         request: Request<AppliedHashQuestion>,
     ) -> Result<Response<AppliedHashAnswer>, Status> {
-        self.peers.admit(&request)?;
+        self.peers.admit_for_comparison(&request)?;
         let newest = self.reader.applied_hash();
         let known = match request.get_ref().index {
             0 => Some(newest),
@@ -50,7 +50,7 @@ impl checks_server::Checks for CheckService {
         &self,
         request: Request<KvHashQuestion>,
     ) -> Result<Response<KvHashAnswer>, Status> {
-        self.peers.admit(&request)?;
+        self.peers.admit_for_comparison(&request)?;
         let turn = Arc::clone(&self.turn).acquire_owned().await;
         let reader = self.reader.clone();
         let revision = request.get_ref().revision;

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::content::ContentHash;
 use crate::state::error::StateError;
 use crate::state::persistence::progress::{Progress, damaged};
 use crate::storage::engine::{Batch, Engine, Space};
@@ -22,11 +23,12 @@ pub struct AppliedHash {
     pub hash: u64,
 }
 
-/// The current value of the rolling hash.
+/// The current value of the rolling hash, and of the content hash, which sees the same changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::state) struct RollingHash {
     since: u64,
     hash: u64,
+    pub(in crate::state) content: ContentHash,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,16 @@ pub(in crate::state) enum Change {
 const DELETION: u64 = 0x80;
 const COMPACTION: u64 = 0x40;
 
+impl Change {
+    pub(super) fn tag(self) -> u64 {
+        match self {
+            Self::Put(space) => space.slot() as u64,
+            Self::Delete(space) => DELETION | space.slot() as u64,
+            Self::Compaction => COMPACTION,
+        }
+    }
+}
+
 const KEY: &[u8] = b"rolling_hash";
 
 impl RollingHash {
@@ -52,24 +64,21 @@ impl RollingHash {
         let stored =
             Self::decode(&bytes).ok_or_else(|| damaged("the record of the hash", &bytes))?;
         let covers = stored.applied == progress.applied;
-        let rolling = Self { since: stored.since, hash: stored.hash };
+        let content = ContentHash::load(engine, progress.applied)?;
+        let rolling = Self { since: stored.since, hash: stored.hash, content };
         Ok(if covers { rolling } else { Self::after(progress) })
     }
 
     /// Starts a new rolling hash after the entries applied so far.
     pub(in crate::state) fn after(progress: &Progress) -> Self {
-        Self { since: progress.applied, hash: 0 }
+        Self { since: progress.applied, hash: 0, content: ContentHash::after(progress.applied) }
     }
 
     pub(in crate::state) fn add(&mut self, change: Change, key: &[u8], value: &[u8]) {
-        let kind = match change {
-            Change::Put(space) => space.slot() as u64,
-            Change::Delete(space) => DELETION | space.slot() as u64,
-            Change::Compaction => COMPACTION,
-        };
+        self.content.add(change, key, value);
         // Hash key and value separately, so that moving bytes from one to the other changes the
         // result.
-        let key = xxh3_64_with_seed(key, self.hash.wrapping_add(kind));
+        let key = xxh3_64_with_seed(key, self.hash.wrapping_add(change.tag()));
         self.hash = xxh3_64_with_seed(value, key);
     }
 
@@ -84,6 +93,7 @@ impl RollingHash {
         bytes[8..16].copy_from_slice(&self.since.to_be_bytes());
         bytes[16..].copy_from_slice(&self.hash.to_be_bytes());
         batch.put(Space::Meta, KEY, &bytes);
+        self.content.store(applied, batch);
     }
 
     pub(in crate::state) fn decode(bytes: &Bytes) -> Option<AppliedHash> {

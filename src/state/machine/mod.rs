@@ -1,5 +1,6 @@
 //! [`Machine`], the single writer of the replicated state.
 
+mod applying;
 mod held_history;
 mod inline_apply;
 pub(super) mod options;
@@ -13,23 +14,18 @@ use bytes::Bytes;
 use tokio::sync::broadcast;
 
 use super::alarm::Alarms;
-use super::apply::deferred_reads::INLINE_READ_BYTES;
-use super::apply::{self, Tables, TokenEvent};
-use super::command::{Entry, Payload};
+use super::apply::Tables;
 use super::error::StateError;
+use super::hash::baseline::Comparable;
 use super::hash::reported::ReportedHashes;
 use super::metrics::{DiskMetrics, Metrics};
 use super::mvcc::compaction::{CompactionThrottle, Scope, Step, Sweep};
 use super::mvcc::holds::Holds;
-use super::mvcc::read::ByteBudget;
 use super::mvcc::recent_events::RecentEvents;
-use super::persistence::changes::Changes;
 use super::persistence::index_checkpoints::Checkpoints;
 use super::persistence::load::{Loaded, LogState};
 
 use super::hash::recent::RecentHashes;
-use super::hash::rolling::AppliedHash;
-use super::outcome::Outcome;
 use super::persistence::progress;
 use super::persistence::write_behind::WriteBehind;
 use super::published::Published;
@@ -40,7 +36,7 @@ use super::snapshot::receive::SnapshotInbox;
 use super::snapshot::replaced_states::ReplacedStates;
 use crate::failpoint::{self, Point};
 use crate::storage::encryption::Cipher;
-use crate::storage::engine::{Batch, Engine};
+use crate::storage::engine::Engine;
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::Registry;
 use crate::types::clock::unix_time;
@@ -74,6 +70,8 @@ pub struct Machine {
     pace: CompactionThrottle,
     pub(super) cache_bytes: usize,
     intake: Option<SnapshotInbox>,
+    /// The trail that the next batch stores.
+    unsaved_trail: Option<Bytes>,
     pub(super) checkpoints: Checkpoints,
     pub(super) replaced_states: ReplacedStates,
     pub(super) supervisor: Option<Supervisor>,
@@ -117,6 +115,7 @@ impl Machine {
         let shared = Arc::new(Shared {
             published: ArcSwap::from_pointee(snapshot(&tables, &log_state)),
             recent_hashes: RecentHashes::new(log_state.rolling.at(log_state.progress.applied)),
+            comparable: Comparable::new(log_state.rolling.content, log_state.progress.applied),
             reported_hashes: ReportedHashes::default(),
             leases: Arc::clone(&tables.leases),
             lease_events: broadcast::Sender::new(LEASE_EVENTS),
@@ -145,6 +144,7 @@ impl Machine {
             pace: options.pace,
             cache_bytes: options.cache_bytes,
             intake: options.intake.clone(),
+            unsaved_trail: None,
             replaced_states: ReplacedStates::new(supervisor.clone()),
             supervisor,
             shared,
@@ -162,6 +162,16 @@ impl Machine {
         self.log_state.membership.clone()
     }
 
+    /// The terms of the applied entries, in the consensus layer's encoding.
+    pub fn trail(&self) -> Result<Option<Bytes>, StateError> {
+        progress::trail(&self.engine.view())
+    }
+
+    /// Replaces the trail, atomically with the next entries that are applied.
+    pub fn set_trail(&mut self, trail: Bytes) {
+        self.unsaved_trail = Some(trail);
+    }
+
     /// Log ID of the last snapshot installed from another member. Equals [`Self::applied`] until
     /// the next entry is applied.
     pub fn received(&self) -> Option<Bytes> {
@@ -171,119 +181,6 @@ impl Machine {
     /// The inbox that stores Raft snapshots arriving from other members, if one is configured.
     pub fn intake(&self) -> Option<SnapshotInbox> {
         self.intake.clone()
-    }
-
-    /// Applies entries in order, in one storage batch, skipping those already applied. Returns the
-    /// outcomes of each entry that holds requests.
-    ///
-    /// An error means that storage failed or entries are missing: the process must stop, and the
-    /// in-memory state must not be used again.
-    pub fn apply(&mut self, entries: Vec<Entry>) -> Result<Vec<Option<Vec<Outcome>>>, StateError> {
-        let mut changes = Changes::new(self.engine.batch(), self.log_state.rolling);
-        let compacted = self.tables.compactions.scheduled;
-        let mut outcomes = Vec::with_capacity(entries.len());
-        let mut passed = Vec::with_capacity(entries.len());
-        let early = ByteBudget::new(INLINE_READ_BYTES);
-        for entry in entries {
-            if !self.follows(entry.index)? {
-                outcomes.push(None);
-                continue;
-            }
-            outcomes.push(self.apply_entry(&entry, &mut changes, &early)?);
-            self.tables.writer.fold(&mut changes.rolling);
-            self.log_state.progress.applied = entry.index;
-            self.log_state.progress.log_id = entry.log_id;
-            self.log_state.started = true;
-            passed.push(changes.rolling.at(entry.index));
-        }
-        if !passed.is_empty() {
-            let (batch, rolling) = changes.into_parts();
-            self.log_state.rolling = rolling;
-            self.commit(batch, &passed)?;
-        }
-        if self.tables.compactions.scheduled > compacted {
-            self.shared.recent.compacted_to(self.tables.compactions.scheduled);
-        }
-        Ok(outcomes)
-    }
-
-    /// Whether `index` is the next entry to apply; `false` if it was applied already, an error
-    /// after a gap.
-    fn follows(&self, index: u64) -> Result<bool, StateError> {
-        if !self.log_state.started {
-            return Ok(true);
-        }
-        let expected = self.log_state.progress.applied + 1;
-        if index > expected {
-            return Err(StateError::Gap { expected, got: index });
-        }
-        Ok(index == expected)
-    }
-
-    fn apply_entry(
-        &mut self,
-        entry: &Entry,
-        changes: &mut Changes,
-        early: &ByteBudget,
-    ) -> Result<Option<Vec<Outcome>>, StateError> {
-        match &entry.payload {
-            Payload::Blank => Ok(None),
-            Payload::Membership { record, members } => {
-                progress::store_membership(record, changes.unhashed_batch());
-                self.log_state.membership = Some(record.clone());
-                Arc::make_mut(&mut self.tables.members).configure(members, changes);
-                Ok(None)
-            }
-            Payload::Batch(proposal) => {
-                let mut outcomes = Vec::with_capacity(proposal.requests.len());
-                let mut begun = Instant::now();
-                for request in &proposal.requests {
-                    let mut outcome =
-                        apply::apply(&mut self.tables, changes, entry.index, request, early)?;
-                    self.hold_deferred_reads(&mut outcome);
-                    let ended = Instant::now();
-                    self.shared.metrics.applied(request, &outcome, ended - begun);
-                    begun = ended;
-                    outcomes.push(outcome);
-                }
-                Ok(Some(outcomes))
-            }
-        }
-    }
-
-    /// Hands the batch to the write-behind thread and publishes the new state. Readers may see it
-    /// before it is on disk, because it is already in the Raft log.
-    fn commit(&mut self, mut batch: Batch, passed: &[AppliedHash]) -> Result<(), StateError> {
-        self.tables.writer.flush(&mut batch);
-        self.log_state.progress.revision = self.tables.writer.visible();
-        self.log_state.progress.written = self.tables.writer.written();
-        self.log_state.progress.store(&mut batch);
-        self.log_state.rolling.store(self.log_state.progress.applied, &mut batch);
-        self.write_behind.submit(batch)?;
-        let incomplete = self.tables.writer.incomplete_events();
-        let events = self.tables.writer.committed();
-        self.shared.recent_hashes.add(passed);
-        self.update_tokens();
-        self.publish();
-        self.shared.metrics.events(&events, &std::mem::take(&mut self.tables.op_totals));
-        self.shared.recent.push(events, incomplete);
-        for event in self.tables.lease_events.drain(..) {
-            // Sending a lease event fails only when there are no subscribers.
-            let _ = self.shared.lease_events.send(event);
-        }
-        Ok(())
-    }
-
-    /// Issues and invalidates simple tokens. Must run before the corresponding state is published.
-    fn update_tokens(&mut self) {
-        let tokens = &self.shared.tokens;
-        for event in self.tables.token_events.drain(..) {
-            match event {
-                TokenEvent::Issued { user, token } => tokens.issue(&user, token.0),
-                TokenEvent::User(user) => tokens.end_of(&user),
-                TokenEvent::All => tokens.end_all(),
-            }
-        }
     }
 
     /// Makes the current state visible to readers.

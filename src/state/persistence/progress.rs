@@ -57,6 +57,7 @@ const COMPACTIONS: &[u8] = b"compactions";
 const FREED: &[u8] = b"freed";
 const SWEPT: &[u8] = b"swept";
 const MEMBERSHIP: &[u8] = b"membership";
+const TRAIL: &[u8] = b"trail";
 const RECEIVED: &[u8] = b"received";
 
 impl Progress {
@@ -174,6 +175,15 @@ pub(in crate::state) fn membership(view: &View) -> Result<Option<Bytes>, StateEr
 
 pub(in crate::state) fn store_membership(membership: &[u8], batch: &mut Batch) {
     batch.put(Space::Meta, MEMBERSHIP, membership);
+}
+
+/// Loads the terms of the applied entries, as consensus encoded them.
+pub(in crate::state) fn trail(view: &View) -> Result<Option<Bytes>, StateError> {
+    Ok(view.get(Space::Meta, TRAIL)?)
+}
+
+pub(in crate::state) fn store_trail(trail: &[u8], batch: &mut Batch) {
+    batch.put(Space::Meta, TRAIL, trail);
 }
 
 /// Loads the log ID of the last snapshot installed from another member, if any.

@@ -1,5 +1,6 @@
 //! Read access to the state: ranges, read-only transactions, history, leases, sizes and hashes.
 
+mod content;
 mod hash;
 mod history;
 mod limits;

@@ -66,6 +66,8 @@ impl Machine {
         self.shared
             .recent_hashes
             .restart(self.log_state.rolling.at(self.log_state.progress.applied));
+        let applied = self.log_state.progress.applied;
+        self.shared.comparable.restart(self.log_state.rolling.content, applied);
         self.publish();
         // Notify watchers after publishing, as after every batch, so that a woken one finds the new
         // state.

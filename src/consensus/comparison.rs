@@ -1,0 +1,221 @@
+//! Compares this member with all others, before it serves and from then on, and stops it once a
+//! majority holds other data. The rules are those of [`crate::lifecycle`].
+
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::applying::blocking::run_blocking;
+use super::node::Node;
+use super::peers::{Compared, Depth, Findings};
+use crate::lifecycle::{Arrival, Exclusion, Finding, Outvoted, outvoted};
+use crate::state::{Passwords, Reader, baseline_request};
+use crate::tasks::Stop;
+use crate::telemetry::metrics::{IntGauge, Registry};
+use crate::telemetry::rate_limited_log::RateLimitedLog;
+use crate::types::ids::MemberId;
+use crate::types::origin::Origin;
+
+/// The interval of comparisons, unless a peer is new or a finding is open.
+const INTERVAL: Duration = Duration::from_secs(2);
+const OPEN_INTERVAL: Duration = Duration::from_millis(250);
+/// The shortest pause between two rounds.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+
+/// The state of a member's comparisons.
+pub(super) struct Comparison {
+    /// Set while a majority holds other data, and etcd's corruption checks are to act on that.
+    is_outvoted: watch::Sender<bool>,
+    same: IntGauge,
+    differing: IntGauge,
+    quiet: RateLimitedLog,
+}
+
+impl Comparison {
+    pub(super) fn new(registry: &Registry) -> Self {
+        let same = "Other members that the last comparison has found to hold the same data.";
+        let differing = "Other members that hold different data than this one.";
+        Self {
+            is_outvoted: watch::Sender::new(false),
+            same: registry.gauge("etcd_rs_peers_with_same_data", same),
+            differing: registry.gauge("etcd_rs_peers_with_different_data", differing),
+            quiet: RateLimitedLog::default(),
+        }
+    }
+}
+
+impl Node {
+    fn findings(&self) -> &Findings {
+        self.history.findings()
+    }
+
+    /// While `leaves` is set, a member that has applied the same entries to other data stays in Raft,
+    /// and [`Self::outvoted`] reports it. A forked log always stops it.
+    pub fn leave_content_to_checks(&self, leaves: bool) {
+        self.findings().leave_content_to_checks(leaves);
+    }
+
+    /// Waits until a majority holds other data, see [`Self::leave_content_to_checks`].
+    pub async fn outvoted(&self) {
+        // This node keeps the sender alive.
+        let _ = self.comparison.is_outvoted.subscribe().wait_for(|is_outvoted| *is_outvoted).await;
+    }
+
+    /// Waits until this member may serve clients; see [`Arrival`]. Call it once it has caught up.
+    pub async fn compared(&self, is_filled: bool) {
+        loop {
+            let voters = self.voters();
+            let leader = self.status().leader;
+            let arrival = Arrival { own: self.id, leader, voters: &voters, is_filled };
+            let mut comparisons = self.compare_all();
+            let mut found = Vec::new();
+            loop {
+                if arrival.may_serve(&found) {
+                    return;
+                }
+                let Some((member, compared)) = comparisons.next().await else { break };
+                found.extend(compared.map(|compared| (member, compared.finding)));
+                self.findings().hurry();
+            }
+            sleep(MIN_PAUSE).await;
+        }
+    }
+
+    fn voters(&self) -> Vec<MemberId> {
+        self.members().into_iter().filter(|it| !it.is_learner).map(|it| it.id).collect()
+    }
+
+    fn compare_all(&self) -> FuturesUnordered<impl Future<Output = (MemberId, Option<Compared>)>> {
+        let compare = async |member| (member, self.comparer.compare(member, Depth::Hashes).await);
+        self.links.all().into_iter().map(|(member, _)| compare(member)).collect()
+    }
+
+    /// Compares the members, and reads the baselines that they request, until `stop`.
+    pub(super) async fn keep_comparing(self, reader: Reader, stop: Stop) {
+        let rounds = async {
+            loop {
+                let is_open = self.compare_round().await;
+                sleep(MIN_PAUSE).await;
+                let interval = if is_open { OPEN_INTERVAL } else { INTERVAL };
+                let _ = timeout(interval, self.findings().hurried()).await;
+            }
+        };
+        let baselines = async {
+            loop {
+                read_baseline(&reader, &stop).await;
+                self.findings().hurry();
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stop.stopped() => {}
+            () = rounds => {}
+            () = baselines => {}
+        }
+    }
+
+    /// Returns whether a finding is open.
+    async fn compare_round(&self) -> bool {
+        let links = &self.links;
+        self.findings().retain(|id| links.to(id.0).is_some());
+        let mut comparisons = self.compare_all();
+        let mut needs_baseline = false;
+        while let Some((_, compared)) = comparisons.next().await {
+            self.conclude();
+            if compared.is_some_and(|it| it.needs_baseline) && !needs_baseline {
+                needs_baseline = true;
+                self.request_baseline().await;
+            }
+        }
+        self.conclude();
+        let reports = self.findings().reports();
+        reports.iter().any(|it| !matches!(it.finding, Finding::Same(_) | Finding::NotCompared))
+    }
+
+    /// Only the leader requests a baseline, unless it cannot be compared itself.
+    async fn request_baseline(&self) {
+        let Some(leader) = self.status().leader else { return };
+        let reports = self.findings().reports();
+        let is_mute =
+            reports.iter().any(|it| it.member == leader && it.finding == Finding::NotCompared);
+        if leader != self.id && !is_mute {
+            return;
+        }
+        let passwords = match self.witness().origin {
+            Some(Origin::Bootstrapped | Origin::Restored { .. }) => Passwords::Compared,
+            Some(Origin::Converted { .. }) | None => Passwords::Ignored,
+        };
+        let proposer = self.proposer();
+        // The next round repeats a request that has failed.
+        let limit = 2 * self.shared.limits.election;
+        let _ = timeout(limit, proposer.propose(baseline_request(passwords))).await;
+    }
+
+    /// Publishes the findings, and acts on a difference.
+    fn conclude(&self) {
+        let comparison = &self.comparison;
+        let reports = self.findings().reports();
+        let same = reports.iter().filter(|it| matches!(it.finding, Finding::Same(_))).count();
+        let differing = reports.iter().filter(|it| it.finding.difference().is_some());
+        let differing: Vec<MemberId> = differing.map(|it| it.member).collect();
+        comparison.same.set(i64::try_from(same).unwrap_or(i64::MAX));
+        comparison.differing.set(i64::try_from(differing.len()).unwrap_or(i64::MAX));
+        let verdict = outvoted(self.id, &self.voters(), &reports);
+        match &verdict {
+            Some(verdict) if self.findings().separates(verdict.finding) => {
+                self.history.exclude(Exclusion::Differs, &describe(verdict));
+            }
+            _ if differing.is_empty() => {}
+            _ => comparison.quiet.log(|hidden| {
+                tracing::error!(
+                    "local-member-id" = %self.id,
+                    "remote-peer-ids" = listed(&differing),
+                    hidden,
+                    "this member and a peer hold different data; the one that differs from a majority \
+                     stops. If none does, start the missing members, or choose the right data: start \
+                     that member with --force-new-cluster, and run `etcd rejoin` on the others"
+                );
+            }),
+        }
+        comparison
+            .is_outvoted
+            .send_if_modified(|it| std::mem::replace(it, verdict.is_some()) != *it);
+    }
+}
+
+fn listed(members: &[MemberId]) -> String {
+    members.iter().map(MemberId::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn describe(verdict: &Outvoted) -> String {
+    let members = listed(&verdict.by);
+    let index = verdict.finding.difference().unwrap_or_default();
+    if let Finding::Forked(_) = verdict.finding {
+        format!(
+            "the members {members} have applied other entries up to entry {index}, as when one of them was put back from a copy"
+        )
+    } else {
+        format!("the members {members} have other keys, leases or users at entry {index}")
+    }
+}
+
+/// Waits until an entry requests a baseline, and reads it.
+async fn read_baseline(reader: &Reader, stop: &Stop) {
+    let source = reader.requested_baseline().await;
+    let index = source.index();
+    let began = Instant::now();
+    let reader = reader.clone();
+    let stop = stop.clone();
+    let read = run_blocking(move || reader.read_baseline(&source, || stop.is_stopped())).await;
+    match read.and_then(|read| read.map_err(std::io::Error::other)) {
+        Ok(true) => {
+            let took = Instant::now() - began;
+            tracing::info!(index, ?took, "read the store to compare it with the other members");
+        }
+        Ok(false) => {}
+        Err(error) => tracing::error!(index, %error, "failed to read the store for a comparison"),
+    }
+}

@@ -1,0 +1,174 @@
+//! The call by which a member compares its data with that of another one.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tonic::Code;
+use tonic::metadata::MetadataMap;
+
+use super::connections::{Links, PeerChannel};
+use super::findings::{Findings, Responder};
+use super::network::Network;
+use crate::consensus::applying::blocking::run_blocking;
+use crate::lifecycle::{Baseline, Content, Finding, Report, Route, Trail};
+use crate::proto::peer::checks_client::ChecksClient;
+use crate::proto::peer::raft_client::RaftClient;
+use crate::proto::peer::{
+    Agreement, CompareAnswer, CompareQuestion, KvHashQuestion, compare_answer,
+};
+use crate::state::Reader;
+use crate::types::ids::MemberId;
+
+/// Timeout for a hash over all keys: enough to read the largest store that etcd recommends.
+const KEYS_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The result of comparing this member with one other.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Compared {
+    pub(crate) finding: Finding,
+    pub(crate) needs_baseline: bool,
+}
+
+/// How far a comparison goes for two members without a common baseline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// It reads no file.
+    Hashes,
+    /// It reads the keys of a member that has no baseline, because a snapshot is about to replace them.
+    Keys,
+}
+
+/// Compares this member with others.
+#[derive(Clone)]
+pub(crate) struct Comparer {
+    links: Links,
+    reader: Reader,
+}
+
+impl Network {
+    pub(crate) fn comparer(&self) -> Comparer {
+        Comparer { links: self.links.clone(), reader: self.reader.clone() }
+    }
+}
+
+impl Comparer {
+    /// Compares this member with `member`, and records the finding. `None` if it does not respond.
+    pub(crate) async fn compare(&self, member: MemberId, depth: Depth) -> Option<Compared> {
+        let history = self.links.history()?;
+        let findings = history.findings();
+        let channel = self.links.to(member.0)?;
+        let earlier = findings.begun(member);
+        let was_tunnelled = self.links.is_tunnelled(member);
+        let question = CompareQuestion { applied: self.reader.applied_index() };
+        let mut client = RaftClient::new(channel.clone());
+        let limit = 2 * self.links.identity().ping_timeout;
+        let response = match timeout(limit, client.compare(question)).await {
+            Ok(Ok(response)) => response.into_inner(),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                let finding = Finding::NotCompared;
+                let responder = Responder { process: 0, route: Route::Tunnel, earlier: Vec::new() };
+                findings.record(&responder, Report { member, finding, agreed: Vec::new() });
+                return Some(Compared { finding, needs_baseline: false });
+            }
+            failed => {
+                if let Ok(Err(status)) = failed {
+                    history.heed_refusal(member, &status);
+                }
+                findings.missed(member);
+                return None;
+            }
+        };
+        let is_tunnelled = was_tunnelled || self.links.is_tunnelled(member);
+        let route = if is_tunnelled { Route::Tunnel } else { Route::Listed };
+        let mut compared = judge(findings, &self.reader, &response);
+        if depth == Depth::Keys
+            && compared.finding == Finding::Pending
+            && content_of(&response).baseline == Baseline::Missing
+            && self.has_other_keys(channel, response.revision).await
+        {
+            compared.finding = Finding::Differs(response.index);
+        }
+        let agreed = response.agreed.iter().map(|it| (MemberId(it.member), it.index)).collect();
+        let responder = Responder { process: response.process, route, earlier };
+        let report = Report { member, finding: compared.finding, agreed };
+        Some(Compared { finding: findings.record(&responder, report), ..compared })
+    }
+
+    /// Whether both members can hash their keys up to the other's `revision`, with different results.
+    async fn has_other_keys(&self, channel: PeerChannel, revision: i64) -> bool {
+        let revision = revision.min(self.reader.revision());
+        let reader = self.reader.clone();
+        let mut client = ChecksClient::new(channel);
+        let (own, theirs) = tokio::join!(
+            run_blocking(move || reader.hash_kv(revision)),
+            timeout(KEYS_TIMEOUT, client.kv_hash(KvHashQuestion { revision })),
+        );
+        let (Ok(Ok(own)), Ok(Ok(theirs))) = (own, theirs) else { return false };
+        let theirs = theirs.into_inner();
+        !theirs.unknown
+            && (own.compacted, own.v2_trimmed) == (theirs.compacted, theirs.v2_trimmed)
+            && own.hash != theirs.hash
+    }
+}
+
+fn judge(findings: &Findings, reader: &Reader, response: &CompareAnswer) -> Compared {
+    let own = reader.content_at(response.index);
+    let theirs = content_of(response);
+    let trail = Trail::parse(&response.trail);
+    let fork = trail.and_then(|theirs| findings.trail().with(|own| own.fork_from(&theirs)));
+    let found = fork.map_or_else(|| own.compare(&theirs, response.index), Finding::Forked);
+    let finding = match response.caller {
+        Some(compare_answer::Caller::ForkedAt(index)) => Finding::Forked(index),
+        Some(compare_answer::Caller::DiffersAt(index)) => Finding::Differs(index).then(found),
+        None => found,
+    };
+    let needs_baseline = finding == Finding::Pending && own.needs_baseline_with(&theirs);
+    Compared { finding, needs_baseline }
+}
+
+fn content_of(response: &CompareAnswer) -> Content {
+    let baseline = match response.baseline {
+        Some(compare_answer::Baseline::Known(hash)) => Baseline::Known(hash),
+        Some(compare_answer::Baseline::Reading(true)) => Baseline::Reading,
+        Some(compare_answer::Baseline::Reading(false)) => Baseline::Unreadable,
+        None => Baseline::Missing,
+    };
+    Content { applied: response.applied, since: response.since, baseline, hash: response.hash }
+}
+
+/// What this member says to the caller `from`.
+pub(super) fn respond(
+    findings: &Findings,
+    reader: &Reader,
+    from: MemberId,
+    metadata: &MetadataMap,
+    question: CompareQuestion,
+) -> CompareAnswer {
+    let index = question.applied.min(reader.applied_index());
+    let Content { applied, since, baseline, hash } = reader.content_at(index);
+    let agreement = |report: Report| match report.finding {
+        Finding::Same(index) => Some(Agreement { member: report.member.0, index }),
+        _ => None,
+    };
+    CompareAnswer {
+        process: findings.process(),
+        index,
+        applied,
+        revision: reader.revision(),
+        trail: findings.trail().with(|trail| trail.excerpt(question.applied)).to_string(),
+        since,
+        hash,
+        baseline: match baseline {
+            Baseline::Known(hash) => Some(compare_answer::Baseline::Known(hash)),
+            Baseline::Reading => Some(compare_answer::Baseline::Reading(true)),
+            Baseline::Unreadable => Some(compare_answer::Baseline::Reading(false)),
+            Baseline::Missing => None,
+        },
+        caller: match findings.of_caller(from, metadata) {
+            Some(Finding::Forked(index)) => Some(compare_answer::Caller::ForkedAt(index)),
+            Some(Finding::Differs(index)) => Some(compare_answer::Caller::DiffersAt(index)),
+            _ => None,
+        },
+        agreed: findings.reports().into_iter().filter_map(agreement).collect(),
+    }
+}

@@ -1,0 +1,235 @@
+//! What comparisons have shown of the other members, and the refusals that follow from it.
+//!
+//! Two members that differ never work together. Every peer call therefore names the caller's process
+//! and the end of its trail. Calls of earlier releases name neither, and are admitted.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tonic::Status;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
+
+use crate::consensus::applying::trail::SharedTrail;
+use crate::lifecycle::{Calling, Finding, Processes, Report, Route, Trail};
+use crate::telemetry::metrics::{IntCounter, Registry};
+use crate::telemetry::rate_limited_log::RateLimitedLog;
+use crate::types::ids::MemberId;
+
+const PROCESS: &str = "x-etcd-rs-process";
+const TRAIL: &str = "x-etcd-rs-trail";
+
+/// The error for a caller beside which another process responds at the member's peer URLs.
+pub(super) const SECOND_PROCESS: &str = "another process runs under the caller's ID";
+const DIFFERS: &str = "the two members hold different data";
+
+/// Clones share the findings.
+#[derive(Clone)]
+pub(crate) struct Findings(Arc<Inner>);
+
+struct Inner {
+    /// The random number of this process.
+    process: u64,
+    trail: SharedTrail,
+    peers: Mutex<BTreeMap<MemberId, Peer>>,
+    leaves_content_to_checks: AtomicBool,
+    is_due: Notify,
+    second_processes: IntCounter,
+    quiet: RateLimitedLog,
+}
+
+#[derive(Default)]
+struct Peer {
+    processes: Processes,
+    /// The newest comparison, and the process that took part in it.
+    compared: Option<(u64, Report)>,
+}
+
+/// A process that has responded to a comparison.
+pub(super) struct Responder {
+    pub(super) process: u64,
+    pub(super) route: Route,
+    /// The result of [`Findings::begun`] before the request.
+    pub(super) earlier: Vec<u64>,
+}
+
+impl Findings {
+    pub(super) fn new(process: u64, trail: SharedTrail, registry: &Registry) -> Self {
+        let help = "Calls that were refused because another process runs under the caller's ID.";
+        Self(Arc::new(Inner {
+            process,
+            trail,
+            peers: Mutex::default(),
+            leaves_content_to_checks: AtomicBool::new(false),
+            is_due: Notify::new(),
+            second_processes: registry.counter("etcd_rs_peer_second_process_refusals_total", help),
+            quiet: RateLimitedLog::default(),
+        }))
+    }
+
+    pub(super) fn process(&self) -> u64 {
+        self.0.process
+    }
+
+    pub(crate) fn trail(&self) -> &SharedTrail {
+        &self.0.trail
+    }
+
+    /// Whether etcd's corruption checks deal with a member that has applied the same entries to other
+    /// data. Their alarm needs that member in Raft.
+    pub(crate) fn leave_content_to_checks(&self, leaves: bool) {
+        self.0.leaves_content_to_checks.store(leaves, Ordering::Relaxed);
+    }
+
+    /// Whether two members with this finding refuse each other.
+    pub(crate) fn separates(&self, finding: Finding) -> bool {
+        match finding {
+            Finding::Forked(_) => true,
+            Finding::Differs(_) => !self.0.leaves_content_to_checks.load(Ordering::Relaxed),
+            Finding::Same(_) | Finding::Pending | Finding::NotCompared => false,
+        }
+    }
+
+    /// Has the members compared now, instead of at the next interval.
+    pub(crate) fn hurry(&self) {
+        self.0.is_due.notify_one();
+    }
+
+    pub(crate) async fn hurried(&self) {
+        self.0.is_due.notified().await;
+    }
+
+    pub(super) fn sign(&self, metadata: &mut MetadataMap) {
+        metadata.insert(PROCESS, AsciiMetadataValue::from(self.0.process));
+        let trail = self.0.trail.with(|trail| trail.excerpt(u64::MAX));
+        // The text of a trail is always a valid header value.
+        if let Ok(value) = trail.to_string().parse() {
+            metadata.insert(TRAIL, value);
+        }
+    }
+
+    /// Refuses the call of a second process under the ID `from`, and names its `address`.
+    pub(super) fn check_process(
+        &self,
+        from: MemberId,
+        metadata: &MetadataMap,
+        address: Option<&str>,
+    ) -> Result<(), Status> {
+        let Some(process) = process_of(metadata) else { return Ok(()) };
+        let calling = self.0.peers.lock().entry(from).or_default().processes.hear(process);
+        let Calling::Second(route) = calling else {
+            if calling == Calling::New {
+                self.hurry();
+            }
+            return Ok(());
+        };
+        self.0.second_processes.inc();
+        self.0.quiet.log(|hidden| {
+            tracing::error!(
+                "remote-peer-id" = %from,
+                "remote-addr" = address,
+                hidden,
+                "refused a second process under the ID of a member, since another one responds for \
+                 that member; stop the process that runs on a copy of its data directory"
+            );
+        });
+        Err(match route {
+            Route::Listed => Status::failed_precondition(SECOND_PROCESS),
+            Route::Tunnel => Status::failed_precondition("the caller's ID is in use in a tunnel"),
+        })
+    }
+
+    /// Refuses a caller that differs from this member.
+    pub(super) fn check_caller(
+        &self,
+        from: MemberId,
+        metadata: &MetadataMap,
+    ) -> Result<(), Status> {
+        let trail = metadata.get(TRAIL).and_then(|value| Trail::parse(value.to_str().ok()?));
+        if trail.is_some_and(|theirs| self.0.trail.with(|own| own.fork_from(&theirs)).is_some()) {
+            self.hurry();
+            return Err(Status::failed_precondition(DIFFERS));
+        }
+        match self.of_caller(from, metadata) {
+            Some(finding) if self.separates(finding) => Err(Status::failed_precondition(DIFFERS)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the process that responds for `member` differs from this member.
+    pub(super) fn check_peer(&self, member: MemberId) -> Result<(), Status> {
+        match self.compared(member) {
+            Some((_, finding)) if self.separates(finding) => {
+                Err(Status::failed_precondition(DIFFERS))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Logs that a current leader wants to replace an applied entry, and returns its error.
+    pub(super) fn refuse_entry(&self, leader: MemberId, index: u64) -> Status {
+        self.hurry();
+        self.0.quiet.log(|hidden| {
+            tracing::error!(
+                "remote-peer-id" = %leader,
+                index,
+                hidden,
+                "refused a leader that lacks entries which this member has applied; a member was \
+                 probably put back from a copy"
+            );
+        });
+        Status::failed_precondition(DIFFERS)
+    }
+
+    /// The finding about the process that has sent a call.
+    pub(super) fn of_caller(&self, from: MemberId, metadata: &MetadataMap) -> Option<Finding> {
+        let (process, finding) = self.compared(from)?;
+        (Some(process) == process_of(metadata)).then_some(finding)
+    }
+
+    fn compared(&self, member: MemberId) -> Option<(u64, Finding)> {
+        let peers = self.0.peers.lock();
+        peers.get(&member)?.compared.as_ref().map(|(process, report)| (*process, report.finding))
+    }
+
+    /// The processes of `member` that are known to have begun.
+    pub(super) fn begun(&self, member: MemberId) -> Vec<u64> {
+        self.0.peers.lock().get(&member).map(|peer| peer.processes.begun()).unwrap_or_default()
+    }
+
+    /// Records a comparison, and returns what is known of that member now.
+    pub(super) fn record(&self, responder: &Responder, mut report: Report) -> Finding {
+        let mut peers = self.0.peers.lock();
+        let peer = peers.entry(report.member).or_default();
+        peer.processes.reached(responder.process, responder.route, &responder.earlier);
+        let before = peer.compared.take().filter(|(process, _)| *process == responder.process);
+        let finding = before.map_or(report.finding, |(_, it)| it.finding.then(report.finding));
+        report.finding = finding;
+        peer.compared = Some((responder.process, report));
+        finding
+    }
+
+    /// Records that `member` does not respond. A difference stands; nothing else is current any more.
+    pub(super) fn missed(&self, member: MemberId) {
+        if let Some(peer) = self.0.peers.lock().get_mut(&member) {
+            peer.processes.missed();
+            peer.compared.take_if(|(_, report)| report.finding.difference().is_none());
+        }
+    }
+
+    /// Forgets the members for which `is_kept` is false.
+    pub(crate) fn retain(&self, is_kept: impl Fn(MemberId) -> bool) {
+        self.0.peers.lock().retain(|id, _| is_kept(*id));
+    }
+
+    pub(crate) fn reports(&self) -> Vec<Report> {
+        let peers = self.0.peers.lock();
+        peers.values().filter_map(|peer| Some(peer.compared.as_ref()?.1.clone())).collect()
+    }
+}
+
+fn process_of(metadata: &MetadataMap) -> Option<u64> {
+    metadata.get(PROCESS)?.to_str().ok()?.parse().ok()
+}
