@@ -5,6 +5,7 @@
 # the number may be raised in the middle of a change.
 declare -A commit_of=(
   [0.7.0]=ac612432b34cb07d160f769b7c0bddf37096e7a9
+  [0.8.0]=72acada8510539fb39bd18629fd2e1cd8c27e80c
 )
 # shellcheck disable=SC2034 # for the scripts that source this one
 oldest_commit=e857114f54211aee5601ad715657d53d7ab86663

@@ -87,6 +87,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: an alarm CORRUPT is raised; members hold different data, nobody writes until it is looked at"
+      - alert: EtcdMembersDiffer
+        expr: etcd_rs_peers_with_different_data{job="etcd"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: another member holds different data; the log names it, and says what to do"
+      - alert: EtcdDifferingStoreKept
+        expr: etcd_rs_differing_stores_set_aside{job="etcd"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a store that differed was replaced; it may hold lost writes, so look at it before you delete it from set-aside"
+      - alert: EtcdSecondProcess
+        expr: increase(etcd_rs_peer_second_process_refusals_total{job="etcd"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a second process has run under the ID of a member; the log has its address"
       - alert: EtcdStoreDamaged
         expr: etcd_rs_store_damaged{job="etcd"} == 1
         labels: {severity: critical}

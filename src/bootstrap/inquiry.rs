@@ -87,6 +87,7 @@ impl<'a> Inquiry<'a> {
             None => datadir::inspect(&member.data_dir, wal_dir)?,
         };
         self.fatal_damage.take_if(|_| self.facts.contents.store().is_none());
+        self.facts.differing_kept = datadir::differing_stores_set_aside(&member.data_dir);
         self.facts.hides_go_data =
             member.data_dir_follows && go_etcd_data::beside(&member.data_dir).is_some();
         self.read_member_file();

@@ -65,7 +65,9 @@ impl Node {
     }
 
     /// Waits until this member may serve clients; see [`Arrival`]. Call it once it has caught up.
-    pub async fn compared(&self, is_filled: bool) {
+    /// `is_filled` says that a tool has written the store, which matters if it has no origin.
+    pub async fn compared(&self, state: &Reader, is_filled: bool) {
+        let is_filled = is_filled || self.witness().origin.as_ref().is_some_and(Origin::has_data);
         loop {
             let voters = self.voters();
             let leader = self.status().leader;
@@ -77,7 +79,11 @@ impl Node {
                     return;
                 }
                 let Some((member, compared)) = comparisons.next().await else { break };
-                found.extend(compared.map(|compared| (member, compared.finding)));
+                // A member of the Go etcd lacks the call too, but holds no data of this history yet.
+                let counts = |it: &Finding| {
+                    *it != Finding::NotCompared || state.members().get(member).is_some()
+                };
+                found.extend(compared.map(|it| it.finding).filter(counts).map(|it| (member, it)));
                 self.findings().hurry();
             }
             sleep(MIN_PAUSE).await;

@@ -122,7 +122,7 @@ pub struct Arrival<'a> {
     pub own: MemberId,
     pub leader: Option<MemberId>,
     pub voters: &'a [MemberId],
-    /// Whether a restore or a conversion has filled the store, and it has never served.
+    /// Whether a restore or a conversion has filled the store, or that of its cluster.
     pub is_filled: bool,
 }
 

@@ -1,4 +1,4 @@
-//! When a damaged store is set aside without an operator.
+//! When a store that is damaged or differs is set aside without an operator.
 
 use super::diagnose::diagnose;
 use super::facts::Facts;
@@ -9,6 +9,8 @@ use crate::types::ids::MemberId;
 
 /// With this many damaged stores set aside, the disk counts as failing.
 const MAX_KEPT: usize = 8;
+/// With this many stores set aside for differing, the next one is left to an operator.
+const MAX_DIFFERING_KEPT: usize = 3;
 
 /// What is known of a store that is damaged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +34,11 @@ pub fn automatic_repair(facts: &Facts, survey: &Survey<Standing>) -> Result<Repa
             check_is_safe(facts, survey, contact).map(|()| repair)
         }
         _ if repair.is_needed() && !mends_all => Ok(Repair::Nothing),
+        Repair::Rejoin { cause: Cause::Differs, .. }
+            if facts.differing_kept >= MAX_DIFFERING_KEPT =>
+        {
+            Err(Obstacle::KeepsDiffering { kept: facts.differing_kept })
+        }
         _ => Ok(repair),
     }
 }
@@ -73,7 +80,7 @@ fn check_is_safe(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::{Contents, Flags, ListedMember, Step, Store, decide};
+    use crate::lifecycle::{Contents, Exclusion, Flags, ListedMember, Step, Store, decide};
     use crate::types::history::Lineage;
     use crate::types::identity::Identity;
     use crate::types::ids::ClusterId;
@@ -143,6 +150,22 @@ mod tests {
             lacks_room: switches & 4 != 0,
         };
         (0..8).map(damage).collect()
+    }
+
+    #[test]
+    fn a_store_that_differs_is_set_aside_only_on_request_and_not_for_ever() {
+        let mut facts = facts(&Damage::default(), &[Peer::Healthy; 2], &[]);
+        let Contents::Member(store) = &mut facts.contents else { panic!("no store") };
+        store.damage = None;
+        store.is_lost = true;
+        store.exclusion = Some(Exclusion::Differs);
+        for (auto_rejoin, kept) in [(false, 0), (true, 0), (true, 2), (true, 3)] {
+            facts.flags.auto_rejoin = auto_rejoin;
+            facts.differing_kept = kept;
+            let repair = automatic_repair(&facts, facts.standings.as_ref().unwrap());
+            let sets_aside = matches!(repair, Ok(Repair::Rejoin { cause: Cause::Differs, .. }));
+            assert_eq!(sets_aside, auto_rejoin && kept < 3, "{repair:?}");
+        }
     }
 
     #[test]

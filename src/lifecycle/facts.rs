@@ -18,6 +18,8 @@ pub struct Facts {
     pub member_file: Result<Option<Remembered>, MemberFileError>,
     /// Whether the data directory is only a default, and data of a Go etcd lies near it.
     pub hides_go_data: bool,
+    /// The stores that differed from the cluster, and that this machine has set aside and still keeps.
+    pub differing_kept: usize,
     /// `None` outside a StatefulSet.
     pub pod: Option<PodFacts>,
     pub initial: Option<Initial>,
@@ -101,6 +103,7 @@ impl Facts {
             contents,
             member_file: Ok(None),
             hides_go_data: false,
+            differing_kept: 0,
             pod: None,
             initial: None,
             lists: None,

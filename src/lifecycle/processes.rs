@@ -76,23 +76,23 @@ mod tests {
 
     /// Plays every order of seven events in the life of one member that restarts. Its responses may
     /// arrive late, and in any order.
-    fn play(seen: &Processes, running: u64, asked: &[(Vec<u64>, Option<u64>)], left: usize) {
+    fn play(seen: &Processes, running: u64, requests: &[(Vec<u64>, Option<u64>)], left: usize) {
         let mut heard = seen.clone();
         assert!(!matches!(heard.hear(running), Calling::Second(_)), "{seen:?}");
         let Some(left) = left.checked_sub(1) else { return };
-        play(&heard, running, asked, left);
-        play(seen, running + 1, asked, left);
-        play(seen, running, &[asked, &[(seen.begun(), None)]].concat(), left);
-        for (position, (earlier, responder)) in asked.iter().enumerate() {
+        play(&heard, running, requests, left);
+        play(seen, running + 1, requests, left);
+        play(seen, running, &[requests, &[(seen.begun(), None)]].concat(), left);
+        for (position, (earlier, responder)) in requests.iter().enumerate() {
             let mut seen = seen.clone();
-            let mut asked = asked.to_vec();
+            let mut requests = requests.to_vec();
             if let Some(responder) = responder {
                 seen.reached(*responder, Route::Listed, earlier);
-                asked.remove(position);
+                requests.remove(position);
             } else {
-                asked[position].1 = Some(running);
+                requests[position].1 = Some(running);
             }
-            play(&seen, running, &asked, left);
+            play(&seen, running, &requests, left);
         }
     }
 

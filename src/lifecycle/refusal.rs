@@ -204,6 +204,11 @@ pub enum Obstacle {
     )]
     FailingDisk { kept: usize },
     #[error(
+        "{kept} stores that differed from the cluster are set aside here already, so this machine \
+         may be faulty: check it, and run `etcd rejoin` or delete those stores from set-aside"
+    )]
+    KeepsDiffering { kept: usize },
+    #[error(
         "the disk has no room for a new store beside the damaged one: free twice the store's size, \
          or run `etcd rejoin` and delete the store that it sets aside"
     )]

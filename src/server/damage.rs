@@ -72,13 +72,18 @@ impl DamageWatch {
         let is_damaged = self.registry.gauge("etcd_rs_store_damaged", help);
         let help = "Damaged stores that repairs have set aside, until they are deleted.";
         let kept = self.registry.gauge("etcd_rs_damaged_stores_set_aside", help);
+        let help =
+            "Stores that differed from the cluster and were set aside, until they are deleted.";
+        let differing = self.registry.gauge("etcd_rs_differing_stores_set_aside", help);
         let data_dir = self.config.member.data_dir.clone();
         let mut found = self.reader.damage().subscribe();
         let refresh = move |has_damage: bool| {
             let count = datadir::damaged_stores_set_aside(&data_dir);
             is_damaged.set(i64::from(has_damage));
             kept.set(i64::try_from(count).unwrap_or(i64::MAX));
-            count
+            let others = datadir::differing_stores_set_aside(&data_dir);
+            differing.set(i64::try_from(others).unwrap_or(i64::MAX));
+            count + others
         };
         let mut count = refresh(found.borrow().is_some());
         async move {

@@ -181,7 +181,7 @@ async fn enter_cluster(
 /// Waits until this member is known to hold the cluster's data, as far as that can be decided.
 async fn compare_before_serving(backend: &Backend, is_filled: bool) {
     tokio::select! {
-        () = backend.node.compared(is_filled) => {}
+        () = backend.node.compared(&backend.reader, is_filled) => {}
         // The alarm then decides what it serves.
         () = backend.corruption_checker.alarmed() => {}
         () = backend.node.removed() => {}

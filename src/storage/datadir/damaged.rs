@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::layout::{Layout, is_within};
 use super::{SET_ASIDE, StorageError, headers, list, log_owner};
-use crate::lifecycle::Damage;
+use crate::lifecycle::{Damage, Exclusion};
 use crate::storage::damage::is_marked;
 use crate::storage::disk_space::{FreeSpace, Space};
 use crate::storage::generations::valid_number;
@@ -24,6 +24,13 @@ pub fn verify_small_files(root: &Path, wal_dir: Option<&Path>) -> Result<(), Sto
 
 pub fn damaged_stores_set_aside(root: &Path) -> usize {
     list(&root.join(SET_ASIDE)).unwrap_or_default().iter().filter(|store| is_marked(store)).count()
+}
+
+/// The stores that were set aside for differing from their cluster.
+pub fn differing_stores_set_aside(root: &Path) -> usize {
+    let stores = list(&root.join(SET_ASIDE)).unwrap_or_default();
+    let records = stores.iter().filter_map(|store| HistoryFile::of(store).verified().ok()?);
+    records.filter(|record| record.exclusion == Some(Exclusion::Differs)).count()
 }
 
 /// The facts for the repair of a store that is damaged.

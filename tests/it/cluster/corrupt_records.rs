@@ -4,9 +4,10 @@ use std::process::Command;
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::CompactionRequest;
+use tonic::Code;
 
 use super::corruption::{EVERYTHING, KEPT, alarmed, alarms, corrupt, does_not_start};
-use crate::support::cluster::requests::{delete, put, rpc};
+use crate::support::cluster::requests::{delete, put, rpc, try_get};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::server::Kind;
 use crate::support::wait::comes_true;
@@ -86,10 +87,13 @@ async fn records_compared(cluster: &Cluster, revision: i64, members: usize) {
 async fn the_compact_hash_check_names_a_member_restored_with_other_values() {
     let plan = Plan::production().flags(&KEPT);
     let mut cluster = restored(plan, &["a=1", "b=1"], &["a=1", "b=2"]).await;
-    cluster.restart(THIRD).await;
-    let id = cluster.id(THIRD).await;
-    compact(&cluster.client(0), 3).await;
-    alarmed(&cluster.client(0), &[corrupt(id)]).await;
+    third_is_named(&mut cluster).await;
+    let refused = comes_true("the third to refuse reads", async || {
+        let status = try_get(&cluster.client(THIRD), "b").await.unwrap_err();
+        (status.code() == Code::DataLoss).then_some(status)
+    })
+    .await;
+    assert_eq!(refused.message(), "etcdserver: corrupt cluster");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -195,3 +195,16 @@ tests:
       - {expr: *firing, eval_time: 3m}
       - {expr: *firing, eval_time: 7m, exp_samples: [{labels: '{alertname="EtcdStoreDamaged"}', value: 1}]}
       - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="EtcdStoreRepaired"}', value: 1}]}
+  - name: a member differs, and later a clone of another one starts
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x30}
+      - {series: 'etcd_rs_peers_with_different_data{job="etcd", instance="a"}', values: 0x4 1x4 0x20}
+      - {series: 'etcd_rs_peer_second_process_refusals_total{job="etcd", instance="a"}', values: 0x11 2x18}
+      - {series: 'etcd_rs_differing_stores_set_aside{job="etcd", instance="a"}', values: 0x28 1x2}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 3m}
+      - {expr: *firing, eval_time: 7m, exp_samples: [{labels: '{alertname="EtcdMembersDiffer"}', value: 1}]}
+      - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="EtcdSecondProcess"}', value: 1}]}
+      - {expr: *firing, eval_time: 28m}
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="EtcdDifferingStoreKept"}', value: 1}]}

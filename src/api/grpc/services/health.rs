@@ -12,15 +12,16 @@ use crate::api::grpc::Shared;
 use crate::api::grpc::identity::CallCredentials;
 use crate::proto::health::health_check_response::ServingStatus;
 use crate::proto::health::{HealthCheckRequest, HealthCheckResponse};
+use crate::storage::damage::DamageRecord;
 
 fn response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status as i32 }
 }
 
-fn of(health: Health) -> HealthCheckResponse {
+fn of(health: Health, damage: &DamageRecord) -> HealthCheckResponse {
     response(match health {
-        Health::Serving => ServingStatus::Serving,
-        Health::NotServing => ServingStatus::NotServing,
+        Health::Serving if damage.found().is_none() => ServingStatus::Serving,
+        Health::Serving | Health::NotServing => ServingStatus::NotServing,
     })
 }
 
@@ -32,7 +33,7 @@ pub(crate) async fn check(
     if !request.service.is_empty() {
         return Err(errors::unknown_health_service());
     }
-    Ok(of(*shared.backend.health.borrow()))
+    Ok(of(*shared.backend.health.borrow(), &shared.backend.reader.damage()))
 }
 
 /// Streams the current status and each change. For an unknown service the stream stays open, as the
@@ -44,6 +45,7 @@ pub(crate) async fn watch(
 ) -> Result<impl Stream<Item = Result<HealthCheckResponse, Status>> + Send + Unpin, Status> {
     let state = Watching {
         health: shared.backend.health.clone(),
+        damage: shared.backend.reader.damage(),
         known: request.service.is_empty(),
         last_sent: None,
     };
@@ -55,6 +57,7 @@ pub(crate) async fn watch(
 
 struct Watching {
     health: channel::Receiver<Health>,
+    damage: DamageRecord,
     known: bool,
     last_sent: Option<HealthCheckResponse>,
 }
@@ -62,16 +65,22 @@ struct Watching {
 impl Watching {
     async fn next(&mut self) -> HealthCheckResponse {
         loop {
+            let mut damage = self.damage.subscribe();
             let current = *self.health.borrow_and_update();
-            let now =
-                if self.known { of(current) } else { response(ServingStatus::ServiceUnknown) };
+            let now = if self.known {
+                of(current, &self.damage)
+            } else {
+                response(ServingStatus::ServiceUnknown)
+            };
             if self.last_sent.as_ref() != Some(&now) {
                 self.last_sent = Some(now);
                 return now;
             }
-            if self.health.changed().await.is_err() {
-                // The health channel's sender is gone, so the status never changes again.
-                std::future::pending::<()>().await;
+            tokio::select! {
+                Ok(()) = self.health.changed() => {}
+                Ok(()) = damage.changed() => {}
+                // The senders are gone, so the status never changes again.
+                else => std::future::pending().await,
             }
         }
     }
@@ -84,7 +93,8 @@ mod tests {
     #[tokio::test]
     async fn each_change_is_sent_once() {
         let (sender, health) = channel::channel(Health::Serving);
-        let mut watching = Watching { health, known: true, last_sent: None };
+        let mut watching =
+            Watching { health, damage: DamageRecord::default(), known: true, last_sent: None };
         assert_eq!(watching.next().await.status, 1);
         sender.send_replace(Health::Serving);
         sender.send_replace(Health::NotServing);

@@ -17,6 +17,7 @@ until the member votes.
 
   lost or refused data   the member is added again, as a learner that is promoted once it has caught up
   a damaged file         its store is set aside, and it is added again
+  data that differs      the same
   a new address          its settings, its certificates and the member list get the address
   expired certificates   they are renewed, and the member keeps its data
   a new machine          it takes the place of the dead member that the token names

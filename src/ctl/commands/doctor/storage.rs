@@ -26,6 +26,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         report.checked("disks");
         report.findings.extend(full_disk(survey, one).into_iter().chain(slow_disk(survey, one)));
         report.findings.extend(damaged(survey, one).into_iter().chain(repaired(one)));
+        report.findings.extend(differed(one));
         if !one.probe.is_ours() {
             report.unchecked("free disk space: the Go etcd does not show it");
         }
@@ -86,6 +87,19 @@ fn repaired(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
             .evidence([format!("damaged stores that it keeps: {kept}")])
             .advice(
                 "Check the disk. Then delete those stores from set-aside in the data directory.",
+            )
+    })
+}
+
+fn differed(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
+    let kept = probe.metrics.value("etcd_rs_differing_stores_set_aside")?;
+    (kept > 0.0).then(|| {
+        let summary = format!("{name} has replaced a store that differed from the cluster.");
+        Finding::new(Severity::Warning, "differed", summary)
+            .evidence([format!("such stores that it keeps: {kept}")])
+            .advice(
+                "They may hold writes that the cluster has lost. Save what you need with `etcdutl \
+                 snapshot save`, and delete them from set-aside in the data directory.",
             )
     })
 }

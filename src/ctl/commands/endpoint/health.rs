@@ -16,6 +16,8 @@ use crate::ctl::commands::command;
 use crate::ctl::commands::endpoint::target_endpoints;
 use crate::ctl::session::{Environment, Session, block_on};
 use crate::proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
+use crate::proto::health::HealthCheckRequest;
+use crate::proto::health::health_check_response::ServingStatus;
 use crate::types::go_formats;
 
 pub(in crate::ctl) static COMMAND: Command = Command {
@@ -81,7 +83,7 @@ async fn check(session: &Session, client: &Client) -> Result<(), String> {
     let response = session.call(client, client.maintenance().alarm(AlarmRequest::default())).await;
     let alarms = response.map_err(|_| "Unable to fetch the alarm list".to_owned())?.alarms;
     if alarms.is_empty() {
-        return Ok(());
+        return check_serving(session, client).await;
     }
     let names = alarms.iter().map(|alarm| match alarm.alarm() {
         AlarmType::Nospace => "NOSPACE ",
@@ -89,6 +91,17 @@ async fn check(session: &Session, client: &Client) -> Result<(), String> {
         AlarmType::None => "UNKNOWN ",
     });
     Err(format!("Active Alarm(s): {}", names.collect::<String>()))
+}
+
+/// A damaged member may still return the probed key. A proxy need not have the health service.
+async fn check_serving(session: &Session, client: &Client) -> Result<(), String> {
+    match session.call(client, client.health().check(HealthCheckRequest::default())).await {
+        Ok(response) if response.status() == ServingStatus::NotServing => {
+            Err("the member reports NOT_SERVING, as when its store is damaged or it stops"
+                .to_owned())
+        }
+        _ => Ok(()),
+    }
 }
 
 fn is_denied(status: &Status) -> bool {

@@ -1,5 +1,6 @@
 //! Members whose files are damaged: they turn unhealthy, give up the lead, and are repaired.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,6 +12,7 @@ use crate::support::cluster::requests::{
     get, local, move_leader, prefix, put, range, rpc, rpc_briefly, try_get,
 };
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::server::Kind;
 use crate::support::wait::{comes_true, eventually};
 use crate::support::{http, session};
 
@@ -165,6 +167,16 @@ async fn a_damaged_leader_is_unhealthy_and_gives_up_the_lead_until_the_damage_is
     eventually("the metric", || cluster.metric(0, "etcd_rs_store_damaged").filter(|it| *it == 1.0));
     comes_true("another leader", async || (cluster.leader().await != 0).then_some(())).await;
     logs(&cluster, 0, TABLES);
+    let mut health = Command::new(Kind::Ours.program("etcdctl"));
+    health.env_clear().args([
+        "endpoint",
+        "health",
+        "--endpoints",
+        &cluster.members[0].client_url(),
+    ]);
+    let health = health.output().unwrap();
+    let said = String::from_utf8_lossy(&health.stderr);
+    assert!(!health.status.success() && said.contains("NOT_SERVING"), "{health:?}");
     flipped.iter().for_each(|(path, offset)| flip(path, *offset, 0));
     eventually("good health", || (probe(&cluster, 0, "/health").0 == 200).then_some(()));
     assert!(!cluster.members[0].data().join("member/damaged").exists());

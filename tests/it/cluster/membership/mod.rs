@@ -2,7 +2,9 @@
 
 mod auto_rejoin;
 mod bootstrap;
+mod copies;
 mod damage;
+mod differences;
 mod foreign_clusters;
 mod forgotten_force;
 mod growing;
@@ -82,6 +84,15 @@ fn exits_with(cluster: &mut Cluster, member: usize, once: &[&str], words: &str) 
         status.code() == Some(1) && output.contains(words),
         "{status}, no {words:?} in\n{output}"
     );
+}
+
+/// Waits until a member has stopped for differing from the others, before it served any client.
+fn is_outvoted(cluster: &mut Cluster, member: usize, words: &str) {
+    let status = cluster.members[member].wait_end();
+    let output = cluster.members[member].output().join("\n");
+    let said = ["differs from a majority of the cluster", "etcd rejoin", words];
+    assert!(status.code() == Some(1) && said.iter().all(|it| output.contains(it)), "{output}");
+    has_not_logged(cluster, member, "ready to serve client requests");
 }
 
 /// Waits until a member is no learner.

@@ -1,6 +1,7 @@
 //! Importing from the Go etcd must lose nothing.
 
 mod clusters;
+mod differences;
 mod directories;
 mod exchange;
 mod follow;
