@@ -95,6 +95,8 @@ pub struct Report {
     pub finding: Finding,
     /// The members that the other one has found to be the same as itself, and at which index.
     pub agreed: Vec<(MemberId, u64)>,
+    /// The voters that the other one lists.
+    pub voters: Vec<MemberId>,
 }
 
 /// A majority of the voters that agree with each other, and not with this member.
@@ -105,14 +107,21 @@ pub struct Outvoted {
 }
 
 /// Whether the member `own` must stop. Without such a majority nobody knows who is right.
+///
+/// A member whose log has forked never learns of later changes of the membership, so a majority of
+/// the other one's voters counts too, if this member is one of those.
 pub fn outvoted(own: MemberId, voters: &[MemberId], reports: &[Report]) -> Option<Outvoted> {
     reports.iter().find_map(|report| {
         let index = report.finding.difference()?;
         // An agreement at an earlier index says nothing about the entry in question.
         let agrees = |id: &MemberId| report.agreed.iter().any(|(it, at)| it == id && *at >= index);
         let holds = |id: &MemberId| *id != own && (*id == report.member || agrees(id));
-        let by: Vec<MemberId> = voters.iter().copied().filter(holds).collect();
-        (2 * by.len() > voters.len()).then_some(Outvoted { by, finding: report.finding })
+        let majority_of = |voters: &[MemberId]| {
+            let by: Vec<MemberId> = voters.iter().copied().filter(holds).collect();
+            (2 * by.len() > voters.len()).then_some(Outvoted { by, finding: report.finding })
+        };
+        majority_of(voters)
+            .or_else(|| majority_of(&report.voters).filter(|_| report.voters.contains(&own)))
     })
 }
 
@@ -165,6 +174,7 @@ mod tests {
                 Finding::Differs(DIVERGED_AT)
             },
             agreed: agreed(other),
+            voters: Vec::new(),
         };
         others(own).map(report).collect()
     }
@@ -187,6 +197,21 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_member_that_has_missed_a_replacement_stops_for_the_voters_that_list_it() {
+        let stops = |theirs: &[u64]| {
+            let report = Report {
+                member: MemberId(2),
+                finding: Finding::Forked(DIVERGED_AT),
+                agreed: vec![(MemberId(4), DIVERGED_AT)],
+                voters: theirs.iter().copied().map(MemberId).collect(),
+            };
+            outvoted(MemberId(1), &[1, 2, 3].map(MemberId), &[report]).is_some()
+        };
+        assert!(stops(&[1, 2, 4]));
+        assert!(!stops(&[1, 2, 3]) && !stops(&[1, 2, 3, 4]) && !stops(&[2]) && !stops(&[]));
     }
 
     fn contents() -> Vec<Content> {

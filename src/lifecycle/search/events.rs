@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::properties::Checked;
 use super::raft::Proposal;
-use super::world::{Bug, Disk, Group, Setup, World};
+use super::world::{Bug, Disk, Group, Setup, Snapshot, World};
 use crate::lifecycle::{ClusterRecord, Contents, MemberDir, Recovery, Remains};
 use crate::types::history::History;
 
@@ -12,14 +12,17 @@ use crate::types::history::History;
 pub(super) enum Accident {
     Wipe,
     WipeAll,
-    /// A copy is taken, and may be put back at any later step.
+    /// A copy is taken, and may be put back at any later step. Only other copies come before it.
     Copy,
-    /// From now on either of two stores may act as the member.
+    /// The same, but the original may return after it, and both may run at once. It is the only
+    /// accident of its life.
     Clone,
     Damage,
     Restore,
     RestoreOlder,
     RestoreAll,
+    /// From a snapshot with the revision of an earlier restore, and with other keys.
+    RestoreForeign,
     /// `--force-new-cluster`, on purpose or left over; for a pod, `recover-from`.
     Force,
     Revert,
@@ -46,6 +49,10 @@ pub(super) struct Bounds {
     pub(super) max_accidents: usize,
     /// Of the ordinary steps before, between and after the accidents. The way back comes on top of them.
     pub(super) max_steps: usize,
+    /// The same, while a life with several accidents has a copy or has not got over one: if all its
+    /// accidents are copies, and if not. All machines then meet, for as long as that changes anything.
+    pub(super) max_steps_of_copies: usize,
+    pub(super) max_steps_beside_copy: usize,
 }
 
 /// A group is the other machines that are up and reachable.
@@ -57,10 +64,13 @@ pub(super) enum Event {
     Sign(usize, usize),
     Deliver,
     Lead(usize, Group, Proposal),
+    Usurp(usize),
+    Compare(Group),
     Gather(Group, Proposal),
     GoWrite(Group),
     Rejoin(usize, Grain),
     UseSpare(usize),
+    RunBeside(usize),
     MoreReplicas,
     Strike(Accident, usize, Group),
 }
@@ -69,7 +79,12 @@ impl Event {
     pub(super) fn needs_no_operator(self) -> bool {
         matches!(
             self,
-            Self::Start(..) | Self::Call(..) | Self::Deliver | Self::Lead(..) | Self::Gather(..)
+            Self::Start(..)
+                | Self::Call(..)
+                | Self::Deliver
+                | Self::Lead(..)
+                | Self::Compare(..)
+                | Self::Gather(..)
         )
     }
 }
@@ -78,13 +93,31 @@ impl World {
     pub(super) fn events(&self, bounds: Bounds) -> Vec<Event> {
         let mut events = if self.steps >= bounds.max_steps {
             Vec::new()
+        } else if self.has_spent_steps_with_copy(bounds) {
+            vec![Event::Gather(self.all(), Proposal::Nothing)]
         } else {
             self.ordinary_steps(bounds.grain)
         };
-        if self.accidents.len() < bounds.max_accidents && self.in_flight.is_none() {
+        let has_room = self.accidents.len() < bounds.max_accidents
+            && !self.accidents.contains(&Accident::Clone);
+        if has_room && self.in_flight.is_none() {
             self.all().iter().for_each(|index| self.add_accidents(index, &mut events));
         }
         events
+    }
+
+    fn has_only_copies(&self) -> bool {
+        self.accidents.iter().all(|accident| *accident == Accident::Copy)
+    }
+
+    fn has_spent_steps_with_copy(&self, bounds: Bounds) -> bool {
+        let has_copy = self.machines.iter().any(|it| it.swaps > 0 || it.has_gone_back);
+        let limit = if self.has_only_copies() {
+            bounds.max_steps_of_copies
+        } else {
+            bounds.max_steps_beside_copy
+        };
+        has_copy && self.accidents.len() > 1 && self.steps >= limit
     }
 
     fn ordinary_steps(&self, grain: Grain) -> Vec<Event> {
@@ -117,9 +150,10 @@ impl World {
             if !is_pods && !machine.runs && !self.accidents.is_empty() {
                 events.push(Event::Rejoin(index, grain));
             }
-            if machine.spare.is_some() && !machine.has_failed_start {
-                events.push(Event::UseSpare(index));
-            }
+            self.add_events_of_copies(index, &mut events);
+        }
+        if grain == Grain::Fine && !self.accidents.is_empty() {
+            events.extend(running.subsets().map(Event::Compare));
         }
         events.extend(self.in_flight.as_ref().map(|_| Event::Deliver));
         if !self.keeps_write() {
@@ -131,6 +165,23 @@ impl World {
             events.push(Event::MoreReplicas);
         }
         events
+    }
+
+    fn add_events_of_copies(&self, index: usize, events: &mut Vec<Event>) {
+        let machine = &self.machines[index];
+        if machine.spare.is_some() && !machine.has_failed_start {
+            events.push(Event::UseSpare(index));
+        }
+        let clone =
+            machine.spare.as_ref().filter(|_| machine.swaps > 1).and_then(|disk| disk.log());
+        let is_called =
+            |peer: usize| clone.is_some_and(|log| log.seat(self.store(peer).id()).is_some());
+        if machine.runs && self.running().without(index).iter().any(is_called) {
+            events.push(Event::RunBeside(index));
+        }
+        if machine.runs && self.machines.iter().any(|it| it.has_gone_back) {
+            events.push(Event::Usurp(index));
+        }
     }
 
     fn add_events_of_member(&self, index: usize, events: &mut Vec<Event>) {
@@ -169,12 +220,13 @@ impl World {
         let possible = [
             (Accident::Wipe, !is_empty),
             (Accident::WipeAll, is_first && self.logs().count() > 1),
-            (Accident::Copy, has_led && machine.spare.is_none()),
-            (Accident::Clone, has_led && machine.spare.is_none()),
+            (Accident::Copy, has_led && machine.spare.is_none() && self.has_only_copies()),
+            (Accident::Clone, has_led && self.accidents.is_empty()),
             (Accident::Damage, has_led),
             (Accident::Restore, !is_pods),
             (Accident::RestoreOlder, !is_pods && self.keeps_write()),
             (Accident::RestoreAll, is_first),
+            (Accident::RestoreForeign, !is_pods && self.restored_snapshot().is_some()),
             (Accident::Force, has_led && is_pods),
             (Accident::Revert, has_led && !is_pods),
             (Accident::FailedFirstStart, is_empty && !is_pods && !machine.has_failed_start),
@@ -204,6 +256,8 @@ impl World {
                 }
             }
             Event::Lead(leader, quorum, proposal) => return self.lead(leader, quorum, proposal),
+            Event::Usurp(leader) => return self.usurp(leader),
+            Event::Compare(group) => return self.compare(group),
             Event::Gather(group, proposal) => return self.gather(group, proposal),
             Event::GoWrite(group) => self.write_to_go_etcd(group),
             Event::Rejoin(machine, grain) => {
@@ -212,12 +266,8 @@ impl World {
                     return self.gather(self.running().with(machine), Proposal::Nothing);
                 }
             }
-            Event::UseSpare(index) => {
-                let keeps_both = self.accidents.contains(&Accident::Clone);
-                let spare = self.machines[index].spare.take().unwrap();
-                let old = self.replace_disk(index, *spare);
-                self.machines[index].spare = keeps_both.then(|| Box::new(old));
-            }
+            Event::UseSpare(index) => self.use_spare(index),
+            Event::RunBeside(index) => return self.run_beside(index),
             Event::MoreReplicas => self.config_map.replicas = self.machines.len() as u32,
             Event::Strike(accident, machine, reached) => {
                 self.accidents.push(accident);
@@ -226,6 +276,19 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    fn use_spare(&mut self, index: usize) {
+        let spare = self.machines[index].spare.take().unwrap();
+        let kept = spare.log().map(|log| log.entries).unwrap_or_default();
+        let old = self.replace_disk(index, *spare);
+        let machine = &mut self.machines[index];
+        // A disk without a log may have lost one that was newer than the copy.
+        let forgets =
+            old.log().is_none_or(|log| log.line.is_none() || !kept.starts_with(log.entries));
+        machine.has_gone_back |= machine.swaps > 0 && forgets;
+        machine.swaps = machine.swaps.saturating_sub(1);
+        machine.spare = (machine.swaps > 0).then(|| Box::new(old));
     }
 
     pub(super) fn replace_disk(&mut self, index: usize, disk: Disk) -> Disk {
@@ -243,23 +306,26 @@ impl World {
 
     fn strike(&mut self, accident: Accident, index: usize, reached: Group) -> Checked {
         let is_pods = self.setup == Setup::Pods;
-        let has_write = self.keeps_write();
+        let newest = Snapshot::own(self.keeps_write());
         let machine = &mut self.machines[index];
         match accident {
             Accident::Wipe => self.wipe(index),
             Accident::WipeAll => self.all().iter().for_each(|index| self.wipe(index)),
             Accident::Copy | Accident::Clone => {
-                machine.spare = Some(Box::new(machine.disk.clone()))
+                machine.spare = Some(Box::new(machine.disk.clone()));
+                machine.swaps = if accident == Accident::Clone { 2 } else { 1 };
             }
             Accident::Damage => {
                 self.replace_disk(index, Disk::Damaged(self.store(index).record.clone()));
             }
-            Accident::Restore => self.restore(index, has_write),
-            Accident::RestoreOlder => self.restore(index, false),
-            Accident::RestoreAll if is_pods => self.request(Recovery::Restore("1".to_owned())),
-            Accident::RestoreAll => {
-                self.all().iter().for_each(|index| self.restore(index, has_write))
+            Accident::Restore => self.restore(index, newest),
+            Accident::RestoreOlder => self.restore(index, Snapshot::own(false)),
+            Accident::RestoreForeign => {
+                let snapshot = self.restored_snapshot().unwrap();
+                self.restore(index, Snapshot { is_foreign: true, ..snapshot });
             }
+            Accident::RestoreAll if is_pods => self.request(Recovery::Restore("1".to_owned())),
+            Accident::RestoreAll => self.all().iter().for_each(|index| self.restore(index, newest)),
             Accident::Force if is_pods => self.request(Recovery::Survivor(format!("m{index}"))),
             Accident::Force => return self.force(index, reached),
             Accident::Revert => {
@@ -283,9 +349,13 @@ impl World {
         Ok(())
     }
 
+    fn restored_snapshot(&self) -> Option<Snapshot> {
+        self.logs().find_map(|log| log.snapshot)
+    }
+
     /// After a failed first start, the restore goes into another directory beside the default one.
-    fn restore(&mut self, index: usize, has_write: bool) {
-        let restored = self.restored(index, self.machines.len(), has_write);
+    fn restore(&mut self, index: usize, snapshot: Snapshot) {
+        let restored = self.restored(index, self.machines.len(), snapshot);
         let machine = &mut self.machines[index];
         if machine.has_failed_start && machine.disk == Disk::Empty(None) {
             machine.spare = Some(Box::new(restored));
@@ -329,9 +399,12 @@ impl fmt::Display for Event {
             Self::Gather(group, proposal) => {
                 write!(out, "{group} are up, and a leader would commit {proposal:?}")
             }
+            Self::Usurp(leader) => write!(out, "m{leader} is elected for an uncommitted entry"),
+            Self::Compare(group) => write!(out, "{group} compare each other"),
             Self::GoWrite(group) => write!(out, "the Go etcd acknowledges a write on {group}"),
             Self::Rejoin(machine, _) => write!(out, "`etcd rejoin` runs on m{machine}"),
             Self::UseSpare(machine) => write!(out, "m{machine} goes on with its copy"),
+            Self::RunBeside(machine) => write!(out, "the clone of m{machine} runs beside it"),
             Self::MoreReplicas => write!(out, "the StatefulSet gets all its replicas again"),
             Self::Strike(Accident::Force, machine, reached) => {
                 write!(out, "ACCIDENT Force at m{machine}, which reaches {reached}")

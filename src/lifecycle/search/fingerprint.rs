@@ -3,6 +3,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::entries::Entries;
 use super::properties::Exception;
 use super::world::{Disk, Line, Log, MAX_MACHINES, Machine, Setup, World, machine_of, member_id};
 use crate::lifecycle::Recovery;
@@ -18,6 +19,8 @@ struct Writer {
     numbers: Vec<u64>,
     /// The lines and positions of all logs.
     positions: Vec<(Option<Line>, u64)>,
+    /// The lines and entries of the logs that are written.
+    written: Vec<(Option<Line>, Entries)>,
     /// The IDs that a store has or may get. What is remembered of others has no effect.
     live: Vec<MemberId>,
 }
@@ -35,8 +38,14 @@ impl World {
             Setup::Pods => order.len(),
         };
         order[fixed..].sort_by_key(|machine| self.outline(*machine));
-        let mut out =
-            Writer { bytes: Vec::with_capacity(256), order, numbers: Vec::new(), positions, live };
+        let mut out = Writer {
+            bytes: Vec::with_capacity(256),
+            order,
+            numbers: Vec::new(),
+            positions,
+            written: Vec::new(),
+            live,
+        };
         for index in 0..self.machines.len() {
             out.machine(&self.machines[out.order[index]]);
         }
@@ -84,7 +93,7 @@ impl World {
     }
 }
 
-fn flags(machine: &Machine) -> [bool; 8] {
+fn flags(machine: &Machine) -> [bool; 10] {
     [
         machine.runs,
         machine.is_held,
@@ -92,6 +101,8 @@ fn flags(machine: &Machine) -> [bool; 8] {
         machine.has_failed_start,
         machine.is_previous_release,
         machine.spare.is_some(),
+        machine.swaps > 1,
+        machine.has_gone_back,
         machine.file.is_some(),
         machine.disk == Disk::Empty(None),
     ]
@@ -148,7 +159,9 @@ impl Writer {
         match line {
             None => self.bytes.push(0),
             Some(Line::Go) => self.bytes.push(1),
-            Some(Line::Restored(has_write)) => self.bytes.extend([2, has_write.into()]),
+            Some(Line::Restored(snapshot)) => {
+                self.bytes.extend([2, snapshot.has_write.into(), snapshot.is_foreign.into()]);
+            }
             Some(Line::Bootstrapped(number) | Line::Forced(number)) => {
                 self.bytes.push(3);
                 self.number_of_kind(2, Some(number));
@@ -161,6 +174,10 @@ impl Writer {
         let is_behind = |it: &&(Option<Line>, u64)| it.0 == log.line && it.1 < log.position;
         let behind = self.positions.iter().filter(is_behind).count();
         self.bytes.extend([behind as u8, log.position.min(2) as u8, log.has_write.into()]);
+        self.line(log.snapshot.map(Line::Restored));
+        let related = self.written.iter().filter(|(line, _)| *line == log.line);
+        self.bytes.extend(related.map(|(_, other)| u8::from(log.entries.has_forked_from(*other))));
+        self.written.push((log.line, log.entries));
         self.number(log.history.map(|id| id.0));
         self.members(log.seats.iter().flatten().map(|seat| seat.id), |out, id| {
             let seat = log.seat(id).unwrap();
@@ -208,6 +225,7 @@ impl Writer {
                 let record = &store.record;
                 self.bytes.extend([4, record.lost.into(), store.knows_of_data.into()]);
                 self.identity(record.identity);
+                self.bytes.push(record.exclusion.map_or(0, |it| 1 + it as u8));
                 self.number(record.previous.map(|id| id.0));
                 self.lineage(&record.lineage, record.origin.as_ref());
                 self.log(&store.log);

@@ -1,4 +1,4 @@
-//! Plays every short life of a cluster through [`super::decide`] and the rule for two members that
+//! Plays every short life of a cluster through [`super::decide`] and the rules for members that
 //! meet, breadth first, so that a failure comes with its shortest story.
 //!
 //! Raft is trusted, and is one step: a leader is elected, and its quorum takes its log. Any machine
@@ -7,13 +7,17 @@
 //! | file | subject |
 //! |---|---|
 //! | `world.rs` | the machines, their disks and their abstract logs |
+//! | `entries.rs` | the entries of a log, and their trail |
 //! | `events.rs` | what can happen next: steps and accidents |
 //! | `starts.rs` | a start and `etcd rejoin`, with the facts that they would find |
 //! | `raft.rs` | calls, elections and writes |
+//! | `comparing.rs` | members that differ, and second processes |
 //! | `properties.rs` | what must hold, and the named exceptions |
 //! | `way_back.rs` | the advised commands |
 //! | `fingerprint.rs` | which states count as the same |
 
+mod comparing;
+mod entries;
 mod events;
 mod fingerprint;
 mod properties;
@@ -40,9 +44,9 @@ struct Outcome {
 }
 
 /// How each state was first reached: from which earlier one, and by which event.
-struct Trail(Vec<(usize, Event)>);
+struct Paths(Vec<(usize, Event)>);
 
-impl Trail {
+impl Paths {
     /// State 0 is the first one, and state `n` is the result of entry `n - 1`.
     fn story(&self, mut state: usize, last: Option<Event>) -> String {
         let mut events = Vec::from_iter(last);
@@ -58,7 +62,7 @@ impl Trail {
 struct Search {
     bounds: Bounds,
     outcome: Outcome,
-    trail: Trail,
+    paths: Paths,
     seen: HashSet<u64>,
     queue: VecDeque<(usize, World)>,
     /// The results of accidents, by fingerprint. They wait until all lives with fewer accidents are
@@ -70,7 +74,7 @@ fn search(first: World, bounds: Bounds) -> Outcome {
     let mut search = Search {
         bounds,
         outcome: Outcome::default(),
-        trail: Trail(Vec::new()),
+        paths: Paths(Vec::new()),
         seen: HashSet::from([first.fingerprint()]),
         queue: VecDeque::from([(0, first)]),
         struck: BTreeMap::new(),
@@ -123,8 +127,8 @@ impl Search {
     fn reach(&mut self, parent: usize, event: Event, world: World) -> bool {
         let is_new = self.seen.insert(world.fingerprint());
         if is_new {
-            self.trail.0.push((parent, event));
-            self.queue.push_back((self.trail.0.len(), world));
+            self.paths.0.push((parent, event));
+            self.queue.push_back((self.paths.0.len(), world));
         }
         is_new
     }
@@ -137,11 +141,11 @@ impl Search {
         state: usize,
         last: Option<Event>,
     ) -> bool {
-        let story = || self.trail.story(state, last);
+        let story = || self.paths.story(state, last);
         match Exception::covering(violation, world) {
             Some(exception) => {
                 self.outcome.exceptions.entry(exception).or_insert_with(story);
-                violation == Violation::SecondHistory
+                matches!(violation, Violation::SecondHistory | Violation::UnnoticedByStrangers)
             }
             None => {
                 self.outcome.failure.get_or_insert_with(|| (violation, story()));

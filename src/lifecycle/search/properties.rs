@@ -7,15 +7,19 @@ pub(super) type Checked<T = ()> = Result<T, Violation>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Violation {
-    /// One history: a member follows a leader that lacks some of its data.
+    /// One history: a member follows a leader that lacks some of its data or of its entries.
     Differs,
-    /// The same, for two stores that were restored, or converted, from different data.
-    SourcesDiffer,
-    /// Nothing lost: a leader lacks an acknowledged write that some disk still has.
+    /// One history: a member goes on, although it has met a quorum that differs from it.
+    Unnoticed,
+    /// The same, where it is no voter of that cluster, or lists none of them.
+    UnnoticedByStrangers,
+    /// Nothing lost: a leader lacks an acknowledged write that some disk still has, and nobody in its
+    /// quorum has gone back to a copy.
     LostWrite,
     /// The same, where nobody in its quorum has applied a publication of a store that is gone.
     LostWriteUnwitnessed,
-    /// Nothing lost: without an operator, a store yields to a cluster that lacks its data.
+    /// Nothing lost: without an operator, a store yields to a cluster that lacks its data, and would
+    /// not outvote it.
     DataYields,
     /// Never empty: an empty cluster serves, although one of its members knows of data.
     Empty,
@@ -33,41 +37,26 @@ pub(super) enum Exception {
     UnreachableData,
     NoWitness,
     PreviousRelease,
-    // These are open: members that differ are not noticed yet.
-    OlderCopy,
-    Clone,
-    DifferentSources,
+    ForgottenMembers,
 }
 
 impl Exception {
-    pub(super) const ALL: [Self; 6] = [
-        Self::UnreachableData,
-        Self::NoWitness,
-        Self::PreviousRelease,
-        Self::OlderCopy,
-        Self::Clone,
-        Self::DifferentSources,
-    ];
+    pub(super) const ALL: [Self; 4] =
+        [Self::UnreachableData, Self::NoWitness, Self::PreviousRelease, Self::ForgottenMembers];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::UnreachableData => "unreachable data",
             Self::NoWitness => "no witness",
             Self::PreviousRelease => "previous release",
-            Self::OlderCopy => "older copy",
-            Self::Clone => "clone",
-            Self::DifferentSources => "different sources",
+            Self::ForgottenMembers => "forgotten members",
         }
     }
 
     /// The exception that covers any loss in the rest of a life.
     pub(super) fn of_life(world: &World) -> Option<Self> {
-        world.accidents.iter().find_map(|accident| match accident {
-            Accident::Copy => Some(Self::OlderCopy),
-            Accident::Clone => Some(Self::Clone),
-            Accident::PreviousRelease if world.accidents.len() > 1 => Some(Self::PreviousRelease),
-            _ => None,
-        })
+        let has_previous = world.accidents.contains(&Accident::PreviousRelease);
+        (has_previous && world.accidents.len() > 1).then_some(Self::PreviousRelease)
     }
 
     pub(super) fn covering(violation: Violation, world: &World) -> Option<Self> {
@@ -83,9 +72,12 @@ impl Exception {
                 world.all().iter().any(is_marked_itself).then_some(Self::PreviousRelease)
             }
             Violation::SecondHistory => Some(Self::UnreachableData),
-            Violation::SourcesDiffer => Some(Self::DifferentSources),
             _ if of_life.is_some() => of_life,
             Violation::LostWriteUnwitnessed => Some(Self::NoWitness),
+            Violation::UnnoticedByStrangers => {
+                let is_copy = |it: &Accident| matches!(it, Accident::Copy | Accident::Clone);
+                world.accidents.iter().any(is_copy).then_some(Self::ForgottenMembers)
+            }
             _ => None,
         }
     }
@@ -96,10 +88,13 @@ impl World {
     pub(super) fn check_election(&self, leader: usize, followers: Group) -> Checked {
         let log = &self.store(leader).log;
         let quorum = followers.with(leader);
-        if let Some(other) = followers.iter().find(|it| !log.covers(&self.store(*it).log)) {
-            return Err(self.difference(leader, other).unwrap_or(Violation::Differs));
+        let continues = |other: &Log| log.covers(other) && log.entries.starts_with(other.entries);
+        if !followers.iter().all(|it| continues(&self.store(it).log)) {
+            return Err(Violation::Differs);
         }
-        if self.lacks_the_write(log) {
+        // Nobody in such a quorum can know of the write. The other checks keep the store that has it.
+        let has_gone_back = quorum.iter().any(|it| self.machines[it].has_gone_back);
+        if self.lacks_the_write(log) && !has_gone_back {
             let is_witnessed = quorum.iter().any(|it| self.has_witness_against(it, quorum));
             return Err(if is_witnessed {
                 Violation::LostWrite
@@ -114,13 +109,25 @@ impl World {
         }
     }
 
-    fn difference(&self, one: usize, other: usize) -> Option<Violation> {
-        let [one, other] = [one, other].map(|machine| self.store(machine));
-        let (own, theirs) = one.record.origin.as_ref().zip(other.record.origin.as_ref())?;
-        let is_alike = own.has_data() && own.agrees_with(theirs);
-        let has_two_lines =
-            one.log.line.zip(other.log.line).is_some_and(|(own, theirs)| own != theirs);
-        (is_alike && has_two_lines).then_some(Violation::SourcesDiffer)
+    /// Checks machines that have compared each other: none that differs from the leader's quorum runs.
+    pub(super) fn check_noticed(&self, leader: usize, up: Group) -> Checked {
+        let Some(other) = self.dissenter(leader, up) else { return Ok(()) };
+        let [own, theirs] = [leader, other].map(|machine| self.store(machine));
+        let lists = |id| theirs.log.seat(id).is_some() && id != theirs.id();
+        let are_acquainted =
+            own.log.voters().any(|id| id == theirs.id()) && own.log.voters().any(lists);
+        Err(if are_acquainted { Violation::Unnoticed } else { Violation::UnnoticedByStrangers })
+    }
+
+    /// A machine of `up` that runs in the history of a leader that serves, and differs from it.
+    pub(super) fn dissenter(&self, leader: usize, up: Group) -> Option<usize> {
+        let own = up.has(leader).then(|| self.store(leader))?;
+        let dissents = |other: &usize| {
+            let other = self.store(*other);
+            other.log.differs_from(&own.log)
+                && other.record.lineage.history == own.record.lineage.history
+        };
+        up.iter().find(dissents).filter(|_| self.quorum_of(leader, up).is_some())
     }
 
     fn lacks_the_write(&self, log: &Log) -> bool {
@@ -152,7 +159,8 @@ impl World {
                 log.line == own.line && own.history.is_none_or(|id| Some(id) == log.history);
             is_own && !own.covers(log) && self.quorum_of(other, reached).is_some()
         };
-        if self.accidents.contains(&Accident::Revert) {
+        // For a sole member this is an ordinary start.
+        if self.accidents.contains(&Accident::Revert) || own.seats.iter().flatten().count() == 1 {
             return Ok(());
         }
         if reached.iter().any(has_more) { Err(Violation::LostWrite) } else { Ok(()) }
@@ -168,21 +176,21 @@ impl World {
         let is_wanted = match contact {
             Some(contact) => {
                 let log = &self.store(contact).log;
-                log.covers(&store.log) || matches!(log.line, Some(Line::Forced(_)))
+                let is_outvoted =
+                    store.is_fellow_of(self.store(contact)) && log.differs_from(&store.log);
+                log.covers(&store.log) || is_outvoted || matches!(log.line, Some(Line::Forced(_)))
             }
             None => {
                 self.accidents.iter().any(|it| matches!(it, Accident::Force | Accident::RestoreAll))
             }
         };
-        if is_wanted || !store.log.has_data() {
+        if is_wanted || !store.log.has_data() || store.record.exclusion.is_some() {
             return Ok(());
         }
         // A pod cannot know whether the record was emptied on purpose while it was scaled away.
         if contact.is_none() && self.accidents.contains(&Accident::LostConfigMap) {
             return Err(Violation::SecondHistory);
         }
-        Err(contact
-            .and_then(|contact| self.difference(machine, contact))
-            .unwrap_or(Violation::DataYields))
+        Err(Violation::DataYields)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::properties::{Checked, Violation};
 use super::world::{
-    Bug, Disk, Group, Line, MAX_MACHINES, MemberFile, Seat, Setup, Stored, World, machine_of,
+    Bug, Disk, Group, Line, Log, MAX_MACHINES, MemberFile, Seat, Setup, Stored, World, machine_of,
     member_id,
 };
 use crate::lifecycle::{Caller, Conflict, Roster, is_surplus};
@@ -41,7 +41,18 @@ impl World {
         {
             self.store_mut(to).knows_of_data = true;
         }
-        self.deliver(&caller, to)
+        Ok(self.deliver(&caller, to)? && !self.are_at_odds(to, from)?)
+    }
+
+    pub(super) fn conflict(&self, caller: &Caller, to: usize) -> Option<Conflict> {
+        let Stored { record, log, .. } = self.store(to);
+        let roster = Roster {
+            has_published: log.has_published(record.identity.member),
+            saw_caller_publish: log.has_published(caller.member),
+            has_removed_caller: log.removed.contains(&caller.member),
+            is_alone: log.seats.iter().flatten().count() == 1,
+        };
+        record.conflict_with(caller, roster)
     }
 
     pub(super) fn deliver(&mut self, caller: &Caller, to: usize) -> Checked<bool> {
@@ -52,14 +63,9 @@ impl World {
         let mut witness = caller.store.clone().unwrap();
         witness.origin.take_if(|_| self.has_bug(to, Bug::StoresHaveNoOrigin));
         let caller = Caller { store: Some(witness), ..*caller };
+        let conflict = self.conflict(&caller, to);
         let Stored { record, log, .. } = self.store_mut(to);
-        let roster = Roster {
-            has_published: log.has_published(record.identity.member),
-            saw_caller_publish: log.has_published(caller.member),
-            has_removed_caller: log.removed.contains(&caller.member),
-            is_alone: log.seats.iter().flatten().count() == 1,
-        };
-        let Some(conflict) = record.conflict_with(&caller, roster) else {
+        let Some(conflict) = conflict else {
             record.learn(&caller.store.unwrap(), |id| !log.removed.contains(&id));
             return Ok(true);
         };
@@ -88,7 +94,7 @@ impl World {
         machine.runs = false;
         match &mut machine.disk {
             Disk::Store(store) if store.record.identity == identity => store.record.lost = true,
-            disk => *disk = Disk::Empty(Some(identity)),
+            _ => drop(self.replace_disk(index, Disk::Empty(Some(identity)))),
         }
         if self.forgetful.contains(&identity.member) {
             Ok(())
@@ -97,7 +103,7 @@ impl World {
         }
     }
 
-    fn ids(&self, group: Group) -> impl Iterator<Item = MemberId> {
+    pub(super) fn ids(&self, group: Group) -> impl Iterator<Item = MemberId> {
         group.iter().map(|machine| self.store(machine).id())
     }
 
@@ -133,6 +139,7 @@ impl World {
         for follower in followers.iter() {
             let is_empty = self.store(leader).log.line.is_none();
             if !self.call(leader, follower)?
+                || self.refuses_append(follower, leader)
                 || is_empty && !self.store(follower).record.may_elect_an_empty_log()
             {
                 return Ok(());
@@ -156,8 +163,23 @@ impl World {
         checked
     }
 
+    /// Beside a copy, a member can get an entry of a later term that is never committed. That wins
+    /// it the votes of members that have applied more.
+    pub(super) fn usurp(&mut self, leader: usize) -> Checked {
+        let log = &self.store(leader).log;
+        let follows = |other: &usize| {
+            log.seat(self.store(*other).id()).is_some() && !self.refuses_append(*other, leader)
+        };
+        let followers = Group::of(self.running().without(leader).iter().filter(follows));
+        let is_ahead = |other: usize| self.store(other).log.entries.is_ahead_of(log.entries);
+        if followers.iter().any(is_ahead) && log.is_majority(self.ids(followers.with(leader))) {
+            return self.lead(leader, followers, Proposal::Nothing);
+        }
+        Ok(())
+    }
+
     /// The machines of `group` are up for a while: they start, all call each other, and the newest
-    /// log that can win an election leads those that follow it.
+    /// log that can win an election leads those that follow it. Then they compare each other.
     pub(super) fn gather(&mut self, group: Group, proposal: Proposal) -> Checked {
         let up = |world: &Self| Group(world.running().0 & group.0);
         // The first pod bootstraps only once the others have said that they are empty.
@@ -180,10 +202,12 @@ impl World {
             Group::of(reached.filter(|other| self.store(*other).log.rank() <= rank))
         };
         let electable = up(self).iter().filter(|it| self.could_elect(*it, followers_of(*it)));
-        match electable.max_by_key(|leader| self.store(*leader).log.rank()) {
-            Some(leader) => self.lead(leader, followers_of(leader), proposal),
-            None => Ok(()),
+        if let Some(leader) = electable.max_by_key(|leader| self.store(*leader).log.rank()) {
+            let led = self.lead(leader, followers_of(leader), proposal);
+            self.compare(group)?;
+            return led.and_then(|()| self.check_noticed(leader, up(self)));
         }
+        self.compare(group)
     }
 
     fn commit(&mut self, leader: usize, quorum: Group, proposal: Proposal) {
@@ -216,26 +240,36 @@ impl World {
                 log = smaller;
             }
         }
-        if log != *before {
-            log.position = self.next_number();
+        // Every leader adds an entry, but that matters only where another log has one already.
+        let is_ahead = |it: &Log| it.line == log.line && it.entries.is_ahead_of(log.entries);
+        if log != *before || self.logs().any(is_ahead) {
+            log.append(self.next_number());
         }
+        self.acknowledged.take_if(|it| *it == line && !log.has_write);
         self.acknowledged = (proposal == Proposal::Write).then_some(line).or(self.acknowledged);
-        let members = Group::of(log.seats.iter().flatten().map(|seat| machine_of(seat.id)));
-        for index in quorum.iter() {
-            let store = self.store_mut(index);
-            store.record.name(history);
-            store.log.clone_from(&log);
-            store.knows_of_data = false;
-            let identity = store.record.identity;
-            let file = MemberFile { identity, history: store.record.lineage.history.id(), members };
-            self.machines[index].file = Some(file).filter(|_| self.setup == Setup::Packages);
-            self.machines[index].runs = log.seat(identity.member).is_some();
-        }
+        self.apply(&log, history, quorum);
         if self.setup == Setup::Pods
             && self.config_map.history.is_none()
             && self.config_map.request.is_none()
         {
             self.record_history(leader);
+        }
+    }
+
+    fn apply(&mut self, log: &Log, history: HistoryId, quorum: Group) {
+        let members = Group::of(log.seats.iter().flatten().map(|seat| machine_of(seat.id)));
+        let has_all =
+            self.logs().all(|it| it.line != log.line || log.entries.starts_with(it.entries));
+        for index in quorum.iter() {
+            let store = self.store_mut(index);
+            store.record.name(history);
+            store.log.clone_from(log);
+            store.knows_of_data = false;
+            let identity = store.record.identity;
+            let file = MemberFile { identity, history: store.record.lineage.history.id(), members };
+            self.machines[index].file = Some(file).filter(|_| self.setup == Setup::Packages);
+            self.machines[index].runs = log.seat(identity.member).is_some();
+            self.machines[index].has_gone_back &= !has_all;
         }
     }
 
@@ -253,7 +287,7 @@ impl World {
         }
         let mut next = newest.clone();
         next.has_write = true;
-        next.position = self.next_number();
+        next.append(self.next_number());
         self.acknowledged = next.line;
         for machine in group.iter() {
             if let Disk::Go(_, log) = &mut self.machines[machine].disk {

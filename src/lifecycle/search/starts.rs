@@ -3,7 +3,8 @@
 use super::properties::{Checked, Violation};
 use super::raft::Proposal;
 use super::world::{
-    Bug, Disk, Group, Line, Log, Seat, Setup, Stored, World, founder, machine_of, member_id,
+    Bug, Disk, Group, Line, Log, Seat, Setup, Snapshot, Stored, World, founder, machine_of,
+    member_id,
 };
 use crate::lifecycle::{
     ApiFailure, Beginning, Contents, Damage, Entry, Facts, Failure, Flags, HistoryRecord, Initial,
@@ -272,7 +273,8 @@ impl World {
                 self.replace_disk(machine, Disk::Empty(None));
             }
             Step::TakeRestore(_) => {
-                self.replace_disk(machine, self.restored(machine, 1, self.keeps_write()));
+                let snapshot = Snapshot::own(self.keeps_write());
+                self.replace_disk(machine, self.restored(machine, 1, snapshot));
             }
             Step::Hold => self.machines[machine].is_held = true,
             Step::RecordEmpty(true) => drop(self.config_map.empty.insert(machine as u32)),
@@ -337,7 +339,7 @@ impl World {
             log.seats[machine] =
                 Some(Seat { id: record.identity.member, is_learner: false, publisher: None });
             log.line = Some(Line::Forced(number));
-            log.position = number;
+            log.append(number);
         }
         record.origin.take_if(|_| has_no_origin);
         let is_unchanged = *record == before;
@@ -371,7 +373,7 @@ impl World {
                 log.remove(machine);
                 let id = member_id(machine, number);
                 log.seats[machine] = Some(Seat { id, is_learner: true, publisher: None });
-                log.position = number;
+                log.append(number);
             }
         }
         self.replace_disk(machine, Disk::Empty(None));

@@ -1,4 +1,4 @@
-//! The searches: of today's rules, and of each rule of 0.7.0 that lost data or accused a member.
+//! The searches: of today's rules, and of each earlier rule that lost data or accused a member.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -9,7 +9,13 @@ use super::search;
 use super::world::{Bug, Setup, World};
 
 const fn bounds(grain: Grain, max_accidents: usize) -> Bounds {
-    Bounds { grain, max_accidents, max_steps: usize::MAX }
+    Bounds {
+        grain,
+        max_accidents,
+        max_steps: usize::MAX,
+        max_steps_of_copies: 4,
+        max_steps_beside_copy: 2,
+    }
 }
 
 /// Each way to run a cluster of `count` machines, with a name for the report.
@@ -68,6 +74,9 @@ fn the_rules_that_lost_data_or_accused_a_member_are_found_out() {
         (Bug::SuspicionConvicts, &flags, bounds(Grain::Fine, 0), Violation::FalseVerdict),
         (Bug::FailedStartCountsAsData, &flags, bounds(Grain::Coarse, 2), Violation::Empty),
         (Bug::ForcesWithoutSurvey, &flags, one_accident, Violation::LostWrite),
+        (Bug::AppliedEntriesAreReplaced, &flags, one_accident, Violation::Differs),
+        (Bug::RevisionsAreNotCompared, &flags, bounds(Grain::Coarse, 2), Violation::Differs),
+        (Bug::ContentsAreNotCompared, &flags, bounds(Grain::Coarse, 2), Violation::Differs),
     ] {
         let failure = search(World { bug: Some(bug), ..first.clone() }, bounds).failure;
         let (violation, story) = failure.unwrap_or_else(|| panic!("nobody noticed {bug:?}"));

@@ -13,10 +13,19 @@ impl World {
     pub(super) fn find_way_back(mut self) -> Checked {
         self.in_flight = None;
         self.config_map.replicas = self.machines.len() as u32;
+        // A pod that has started without the API reads the request now.
+        if let Some(recovery) = self.config_map.request.clone() {
+            self.request(recovery);
+        }
         for _ in 0..MAX_ROUNDS {
             self.start_all();
-            match self.elect_anyone() {
+            let elected = self.elect_anyone();
+            self.compare(self.all())?;
+            match elected {
                 Some((_, quorum)) if quorum == self.all() => return Ok(()),
+                Some((leader, _)) if self.is_undecided(leader) => {
+                    self.go_on_with(leader);
+                }
                 Some((_, quorum)) => self.bring_back(Group(self.all().0 & !quorum.0)),
                 None => self.recover_quorum(),
             }
@@ -91,6 +100,20 @@ impl World {
         }
     }
 
+    /// Whether a listed member differs without being marked, so that `etcd rejoin` finds no fault.
+    fn is_undecided(&self, leader: usize) -> bool {
+        let is_listed = |other| self.store(leader).log.seat(self.store(other).id()).is_some();
+        self.dissenter(leader, self.running()).is_some_and(is_listed)
+    }
+
+    fn go_on_with(&mut self, survivor: usize) {
+        if self.setup == Setup::Pods {
+            return self.request(Recovery::Survivor(format!("m{survivor}")));
+        }
+        self.machines.iter_mut().for_each(|machine| machine.runs = false);
+        let _ = self.force(survivor, Group(0));
+    }
+
     /// Forces the store with the newest log, or begins empty on purpose if there is none.
     fn recover_quorum(&mut self) {
         let rank = |machine: usize| {
@@ -101,13 +124,7 @@ impl World {
         };
         let survivor = self.all().iter().filter_map(rank).max().map(|(_, machine)| machine);
         match survivor {
-            Some(machine) if self.setup == Setup::Pods => {
-                self.request(Recovery::Survivor(format!("m{machine}")));
-            }
-            Some(machine) => {
-                self.machines.iter_mut().for_each(|machine| machine.runs = false);
-                let _ = self.force(machine, Group(0));
-            }
+            Some(machine) => self.go_on_with(machine),
             None => {
                 self.all().iter().for_each(|machine| self.wipe(machine));
                 self.machines.iter_mut().for_each(|machine| machine.file = None);

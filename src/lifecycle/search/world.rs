@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::entries::Entries;
 use super::events::Accident;
 use crate::lifecycle::{Caller, ClusterRecord, HistoryRecord};
 use crate::types::history::HistoryId;
@@ -22,7 +23,7 @@ pub(super) enum Setup {
     Pods,
 }
 
-/// A rule of 0.7.0 that the search must find fault with.
+/// A rule of an earlier release that the search must find fault with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bug {
     ConversionForgetsWhoServed,
@@ -30,6 +31,9 @@ pub(super) enum Bug {
     SuspicionConvicts,
     FailedStartCountsAsData,
     ForcesWithoutSurvey,
+    AppliedEntriesAreReplaced,
+    RevisionsAreNotCompared,
+    ContentsAreNotCompared,
 }
 
 /// A set of machines.
@@ -42,7 +46,11 @@ impl Group {
     }
 
     pub(super) fn iter(self) -> impl Iterator<Item = usize> + Clone {
-        (0..MAX_MACHINES).filter(move |machine| self.0 & 1 << machine != 0)
+        (0..MAX_MACHINES).filter(move |machine| self.has(*machine))
+    }
+
+    pub(super) fn has(self, machine: usize) -> bool {
+        self.0 & 1 << machine != 0
     }
 
     pub(super) fn with(self, machine: usize) -> Self {
@@ -63,9 +71,22 @@ impl Group {
 pub(super) enum Line {
     Bootstrapped(u64),
     Forced(u64),
-    /// From a snapshot with or without the write.
-    Restored(bool),
+    Restored(Snapshot),
     Go,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Snapshot {
+    /// Stands for its revision too.
+    pub(super) has_write: bool,
+    /// Whether it has other keys than the cluster had at that revision.
+    pub(super) is_foreign: bool,
+}
+
+impl Snapshot {
+    pub(super) fn own(has_write: bool) -> Self {
+        Self { has_write, is_foreign: false }
+    }
 }
 
 /// The member at one machine's address.
@@ -84,6 +105,9 @@ pub(super) struct Log {
     pub(super) line: Option<Line>,
     /// Stands for term and index: 0 for a member that joins, and 1 for a founder.
     pub(super) position: u64,
+    pub(super) entries: Entries,
+    /// What a restore has put before the entries. A forced start keeps it.
+    pub(super) snapshot: Option<Snapshot>,
     pub(super) has_write: bool,
     pub(super) history: Option<HistoryId>,
     pub(super) seats: [Option<Seat>; MAX_MACHINES],
@@ -106,6 +130,18 @@ impl Log {
         !other.has_data() || self.line == other.line && (self.has_write || !other.has_write)
     }
 
+    pub(super) fn append(&mut self, number: u64) {
+        self.position = number;
+        self.entries.push(number);
+    }
+
+    /// Whether no further entries can make the two equal.
+    pub(super) fn differs_from(&self, other: &Self) -> bool {
+        let has_two_sources =
+            self.line.and(other.line).is_some() && self.snapshot != other.snapshot;
+        has_two_sources || self.entries.has_forked_from(other.entries)
+    }
+
     /// The order of Raft's elections. A restore begins far beyond every earlier index.
     pub(super) fn rank(&self) -> (bool, u64) {
         (matches!(self.line, Some(Line::Restored(_))), self.position)
@@ -119,9 +155,13 @@ impl Log {
         self.seat(id).is_some_and(|seat| seat.publisher.is_some())
     }
 
+    pub(super) fn voters(&self) -> impl Iterator<Item = MemberId> {
+        self.seats.iter().flatten().filter(|seat| !seat.is_learner).map(|seat| seat.id)
+    }
+
     pub(super) fn is_majority(&self, ids: impl Iterator<Item = MemberId>) -> bool {
         let votes = ids.filter(|id| self.seat(*id).is_some_and(|seat| !seat.is_learner)).count();
-        2 * votes > self.seats.iter().flatten().filter(|seat| !seat.is_learner).count()
+        2 * votes > self.voters().count()
     }
 
     pub(super) fn remove(&mut self, machine: usize) {
@@ -154,6 +194,15 @@ pub(super) struct Stored {
 impl Stored {
     pub(super) fn id(&self) -> MemberId {
         self.record.identity.member
+    }
+
+    /// Whether it has the history of `other`, or would take its name when they meet.
+    pub(super) fn is_fellow_of(&self, other: &Self) -> bool {
+        let history = self.record.lineage.history;
+        let origins = self.record.origin.as_ref().zip(other.record.origin.as_ref());
+        history == other.record.lineage.history
+            || history.id().is_none()
+                && origins.is_some_and(|(own, theirs)| own.agrees_with(theirs))
     }
 
     pub(super) fn incarnation(&self) -> Option<u64> {
@@ -200,6 +249,10 @@ pub(super) struct Machine {
     pub(super) disk: Disk,
     /// A copy, a clone, or a restored store that the start does not find.
     pub(super) spare: Option<Box<Disk>>,
+    /// How often the spare may still take the place of the disk.
+    pub(super) swaps: u8,
+    /// Whether a copy has made it forget entries, and another store still has some that it lacks.
+    pub(super) has_gone_back: bool,
     pub(super) file: Option<MemberFile>,
     /// Whether its last start has succeeded, so that it can be up at any step.
     pub(super) runs: bool,
@@ -235,6 +288,8 @@ impl World {
         let machine = Machine {
             disk: Disk::Empty(None),
             spare: None,
+            swaps: 0,
+            has_gone_back: false,
             file: None,
             runs: false,
             is_held: false,
@@ -260,6 +315,7 @@ impl World {
     pub(super) fn of_go_etcd(setup: Setup, count: usize) -> Self {
         let mut world = Self::new(setup, count);
         let mut log = Log { line: Some(Line::Go), ..Log::of_founders(count) };
+        log.append(world.counter);
         log.seats.iter_mut().flatten().for_each(|seat| seat.publisher = Some(0));
         for (index, machine) in world.machines.iter_mut().enumerate() {
             machine.disk = Disk::Go(founder(index, count), log.clone());
@@ -324,10 +380,16 @@ impl World {
     }
 
     /// The restored store of one of `count` founders.
-    pub(super) fn restored(&self, machine: usize, count: usize, has_write: bool) -> Disk {
-        let log =
-            Log { line: Some(Line::Restored(has_write)), has_write, ..Log::of_founders(count) };
-        self.filled(founder(machine, count), log, Origin::Restored { revision: has_write.into() })
+    pub(super) fn restored(&self, machine: usize, count: usize, snapshot: Snapshot) -> Disk {
+        let has_write = snapshot.has_write;
+        let revision = (has_write && self.bug != Some(Bug::RevisionsAreNotCompared)).into();
+        let log = Log {
+            line: Some(Line::Restored(snapshot)),
+            snapshot: Some(snapshot),
+            has_write,
+            ..Log::of_founders(count)
+        };
+        self.filled(founder(machine, count), log, Origin::Restored { revision })
     }
 
     /// Whether a snapshot that is taken now can have the write.
