@@ -125,8 +125,8 @@ impl Node {
 
     /// Returns whether a finding is open.
     async fn compare_round(&self) -> bool {
-        let links = &self.links;
-        self.findings().retain(|id| links.to(id.0).is_some());
+        let listed: Vec<MemberId> = self.links.all().into_iter().map(|(id, _)| id).collect();
+        self.findings().set_members(self.voters(), |id| listed.contains(&id));
         let mut comparisons = self.compare_all();
         let mut needs_baseline = false;
         while let Some((_, compared)) = comparisons.next().await {

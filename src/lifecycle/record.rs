@@ -45,8 +45,8 @@ impl Exclusion {
                  save` copies it. Then run `etcd rejoin` on its machine, which sets the store aside"
             }
             Self::SecondProcess => {
-                "This data directory is a copy. Delete it, or start it with --force-new-cluster at \
-                 other peer URLs as a cluster of its own"
+                "This data directory is a copy, and is kept. Leave it stopped, or start it with \
+                 --force-new-cluster at other peer URLs as a cluster of its own"
             }
         }
     }
@@ -100,8 +100,9 @@ pub struct Beginning<'a> {
     pub witness: Option<&'a Witness>,
     /// Whether it bootstraps a cluster of one.
     pub is_sole_founder: bool,
-    /// Whether `--force-new-cluster` takes it away from other members.
-    pub leaves_others: bool,
+    /// Whether it starts with `--force-new-cluster`, and whether it lists other members.
+    pub is_forced: bool,
+    pub has_others: bool,
     /// Whether its state has applied an entry, and the ID of the history in that state.
     pub has_applied: bool,
     pub committed: Option<HistoryId>,
@@ -149,13 +150,19 @@ impl HistoryRecord {
             record.name(beginning.history);
         }
         // The operator declares this store's data to be all there is.
-        if beginning.leaves_others {
+        if record.leaves_others(beginning) {
             record.previous = record.lineage.history.id();
             record.lineage.history = History::Named(beginning.history);
             record.lost = false;
             record.exclusion = None;
         }
         record
+    }
+
+    /// Whether a start takes this store away from other members. An excluded one has some, even if it
+    /// lists none.
+    pub fn leaves_others(&self, beginning: &Beginning<'_>) -> bool {
+        beginning.is_forced && (beginning.has_others || self.exclusion.is_some())
     }
 
     pub fn witness(&self) -> Witness {

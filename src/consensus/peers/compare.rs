@@ -14,7 +14,7 @@ use crate::lifecycle::{Baseline, Content, Finding, Report, Route, Trail};
 use crate::proto::peer::checks_client::ChecksClient;
 use crate::proto::peer::raft_client::RaftClient;
 use crate::proto::peer::{
-    Agreement, CompareAnswer, CompareQuestion, KvHashQuestion, compare_answer,
+    Agreement, CompareAnswer, CompareQuestion, ForkReport, KvHashQuestion, Standing, compare_answer,
 };
 use crate::state::Reader;
 use crate::types::ids::MemberId;
@@ -59,7 +59,13 @@ impl Comparer {
         let channel = self.links.to(member.0)?;
         let earlier = findings.begun(member);
         let was_tunnelled = self.links.is_tunnelled(member);
-        let question = CompareQuestion { applied: self.reader.applied_index() };
+        let fork = match findings.compared(member) {
+            Some((process, Finding::Forked(index))) => {
+                Some(ForkReport { process, index, standing: Some(standing(findings)) })
+            }
+            _ => None,
+        };
+        let question = CompareQuestion { applied: self.reader.applied_index(), fork };
         let mut client = RaftClient::new(channel.clone());
         let limit = 2 * self.links.identity().ping_timeout;
         let response = match timeout(limit, client.compare(question)).await {
@@ -67,7 +73,7 @@ impl Comparer {
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 let finding = Finding::NotCompared;
                 let responder = Responder { process: 0, route: Route::Tunnel, earlier: Vec::new() };
-                findings.record(&responder, Report { member, finding, agreed: Vec::new() });
+                findings.record(&responder, report(member, finding, None));
                 return Some(Compared { finding, needs_baseline: false });
             }
             failed => {
@@ -88,9 +94,8 @@ impl Comparer {
         {
             compared.finding = Finding::Differs(response.index);
         }
-        let agreed = response.agreed.iter().map(|it| (MemberId(it.member), it.index)).collect();
         let responder = Responder { process: response.process, route, earlier };
-        let report = Report { member, finding: compared.finding, agreed };
+        let report = report(member, compared.finding, response.standing);
         Some(Compared { finding: findings.record(&responder, report), ..compared })
     }
 
@@ -108,6 +113,23 @@ impl Comparer {
         !theirs.unknown
             && (own.compacted, own.v2_trimmed) == (theirs.compacted, theirs.v2_trimmed)
             && own.hash != theirs.hash
+    }
+}
+
+fn report(member: MemberId, finding: Finding, standing: Option<Standing>) -> Report {
+    let Standing { voters, agreed } = standing.unwrap_or_default();
+    let agreed = agreed.iter().map(|it| (MemberId(it.member), it.index)).collect();
+    Report { member, finding, agreed, voters: voters.into_iter().map(MemberId).collect() }
+}
+
+fn standing(findings: &Findings) -> Standing {
+    let agreement = |report: Report| match report.finding {
+        Finding::Same(index) => Some(Agreement { member: report.member.0, index }),
+        _ => None,
+    };
+    Standing {
+        voters: findings.voters().iter().map(|id| id.0).collect(),
+        agreed: findings.reports().into_iter().filter_map(agreement).collect(),
     }
 }
 
@@ -146,10 +168,9 @@ pub(super) fn respond(
 ) -> CompareAnswer {
     let index = question.applied.min(reader.applied_index());
     let Content { applied, since, baseline, hash } = reader.content_at(index);
-    let agreement = |report: Report| match report.finding {
-        Finding::Same(index) => Some(Agreement { member: report.member.0, index }),
-        _ => None,
-    };
+    if let Some(fork) = question.fork.filter(|fork| fork.process == findings.process()) {
+        findings.record_caller(metadata, report(from, Finding::Forked(fork.index), fork.standing));
+    }
     CompareAnswer {
         process: findings.process(),
         index,
@@ -169,6 +190,6 @@ pub(super) fn respond(
             Some(Finding::Differs(index)) => Some(compare_answer::Caller::DiffersAt(index)),
             _ => None,
         },
-        agreed: findings.reports().into_iter().filter_map(agreement).collect(),
+        standing: Some(standing(findings)),
     }
 }

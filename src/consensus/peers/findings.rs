@@ -34,6 +34,7 @@ struct Inner {
     process: u64,
     trail: SharedTrail,
     peers: Mutex<BTreeMap<MemberId, Peer>>,
+    voters: Mutex<Vec<MemberId>>,
     leaves_content_to_checks: AtomicBool,
     is_due: Notify,
     second_processes: IntCounter,
@@ -42,6 +43,7 @@ struct Inner {
 
 #[derive(Default)]
 struct Peer {
+    was_listed: bool,
     processes: Processes,
     /// The newest comparison, and the process that took part in it.
     compared: Option<(u64, Report)>,
@@ -62,6 +64,7 @@ impl Findings {
             process,
             trail,
             peers: Mutex::default(),
+            voters: Mutex::default(),
             leaves_content_to_checks: AtomicBool::new(false),
             is_due: Notify::new(),
             second_processes: registry.counter("etcd_rs_peer_second_process_refusals_total", help),
@@ -189,7 +192,8 @@ impl Findings {
         (Some(process) == process_of(metadata)).then_some(finding)
     }
 
-    fn compared(&self, member: MemberId) -> Option<(u64, Finding)> {
+    /// The newest finding about `member`, and the process that it is about.
+    pub(super) fn compared(&self, member: MemberId) -> Option<(u64, Finding)> {
         let peers = self.0.peers.lock();
         peers.get(&member)?.compared.as_ref().map(|(process, report)| (*process, report.finding))
     }
@@ -203,12 +207,24 @@ impl Findings {
     pub(super) fn record(&self, responder: &Responder, mut report: Report) -> Finding {
         let mut peers = self.0.peers.lock();
         let peer = peers.entry(report.member).or_default();
+        peer.was_listed = true;
         peer.processes.reached(responder.process, responder.route, &responder.earlier);
         let before = peer.compared.take().filter(|(process, _)| *process == responder.process);
         let finding = before.map_or(report.finding, |(_, it)| it.finding.then(report.finding));
         report.finding = finding;
         peer.compared = Some((responder.process, report));
         finding
+    }
+
+    /// Records a fork that a caller reports.
+    pub(super) fn record_caller(&self, metadata: &MetadataMap, report: Report) {
+        let Some(process) = process_of(metadata) else { return };
+        let mut peers = self.0.peers.lock();
+        let compared = &mut peers.entry(report.member).or_default().compared;
+        // Each round makes such calls, so only news may hurry the next one.
+        if compared.replace((process, report)).is_none() {
+            self.hurry();
+        }
     }
 
     /// Records that `member` does not respond. A difference stands; nothing else is current any more.
@@ -219,9 +235,18 @@ impl Findings {
         }
     }
 
-    /// Forgets the members for which `is_kept` is false.
-    pub(crate) fn retain(&self, is_kept: impl Fn(MemberId) -> bool) {
-        self.0.peers.lock().retain(|id, _| is_kept(*id));
+    /// Takes over the present voters. It forgets the members that `is_listed` denies, except those that
+    /// have reported a fork and that this member has never listed.
+    pub(crate) fn set_members(&self, voters: Vec<MemberId>, is_listed: impl Fn(MemberId) -> bool) {
+        *self.0.voters.lock() = voters;
+        self.0.peers.lock().retain(|id, peer| {
+            peer.was_listed |= is_listed(*id);
+            is_listed(*id) || !peer.was_listed && peer.compared.is_some()
+        });
+    }
+
+    pub(super) fn voters(&self) -> Vec<MemberId> {
+        self.0.voters.lock().clone()
     }
 
     pub(crate) fn reports(&self) -> Vec<Report> {

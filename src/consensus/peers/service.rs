@@ -357,14 +357,8 @@ impl Raft for PeerService {
     ) -> Result<Response<CompareAnswer>, Status> {
         let from = self.admit_for_comparison(&request)?;
         let findings = self.history.findings();
-        let question = *request.get_ref();
-        Ok(Response::new(compare::respond(
-            findings,
-            &self.state,
-            from,
-            request.metadata(),
-            question,
-        )))
+        let (metadata, _, question) = request.into_parts();
+        Ok(Response::new(compare::respond(findings, &self.state, from, &metadata, question)))
     }
 
     async fn tunnel(

@@ -107,12 +107,19 @@ impl World {
         }
     }
 
-    /// A member asks only those that it lists, and that have no conflict with it.
+    /// A member asks those that it lists, and that have no conflict with it. One that it does not list
+    /// reports only a fork.
     fn findings(&self, machine: usize, up: Group) -> impl Iterator<Item = (usize, Finding)> {
-        let responds = move |other: &usize| {
-            self.sign(machine, *other).is_some_and(|call| self.conflict(&call, *other).is_none())
+        let reaches = |from: usize, to: usize| {
+            self.sign(from, to).is_some_and(|call| self.conflict(&call, to).is_none())
         };
-        up.without(machine).iter().filter(responds).map(move |it| (it, self.finding(machine, it)))
+        up.without(machine).iter().filter_map(move |other| {
+            if reaches(machine, other) {
+                return Some((other, self.finding(machine, other)));
+            }
+            let reported = reaches(other, machine).then(|| self.finding(other, machine));
+            reported.filter(|it| matches!(it, Finding::Forked(_))).map(|it| (other, it))
+        })
     }
 
     /// A clone calls a peer, which asks the member's peer URLs and reaches the other process.

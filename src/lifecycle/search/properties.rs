@@ -11,7 +11,7 @@ pub(super) enum Violation {
     Differs,
     /// One history: a member goes on, although it has met a quorum that differs from it.
     Unnoticed,
-    /// The same, where it is no voter of that cluster, or lists none of them.
+    /// The same, where it is no voter of that cluster.
     UnnoticedByStrangers,
     /// Nothing lost: a leader lacks an acknowledged write that some disk still has, and nobody in its
     /// quorum has gone back to a copy.
@@ -113,9 +113,7 @@ impl World {
     pub(super) fn check_noticed(&self, leader: usize, up: Group) -> Checked {
         let Some(other) = self.dissenter(leader, up) else { return Ok(()) };
         let [own, theirs] = [leader, other].map(|machine| self.store(machine));
-        let lists = |id| theirs.log.seat(id).is_some() && id != theirs.id();
-        let are_acquainted =
-            own.log.voters().any(|id| id == theirs.id()) && own.log.voters().any(lists);
+        let are_acquainted = own.log.voters().any(|id| id == theirs.id());
         Err(if are_acquainted { Violation::Unnoticed } else { Violation::UnnoticedByStrangers })
     }
 

@@ -326,7 +326,8 @@ impl World {
             is_new: log.line.is_none(),
             witness: witness.filter(|_| !has_no_origin),
             is_sole_founder: log.line.is_none() && log.position == 1 && others.0 == 0,
-            leaves_others: forces && others.0 != 0,
+            is_forced: forces,
+            has_others: others.0 != 0,
             has_applied: log.line.is_some(),
             committed: log.history,
             incarnation: number,
@@ -334,7 +335,7 @@ impl World {
         };
         let before = record.clone();
         *record = HistoryRecord::at_start(Some(before.clone()), &beginning);
-        if beginning.leaves_others {
+        if before.leaves_others(&beginning) {
             others.iter().for_each(|other| log.remove(other));
             log.seats[machine] =
                 Some(Seat { id: record.identity.member, is_learner: false, publisher: None });

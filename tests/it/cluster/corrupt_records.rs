@@ -56,6 +56,8 @@ async fn restored(plan: Plan, right: &[&str], wrong: &[&str]) -> Cluster {
         );
         let output = restore.output().unwrap();
         assert!(output.status.success(), "{output:?}");
+        // As releases before 0.8.0 restore. With an origin, members at different revisions never meet.
+        std::fs::remove_file(member.data().join("member/history")).unwrap();
     }
     cluster.launch(0);
     cluster.restart(1).await;

@@ -120,6 +120,30 @@ async fn a_forked_member_with_the_newest_term_stops_nobody_and_waits_for_a_major
     the_keeper_stops_and_the_others_go_on(&mut cluster).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_from_before_the_others_were_added_stops_although_it_lists_nobody() {
+    let mut cluster = Cluster::start(Plan::of(1).flags(&[NO_RECONFIG_CHECK])).await;
+    let early = cluster.members[0].home().join("copy");
+    cluster.stop(0);
+    copy(&cluster.members[0].data(), &early);
+    cluster.restart(0).await;
+    for _ in 0..2 {
+        cluster.grow(0).await;
+    }
+    write(&cluster, 0, "later").await;
+    cluster.stop(0);
+    wipe(&cluster, 0);
+    copy(&early, &cluster.members[0].data());
+    // The leader that has its acknowledgements would know that it has lost data.
+    (1..3).for_each(|member| cluster.stop(member));
+    cluster.restart(0).await;
+    (1..3).for_each(|member| cluster.launch(member));
+    let status = cluster.members[0].wait_end();
+    let output = cluster.members[0].output().join("\n");
+    assert!(status.code() == Some(1) && output.contains("differs from a majority"), "{output}");
+    assert!(has_key(&cluster, 1, "later").await);
+}
+
 async fn a_clone_is_refused(plan: Plan, flags: &[&str]) {
     let mut cluster = Cluster::start(plan).await;
     let original = cluster.follower().await;
