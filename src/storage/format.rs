@@ -82,15 +82,19 @@ pub(super) fn decode(path: &Path, text: &str) -> Result<Header, StorageError> {
     if title != TITLE {
         return Err(damaged(path, &format!("the first line is not {TITLE:?}")));
     }
-    // Check the version before the checksum, because a newer format may compute it differently.
     let (version, _) = rest.split_once('\n').unwrap_or((rest, ""));
     let found = version.strip_prefix("version: ").and_then(|v| v.parse().ok());
     let found: u64 = found.ok_or_else(|| damaged(path, "the second line names no version"))?;
-    if ![VERSION, ENCRYPTED_VERSION].contains(&found) {
+    let (body, sum) = text.rsplit_once("checksum: ").unwrap_or((text, ""));
+    // A newer format may compute the checksum differently. One that fits a known version shows that
+    // the number itself is damaged.
+    let is_of = |known: u64| {
+        found == known || sum == checksum(&body.replacen(version, &format!("version: {known}"), 1))
+    };
+    if !is_of(VERSION) && !is_of(ENCRYPTED_VERSION) {
         let header = path.to_path_buf();
         return Err(StorageError::UnknownVersion { header, found, known: ENCRYPTED_VERSION });
     }
-    let (body, sum) = text.rsplit_once("checksum: ").unwrap_or((text, ""));
     if sum != checksum(body) {
         return Err(damaged(path, "the checksum does not match"));
     }

@@ -131,7 +131,11 @@ fn other_versions_and_damage_are_refused() {
     dir.mark_started(b"me").unwrap();
     drop(dir);
     let text = fs::read_to_string(&header).unwrap();
-    fs::write(&header, text.replace("version: 1", "version: 3")).unwrap();
+    fs::write(
+        &header,
+        text.replace("version: 1", "version: 3").replace("checksum: ", "checksum: 0"),
+    )
+    .unwrap();
     assert!(
         refusal(root.path()).contains("has format version 3, this build reads up to version 2")
     );
@@ -140,9 +144,7 @@ fn other_versions_and_damage_are_refused() {
         damaged[at] ^= 4;
         fs::write(&header, damaged).unwrap();
         let error = open(root.path()).unwrap_err();
-        let known =
-            matches!(error, StorageError::Damaged { .. } | StorageError::UnknownVersion { .. });
-        assert!(known, "byte {at}: {error}");
+        assert!(matches!(error, StorageError::Damaged { .. }), "byte {at}: {error}");
         fs::write(&header, &text[..at]).unwrap();
         assert!(open(root.path()).is_err(), "cut at {at}");
     }
