@@ -15,7 +15,7 @@
 //! | 13 | `archive` continuous backup |
 //! | 12 | `server` builds and stops a node |
 //! | 11 | `proxy` the gRPC proxy; `migration` moves data from the Go etcd |
-//! | 10 | `api` the gRPC and HTTP handlers; `backup` reads and restores snapshot files, and copies data directories; `statefulset` a member as a pod |
+//! | 10 | `api` the gRPC and HTTP handlers; `backup` reads and restores snapshot files, and copies data directories; `statefulset` a member as a pod; `consensus/simulation/` whole members in virtual time, for tests alone |
 //! | 9 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `export` writes the state as a snapshot file |
 //! | 8 | `consensus` the only module that uses openraft |
 //! | 7 | `watch` events for watchers; `client` gRPC client |

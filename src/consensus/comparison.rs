@@ -8,12 +8,12 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::applying::blocking::run_blocking;
 use super::node::Node;
 use super::peers::{Compared, Depth, Findings};
 use crate::lifecycle::{Arrival, Exclusion, Finding, Outvoted, outvoted};
 use crate::state::{Passwords, Reader, baseline_request};
 use crate::tasks::Stop;
+use crate::tasks::blocking::run_blocking;
 use crate::telemetry::metrics::{IntGauge, Registry};
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::types::ids::MemberId;

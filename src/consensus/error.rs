@@ -105,3 +105,13 @@ pub enum ConsensusError {
     #[error("no leader was elected within {0:?}")]
     NoLeader(std::time::Duration),
 }
+
+impl ConsensusError {
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Wal(error) => error.is_damage(),
+            Self::LogBehindState { .. } | Self::StateBehindLog { .. } => true,
+            _ => false,
+        }
+    }
+}

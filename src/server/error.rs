@@ -108,12 +108,11 @@ pub enum ServerError {
 impl ServerError {
     /// Whether the start has failed because the store is damaged.
     pub(super) fn is_damage(&self) -> bool {
-        use ConsensusError::{LogBehindState, StateBehindLog};
         match self {
             Self::Storage(error) => error.is_damage(),
-            Self::Wal(error) | Self::Consensus(ConsensusError::Wal(error)) => error.is_damage(),
+            Self::Wal(error) => error.is_damage(),
             Self::State(error) => error.is_damage(),
-            Self::Consensus(LogBehindState { .. } | StateBehindLog { .. }) => true,
+            Self::Consensus(error) => error.is_damage(),
             _ => false,
         }
     }

@@ -4,6 +4,7 @@
 //! and ends when its [`Stop`] token fires. A panic or storage error in any of them stops the
 //! process.
 
+pub(crate) mod blocking;
 mod fair_queue;
 mod fair_share;
 pub(crate) mod joined;

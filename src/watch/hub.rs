@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::task::spawn_blocking;
 
 use super::catchup::Round;
 use super::event_source::{HistoryError, Source};
@@ -19,6 +18,7 @@ use super::stream::{StreamOptions, WatchStream};
 use super::watcher_table::{Store, WatcherTable};
 use crate::proto::etcdserverpb::WatchCreateRequest;
 use crate::state::Ranges;
+use crate::tasks::blocking::run_blocking;
 use crate::tasks::{Stage, Stop, Supervisor};
 use crate::telemetry::metrics::{IntCounter, Registry};
 use crate::transport::ClientIdentity;
@@ -228,7 +228,7 @@ impl Inner {
     async fn read_history(&self, group: &Arc<CatchUpGroup>) -> Result<Scan, HistoryError> {
         let source = Arc::clone(&self.source);
         let group = Arc::clone(group);
-        let read = spawn_blocking(move || history::read(&group, &*source));
+        let read = run_blocking(move || history::read(&group, &*source));
         read.await.map_err(|error| HistoryError::Store(error.to_string()))?
     }
 
@@ -242,7 +242,7 @@ impl Inner {
             };
             let Some((mut transfer, fragment_bytes, reply)) = request else { return };
             let source = Arc::clone(&self.source);
-            let read = spawn_blocking(move || {
+            let read = run_blocking(move || {
                 let step = transfer.step(&*source, fragment_bytes);
                 // The stream may have been closed meanwhile.
                 let _ = reply.send((transfer, step));

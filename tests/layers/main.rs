@@ -55,12 +55,15 @@ fn imports_only_go_down() {
 
 #[test]
 fn a_broken_rule_is_found_and_a_kept_one_is_not() {
-    let layers = layers("//! | 9 | `bin/`: x |\n//! | 7 | `api` |\n//! | 2 | `storage`, `certs` |");
+    let layers = layers(
+        "//! | 9 | `bin/`: x |\n//! | 7 | `api`, `storage/up/` |\n//! | 2 | `storage`, `certs` |",
+    );
     for (file, text, violations) in [
         ("storage/a.rs", "use crate::api::X;", 1),
         ("storage/a.rs", "fn f() {}\nfn g() { crate::certs::h(); }", 1),
         ("api/a.rs", "use crate::{certs::{A, b::C}, api, attic};", 1),
         ("bin/etcd.rs", "fn main() { etcd::api::run(); another_etcd::x(); etcd::attic::f(); }", 1),
+        ("storage/up/a.rs", "use crate::{api::X, certs::Y};", 1),
         ("attic/a.rs", "fn f() {}", 1),
         ("storage/a.rs", "let c = '\"'; use crate::api::X; let d = '\"';", 1),
         ("storage/a.rs", "let s = r#\"crate::api \"\"#; crate::attic::f();", 1),
@@ -116,7 +119,9 @@ fn rust_files(dir: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
 /// The violations in one file, each as `src/FILE:LINE: rule`.
 fn check(layers: &Layers, file: &str, text: &str) -> Vec<String> {
     let module = file.split(['/', '.']).next().unwrap_or_default();
-    let Some(&layer) = layers.get(module) else {
+    // A folder inside a module may have a row of its own.
+    let of_folder = file.rsplit_once('/').and_then(|(folder, _)| layers.get(folder));
+    let Some(&layer) = of_folder.or(layers.get(module)) else {
         return vec![format!("src/{file}:1: `{module}` is not in the table of src/lib.rs")];
     };
     let (code, texts) = split(text);

@@ -2,6 +2,5 @@
 
 pub(crate) mod apply;
 pub(crate) mod apply_thread;
-pub(crate) mod blocking;
 pub(crate) mod state_machine;
 pub(crate) mod trail;

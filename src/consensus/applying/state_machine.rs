@@ -18,12 +18,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::apply::Durable;
 use super::apply_thread::{ApplyQueue, Work};
-use super::blocking::run_blocking;
 use crate::consensus::members;
 use crate::consensus::propose::proposer::Shared;
 use crate::consensus::raft::log_store::OnDisk;
 use crate::consensus::raft::types::{LogId, StoredMembership, TypeConfig, position};
 use crate::state::Received;
+use crate::tasks::blocking::run_blocking;
 use crate::types::identity::Identity;
 
 type Meta = SnapshotMetaOf<TypeConfig>;

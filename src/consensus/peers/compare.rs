@@ -9,7 +9,6 @@ use tonic::metadata::MetadataMap;
 use super::connections::{Links, PeerChannel};
 use super::findings::{Findings, Responder};
 use super::network::Network;
-use crate::consensus::applying::blocking::run_blocking;
 use crate::lifecycle::{Baseline, Content, Finding, Report, Route, Trail};
 use crate::proto::peer::checks_client::ChecksClient;
 use crate::proto::peer::raft_client::RaftClient;
@@ -17,6 +16,7 @@ use crate::proto::peer::{
     Agreement, CompareAnswer, CompareQuestion, ForkReport, KvHashQuestion, Standing, compare_answer,
 };
 use crate::state::Reader;
+use crate::tasks::blocking::run_blocking;
 use crate::types::ids::MemberId;
 
 /// Timeout for a hash over all keys: enough to read the largest store that etcd recommends.

@@ -12,7 +12,6 @@ use tonic::{Status, Streaming};
 use super::findings::Findings;
 use super::metrics::{PeerMetrics, Traffic};
 use super::wire;
-use crate::consensus::applying::blocking::run_blocking;
 use crate::consensus::applying::state_machine::SnapshotHandle;
 use crate::consensus::node::Core;
 use crate::consensus::raft::types::{TypeConfig, Vote, decode_log_id, decode_membership, position};
@@ -21,6 +20,7 @@ use crate::proto::peer::{
 };
 use crate::state::{ChunkOutcome, Received, Receiver, SnapshotInbox};
 use crate::tasks::Stop;
+use crate::tasks::blocking::run_blocking;
 use crate::types::ids::MemberId;
 
 /// How long a partial snapshot is kept for resuming; about as long as a sender retries without

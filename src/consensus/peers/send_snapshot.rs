@@ -21,7 +21,6 @@ use super::connections::PeerChannel;
 use super::network::{Failed, PeerClient};
 use super::wire;
 use crate::consensus::applying::apply_thread::Work;
-use crate::consensus::applying::blocking::run_blocking;
 use crate::consensus::raft::log_retention::RetentionGuard;
 use crate::consensus::raft::types::{TypeConfig, Vote};
 use crate::failpoint::scaled;
@@ -30,6 +29,7 @@ use crate::proto::peer::{
     SnapshotAnswer, SnapshotHead, SnapshotPiece, snapshot_answer, snapshot_piece,
 };
 use crate::state::Image;
+use crate::tasks::blocking::run_blocking;
 
 /// Snapshot chunks, about 1 MiB each, that are read ahead of the network.
 const READ_AHEAD: usize = 2;

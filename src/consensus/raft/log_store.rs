@@ -26,9 +26,9 @@ use super::types::{
     LogEntry, LogId, StoredMembership, TypeConfig, Vote, decode_entry, decode_log_id, decode_vote,
     encode_log_id, encode_payload, encode_vote,
 };
-use crate::consensus::applying::blocking::run_blocking;
 use crate::failpoint::{self, Point};
 use crate::storage::wal::{Frame, LogPos, Recovered, Wal};
+use crate::tasks::blocking::run_blocking;
 use crate::types::ids::MemberId;
 
 /// Maximum bytes that [`RaftLogReader::limited_get_log_entries`] returns, so that a message to a

@@ -17,31 +17,39 @@ use crate::state::membership::LEVEL;
 use crate::types::ids::MemberId;
 
 /// The counters that the seeds of an ordinary test run must all raise.
-pub(super) const COUNTERS: [&str; 5] = ["wipes", "copies", "refused_copies", "restores", "rejoins"];
+pub(super) const COUNTERS: [&str; 6] =
+    ["wipes", "copies", "refused_stores", "restores", "damaged_stores", "rejoins"];
 
 #[derive(Clone, Copy, Debug)]
 enum Accident {
     Wipe,
     OldCopy,
     Restore,
+    FlippedBit,
 }
 
 impl Cluster {
     /// One round: an accident, after which all machines are voters again.
     pub(super) async fn accident(&mut self) -> Result<(), String> {
-        let accident = self.world.pick(&[Accident::Wipe, Accident::OldCopy, Accident::Restore]);
+        let accident = self.world.pick(&[
+            Accident::Wipe,
+            Accident::OldCopy,
+            Accident::Restore,
+            Accident::FlippedBit,
+        ]);
         self.world.note(format_args!("accident: {accident:?}"));
         let mended = timeout(TIMEOUT, self.go_through(accident)).await;
         mended.map_err(|_| format!("{accident:?} is not mended within {TIMEOUT:?}"))?
     }
 
     async fn go_through(&mut self, accident: Accident) -> Result<(), String> {
-        self.publish_all().await;
+        self.publish(self.indexes()).await;
         let victim = self.world.pick(&self.indexes());
         match accident {
             Accident::Wipe => self.wiped(victim).await?,
             Accident::OldCopy => self.put_back_from_a_copy().await?,
             Accident::Restore => self.restored(victim).await?,
+            Accident::FlippedBit => self.damaged(victim).await?,
         }
         // The leader promotes the new member by itself.
         while !self.all_vote() {
@@ -51,8 +59,8 @@ impl Cluster {
     }
 
     /// Real members do this at every start. It also waits until each has caught up.
-    async fn publish_all(&self) {
-        for index in self.indexes() {
+    async fn publish(&self, indexes: Vec<usize>) {
+        for index in indexes {
             let running = self.running(index).unwrap();
             let op = Op::MemberAttributes(MemberAttributes {
                 member_id: running.node.id().0,
@@ -100,11 +108,26 @@ impl Cluster {
         }
         self.slot(victim).put_back(copy);
         self.world.count("copies", 1);
+        self.catch_up_or_rejoin(victim, &leader).await
+    }
+
+    async fn damaged(&mut self, victim: usize) -> Result<(), String> {
+        self.crash(victim, Crash::Process);
+        self.slots[&victim].flip_a_bit();
+        // Damage in the very last write looks like a torn one, so the others must have that entry.
+        let other = self.running(self.others(victim)[0]).unwrap();
+        self.publish(self.others(victim)).await;
+        self.catch_up_or_rejoin(victim, &other).await
+    }
+
+    /// Starts a machine whose store may be usable. Otherwise it must come back under another ID.
+    async fn catch_up_or_rejoin(&mut self, victim: usize, other: &Running) -> Result<(), String> {
         let running = self.start_with_auto_rejoin(victim).await?;
+        self.slot(victim).id = running.node.id();
         let failure = tokio::select! {
             biased;
             failure = running.failure() => failure,
-            () = catches_up(&running, &leader) => {
+            () = catches_up(&running, other) => {
                 self.adopt(victim, Arc::clone(&running));
                 return Ok(());
             }
@@ -112,7 +135,7 @@ impl Cluster {
         if !failure.contains("has lost data") {
             return Err(format!("member {victim}: {failure}"));
         }
-        self.world.count("refused_copies", 1);
+        self.world.count("refused_stores", 1);
         self.slot(victim).crash(&running, Crash::Process);
         self.rejoin_by_itself(victim).await
     }
@@ -180,6 +203,13 @@ impl Cluster {
                     return Ok(running);
                 }
                 Err(NoStart::Decided(step)) => *step,
+                Err(NoStart::Damaged(error)) => {
+                    self.world.count("damaged_stores", 1);
+                    if let Some(error) = self.slot(index).fatal_damage.replace(error) {
+                        return Err(format!("member {index} opens a damaged store again: {error}"));
+                    }
+                    continue;
+                }
                 Err(NoStart::Failed(error)) => {
                     return Err(format!("member {index} does not start: {error}"));
                 }

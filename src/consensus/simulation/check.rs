@@ -9,19 +9,53 @@ use parking_lot::Mutex;
 
 use super::checker;
 use super::client::{Acknowledged, ClientHistory, name, number};
-use super::member::Running;
+use super::member::{HEARTBEAT, Running};
 use super::operation::{Operation, Value};
+use super::run::LEADER;
 use super::world::World;
+use crate::lifecycle::Finding;
+use crate::proto::mvccpb;
 use crate::state::reader::Limits;
 use crate::types::ids::MemberId;
 use crate::types::range::KeyRange;
 
+/// The revision of the first write.
+pub(super) const FIRST_REVISION: i64 = 2;
+
 /// A put (with its value) or a delete of a key at a revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Event {
-    revision: i64,
+pub(super) struct Event {
+    pub(super) revision: i64,
     key: String,
     value: Option<Value>,
+}
+
+impl Event {
+    pub(super) fn of(event: &mvccpb::Event) -> Self {
+        let kv = event.kv.as_ref().unwrap();
+        Self {
+            revision: kv.mod_revision,
+            key: String::from_utf8(kv.key.to_vec()).unwrap(),
+            value: (event.r#type == 0).then(|| number(&kv.value)),
+        }
+    }
+}
+
+/// Checks that the members' own comparison finds all of them to be the same.
+pub(super) async fn comparisons(members: &[Arc<Running>]) -> Result<(), String> {
+    for member in members {
+        let findings = member.node.history.findings();
+        let same =
+            || findings.reports().into_iter().filter(|it| matches!(it.finding, Finding::Same(_)));
+        let compared = async {
+            while same().count() + 1 < members.len() {
+                tokio::time::sleep(HEARTBEAT).await;
+            }
+        };
+        let compared = tokio::time::timeout(3 * LEADER, compared).await;
+        compared.map_err(|_| format!("equal members have found {:?}", findings.reports()))?;
+    }
+    Ok(())
 }
 
 /// Checks that all members have the same rolling hash and key hash.
@@ -57,11 +91,8 @@ fn facts(member: &Running) -> String {
     format!("{applied:?} {stored:?}")
 }
 
-/// Checks that the clients' history is linearizable and that no acknowledged write was lost.
-pub(super) fn check_history(
-    clients: &ClientHistory,
-    members: &[Arc<Running>],
-) -> Result<(), String> {
+/// The events since the last compaction, which must be the same on all members.
+pub(super) fn stored_history(members: &[Arc<Running>]) -> Result<Vec<Event>, String> {
     let history = history(&members[0]);
     for member in &members[1..] {
         if let Some((one, other)) = history.iter().zip(&self::history(member)).find(|(a, b)| a != b)
@@ -69,8 +100,13 @@ pub(super) fn check_history(
             return Err(format!("members hold different histories: {one:?} and {other:?}"));
         }
     }
+    Ok(history)
+}
+
+/// Checks that the clients' history is linearizable and that no acknowledged write was lost.
+pub(super) fn check_history(clients: &ClientHistory, history: &[Event]) -> Result<(), String> {
     for written in &clients.acknowledged {
-        is_there(written, &history)?;
+        is_there(written, history)?;
     }
     let mut done = BTreeSet::new();
     if let Some(again) = history.iter().find(|it| it.value.is_some_and(|it| !done.insert(it))) {
@@ -102,20 +138,13 @@ fn is_there(written: &Acknowledged, history: &[Event]) -> Result<(), String> {
 fn history(member: &Running) -> Vec<Event> {
     let reader = &member.reader;
     let mut events = Vec::new();
-    let mut next = 2;
+    let mut next = FIRST_REVISION.max(reader.compacted() + 1);
     while next <= reader.revision() {
         let range = KeyRange::prefix(Bytes::from_static(b"key"));
         let page = reader.history(&range, next, reader.revision(), Limits::default()).unwrap();
         next = page.next;
         for revision in page.revisions {
-            events.extend(revision.events.iter().map(|event| {
-                let kv = event.kv.as_ref().unwrap();
-                Event {
-                    revision: revision.revision,
-                    key: String::from_utf8(kv.key.to_vec()).unwrap(),
-                    value: (event.r#type == 0).then(|| number(&kv.value)),
-                }
-            }));
+            events.extend(revision.events.iter().map(Event::of));
         }
     }
     events

@@ -113,6 +113,17 @@ impl SimDisk {
         Self::with(&self.world, self.member, names)
     }
 
+    /// Damages a segment of a member that is down.
+    pub(super) fn flip_a_bit(&self) {
+        let state = self.state.lock();
+        let is_segment = |path: &&PathBuf| path.extension().is_some_and(|it| it == "wal");
+        let path = self.world.pick(&Vec::from_iter(state.names.keys().filter(is_segment)));
+        self.world.note(format_args!("{} has damage in {}", self.member, path.display()));
+        let mut content = state.names[path].lock();
+        self.world.flip_a_bit(&mut content.now);
+        content.safe = content.now.clone();
+    }
+
     /// Makes all further syncs fail, as when the power is failing.
     pub(super) fn fail(&self) {
         self.state.lock().health = Health::Dying;

@@ -17,7 +17,7 @@ use crate::proto::internal::request::Op;
 use crate::state::lock_queue::{self, Attempt, Claim, Position, Revisions, keys_of};
 use crate::tasks::{Stage, Supervisor};
 
-/// The lease IDs, one for each lock client. None expires: the simulation has no lessor.
+/// The lease IDs, one for each lock client. Their TTL is longer than any run.
 pub(super) const LEASES: [i64; 3] = [1, 2, 3];
 const NAME: &[u8] = b"lock";
 const POLL: Duration = Duration::from_millis(20);

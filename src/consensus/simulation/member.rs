@@ -15,13 +15,15 @@ use tower::util::MapRequest;
 use super::disk::SimDisk;
 use super::network::{Network, SimulatedDialer, address};
 use super::run::Cluster;
+use super::start::NoStart;
 use super::state_dir::{self, Safe};
 use super::world::World;
 use super::{LeaderHistory, durable};
 use crate::consensus::members::Rules;
-use crate::consensus::{Bootstrap, ConsensusError, Member, Node, Parts, PeerIdentity, Settings};
+use crate::consensus::{Bootstrap, Member, Node, Parts, PeerIdentity, Settings};
+use crate::lessor::{Lessor, LessorParts};
 use crate::lifecycle::Witness;
-use crate::state::{Machine, Options, Reader, SnapshotInbox};
+use crate::state::{Machine, Options, Reader, SnapshotInbox, StateError};
 use crate::storage::datadir::DataDir;
 use crate::storage::engine::{self, Engine};
 use crate::storage::history_file::HistoryFile;
@@ -32,6 +34,7 @@ use crate::telemetry::metrics::Registry;
 use crate::transport::Connection;
 use crate::types::identity::Identity;
 use crate::types::ids::MemberId;
+use crate::watch::Hub;
 
 pub(super) const ELECTION: Duration = Duration::from_millis(200);
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(50);
@@ -64,6 +67,8 @@ pub(super) struct Slot {
     /// The number of founding members; `None` if this member joined later.
     pub(super) founders: Option<usize>,
     pub(super) auto_rejoin: bool,
+    /// The error with which the store has failed to open.
+    pub(super) fatal_damage: Option<String>,
     pub(super) disk: SimDisk,
     pub(super) dir: PathBuf,
     pub(super) lives: u32,
@@ -88,6 +93,8 @@ pub(super) struct Arrival {
 pub(super) struct Running {
     pub(super) node: Node,
     pub(super) reader: Reader,
+    pub(super) lessor: Lessor,
+    pub(super) hub: Hub,
     supervisor: Supervisor,
     stepper: Arc<Mutex<Stepper>>,
     safe: Arc<Mutex<Safe>>,
@@ -124,6 +131,7 @@ impl Slot {
             id,
             founders,
             auto_rejoin: false,
+            fatal_damage: None,
             disk: SimDisk::new(&cluster.world, index),
             dir: cluster.dir.join(format!("{index}-0")),
             lives: 0,
@@ -132,24 +140,21 @@ impl Slot {
         }
     }
 
-    pub(super) fn open_log(&self) -> Log {
+    pub(super) fn open_log(&self) -> Result<Log, NoStart> {
         let disk = Arc::new(self.disk.clone());
         let options = WalOptions { segment_bytes: 64 << 10, ..WalOptions::default() };
-        let (wal, recovered, stepper) =
-            Wal::open_stepped(disk, Path::new("/wal"), options).unwrap_or_else(|e| panic!("{e}"));
+        let (wal, recovered, stepper) = Wal::open_stepped(disk, Path::new("/wal"), options)
+            .map_err(|error| NoStart::damaged(error.is_damage(), &error))?;
         self.world.count("torn_logs", usize::from(recovered.torn.is_some()));
-        Log { wal, recovered, stepper }
+        Ok(Log { wal, recovered, stepper })
     }
 
     /// Runs the member as its start has decided.
-    pub(super) async fn launch(
-        &self,
-        arrival: Arrival,
-        log: Log,
-    ) -> Result<Arc<Running>, ConsensusError> {
+    pub(super) async fn launch(&self, arrival: Arrival, log: Log) -> Result<Arc<Running>, NoStart> {
         let Arrival { identity: own, bootstrap, witness } = arrival;
         let Log { wal, recovered, stepper } = log;
-        let mut data = DataDir::open(&self.dir, None).unwrap();
+        let mut data = DataDir::open(&self.dir, None)
+            .map_err(|error| NoStart::damaged(error.is_damage(), &error))?;
         if data.identity().is_none() {
             data.mark_started(own.to_text().as_bytes()).unwrap();
         }
@@ -157,7 +162,8 @@ impl Slot {
         let stepper = Arc::new(Mutex::new(stepper));
         self.run_disk(&supervisor, wal.clone(), Arc::clone(&stepper));
         let registry = Registry::new();
-        let (machine, reader) = open_state(&data, &registry);
+        let (machine, reader) = open_state(&data, &registry)
+            .map_err(|error| NoStart::damaged(error.is_damage(), &error))?;
         let first_state = data.state();
         let safe = Arc::new(Mutex::new(state_dir::safe(&first_state)));
         let states = data.generations();
@@ -184,13 +190,42 @@ impl Slot {
             reader: reader.clone(),
             settings: settings(),
             supervisor: supervisor.clone(),
-            registry,
+            registry: registry.clone(),
         };
-        let node = Node::start(parts).await?;
-        serve(&supervisor, &node, come, self.lacks_forward);
+        let node = Node::start(parts).await.map_err(|error| {
+            if error.is_damage() {
+                NoStart::Damaged(error.to_string())
+            } else {
+                NoStart::Failed(error)
+            }
+        })?;
+        let hub = Hub::start(reader.clone(), &supervisor, &registry);
+        let lessor = Lessor::start(LessorParts {
+            reader: reader.clone(),
+            proposer: node.proposer(),
+            linear: node.linear(),
+            node: node.clone(),
+            election: ELECTION,
+            checkpoint: false,
+            audit: None,
+            supervisor: supervisor.clone(),
+            registry,
+        });
+        serve(&supervisor, &node, &lessor, come, self.lacks_forward);
         self.watch_terms(&supervisor, &node);
         let dead = watch::Sender::new(false);
-        Ok(Arc::new(Running { node, reader, supervisor, stepper, safe, dead, data, first_state }))
+        Ok(Arc::new(Running {
+            node,
+            reader,
+            lessor,
+            hub,
+            supervisor,
+            stepper,
+            safe,
+            dead,
+            data,
+            first_state,
+        }))
     }
 
     /// Performs the WAL's queued writes, with simulated latency.
@@ -329,16 +364,15 @@ pub(super) fn engine_options() -> engine::Options {
     engine::Options { cache_bytes: 1 << 20, worker_threads: 1, ..engine::Options::default() }
 }
 
-fn open_state(data: &DataDir, registry: &Registry) -> (Machine, Reader) {
+fn open_state(data: &DataDir, registry: &Registry) -> Result<(Machine, Reader), StateError> {
     let engine_options = engine_options();
-    let engine =
-        Engine::open(&data.state(), &engine_options).unwrap_or_else(|error| panic!("{error}"));
+    let engine = Engine::open(&data.state(), &engine_options)?;
     let options = Options {
         cache_bytes: 1 << 20,
         intake: Some(SnapshotInbox { generations: data.generations(), engine: engine_options }),
         ..Options::default()
     };
-    Machine::open(engine, &options, registry).unwrap_or_else(|error| panic!("{error}"))
+    Machine::open(engine, &options, registry)
 }
 
 fn settings() -> Settings {
@@ -367,17 +401,21 @@ pub(super) fn founders(count: usize) -> Vec<Member> {
 fn serve(
     supervisor: &Supervisor,
     node: &Node,
+    lessor: &Lessor,
     mut come: tokio::sync::mpsc::UnboundedReceiver<Connection>,
     lacks_forward: bool,
 ) {
-    node.peers().serve_tunnels(Routes::new(node.peers().server()));
+    let routes = Routes::new(node.peers().server())
+        .add_service(lessor.server(node.peers().clone()))
+        .prepare();
+    node.peers().serve_tunnels(routes.clone());
     let route = move |mut request: http::Request<hyper::body::Incoming>| {
         if lacks_forward && request.uri().path() == "/peer.Raft/Forward" {
             *request.uri_mut() = http::Uri::from_static("/peer.Raft/Unknown");
         }
         request
     };
-    let service = TowerToHyperService::new(MapRequest::new(node.peers().server(), route));
+    let service = TowerToHyperService::new(MapRequest::new(routes, route));
     let owner = supervisor.clone();
     supervisor.spawn("peers", Stage::Serving, async move {
         while let Some(connection) = come.recv().await {

@@ -1,6 +1,6 @@
 //! Deterministic simulation of a cluster in one thread and virtual time. It runs the real
-//! consensus, WAL and state on disks that lose unsynced writes and a network that delays and drops
-//! connections.
+//! consensus, WAL, state, lessor and watch hub on disks that lose unsynced writes and a network that
+//! delays and drops connections.
 //!
 //! One seed decides everything. Each seed runs in its own process under a preloaded library
 //! (`shim.c`) that fixes time and randomness, so a failing seed fails again, event by event.
@@ -14,8 +14,9 @@
 //! | `member.rs` | run and crash of one member |
 //! | `start.rs`, `neighbours.rs` | its start by `lifecycle::decide`, and what the others say to it |
 //! | `client.rs`, `locks.rs` | clients of keys and of a lock |
+//! | `leases.rs`, `watches.rs` | clients of leases and of watches; compactions |
 //! | `faults.rs` | random faults |
-//! | `accidents.rs`, `stores.rs` | random wipes, old copies and restores, and rejoining |
+//! | `accidents.rs`, `stores.rs` | random wipes, old copies, restores and flipped bits, and rejoining |
 //! | `script.rs`, `scenarios` | scripted faults |
 //! | `partitions.rs` | every partial partition of the network |
 //! | `forwarding.rs` | writes whose connection or leader fails |
@@ -38,6 +39,7 @@ mod durable;
 mod faults;
 mod forwarding;
 mod joint_consensus;
+mod leases;
 mod locks;
 mod lost_data;
 mod member;
@@ -51,6 +53,7 @@ mod start;
 mod state_dir;
 mod stores;
 mod time_bounds;
+mod watches;
 
 mod tests;
 mod world;
@@ -59,13 +62,13 @@ use check::LeaderHistory;
 pub(super) use durable::is_durable;
 pub(crate) use network::SimulatedDialer;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-static RUNS: AtomicBool = AtomicBool::new(false);
+use crate::tasks::blocking::IS_SIMULATED;
 
 /// Whether this process runs a simulation, in which nothing may wait for another thread.
 pub(super) fn runs() -> bool {
-    RUNS.load(Ordering::Relaxed)
+    IS_SIMULATED.load(Ordering::Relaxed)
 }
 
 /// Whether the simulation sends a Raft entry to the apply thread even if it is cheap enough to

@@ -11,12 +11,14 @@ use parking_lot::Mutex;
 use super::check::{self, LeaderHistory};
 use super::client::{Clients, Members, TIMEOUT};
 use super::joint_consensus::Exchange;
+use super::leases;
 use super::locks::{self, Lock};
 use super::member::{Crash, ELECTION, Running, Slot, founder};
 use super::network::Network;
 use super::replacement::RETRY_INTERVAL;
 use super::script::Script;
 use super::start::NoStart;
+use super::watches::Watches;
 use super::world::World;
 use crate::tasks::{Stage, Supervisor};
 
@@ -67,6 +69,8 @@ async fn rounds(world: &Arc<World>, dir: &Path) -> Result<(), String> {
     let clients = Arc::new(Clients::new(world, &cluster.members));
     locks::grant_leases(&clients).await;
     let lock = Lock::new(&clients, &cluster.owner);
+    let watches = Watches::start(&clients, &cluster.owner);
+    cluster.owner.spawn("lessee", Stage::Serving, leases::work(Arc::clone(&clients)));
     for client in 0..CLIENTS {
         cluster.owner.spawn("client", Stage::Serving, Arc::clone(&clients).work(client));
     }
@@ -91,11 +95,18 @@ async fn rounds(world: &Arc<World>, dir: &Path) -> Result<(), String> {
         cluster.outage().await?;
     }
     clients.stop.store(true, Ordering::Relaxed);
+    // Wait until the last client has its response or has timed out.
+    tokio::time::sleep(TIMEOUT + Duration::from_millis(100)).await;
+    leases::all_expire(&cluster.same().await?).await?;
     let members = cluster.same().await?;
     let history = std::mem::take(&mut *clients.history.lock());
     check::members(&members)?;
     check::voters(&members, cluster.slots.values().map(|slot| slot.id).collect())?;
-    check::check_history(&history, &members)?;
+    let compacted = watches.up_to(members[0].reader.compacted());
+    let events = [compacted, check::stored_history(&members)?].concat();
+    check::check_history(&history, &events)?;
+    watches.check(&events).await?;
+    check::comparisons(&members).await?;
     world.count("operations", history.operations.len());
     world.count("acknowledged", history.acknowledged.len());
     let received = members.iter().filter(|member| member.has_received()).count();
@@ -143,6 +154,7 @@ impl Cluster {
             Err(NoStart::Decided(_)) if slot.founders.is_none() => return,
             Err(NoStart::Decided(step)) => step.to_string(),
             Err(NoStart::Failed(error)) => error.to_string(),
+            Err(NoStart::Damaged(error)) => error,
         };
         self.world.fail(format!("member {index} does not start: {error}"));
         std::future::pending::<()>().await;
@@ -231,8 +243,6 @@ impl Cluster {
             all.flat_map(|status| [status.committed, status.applied]).collect()
         };
         let same = async {
-            // Wait until the last client has its response or has timed out.
-            tokio::time::sleep(TIMEOUT + Duration::from_millis(100)).await;
             while positions().iter().any(|position| *position != positions()[0]) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }

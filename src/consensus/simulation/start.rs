@@ -19,6 +19,16 @@ pub(super) enum NoStart {
     /// A refusal, a wait or a repair, which is left to the caller.
     Decided(Box<Step>),
     Failed(ConsensusError),
+    Damaged(String),
+}
+
+impl NoStart {
+    /// A simulated store may fail to open only with an error that the daemon would repair.
+    pub(super) fn damaged(is_damage: bool, error: &impl ToString) -> Self {
+        let error = error.to_string();
+        assert!(is_damage, "{error}");
+        Self::Damaged(error)
+    }
 }
 
 impl Slot {
@@ -31,7 +41,7 @@ impl Slot {
         let arrival = loop {
             match decide(&facts) {
                 Step::OpenStore => {
-                    let recovered = &log.insert(self.open_log()).recovered;
+                    let recovered = &log.insert(self.open_log()?).recovered;
                     let is_log_empty = recovered.last.is_none() && recovered.vote.is_none();
                     let identity = stored.unwrap();
                     facts.open = Some(OpenStore { identity, is_log_empty, members: Vec::new() });
@@ -58,8 +68,8 @@ impl Slot {
                 }
             }
         };
-        let log = log.unwrap_or_else(|| self.open_log());
-        self.launch(arrival, log).await.map_err(NoStart::Failed)
+        let log = log.map_or_else(|| self.open_log(), Ok)?;
+        self.launch(arrival, log).await
     }
 
     /// What this machine knows before it has opened its store or called anybody.
@@ -72,7 +82,11 @@ impl Slot {
             auto_rejoin: self.auto_rejoin,
             ..Flags::default()
         };
-        Facts::new(flags, datadir::inspect(&self.dir, None).unwrap())
+        let contents = match &self.fatal_damage {
+            Some(error) => datadir::inspect_damaged(&self.dir, None, error),
+            None => datadir::inspect(&self.dir, None),
+        };
+        Facts::new(flags, contents.unwrap())
     }
 
     fn initial(&self) -> Initial {

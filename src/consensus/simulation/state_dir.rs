@@ -27,7 +27,7 @@ pub(super) fn safe(state: &Path) -> Safe {
     }
 }
 
-fn newest_journal(state: &Path) -> Option<PathBuf> {
+pub(super) fn newest_journal(state: &Path) -> Option<PathBuf> {
     let files = fs::read_dir(state).unwrap().map(|entry| entry.unwrap().path());
     let journals = files.filter(|path| path.extension().is_some_and(|ending| ending == "jnl"));
     journals.max_by_key(|path| path.file_stem()?.to_str()?.parse::<u64>().ok())

@@ -1,4 +1,5 @@
-//! Exchanges the store of a machine whose member is down: for none, an old copy or a restored one.
+//! Exchanges the store of a machine whose member is down: for none, an old copy, a restored one or
+//! a damaged one.
 
 use std::path::PathBuf;
 
@@ -29,6 +30,7 @@ impl Slot {
     /// Leaves the machine its flags, and nothing else.
     pub(super) fn discard_store(&mut self) {
         self.disk = SimDisk::new(&self.world, self.index);
+        self.fatal_damage = None;
         self.lives += 1;
         self.dir = self.dir.with_file_name(format!("{}-{}", self.index, self.lives));
     }
@@ -42,6 +44,22 @@ impl Slot {
     pub(super) fn put_back(&mut self, copy: StoreCopy) {
         self.dir = copy.dir;
         self.disk = copy.disk;
+    }
+
+    /// Tables are left out, because fjall's threads write them outside simulated time.
+    pub(super) fn flip_a_bit(&self) {
+        let file = match self.world.below(8) {
+            0 => Some(self.dir.join("member/format")),
+            1 => Some(self.dir.join("member/history")),
+            2 => Some(self.dir.join("member/state/CURRENT")),
+            3 | 4 => state_dir::newest_journal(&DataDir::open(&self.dir, None).unwrap().state()),
+            _ => None,
+        };
+        let Some(file) = file.filter(|file| file.exists()) else { return self.disk.flip_a_bit() };
+        self.world.note(format_args!("{} has damage in {:?}", self.index, file.file_name()));
+        let mut bytes = std::fs::read(&file).unwrap();
+        self.world.flip_a_bit(&mut bytes);
+        std::fs::write(file, bytes).unwrap();
     }
 
     /// Restores a snapshot from before the first write, under the same member and cluster IDs.
@@ -71,7 +89,7 @@ impl Slot {
 
     /// As [`RestorePoint::begin_log`], which needs a real disk and a thread.
     fn begin_log(&self, point: &RestorePoint) {
-        let Log { wal, mut stepper, .. } = self.open_log();
+        let Log { wal, mut stepper, .. } = self.open_log().unwrap();
         wal.purge_to(LogPos { index: point.position - 1, id: point.log_id() }, Result::unwrap);
         let vote = Vote::new(term_after(point.term), self.id.0);
         wal.save_vote(encode_vote(&vote), Result::unwrap);

@@ -5,7 +5,9 @@ use std::process::Output;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use super::{accidents, child, forwarding, lost_data, partitions, run, time_bounds};
+use super::{
+    accidents, child, forwarding, leases, lost_data, partitions, run, time_bounds, watches,
+};
 
 /// The prefix of the summary line of a successful seed.
 const SUCCESS: &str = "all is right: ";
@@ -95,7 +97,7 @@ fn whatever_fails_no_promise_is_broken() {
     assert_eq!(failed, 0, "seeds failed; what they said stands above");
     if seeds >= SEEDS {
         let reports = reports.into_inner();
-        for counter in accidents::COUNTERS {
+        for counter in [&accidents::COUNTERS[..], &leases::COUNTERS, &watches::COUNTERS].concat() {
             assert!(total(&reports, counter) > 0, "no seed has counted any {counter}");
         }
     }
@@ -137,10 +139,12 @@ fn the_lock_scenario_finds_a_cleanup_that_deletes_the_key_of_a_later_call() {
 
 #[test]
 fn injected_bugs_are_detected() {
-    let signs: [(&str, &[&str]); 3] = [
+    let signs: [(&str, &[&str]); 5] = [
         ("early-acks", &["lost:", "not linearizable", "does not start"]),
         ("reads", &["not linearizable"]),
         ("cleanups", &["two holders"]),
+        ("renewals", &["expired early"]),
+        ("watches", &["wrong events"]),
     ];
     for (broken, signs) in signs {
         let (seed, output_text) = expose(broken, Path::new(""), signs);
@@ -267,7 +271,7 @@ fn one_seed_in_this_process() {
 fn in_this_process(play: impl AsyncFnOnce(u64, &Path) -> Result<String, String>) {
     let seed = variable("SIMULATION_SEED").expect("SIMULATION_SEED says which");
     let dir = PathBuf::from(std::env::var_os("SIMULATION_FOLDER").expect("SIMULATION_FOLDER"));
-    super::RUNS.store(true, Ordering::Relaxed);
+    super::IS_SIMULATED.store(true, Ordering::Relaxed);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     // Virtual time advances each time tokio polls for events, and openraft sometimes waits for
     // microseconds. Polling rarely would stretch those waits.

@@ -66,9 +66,16 @@ impl World {
         all[self.below(all.len())]
     }
 
+    /// Flips a bit before the zeros with which a file is preallocated.
+    pub(super) fn flip_a_bit(&self, bytes: &mut [u8]) {
+        if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
+            bytes[self.below(last + 1)] ^= 1 << self.below(8);
+        }
+    }
+
     /// Whether a bug is injected: the WAL acknowledges before it has written (`early-acks`), reads
-    /// skip the quorum (`reads`), or an abandoned Lock deletes the key of a later call
-    /// (`cleanups`).
+    /// skip the quorum (`reads`), an abandoned Lock deletes the key of a later call (`cleanups`), a
+    /// renewal does not reach the lessor (`renewals`), or a watcher resumes too late (`watches`).
     pub(super) fn is_broken(&self, what: &str) -> bool {
         self.broken.as_deref() == Some(what)
     }
