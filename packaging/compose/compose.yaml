@@ -31,8 +31,8 @@ x-member: &member
     # Outside the data volume, so that a member that loses it replaces its old self and never begins empty.
     ETCD_MEMBER_FILE: /etc/etcd/pki/member.json
     ETCD_AUTO_REJOIN: "true"
-    # Gives up the oldest history rather than refusing writes.
-    ETCD_COMPACT_NEAR_QUOTA: "true"
+    # A new cluster gives up the oldest history rather than refusing writes.
+    ETCD_COMPACT_NEAR_QUOTA_IF_NEW: "true"
   healthcheck:
     test: [CMD, etcdctl, endpoint, health]
     interval: 10s

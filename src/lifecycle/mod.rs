@@ -13,6 +13,7 @@ mod diagnose;
 mod facts;
 mod first_start;
 mod meeting;
+mod new_cluster;
 mod peers;
 mod pod;
 mod processes;
@@ -31,6 +32,7 @@ pub use decide::decide;
 pub use diagnose::diagnose;
 pub use facts::{Facts, Flags, Initial, Moved, OpenStore, Remembered};
 pub use meeting::{Caller, Conflict, Roster};
+pub use new_cluster::is_new_cluster;
 pub use peers::{Failure, ListedCluster, ListedMember, Standing, Survey};
 pub use pod::{
     ApiFailure, ClusterRecord, PodFacts, PodWait, Recovery, RestoreProgress, Source, is_surplus,

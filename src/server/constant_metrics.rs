@@ -5,7 +5,7 @@ use crate::telemetry::metrics::Registry;
 use crate::types::go_formats;
 use crate::types::version::{OURS, commit};
 
-/// The metrics registry, with the constant metrics for version, feature gates and settings.
+/// The metrics registry, with the constant metrics for version and feature gates.
 pub(super) fn registry(config: &Config) -> Registry {
     let registry = Registry::new();
     registry.watch_process();
@@ -19,19 +19,22 @@ pub(super) fn registry(config: &Config) -> Registry {
     for gate in &config.features.gates {
         enabled.with_label_values(&[gate.name, gate.stage]).set(i64::from(gate.on));
     }
+    registry
+}
+
+pub(super) fn register_settings(config: &Config, compacts_near_quota: bool, registry: &Registry) {
     let help = "The settings that should be the same on all members. Always 1.";
     let settings = registry.gauge_vec("etcd_rs_setting_info", help, &["setting", "value"]);
-    for (name, value) in shared_settings(config) {
+    for (name, value) in shared_settings(config, compacts_near_quota) {
         settings.with_label_values(&[name, &value]).set(1);
     }
     if config.statefulset.is_on() {
         settings.with_label_values(&["statefulset", &config.statefulset.name]).set(1);
     }
-    registry
 }
 
 /// The settings that `etcdctl doctor` compares between members.
-fn shared_settings(config: &Config) -> [(&'static str, String); 7] {
+fn shared_settings(config: &Config, compacts_near_quota: bool) -> [(&'static str, String); 7] {
     let member = &config.member;
     let tls = &config.client_tls;
     let retention = match config.compaction.retention {
@@ -42,7 +45,7 @@ fn shared_settings(config: &Config) -> [(&'static str, String); 7] {
     [
         ("auto-compaction-retention", retention),
         ("client-cert-auth", (tls.client_cert_auth || tls.trusted_ca_file.is_some()).to_string()),
-        ("compact-near-quota", config.compaction.near_quota.to_string()),
+        ("compact-near-quota", compacts_near_quota.to_string()),
         ("election-timeout", member.election_timeout.as_millis().to_string()),
         ("heartbeat-interval", member.heartbeat_interval.as_millis().to_string()),
         ("max-request-bytes", member.max_request_bytes.to_string()),

@@ -61,6 +61,7 @@ pub(super) struct Stores {
     pub(super) recovered: Recovered,
     pub(super) machine: Machine,
     pub(super) reader: Reader,
+    pub(super) compacts_near_quota: bool,
 }
 
 impl StoreOpener<'_> {
@@ -103,8 +104,9 @@ impl StoreOpener<'_> {
         &self,
         log: &mut OpenLog,
         id: MemberId,
+        compacts_near_quota: bool,
     ) -> Result<Vec<Member>, ServerError> {
-        let state = self.state(log)?;
+        let state = self.state(log, compacts_near_quota)?;
         let (machine, _) = log.state.insert(state);
         Ok(stored_members(&log.wal, &log.recovered, machine, id).await?)
     }
@@ -115,9 +117,10 @@ impl StoreOpener<'_> {
         &self,
         mut log: OpenLog,
         entry: &Entry,
+        compacts_near_quota: bool,
     ) -> Result<Stores, ServerError> {
         start_log::member_ids(entry.identity, !entry.is_new(), self.registry);
-        let state = self.state(&mut log);
+        let state = self.state(&mut log, compacts_near_quota);
         let OpenLog { wal, recovered, space, mut data_dir, .. } = log;
         let (machine, reader) = match state {
             Ok(state) => state,
@@ -129,15 +132,26 @@ impl StoreOpener<'_> {
         if entry.is_new() {
             data_dir.mark_started(entry.identity.to_text().as_bytes())?;
         }
-        Ok(Stores { data_dir, space, wal, recovered, machine, reader })
+        Ok(Stores { data_dir, space, wal, recovered, machine, reader, compacts_near_quota })
     }
 
-    fn state(&self, log: &mut OpenLog) -> Result<(Machine, Reader), ServerError> {
+    fn state(
+        &self,
+        log: &mut OpenLog,
+        compacts_near_quota: bool,
+    ) -> Result<(Machine, Reader), ServerError> {
         if let Some(state) = log.state.take() {
             return Ok(state);
         }
         self.reporter.set_phase(Phase::Working("opening the state"));
-        open_state(self.config, log, self.access, self.supervisor, self.registry)
+        open_state(
+            self.config,
+            log,
+            compacts_near_quota,
+            self.access,
+            self.supervisor,
+            self.registry,
+        )
     }
 
     /// Leaves nothing of a first start that fails with `error`.
@@ -199,6 +213,7 @@ async fn wait_for_space(space: &Space, reporter: &StatusReporter) {
 fn open_state(
     config: &Config,
     log: &OpenLog,
+    compacts_near_quota: bool,
     access: &Authenticators,
     supervisor: &Supervisor,
     registry: &Registry,
@@ -214,7 +229,7 @@ fn open_state(
         checkpoint: Some(generations.checkpoint()),
         intake: Some(SnapshotInbox { generations, engine: engine.clone() }),
         quota: config.member.quota_backend_bytes,
-        tolerates_excess: config.compaction.near_quota,
+        tolerates_excess: compacts_near_quota,
         pace: pace(config),
         supervisor: Some(supervisor.clone()),
         tokens: Arc::clone(&access.simple),

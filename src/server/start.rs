@@ -7,7 +7,7 @@ use futures::FutureExt;
 use tokio::sync::{Semaphore, watch};
 
 use super::auth_tokens::Authenticators;
-use super::constant_metrics::registry;
+use super::constant_metrics::{register_settings, registry};
 use super::damage::DamageWatch;
 use super::error::ServerError;
 use super::listeners::Listeners;
@@ -71,7 +71,9 @@ pub(super) async fn start(
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
     let opened = open(config, &registry, &reporter, inherited, supervisor).await?;
     let Opened { stores, mut bound, entry, pod, access, audit } = opened;
-    let Stores { mut data_dir, space, wal, recovered, machine, reader } = stores;
+    let Stores { mut data_dir, space, wal, recovered, machine, reader, compacts_near_quota } =
+        stores;
+    register_settings(config, compacts_near_quota, &registry);
     let identity = entry.identity;
     let served_before = !entry.is_new();
     let is_filled = served_before && reader.members().get(identity.member).is_none();
@@ -103,6 +105,7 @@ pub(super) async fn start(
         credentials: bound.credentials(),
         access: &access,
         audit: audit.clone(),
+        compacts_near_quota,
     };
     let backend = Arc::new(backend(config, identity, &data_dir, &parts, health_receiver)?);
     // Start the certificate tasks before waiting for a quorum, because the cluster's CAs may have
@@ -383,7 +386,7 @@ fn start_maintenance(config: &Config, parts: &Shared<'_>) -> Lessor {
         id: parts.node.id(),
         reader: parts.reader.clone(),
         proposer: parts.node.proposer(),
-        compacts_near_quota: config.compaction.near_quota,
+        compacts_near_quota: parts.compacts_near_quota,
     }
     .start(parts.supervisor, parts.registry);
     Lessor::start(LessorParts {
@@ -421,6 +424,7 @@ struct Shared<'a> {
     credentials: Vec<Credentials>,
     access: &'a Authenticators,
     audit: Option<AuditLog>,
+    compacts_near_quota: bool,
 }
 
 fn backend(
@@ -440,7 +444,7 @@ fn backend(
         proposer: parts.node.proposer(),
         linear: parts.node.linear(),
         reader: parts.reader.clone(),
-        near_quota: config.compaction.near_quota.then(|| start_near_quota(config, parts, &hub)),
+        near_quota: parts.compacts_near_quota.then(|| start_near_quota(config, parts, &hub)),
         hub,
         disk: watch_disk(config, parts),
         defragmenter: Defragmenter::start(DefragmentParts {

@@ -15,7 +15,8 @@ use crate::bootstrap::{self, Identity, Inquiry, PlanError, RejoinError, mark_los
 use crate::config::Config;
 use crate::consensus::{Bootstrap, Member};
 use crate::lifecycle::{
-    Contents, ListedMember, Note, Obstacle, OpenStore, Refusal, Repair, Step, Wait, Witness, decide,
+    Contents, ListedMember, Note, Obstacle, OpenStore, Refusal, Repair, Step, Wait, Witness,
+    decide, is_new_cluster,
 };
 use crate::statefulset::Pod;
 use crate::storage::damage::DamageRecord;
@@ -126,8 +127,19 @@ impl<'a> Steps<'a> {
             Some(log) => log,
             None => self.opener.open_log(&self.inquiry.facts.contents).await?,
         };
-        let stores = self.opener.open_state(log, &entry)?;
+        let stores = self.opener.open_state(log, &entry, self.compacts_near_quota(Some(&entry)))?;
         Ok(Some((entry, stores)))
+    }
+
+    /// Without an `entry`, the member has a store.
+    fn compacts_near_quota(&self, entry: Option<&Entry>) -> bool {
+        let compaction = &self.config.compaction;
+        let witness = entry.and_then(|entry| entry.witness.as_ref());
+        let bootstraps = !self.inquiry.facts.flags.joins
+            && entry.is_none_or(|entry| entry.bootstrap != Bootstrap::Join);
+        compaction.near_quota
+            || compaction.near_quota_if_new
+                && is_new_cluster(&self.inquiry.facts.contents, witness, bootstraps)
     }
 
     /// Makes damage a fact of the decision. Any other error ends the start.
@@ -265,6 +277,7 @@ impl<'a> Steps<'a> {
             client_urls: Vec::new(),
             is_learner: member.is_learner,
         };
+        let compacts_near_quota = self.compacts_near_quota(None);
         let contents = &self.inquiry.facts.contents;
         let (identity, members) = match contents.store() {
             None => conversion::members(self.config).await?,
@@ -272,7 +285,10 @@ impl<'a> Steps<'a> {
                 let log = self.log.insert(self.opener.open_log(contents).await?);
                 let mut members = Vec::new();
                 if self.config.cluster.force_new {
-                    members = self.opener.members(log, store.identity.member).await?;
+                    members = self
+                        .opener
+                        .members(log, store.identity.member, compacts_near_quota)
+                        .await?;
                 }
                 (store.identity, members)
             }

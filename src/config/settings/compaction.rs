@@ -77,6 +77,9 @@ settings! {
         /// stops writes, and disarm the alarm NOSPACE when there is room. Also set by a file of this
         /// name in --pki-dir.
         pub near_quota: bool = Bool("compact-near-quota", "false") as NEAR_QUOTA;
+        /// Turn --compact-near-quota on, unless that is set, in a cluster that release 0.8.0 or a
+        /// later one has bootstrapped or restored.
+        pub near_quota_if_new: bool = Bool("compact-near-quota-if-new", "false");
         /// Maximum revisions deleted in one batch of a compaction: 0 is 1000, negative no limit.
         pub batch_limit: usize = Int("compaction-batch-limit", "0")
             .aliases(&["experimental-compaction-batch-limit"])

@@ -122,6 +122,7 @@ impl Config {
         let tls = TlsLimits::extract(stack, errors);
         let log = Log::extract(stack, errors).with_resolved_outputs(errors);
         let mut compaction = AutoCompaction::extract(stack, errors);
+        compaction.near_quota_if_new &= !AutoCompaction::NEAR_QUOTA.is_set(stack);
         let retention = RetentionFlags::extract(stack, errors);
         compaction.retention = schema::convert(&retention, RetentionFlags::parse, errors);
         let mut hardening = Hardening::extract(stack, errors);

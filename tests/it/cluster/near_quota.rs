@@ -89,6 +89,27 @@ async fn history_stops_no_write_and_live_data_does_until_it_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_setting_for_new_clusters_spares_an_older_one_and_its_later_members() {
+    let is_on = |cluster: &Cluster, member| cluster.metric(member, COMPACTIONS).is_some();
+    for is_new in [true, false] {
+        let flags = ["--compact-near-quota-if-new", "--strict-reconfig-check=false"];
+        let mut cluster = Cluster::start(Plan::of(1).flags(&flags)).await;
+        assert!(is_on(&cluster, 0));
+        cluster.stop(0);
+        cluster.launch_with(0, &["--compact-near-quota=false"]);
+        cluster.wait_ready(0).await;
+        assert!(!is_on(&cluster, 0));
+        cluster.stop(0);
+        if !is_new {
+            std::fs::remove_file(cluster.members[0].data().join("member/history")).unwrap();
+        }
+        cluster.restart(0).await;
+        cluster.grow(0).await;
+        assert_eq!([0, 1].map(|member| is_on(&cluster, member)), [is_new; 2]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_setting_frees_a_store_that_history_has_filled_and_never_ends_corrupt() {
     let mut cluster = Cluster::start(Plan::of(1).flags(&[QUOTA])).await;
     let client = cluster.client(0);

@@ -56,21 +56,22 @@
 {{- end }}
 {{- end }}
 
-{{/* On for an installation without earlier data. An upgrade keeps what the members have. */}}
+{{/* An upgrade keeps what the members have. `helm template` always renders an installation, so the members look at their data. */}}
 {{- define "etcd.nearQuota" -}}
 {{- $name := include "etcd.name" . }}
-{{- $variable := "ETCD_COMPACT_NEAR_QUOTA" }}
-{{- if not (hasKey .Values.settings $variable) }}
-{{- $isOn := and .Release.IsInstall (not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name))) }}
+{{- $variables := list "ETCD_COMPACT_NEAR_QUOTA" "ETCD_COMPACT_NEAR_QUOTA_IF_NEW" }}
+{{- if not (pick .Values.settings (first $variables) (last $variables)) }}
+{{- $isNew := and .Release.IsInstall (not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name))) }}
+{{- $variable := ternary (last $variables) "" $isNew }}
 {{- range lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "template" "spec" "containers" list }}
 {{- range .env }}
-{{- if eq .name $variable }}
-{{- $isOn = eq (toString .value) "true" }}
+{{- if has .name $variables }}
+{{- $variable = ternary .name "" (eq (toString .value) "true") }}
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if $isOn }}
-- {name: {{ $variable }}, value: "true"}
+{{- with $variable }}
+- {name: {{ . }}, value: "true"}
 {{- end }}
 {{- end }}
 {{- end }}
