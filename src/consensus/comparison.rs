@@ -25,10 +25,19 @@ const OPEN_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest pause between two rounds.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 
+/// How this member stands among members that differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dissent {
+    /// Nobody differs from it, or a majority agrees with it.
+    None,
+    Outvoted,
+    /// A member differs from it, and no majority agrees with either.
+    Undecided,
+}
+
 /// The state of a member's comparisons.
 pub(super) struct Comparison {
-    /// Set while a majority holds other data, and etcd's corruption checks are to act on that.
-    is_outvoted: watch::Sender<bool>,
+    dissent: watch::Sender<Dissent>,
     same: IntGauge,
     differing: IntGauge,
     quiet: RateLimitedLog,
@@ -39,7 +48,7 @@ impl Comparison {
         let same = "Other members that the last comparison has found to hold the same data.";
         let differing = "Other members that hold different data than this one.";
         Self {
-            is_outvoted: watch::Sender::new(false),
+            dissent: watch::Sender::new(Dissent::None),
             same: registry.gauge("etcd_rs_peers_with_same_data", same),
             differing: registry.gauge("etcd_rs_peers_with_different_data", differing),
             quiet: RateLimitedLog::default(),
@@ -53,21 +62,17 @@ impl Node {
     }
 
     /// While `leaves` is set, a member that has applied the same entries to other data stays in Raft,
-    /// and [`Self::outvoted`] reports it. A forked log always stops it.
+    /// and [`Self::dissent`] reports it. A forked log always stops it.
     pub fn leave_content_to_checks(&self, leaves: bool) {
         self.findings().leave_content_to_checks(leaves);
     }
 
-    /// Waits until a majority holds other data, see [`Self::leave_content_to_checks`].
-    pub async fn outvoted(&self) {
-        // This node keeps the sender alive.
-        let _ = self.comparison.is_outvoted.subscribe().wait_for(|is_outvoted| *is_outvoted).await;
+    pub fn dissent(&self) -> watch::Receiver<Dissent> {
+        self.comparison.dissent.subscribe()
     }
 
     /// Waits until this member may serve clients; see [`Arrival`]. Call it once it has caught up.
-    /// `is_filled` says that a tool has written the store, which matters if it has no origin.
     pub async fn compared(&self, state: &Reader, is_filled: bool) {
-        let is_filled = is_filled || self.witness().origin.as_ref().is_some_and(Origin::has_data);
         loop {
             let voters = self.voters();
             let leader = self.status().leader;
@@ -169,7 +174,8 @@ impl Node {
         let differing: Vec<MemberId> = differing.map(|it| it.member).collect();
         comparison.same.set(i64::try_from(same).unwrap_or(i64::MAX));
         comparison.differing.set(i64::try_from(differing.len()).unwrap_or(i64::MAX));
-        let verdict = outvoted(self.id, &self.voters(), &reports);
+        let voters = self.voters();
+        let verdict = outvoted(self.id, &voters, &reports);
         match &verdict {
             Some(verdict) if self.findings().separates(verdict.finding) => {
                 self.history.exclude(Exclusion::Differs, &describe(verdict));
@@ -186,9 +192,14 @@ impl Node {
                 );
             }),
         }
-        comparison
-            .is_outvoted
-            .send_if_modified(|it| std::mem::replace(it, verdict.is_some()) != *it);
+        let found: Vec<_> = reports.iter().map(|it| (it.member, it.finding)).collect();
+        let own = Arrival { own: self.id, leader: None, voters: &voters, is_filled: false };
+        let dissent = match verdict {
+            Some(_) => Dissent::Outvoted,
+            None if differing.is_empty() || own.may_serve(&found) => Dissent::None,
+            None => Dissent::Undecided,
+        };
+        comparison.dissent.send_if_modified(|it| std::mem::replace(it, dissent) != dissent);
     }
 }
 

@@ -29,6 +29,7 @@ mod settings;
 mod simulation;
 mod status;
 
+pub use comparison::Dissent;
 pub use error::{ConsensusError, MoveError, ProposeError, ReadError};
 pub use force_new_cluster::stored_members;
 pub use members::{Change, ChangeError};

@@ -41,8 +41,11 @@ impl Content {
     /// Compares two members whose logs have not forked, at `index`.
     pub fn compare(&self, other: &Self, index: u64) -> Finding {
         let hashes = self.hash.zip(other.hash);
+        // The Go etcd may have stored the effect of an entry that is applied once more.
+        let began_alike = self.since == other.since
+            && ![self.baseline, other.baseline].contains(&Baseline::Missing);
         match (self.baseline, other.baseline) {
-            _ if self.since == other.since && hashes.is_some_and(|(own, theirs)| own != theirs) => {
+            _ if began_alike && hashes.is_some_and(|(own, theirs)| own != theirs) => {
                 Finding::Differs(index)
             }
             (Baseline::Unreadable, _) | (_, Baseline::Unreadable) => Finding::NotCompared,
@@ -74,6 +77,12 @@ impl Finding {
             Self::Differs(index) | Self::Forked(index) => Some(index),
             Self::Same(_) | Self::Pending | Self::NotCompared => None,
         }
+    }
+
+    /// What is still known once either member has another baseline. The item that differed may be
+    /// gone by then, so an agreement on the new baseline does not say who was right.
+    pub fn after_new_baseline(self) -> Self {
+        if let Self::Forked(_) = self { self } else { Self::Pending }
     }
 
     /// What is known after a further comparison. A difference stands until it is disproved, since
@@ -109,7 +118,8 @@ pub struct Outvoted {
 /// Whether the member `own` must stop. Without such a majority nobody knows who is right.
 ///
 /// A member whose log has forked never learns of later changes of the membership, so a majority of
-/// the other one's voters counts too, if this member is one of those.
+/// the other one's voters counts too. They must list this member, and be no fewer than the voters that
+/// it may have on its own side: those who have gone back to copies may be the ones with the old list.
 pub fn outvoted(own: MemberId, voters: &[MemberId], reports: &[Report]) -> Option<Outvoted> {
     reports.iter().find_map(|report| {
         let index = report.finding.difference()?;
@@ -120,8 +130,10 @@ pub fn outvoted(own: MemberId, voters: &[MemberId], reports: &[Report]) -> Optio
             let by: Vec<MemberId> = voters.iter().copied().filter(holds).collect();
             (2 * by.len() > voters.len()).then_some(Outvoted { by, finding: report.finding })
         };
-        majority_of(voters)
-            .or_else(|| majority_of(&report.voters).filter(|_| report.voters.contains(&own)))
+        let own_side = voters.iter().filter(|id| !holds(id)).count();
+        let counts =
+            |verdict: &Outvoted| report.voters.contains(&own) && verdict.by.len() >= own_side;
+        majority_of(voters).or_else(|| majority_of(&report.voters).filter(counts))
     })
 }
 
@@ -131,7 +143,7 @@ pub struct Arrival<'a> {
     pub own: MemberId,
     pub leader: Option<MemberId>,
     pub voters: &'a [MemberId],
-    /// Whether a restore or a conversion has filled the store, or that of its cluster.
+    /// Whether a restore or a conversion has filled the store, which has had no baseline since.
     pub is_filled: bool,
 }
 
@@ -214,6 +226,22 @@ mod tests {
         assert!(!stops(&[1, 2, 3]) && !stops(&[1, 2, 3, 4]) && !stops(&[2]) && !stops(&[]));
     }
 
+    #[test]
+    fn copies_from_before_a_cluster_grew_outvote_no_member_of_its_majority() {
+        let stops = |own, voters: u64, others: &[u64], theirs: u64| {
+            let report = Report {
+                member: MemberId(others[0]),
+                finding: Finding::Forked(DIVERGED_AT),
+                agreed: others[1..].iter().map(|id| (MemberId(*id), DIVERGED_AT)).collect(),
+                voters: (1..=theirs).map(MemberId).collect(),
+            };
+            outvoted(MemberId(own), &Vec::from_iter((1..=voters).map(MemberId)), &[report])
+                .is_some()
+        };
+        assert!(!stops(3, 5, &[1, 2], 3));
+        assert!(stops(1, 3, &[3, 4, 5], 5));
+    }
+
     fn contents() -> Vec<Content> {
         let known = [Baseline::Known(1), Baseline::Known(2)];
         let baselines = [Baseline::Missing, Baseline::Reading, Baseline::Unreadable];
@@ -238,6 +266,7 @@ mod tests {
             let is_equal = Content { applied: own.applied, ..other } == own;
             assert_eq!(finding == Finding::Same(6), is_equal && is_known && own.hash.is_some());
             assert!(finding.difference().is_none() || own.since == other.since && !is_equal);
+            assert!(finding.difference().is_none() || own.baseline != Baseline::Missing);
             // Whatever is pending ends by itself, or with a new baseline.
             let ends = [own, other].iter().any(|it| it.baseline == Baseline::Reading)
                 || own.applied.min(other.applied) < own.since.max(other.since);
@@ -257,6 +286,8 @@ mod tests {
         assert_eq!(differs.then(Finding::Same(7)), Finding::Same(7));
         assert_eq!(Finding::Forked(7).then(Finding::Same(9)), Finding::Forked(7));
         assert_eq!(Finding::Same(3).then(differs), differs);
+        assert_eq!(differs.after_new_baseline().then(Finding::Pending), Finding::Pending);
+        assert_eq!(Finding::Forked(7).after_new_baseline(), Finding::Forked(7));
     }
 
     #[test]

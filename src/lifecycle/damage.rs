@@ -3,6 +3,7 @@
 use super::diagnose::diagnose;
 use super::facts::Facts;
 use super::peers::{Standing, Survey};
+use super::record::Exclusion;
 use super::refusal::Obstacle;
 use super::repair::{Cause, Contact, Entry, Repair};
 use crate::types::ids::MemberId;
@@ -27,7 +28,12 @@ pub struct Damage {
 pub fn automatic_repair(facts: &Facts, survey: &Survey<Standing>) -> Result<Repair, Obstacle> {
     let repair = diagnose(facts, survey)?;
     let mends_all = facts.flags.auto_rejoin || facts.pod.is_some();
+    let exclusion = facts.contents.store().and_then(|store| store.exclusion);
     match &repair {
+        // It would remove the original while that reboots. A pod is the only one with its name.
+        _ if exclusion == Some(Exclusion::SecondProcess) && facts.pod.is_none() => {
+            Ok(Repair::Nothing)
+        }
         // The cluster has agreed to this one already, before an interruption.
         Repair::Rejoin { entry: Entry::Listed { .. }, .. } => Ok(repair),
         Repair::Rejoin { cause: Cause::Damaged, contact, .. } => {
@@ -80,7 +86,7 @@ fn check_is_safe(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::{Contents, Exclusion, Flags, ListedMember, Step, Store, decide};
+    use crate::lifecycle::{Contents, Flags, ListedMember, Step, Store, decide};
     use crate::types::history::Lineage;
     use crate::types::identity::Identity;
     use crate::types::ids::ClusterId;

@@ -22,12 +22,13 @@ use crate::bootstrap::{Identity, local_address};
 use crate::config::Config;
 use crate::consensus::{self, Node, PeerIdentity, Settings};
 use crate::lessor::{Lessor, LessorParts};
+use crate::lifecycle::Baseline;
 use crate::maintenance::{
     AutoCompaction, CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts,
     DefragmentParts, Defragmenter, DiskParts, DiskWatch, NearQuota, NearQuotaParts, QuotaWatch,
     publish,
 };
-use crate::state::Reader;
+use crate::state::{Machine, Reader};
 use crate::statefulset::Pod;
 use crate::storage::damage::DamageRecord;
 use crate::storage::datadir::{self, DataDir};
@@ -76,7 +77,7 @@ pub(super) async fn start(
     register_settings(config, compacts_near_quota, &registry);
     let identity = entry.identity;
     let served_before = !entry.is_new();
-    let is_filled = served_before && reader.members().get(identity.member).is_none();
+    let is_filled = served_before && is_filled(identity, &data_dir, &machine, &reader);
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
     let damage = reader.damage();
     let node = Node::start(consensus::Parts {
@@ -179,6 +180,16 @@ async fn enter_cluster(
         )),
         None => Ok(()),
     }
+}
+
+/// Whether a restore or a conversion has filled the store, and nobody has compared it since. A store
+/// that has served under an earlier release has no trail, and is compared in the background.
+fn is_filled(identity: Identity, data_dir: &DataDir, machine: &Machine, reader: &Reader) -> bool {
+    let origin = || HistoryFile::of(data_dir.root()).verified().ok()??.origin;
+    reader.members().get(identity.member).is_none()
+        || reader.content_at(0).baseline == Baseline::Missing
+            && machine.trail().is_ok_and(|trail| trail.is_some())
+            && origin().is_some_and(|origin| origin.has_data())
 }
 
 /// Waits until this member is known to hold the cluster's data, as far as that can be decided.

@@ -65,7 +65,8 @@ impl Comparer {
             }
             _ => None,
         };
-        let question = CompareQuestion { applied: self.reader.applied_index(), fork };
+        let Content { applied, since, .. } = self.reader.content_at(0);
+        let question = CompareQuestion { applied, since, fork };
         let mut client = RaftClient::new(channel.clone());
         let limit = 2 * self.links.identity().ping_timeout;
         let response = match timeout(limit, client.compare(question)).await {
@@ -94,6 +95,7 @@ impl Comparer {
         {
             compared.finding = Finding::Differs(response.index);
         }
+        findings.set_baselines(member, [since, response.since]);
         let responder = Responder { process: response.process, route, earlier };
         let report = report(member, compared.finding, response.standing);
         Some(Compared { finding: findings.record(&responder, report), ..compared })
@@ -168,6 +170,7 @@ pub(super) fn respond(
 ) -> CompareAnswer {
     let index = question.applied.min(reader.applied_index());
     let Content { applied, since, baseline, hash } = reader.content_at(index);
+    findings.set_baselines(from, [since, question.since]);
     if let Some(fork) = question.fork.filter(|fork| fork.process == findings.process()) {
         findings.record_caller(metadata, report(from, Finding::Forked(fork.index), fork.standing));
     }

@@ -47,6 +47,8 @@ struct Peer {
     processes: Processes,
     /// The newest comparison, and the process that took part in it.
     compared: Option<(u64, Report)>,
+    /// The newest known indexes of this member's baseline, and of the peer's.
+    baselines: [u64; 2],
 }
 
 /// A process that has responded to a comparison.
@@ -214,6 +216,17 @@ impl Findings {
         report.finding = finding;
         peer.compared = Some((responder.process, report));
         finding
+    }
+
+    /// Notes the indexes of this member's baseline and of that of `member`, before they are compared.
+    pub(super) fn set_baselines(&self, member: MemberId, baselines: [u64; 2]) {
+        let mut peers = self.0.peers.lock();
+        let peer = peers.entry(member).or_default();
+        if std::mem::replace(&mut peer.baselines, baselines) != baselines
+            && let Some((_, report)) = &mut peer.compared
+        {
+            report.finding = report.finding.after_new_baseline();
+        }
     }
 
     /// Records a fork that a caller reports.

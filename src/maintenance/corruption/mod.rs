@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use super::alarm;
 use crate::config::CorruptionChecks;
-use crate::consensus::{Node, PeerService, Proposer};
+use crate::consensus::{Dissent, Node, PeerService, Proposer};
 use crate::proto::etcdserverpb::AlarmType;
 use crate::proto::peer::checks_server::ChecksServer;
 use crate::state::Reader;
@@ -37,6 +37,8 @@ const UNKNOWN_MEMBER: MemberId = MemberId(0);
 
 /// How often a member that differs looks whether the alarm is raised.
 const ALARM_INTERVAL: Duration = Duration::from_millis(500);
+/// How long it waits for a majority to form, and for its alarm to be committed.
+const DISSENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The log messages after a periodic check and after a compact hash check.
 const CHECKED: &str = "finished corruption check";
@@ -98,24 +100,57 @@ impl CorruptionChecker {
         if checks.is_periodic() {
             let stop = supervisor.stop_token(Stage::Maintenance);
             let own = corruption_checker.clone();
-            supervisor.spawn("outvoted", Stage::Maintenance, async move {
+            supervisor.spawn("dissent", Stage::Maintenance, async move {
                 tokio::select! {
                     () = stop.stopped() => {}
-                    () = own.raise_while_outvoted() => {}
+                    () = own.raise_on_dissent() => {}
                 }
             });
         }
         corruption_checker
     }
 
-    /// Names this member as soon as the constant comparison shows it to differ, since the next check may
-    /// be hours away.
-    async fn raise_while_outvoted(self) {
-        let node = &self.peers.node;
+    /// Raises the alarm once the constant comparison shows a difference, since the next check may be
+    /// hours away.
+    async fn raise_on_dissent(self) {
+        let mut dissent = self.peers.node.dissent();
         loop {
-            node.outvoted().await;
-            if !self.peers.reader.alarms().is_raised(node.id().0, AlarmType::Corrupt) {
-                alarm::raise(&self.proposer, node.id(), AlarmType::Corrupt).await;
+            let current = *dissent.borrow_and_update();
+            tokio::select! {
+                // The node keeps the sender alive.
+                _ = dissent.changed() => {}
+                () = self.keep_raised(current) => {}
+            }
+        }
+    }
+
+    /// Never returns.
+    async fn keep_raised(&self, dissent: Dissent) {
+        let node = &self.peers.node;
+        let named = match dissent {
+            Dissent::None => return std::future::pending().await,
+            Dissent::Outvoted => node.id(),
+            Dissent::Undecided => {
+                tokio::time::sleep(DISSENT_TIMEOUT).await;
+                UNKNOWN_MEMBER
+            }
+        };
+        let is_raised = || {
+            let alarms = self.peers.reader.alarms();
+            alarms.is_raised(named.0, AlarmType::Corrupt)
+                || named == UNKNOWN_MEMBER && alarms.any(AlarmType::Corrupt)
+        };
+        loop {
+            let raising = async {
+                while !is_raised() {
+                    alarm::raise(&self.proposer, named, AlarmType::Corrupt).await;
+                    tokio::time::sleep(ALARM_INTERVAL).await;
+                }
+            };
+            let raised = tokio::time::timeout(DISSENT_TIMEOUT, raising).await;
+            // Members without these checks refuse this one, and so its alarm too.
+            if raised.is_err() && dissent == Dissent::Outvoted {
+                node.leave_content_to_checks(false);
             }
             tokio::time::sleep(ALARM_INTERVAL).await;
         }

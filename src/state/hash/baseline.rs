@@ -6,6 +6,7 @@
 
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -26,8 +27,12 @@ use crate::state::mvcc::record;
 use crate::state::published::Published;
 use crate::storage::engine::{Space, View};
 
-/// Whether a baseline covers the hashes of passwords. Before version 3.5, each member of the Go etcd
-/// gave them a salt of its own.
+/// After this time, a member that has failed to read a baseline needs a new one.
+const RETRY: Duration = Duration::from_secs(600);
+
+/// Whether a baseline covers passwords, by the revision that every change of users raises. Before
+/// version 3.5, each member of the Go etcd gave their hashes a salt of its own, and could raise that
+/// revision twice for one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Passwords {
     Compared = 1,
@@ -108,10 +113,8 @@ impl BaselineSource {
     fn hash_auth(&self) -> u64 {
         let auth = &self.auth;
         let of_user = |user: &User| {
-            let password =
-                if self.passwords == Passwords::Compared { &*user.password } else { &[] };
             let roles = user.roles.iter().map(|role| item(3, &[&user.name, role.as_bytes()]));
-            roles.fold(item(4, &[&user.name, password]), u64::wrapping_add)
+            roles.fold(item(4, &[&user.name]), u64::wrapping_add)
         };
         let of_role = |name: &str| {
             let of_permission = |it: &Permission| {
@@ -121,7 +124,8 @@ impl BaselineSource {
             permissions.map(of_permission).fold(item(6, &[name.as_bytes()]), u64::wrapping_add)
         };
         let users = auth.users().filter_map(|name| auth.user(name)).map(of_user);
-        let enabled = item(7, &[&[u8::from(auth.is_enabled())]]);
+        let revision = if self.passwords == Passwords::Compared { auth.revision() } else { 0 };
+        let enabled = item(7, &[&[u8::from(auth.is_enabled())], &revision.to_be_bytes()]);
         users.chain(auth.roles().map(of_role)).fold(enabled, u64::wrapping_add)
     }
 }
@@ -142,11 +146,12 @@ struct Newest {
     baseline: Baseline,
     /// The state of a baseline that nobody reads yet.
     source: Option<BaselineSource>,
+    failed: Option<Instant>,
 }
 
 impl Newest {
     fn stored(hash: ContentHash) -> Self {
-        Self { since: hash.since, baseline: hash.stored_baseline(), source: None }
+        Self { since: hash.since, baseline: hash.stored_baseline(), source: None, failed: None }
     }
 }
 
@@ -172,7 +177,8 @@ impl Comparable {
 
     pub(in crate::state) fn begin(&self, source: BaselineSource) {
         let since = source.index;
-        *self.newest.lock() = Newest { since, baseline: Baseline::Reading, source: Some(source) };
+        *self.newest.lock() =
+            Newest { since, baseline: Baseline::Reading, source: Some(source), failed: None };
         self.is_requested.notify_one();
     }
 
@@ -196,6 +202,7 @@ impl Comparable {
         let mut newest = self.newest.lock();
         if newest.since == since {
             newest.baseline = baseline;
+            newest.failed = (baseline == Baseline::Unreadable).then(Instant::now);
         }
     }
 
@@ -203,6 +210,8 @@ impl Comparable {
     pub(in crate::state) fn content(&self, applied: u64, index: u64) -> Content {
         let newest = self.newest.lock();
         let hash = self.recent.at(index).filter(|it| it.since == newest.since).map(|it| it.hash);
-        Content { applied, since: newest.since, baseline: newest.baseline, hash }
+        let is_due = newest.failed.is_some_and(|failed| failed.elapsed() > RETRY);
+        let baseline = if is_due { Baseline::Missing } else { newest.baseline };
+        Content { applied, since: newest.since, baseline, hash }
     }
 }

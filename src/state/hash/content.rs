@@ -42,9 +42,8 @@ impl ContentHash {
         let value = match change {
             Change::Put(Space::Records) => value,
             Change::Put(Space::Leases | Space::Auth)
-            | Change::Delete(Space::Leases | Space::Auth)
-            | Change::Compaction => &[],
-            Change::Put(_) | Change::Delete(_) => return,
+            | Change::Delete(Space::Leases | Space::Auth) => &[],
+            Change::Put(_) | Change::Delete(_) | Change::Compaction => return,
         };
         let key = xxh3_64_with_seed(key, self.hash.wrapping_add(change.tag()));
         self.hash = xxh3_64_with_seed(value, key);

@@ -26,6 +26,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         tolerance(survey, &seen, report);
     }
     links(survey, &seen, report);
+    comparisons(&seen, report);
     if survey.members.len() != 1 {
         hashes(survey, &seen, report);
     }
@@ -338,6 +339,23 @@ fn hashes(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             .advice("No majority agrees. Save a snapshot of each, and restore the right one.");
     }
     report.add(finding);
+}
+
+/// What the members' own comparison has found, also of a member that has stopped for it.
+fn comparisons(seen: &[Seen<'_>], report: &mut Report) {
+    let differs = |one: &Seen<'_>| {
+        let count = one.probe.metrics.value("etcd_rs_peers_with_different_data")?;
+        (count > 0.0).then(|| format!("{} differs from {count} of the others", one.name))
+    };
+    let evidence: Vec<String> = seen.iter().filter_map(differs).collect();
+    if !evidence.is_empty() {
+        let summary = "The members have found that their data differs.";
+        report.add(Finding::new(Severity::Critical, "members-differ", summary).evidence(evidence).advice(
+            "A member that differs from a majority stops, and may hold the only copy of some writes: \
+             save its store with `etcdutl snapshot save`, and run `etcd rejoin` on its machine. If none \
+             has stopped, start the missing members first. See \"Members that differ\" in the manual.",
+        ));
+    }
 }
 
 /// Adds the steps that give a member the data of the others.

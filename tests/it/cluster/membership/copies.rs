@@ -169,7 +169,12 @@ async fn a_clone_is_refused(plan: Plan, flags: &[&str]) {
 
     // It must not take the place of the original later, since it lacks what that has acknowledged.
     cluster.kill(original);
-    exits_with(&mut cluster, clone, &[], "runs in another process too, as an earlier start found");
+    exits_with(
+        &mut cluster,
+        clone,
+        flags,
+        "runs in another process too, as an earlier start found",
+    );
     cluster.restart(original).await;
     assert_eq!(cluster.id(original).await, id);
     assert!(has_key(&cluster, original, "beside").await);

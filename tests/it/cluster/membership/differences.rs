@@ -2,18 +2,21 @@
 
 use std::path::PathBuf;
 
-use etcd::proto::etcdserverpb::{CompactionRequest, DefragmentRequest};
+use etcd::proto::etcdserverpb::{CompactionRequest, DefragmentRequest, RangeRequest};
+use tonic::Code;
 
 use super::{
     NO_RECONFIG_CHECK, OTHER_HISTORY, has_key, has_not_logged, is_outvoted, logs, restore,
     save_snapshot, write,
 };
-use crate::support::cluster::requests::{get, grant, put, put_held, rpc, try_get, try_put};
+use crate::cluster::corruption::{alarmed, corrupt};
+use crate::support::cluster::requests::{get, grant, one, put, put_held, rpc, try_get, try_put};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::wait::{comes_true, eventually};
 use crate::support::{http, session};
 
 const OTHER_CONTENT: &str = "have other keys, leases or users";
+const RARE_CHECK: &str = "--corrupt-check-time=1h";
 const BASELINE: &str = "read the store to compare it";
 
 /// A snapshot after these `etcdctl` commands, and the cluster in whose folder it lies.
@@ -89,7 +92,27 @@ async fn a_member_restored_with_another_lease_user_or_password_stops_before_it_s
     let plan = || Plan::of(3).flags(&["--bcrypt-cost=4"]);
     restored_at_one_revision(plan(), &[], &["lease grant 600"]).await;
     restored_at_one_revision(plan(), &[], &["user add someone --no-password"]).await;
-    restored_at_one_revision(plan(), &["user add someone:1"], &["user add someone:2"]).await;
+    let changed = ["user add someone:1", "user delete someone", "user add someone:2"];
+    restored_at_one_revision(plan(), &changed, &changed[..1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn other_salts_and_other_compactions_of_restored_members_raise_no_alarm() {
+    let plan = Plan::of(3).flags(&["--bcrypt-cost=4"]);
+    let commands = ["user add someone:1", "put a 1", "put a 2", "put a 3", "compaction 3"];
+    let (one, other) = tokio::join!(snapshot(&plan, &commands), snapshot(&plan, &commands[..4]));
+    let mut cluster = Cluster::found(plan);
+    for (member, file) in [&one.0, &other.0, &other.0].into_iter().enumerate() {
+        restore(&cluster, member, file);
+        cluster.launch(member);
+    }
+    for member in 0..3 {
+        cluster.wait_ready(member).await;
+    }
+    cluster.etcdctl(1, &["compaction", "3"]);
+    cluster.stop(0);
+    cluster.restart(0).await;
+    all_are_compared(&cluster);
 }
 
 /// Starts a cluster whose first member stores a wrong value for `good`.
@@ -137,6 +160,34 @@ async fn of_two_members_that_differ_neither_is_healthy_and_neither_is_marked() {
     cluster.launch_with(1, &["--force-new-cluster"]);
     cluster.wait_ready(1).await;
     assert_eq!(get(&cluster.client(1), "k").await.as_deref(), Some("good"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_a_rare_check_two_members_that_differ_raise_the_alarm_and_start_again() {
+    let mut cluster = with_a_faulty_member(Plan::of(2).flags(&[RARE_CHECK])).await;
+    put(&cluster.client(1), "k", "good").await;
+    cluster.stop(1);
+    cluster.restart(1).await;
+    alarmed(&cluster.client(1), &[corrupt(0)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_differs_serves_nothing_if_it_alone_has_a_check() {
+    let mut cluster = with_a_faulty_member(Plan::of(3)).await;
+    cluster.stop(0);
+    write(&cluster, 1, "elected").await;
+    cluster.launch_with(0, &[RARE_CHECK]);
+    cluster.wait_ready(0).await;
+    put(&cluster.client(1), "k", "good").await;
+    // Its alarm may be committed before the others refuse it.
+    let client = cluster.client(0);
+    comes_true("m0 to stop, or to refuse reads", async || {
+        let read = rpc(client.kv().range(RangeRequest { serializable: true, ..one("k") })).await;
+        let status = read.err()?;
+        let has_stopped = cluster.members[0].output().iter().any(|it| it.contains(OTHER_CONTENT));
+        (has_stopped || status.code() == Code::DataLoss).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -75,8 +75,27 @@ async fn a_majority_that_is_lost_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_with_other_versions_settings_or_data() {
+async fn a_member_that_has_stopped_for_other_data() {
     let mut cluster = Cluster::found(Plan::of(3).steady());
+    cluster.members[2].by = ["/usr/bin/env", "FAIL_ALTER=word"].map(String::from).into();
+    (0..3).for_each(|member| cluster.launch(member));
+    for member in 0..3 {
+        cluster.wait_ready(member).await;
+    }
+    let operator = Operator::of(&cluster, 0);
+    operator.succeed("etcdctl put key word");
+    cluster.members[2].wait_end();
+    operator.finds("members-differ", "differs from 1 of the others");
+    cluster.members[2].by.clear();
+    cluster.launch_with(2, &["--auto-rejoin"]);
+    operator.finds("differed", "m2 has replaced a store");
+    operator.loses(&["members-differ", "data-differs"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_with_other_versions_settings_or_data() {
+    // With a check, a member that differs keeps running, as those of earlier releases do.
+    let mut cluster = Cluster::found(Plan::of(3).steady().flags(&["--corrupt-check-time=1h"]));
     cluster.members[2].by = ["/usr/bin/env", "FAIL_ALTER=word"].map(String::from).into();
     cluster.launch(0);
     cluster.launch(1);
