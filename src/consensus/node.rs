@@ -75,6 +75,7 @@ impl Node {
 
         let apply = Apply {
             machine: parts.machine,
+            mark: parts.applied,
             shared: Arc::clone(&shared),
             id,
             reader: parts.reader.clone(),

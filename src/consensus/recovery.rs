@@ -13,6 +13,7 @@ use super::settings::{Bootstrap, Parts};
 pub(super) async fn open_log(
     parts: &mut Parts,
 ) -> Result<(LogStore, Durable, HistoryGuard), ConsensusError> {
+    commit_what_was_applied(parts)?;
     let wal = parts.wal.clone();
     let id = parts.identity.member;
     let mut log = LogStore::new(wal, &parts.recovered, id).map_err(ConsensusError::Log)?;
@@ -31,6 +32,20 @@ pub(super) async fn open_log(
         log.note_members(&state.membership);
     }
     Ok((log, state, history))
+}
+
+/// Raises the WAL's committed mark to the entry that the last process has applied, if the WAL has it.
+fn commit_what_was_applied(parts: &mut Parts) -> Result<(), ConsensusError> {
+    let decode = |id: Option<&[u8]>| decode_log_id(id?).ok();
+    let committed = decode(parts.recovered.committed.as_deref());
+    if let Some(applied) =
+        decode(parts.applied.read().as_deref()).filter(|id| Some(*id) > committed)
+        && let Some(entry) = parts.wal.position(applied.index).map_err(ConsensusError::Wal)?
+        && decode(Some(&entry.id)) == Some(applied)
+    {
+        parts.recovered.committed = Some(entry.id);
+    }
+    Ok(())
 }
 
 /// Checks that the log reaches at least as far as the state, since entries are synced before they

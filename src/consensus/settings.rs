@@ -7,6 +7,7 @@ use super::membership::Member;
 use super::peers::PeerIdentity;
 use crate::config::Config;
 use crate::state::{Machine, Reader};
+use crate::storage::applied_mark::AppliedMark;
 use crate::storage::history_file::HistoryFile;
 use crate::storage::wal::{Recovered, Wal};
 use crate::tasks::Supervisor;
@@ -91,6 +92,7 @@ pub struct Parts {
     pub identity: PeerIdentity,
     pub bootstrap: Bootstrap,
     pub history: HistoryFile,
+    pub applied: AppliedMark,
     pub wal: Wal,
     pub recovered: Recovered,
     pub machine: Machine,

@@ -17,6 +17,7 @@ use crate::proto::etcdserverpb::{
 use crate::proto::internal::request::Op;
 use crate::state::auth::Caller;
 use crate::state::{ApplyError, Machine, Options, Reader, Response};
+use crate::storage::applied_mark::AppliedMark;
 use crate::storage::datadir::{DataDir, segments};
 use crate::storage::engine::{self, Engine};
 use crate::storage::history_file::HistoryFile;
@@ -79,6 +80,7 @@ impl Running {
             identity,
             bootstrap,
             history: HistoryFile::of(dir),
+            applied: AppliedMark::of(dir),
             wal,
             recovered,
             machine,

@@ -30,6 +30,7 @@ use crate::maintenance::{
 };
 use crate::state::{Machine, Reader};
 use crate::statefulset::Pod;
+use crate::storage::applied_mark::AppliedMark;
 use crate::storage::damage::DamageRecord;
 use crate::storage::datadir::{self, DataDir};
 use crate::storage::disk_space::Space;
@@ -84,6 +85,7 @@ pub(super) async fn start(
         identity: peer_identity(config, &entry, bound.peer_credentials().cloned()),
         bootstrap: entry.bootstrap.clone(),
         history: HistoryFile::of(data_dir.root()),
+        applied: AppliedMark::of(data_dir.root()),
         wal: wal.clone(),
         recovered,
         machine,

@@ -6,6 +6,7 @@
 //! then unknown. A write on a full disk waits for space; no other failed write, and no fsync, is
 //! retried.
 
+pub mod applied_mark;
 pub mod bbolt;
 pub mod bulk_load;
 pub mod damage;

@@ -19,6 +19,7 @@ use crate::state::{
     Entry, Image, Machine, Maintenance, Outcome, Payload, Persisting, Reader, Received,
     RequestText, StateError,
 };
+use crate::storage::applied_mark::AppliedMark;
 use crate::tasks::Supervisor;
 use crate::types::ids::MemberId;
 
@@ -42,6 +43,7 @@ pub(crate) struct Durable {
 /// Owns the state machine and delivers the outcomes of proposals to their clients.
 pub(crate) struct Apply {
     pub(crate) machine: Machine,
+    pub(crate) mark: AppliedMark,
     pub(crate) shared: Arc<Shared>,
     pub(crate) id: MemberId,
     pub(crate) reader: Reader,
@@ -176,6 +178,9 @@ impl Apply {
         if changes {
             self.observe_members();
         }
+        if self.needs_mark(&batches) {
+            self.mark.write(&encode_log_id(last));
+        }
         failpoint::hit(Point::ApplyUnanswered);
         let index = position(last);
         self.shared.progress.apply(index, last.leader_id.term, requests);
@@ -186,6 +191,14 @@ impl Apply {
         self.shared.waiters.reach_term(last.leader_id.term);
         self.warn_if_slow(began, &batches);
         Ok(())
+    }
+
+    /// The leader and the member that responds keep the [`AppliedMark`]. Nobody can replace the entries
+    /// of a sole member.
+    fn needs_mark(&self, batches: &[Option<Arc<ProposalBatch>>]) -> bool {
+        let responds = batches.iter().flatten().any(|batch| batch.origin == self.id.0);
+        (responds || self.shared.leadership.borrow().is_leader)
+            && self.reader.members().present().any(|id| id != self.id)
     }
 
     /// Delivers the outcomes of a batch to its waiting clients, if this member proposed the batch.

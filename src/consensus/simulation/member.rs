@@ -24,6 +24,7 @@ use crate::consensus::{Bootstrap, Member, Node, Parts, PeerIdentity, Settings};
 use crate::lessor::{Lessor, LessorParts};
 use crate::lifecycle::Witness;
 use crate::state::{Machine, Options, Reader, SnapshotInbox, StateError};
+use crate::storage::applied_mark::AppliedMark;
 use crate::storage::datadir::DataDir;
 use crate::storage::engine::{self, Engine};
 use crate::storage::history_file::HistoryFile;
@@ -184,6 +185,7 @@ impl Slot {
             identity,
             bootstrap,
             history: HistoryFile::of(&self.dir),
+            applied: AppliedMark::of(&self.dir),
             wal,
             recovered,
             machine,

@@ -299,7 +299,7 @@ impl Wal {
     }
 
     /// The index and log ID of an entry, if the WAL holds it.
-    fn position(&self, index: u64) -> Result<Option<LogPos>, WalError> {
+    pub(crate) fn position(&self, index: u64) -> Result<Option<LogPos>, WalError> {
         let frame = self.read(index..index.saturating_add(1))?.pop();
         Ok(frame.map(|frame| LogPos { index: frame.index, id: frame.id }))
     }

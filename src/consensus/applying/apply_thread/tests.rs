@@ -15,6 +15,7 @@ use crate::consensus::tests::put;
 use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
 use crate::state::{Machine, Options, Reader};
+use crate::storage::applied_mark::AppliedMark;
 use crate::storage::engine::{self, Engine};
 use crate::telemetry::metrics::Registry;
 use crate::types::ids::MemberId;
@@ -45,6 +46,7 @@ fn open() -> Fixture {
     };
     let apply = Apply {
         machine,
+        mark: AppliedMark::of(dir.path()),
         shared: Arc::new(Shared::new(0, Metrics::new(&registry), limits)),
         id: MemberId(1),
         reader: reader.clone(),

@@ -14,6 +14,7 @@ use crate::proto::peer::raft_client::RaftClient;
 use crate::proto::peer::snapshot_answer::Answer;
 use crate::proto::peer::snapshot_piece::Part;
 use crate::state::{Machine, Options};
+use crate::storage::applied_mark::AppliedMark;
 use crate::storage::datadir::DataDir;
 use crate::storage::engine::{self, Engine};
 use crate::storage::wal::{Wal, WalOptions};
@@ -52,6 +53,7 @@ async fn start(
     let (machine, reader) = Machine::open(engine, &options, &registry).unwrap();
     let state = machine.image().unwrap().chunks(0).map(Result::unwrap).collect();
     let parts = Parts {
+        applied: AppliedMark::of(data.root()),
         identity: PeerIdentity::new(ClusterId(7), MemberId(1), None, LONG),
         bootstrap: Bootstrap::Join,
         history: crate::storage::history_file::HistoryFile::of(data.root()),

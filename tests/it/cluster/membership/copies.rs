@@ -7,11 +7,11 @@ use super::{
     MEMBER_FILE, NO_RECONFIG_CHECK, exits_with, has_key, has_not_logged, is_outvoted, logs, votes,
     wipe, write,
 };
-use crate::support::cluster::requests::try_get;
+use crate::support::cluster::requests::{move_leader, try_get};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
 use crate::support::server::Kind;
-use crate::support::wait::eventually;
+use crate::support::wait::{comes_true, eventually};
 
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
 /// The member that alone keeps the key `only`.
@@ -90,6 +90,32 @@ async fn a_member_whose_last_writes_the_others_have_forgotten_stops_and_keeps_th
     assert_eq!(cluster.metric(KEEPER, "etcd_rs_differing_stores_set_aside"), Some(1.0));
     let mut kept = cluster.members[KEEPER].data().join("set-aside").read_dir().unwrap();
     assert!(keeps_only(&cluster, &kept.next().unwrap().unwrap().path()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_killed_right_after_its_response_keeps_that_write() {
+    let mut cluster = Cluster::start(Plan::production()).await;
+    let old = cluster.members[1].home().join("copy");
+    let id = cluster.id(KEEPER).await;
+    comes_true("the keeper to lead", async || {
+        move_leader(&cluster.client(cluster.leader().await), id).await.ok()
+    })
+    .await;
+    cluster.stop(1);
+    copy(&cluster.members[1].data(), &old);
+    cluster.restart(1).await;
+    write(&cluster, KEEPER, "common").await;
+    cluster.same_everywhere().await;
+    cluster.kill(2);
+    write(&cluster, KEEPER, "only").await;
+    cluster.kill(KEEPER);
+    cluster.kill(1);
+    wipe(&cluster, 1);
+    copy(&old, &cluster.members[1].data());
+    start_together(&mut cluster, &[1, 2]).await;
+    write(&cluster, 1, "later").await;
+    cluster.launch(KEEPER);
+    the_keeper_stops_and_the_others_go_on(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
