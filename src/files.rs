@@ -1,6 +1,10 @@
 //! Durable creation and replacement of small files, and change detection and permission checks for
 //! externally managed ones: certificates, CRLs and keys.
 
+mod resolved;
+
+pub(crate) use resolved::Resolved;
+
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};

@@ -1,5 +1,6 @@
 //! Reads and atomically writes PEM files; private keys get mode 0600.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
@@ -9,7 +10,7 @@ use zeroize::Zeroizing;
 
 use super::key::Secret;
 use super::{CertError, CertificateInfo};
-use crate::files::{Access, Replacement, replace};
+use crate::files::{Access, Replacement, Resolved, parent, replace};
 
 const PUBLIC: u32 = 0o644;
 const PRIVATE: u32 = 0o600;
@@ -65,15 +66,16 @@ impl New {
         &self.path
     }
 
-    fn replacement(&self) -> Replacement<'_> {
+    /// `path` leads to this file through its resolved directory.
+    fn replacement<'a>(&'a self, path: &'a Path) -> Replacement<'a> {
         let mut name = self.path.file_name().unwrap_or_default().to_owned();
         name.push(".tmp");
         // The mode is exact because the daemon's umask, or a hardened machine's, would hide CA
         // certificates from clients.
         let owner = self.owner.map(|Owner { uid, gid }| (uid, gid));
         Replacement {
-            path: &self.path,
-            temporary: self.path.with_file_name(name),
+            path,
+            temporary: path.with_file_name(name),
             contents: self.text.as_bytes(),
             access: Access::Exact { mode: self.mode, owner },
         }
@@ -84,9 +86,23 @@ impl New {
 /// read it at any moment. All are synced before the first rename, so a key and its certificate
 /// mismatch only between two renames.
 pub fn write_all(files: &[New]) -> Result<(), CertError> {
-    let replacements: Vec<_> = files.iter().map(New::replacement).collect();
-    replace(&replacements, |_| {})
-        .map_err(|error| CertError::Write { path: error.target, source: error.source })
+    let mut dirs = BTreeMap::new();
+    let mut paths = Vec::new();
+    for New { path, .. } in files {
+        let dir = parent(path);
+        if !dirs.contains_key(dir) {
+            let to_error = |source| CertError::Write { path: path.clone(), source };
+            dirs.insert(dir, Resolved::new(dir).map_err(to_error)?);
+        }
+        paths.extend(dirs.get(dir).map(|dir| dir.entry(path)));
+    }
+    let pairs = || files.iter().zip(&paths);
+    let replacements: Vec<_> = pairs().map(|(file, path)| file.replacement(path)).collect();
+    replace(&replacements, |_| {}).map_err(|error| {
+        let failed = pairs().find(|(_, path)| **path == error.target);
+        let path = failed.map_or(error.target, |(file, _)| file.path.clone());
+        CertError::Write { path, source: error.source }
+    })
 }
 
 pub fn write_certificate(path: &Path, pem: &str) -> Result<(), CertError> {
@@ -99,7 +115,7 @@ pub fn write_key(path: &Path, key: &Secret) -> Result<(), CertError> {
 
 /// Reads a text file; `None` if it does not exist.
 pub fn read(path: &Path) -> Result<Option<String>, CertError> {
-    match fs::read_to_string(path) {
+    match Resolved::open(path).and_then(io::read_to_string) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(CertError::Read { path: path.to_owned(), source }),
@@ -115,7 +131,7 @@ pub fn certificates_in(path: &Path) -> Vec<CertificateInfo> {
 /// Locks a directory until the result is dropped. Writers of the same file need it, because they
 /// use the same temporary name.
 pub fn lock_dir(dir: &Path) -> Result<fs::File, CertError> {
-    let locked = fs::File::open(dir).and_then(|dir| dir.lock().map(|()| dir));
+    let locked = Resolved::open(dir).and_then(|dir| dir.lock().map(|()| dir));
     locked.map_err(|source| CertError::Write { path: dir.to_owned(), source })
 }
 

@@ -1,5 +1,6 @@
 //! `--member-file`: what a machine remembers of its membership outside the data directory.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -7,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::settings::member::Member;
 use super::stack::Stack;
+use crate::files::Resolved;
 use crate::storage::datadir::may_hold_data;
 
 /// The contents of the member file. IDs are hexadecimal, as `etcdctl` prints them.
@@ -37,7 +39,7 @@ pub(crate) struct RecordedMember {
 impl MemberFile {
     /// `None` if there is no such file.
     pub(crate) fn read(path: &Path) -> io::Result<Option<Self>> {
-        match fs::read(path) {
+        match Resolved::new(path).and_then(|file| fs::read(file.path())) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
         }
@@ -57,6 +59,9 @@ pub(super) fn keep_data_dir(stack: &mut Stack, directory: &Path) -> Option<Strin
         return None;
     }
     let recorded = MemberFile::read(&directory.join(&path)).ok()??.data_dir;
+    if misleads_root(&directory.join(&path), &recorded) {
+        return None;
+    }
     let named = directory.join(format!("{}.etcd", Member::NAME.get(stack)));
     if may_hold_data(&named) && !may_hold_data(&recorded) {
         return None;
@@ -65,6 +70,20 @@ pub(super) fn keep_data_dir(stack: &mut Stack, directory: &Path) -> Option<Strin
     let note = format!("'data-dir' was empty; using {recorded}, which {path} records");
     Member::DATA_DIR.derive(stack, recorded, "--member-file");
     Some(note)
+}
+
+/// Whether root runs this, and another user's member file names a directory that is not that user's,
+/// or has several lines. `etcd rejoin` would set its store aside, and write it into the settings.
+fn misleads_root(file: &Path, recorded: &Path) -> bool {
+    let is_sound = |file: fs::Metadata| {
+        let is_writable = |dir: fs::Metadata| {
+            dir.uid() == file.uid() || (dir.gid() == file.gid() && dir.mode() & 0o020 != 0)
+        };
+        (file.is_file() && file.uid() == 0) || fs::metadata(recorded).ok().is_none_or(is_writable)
+    };
+    let is_one_line = !recorded.to_string_lossy().contains(char::is_control);
+    rustix::process::geteuid().is_root()
+        && !(is_one_line && fs::symlink_metadata(file).is_ok_and(is_sound))
 }
 
 mod hex {

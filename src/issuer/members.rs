@@ -61,7 +61,11 @@ pub struct Cluster {
 impl Cluster {
     /// Describes how the issuer reaches the cluster: at `endpoints`, with TLS files from `layout`.
     pub fn of(layout: &Layout, endpoints: Vec<String>) -> Self {
-        Self { endpoints, root: layout.root(), client: layout.issuer_pair(Purpose::Client) }
+        Self {
+            endpoints,
+            root: layout.original_root(),
+            client: layout.issuer_pair(Purpose::Client),
+        }
     }
 
     pub async fn members(&self) -> Result<Vec<(u64, String)>, NotYet> {

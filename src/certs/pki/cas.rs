@@ -7,6 +7,7 @@ use super::{Action, Phase, Pki, Side, Step};
 use crate::certs::issue::Validity;
 use crate::certs::store::{New, read, write_all};
 use crate::certs::{Ca, CertError, CertificateInfo, Key};
+use crate::files::Resolved;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lifetimes {
@@ -197,7 +198,7 @@ impl Pki {
         let dir = self.cas.issued_dir();
         let to_error = |source| CertError::Write { path: dir.clone(), source };
         for entry in std::fs::read_dir(&dir).map_err(to_error)?.flatten() {
-            std::fs::remove_file(entry.path()).map_err(to_error)?;
+            Resolved::remove_file(&entry.path()).map_err(to_error)?;
         }
         Ok(())
     }

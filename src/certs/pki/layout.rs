@@ -1,6 +1,5 @@
 //! The paths inside a PKI directory.
 
-use std::fs::File;
 use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -9,6 +8,7 @@ use zeroize::Zeroizing;
 
 use crate::certs::issue::Purpose;
 use crate::certs::{CertError, Key, Owner};
+use crate::files::Resolved;
 use crate::types::hex::hex;
 
 /// One of the two issuing CAs. They are separate so that a client certificate can never pass for a
@@ -83,18 +83,39 @@ impl Layout {
     /// If `DIR-issuer` exists, the CAs are kept there, unless they still are in `dir` alone. It is
     /// found by its name, because the server can write to `dir` and so could redirect a link.
     pub fn of(dir: &Path) -> Self {
-        let plain = Self { dir: dir.to_owned(), issuer_dir: dir.to_owned(), suffix: "" };
-        let marked = plain.clone().insecure();
-        let own = if !plain.root().exists() && marked.root().exists() { marked } else { plain };
+        let own = Self::unseparated(dir);
         own.separated().filter(|separate| separate.has_ca() || !own.has_ca()).unwrap_or(own)
     }
 
-    /// This directory with its CAs in `DIR-issuer`; `None` if there is no such directory.
+    /// The paths as the files in `dir` alone suggest them.
+    pub(super) fn unseparated(dir: &Path) -> Self {
+        let plain = Self { dir: dir.to_owned(), issuer_dir: dir.to_owned(), suffix: "" };
+        let marked = plain.clone().insecure();
+        if !plain.root().exists() && marked.root().exists() { marked } else { plain }
+    }
+
+    /// This directory with its CAs in `DIR-issuer`; `None` if there is no such directory. The CAs
+    /// there decide the suffix.
     pub fn separated(&self) -> Option<Self> {
         let mut name = self.dir.file_name()?.to_owned();
         name.push("-issuer");
         let issuer_dir = self.dir.with_file_name(name);
-        issuer_dir.is_dir().then(|| Self { issuer_dir, ..self.clone() })
+        let separate = issuer_dir.is_dir().then(|| Self { issuer_dir, ..self.clone() })?;
+        let candidates = ["", INSECURE].map(|suffix| Self { suffix, ..separate.clone() });
+        Some(candidates.into_iter().find(Self::has_ca).unwrap_or(separate))
+    }
+
+    /// Where CA keys go that are new to this machine: to `DIR-issuer` if it exists, whatever the
+    /// server has put into its own directory.
+    #[must_use]
+    pub fn for_new_cas(&self) -> Self {
+        self.separated().unwrap_or_else(|| self.clone())
+    }
+
+    /// The root certificate to pass on to others: the issuer's if it has one, since the server can
+    /// replace its own copy.
+    pub fn original_root(&self) -> PathBuf {
+        if self.has_ca() { self.of_issuer().root() } else { self.root() }
     }
 
     /// The directory with the CAs, as a PKI directory of its own.
@@ -271,7 +292,7 @@ impl Layout {
         let what = path.display().to_string();
         let mut text = Zeroizing::new(String::new());
         let to_error = |source| CertError::Read { path: path.to_owned(), source };
-        let mut file = match File::open(path) {
+        let mut file = match Resolved::open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(to_error)?,
         };

@@ -33,6 +33,7 @@ use rustix::fs::OFlags;
 
 use super::store::{Owner, certificates_in};
 use super::{Ca, CertError, CertificateInfo, Purpose};
+use crate::files::{Resolved, parent};
 
 /// What a command did to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +123,7 @@ impl Pki {
                 detail: detail.to_owned(),
             });
         }
-        let lock = File::open(&ca).map_err(|source| match source.kind() {
+        let lock = Resolved::open(&ca).map_err(|source| match source.kind() {
             ErrorKind::PermissionDenied => CertError::Content {
                 what: ca.display().to_string(),
                 detail: format!(
@@ -228,8 +229,16 @@ pub fn make_dir(dir: &Path, mode: u32, owner: Option<Owner>) -> Result<(), CertE
     }
     let to_error = |source| CertError::Write { path: dir.to_owned(), source };
     let missing: Vec<&Path> = dir.ancestors().take_while(|above| !above.exists()).collect();
-    DirBuilder::new().recursive(true).mode(mode).create(dir).map_err(to_error)?;
-    for made in missing.into_iter().filter(|made| !made.as_os_str().is_empty()) {
+    if missing.is_empty() && !dir.is_dir() {
+        return Err(to_error(ErrorKind::NotADirectory.into()));
+    }
+    for made in missing.into_iter().rev().filter(|made| made.file_name().is_some()) {
+        let above = Resolved::new(parent(made)).map_err(to_error)?;
+        let made = above.entry(made);
+        match DirBuilder::new().mode(mode).create(&made) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists && made.is_dir() => continue,
+            created => created.map_err(to_error)?,
+        }
         // The owner of the parent could put a link in its place meanwhile.
         let flags = (OFlags::NOFOLLOW | OFlags::DIRECTORY).bits().cast_signed();
         let made = File::options().read(true).custom_flags(flags).open(made).map_err(to_error)?;
@@ -243,6 +252,7 @@ pub fn make_dir(dir: &Path, mode: u32, owner: Option<Owner>) -> Result<(), CertE
 }
 
 fn change_owner(dir: &Path, owner: Owner) -> Result<(), CertError> {
-    chown(dir, Some(owner.uid), Some(owner.gid))
+    Resolved::new(dir)
+        .and_then(|dir| chown(dir.path(), Some(owner.uid), Some(owner.gid)))
         .map_err(|source| CertError::Write { path: dir.to_owned(), source })
 }

@@ -3,6 +3,7 @@
 //! The old CAs stay trusted behind the new ones, so everything that they signed remains valid and
 //! can be renewed. The root does not change, so clients keep their `ca.crt`.
 
+use std::path::Path;
 use std::time::Duration;
 
 use super::cas::{issuing_name, root_name};
@@ -38,18 +39,51 @@ fn roots(
     Ok((Ca::load(&what, &to_pem(&roots), key)?, roots))
 }
 
+fn is_issuing(ca: &CertificateInfo, side: Side, roots: &[CertificateInfo]) -> bool {
+    ca.common_name.starts_with(&issuing_name(side, ""))
+        && roots.iter().any(|root| ca.is_signed_by(root))
+}
+
+/// Refuses a CA in the server's files that neither the root's key nor the operator (`more`) vouches
+/// for. The server could have added it, and the new issuer would have all members trust it.
+fn check_vouched_for(
+    path: &Path,
+    cas: &[CertificateInfo],
+    is_own: impl Fn(&CertificateInfo) -> bool,
+    more: &[CertificateInfo],
+) -> Result<(), CertError> {
+    let Some(ca) = cas.iter().find(|ca| !is_own(ca) && !more.contains(ca)) else { return Ok(()) };
+    let detail = format!(
+        "the given key has not signed the CA {:?} for this file; remove that CA from the file, or, \
+         if you know it, pass your own copy with --trust",
+        ca.subject
+    );
+    Err(CertError::Content { what: path.display().to_string(), detail })
+}
+
 impl Pki {
     /// Makes issuing CAs below the root of `key`, which is not stored. The CAs of this root among
     /// `more`, and those that the machine trusts, stay trusted. `generation` is the last one that
     /// the members know.
     pub fn recover(
-        layout: Layout,
+        layout: &Layout,
         key: Key,
         more: &[CertificateInfo],
         generation: u64,
         now: Duration,
     ) -> Result<(Self, Vec<Step>), CertError> {
-        let (root, roots) = roots(&layout, key, now)?;
+        let (root, roots) = roots(layout, key, now)?;
+        let layout = layout.for_new_cas();
+        let trusted = Side::ALL.map(|side| certificates_in(&layout.ca(side)));
+        if layout.is_separated() {
+            let is_own =
+                |ca: &CertificateInfo| roots.first().is_some_and(|root| ca.is_signed_by(root));
+            check_vouched_for(&layout.root(), &roots, is_own, more)?;
+            for (side, cas) in Side::ALL.into_iter().zip(&trusted) {
+                let is_own = |ca: &CertificateInfo| is_issuing(ca, side, &roots);
+                check_vouched_for(&layout.ca(side), cas, is_own, more)?;
+            }
+        }
         let pki = Self::create(layout, None, now)?;
         let own = &pki.layout;
         let cas = &pki.cas;
@@ -57,10 +91,9 @@ impl Pki {
         let mut files = vec![New::public(&cas.root(), &to_pem(&roots), pki.cas_owner)];
         files.extend(pki.succession_from_chain());
         let mut keys = Vec::new();
-        for side in Side::ALL {
-            let mut former = certificates_in(&own.ca(side));
-            for ca in more.iter().filter(|ca| ca.common_name.starts_with(&issuing_name(side, ""))) {
-                if roots.iter().any(|root| ca.is_signed_by(root)) && !former.contains(ca) {
+        for (side, mut former) in Side::ALL.into_iter().zip(trusted) {
+            for ca in more {
+                if is_issuing(ca, side, &roots) && !former.contains(ca) {
                     former.push(ca.clone());
                 }
             }
@@ -69,7 +102,9 @@ impl Pki {
             let ca = root.subordinate(&issuing_name(side, &key.mark()), validity, key)?;
             let text = read(&own.revocations(side))?.unwrap_or_default();
             let lists = RevocationList::all_from_pem("", text.as_bytes()).unwrap_or_default();
-            let revoked: Vec<_> = lists.into_iter().flat_map(|list| list.revoked).collect();
+            let lists =
+                lists.into_iter().filter(|list| former.iter().any(|ca| list.is_signed_by(ca)));
+            let revoked: Vec<_> = lists.flat_map(|list| list.revoked).collect();
             let list =
                 ca.revocations(&revoked, now.as_secs(), now, ca.until().saturating_sub(now))?;
             let trusted = ca.certificate().to_owned() + &to_pem(&former);

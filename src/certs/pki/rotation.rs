@@ -16,6 +16,7 @@ use super::{Layout, Pki, Side};
 use crate::certs::issue::Validity;
 use crate::certs::store::{New, read, read_public, write_all};
 use crate::certs::{Ca, CertError, CertificateInfo, Key};
+use crate::files::Resolved;
 
 pub(super) const END: &str = "-----END CERTIFICATE-----\n";
 /// How many cross-signed former roots a server sends beside its issuing CA; webpki follows at most
@@ -301,7 +302,7 @@ impl Pki {
     /// Deletes the working directory of a rotation.
     fn clear_rotation(&self) -> Result<(), CertError> {
         let path = self.cas.rotation_dir();
-        match std::fs::remove_dir_all(&path) {
+        match Resolved::remove_dir_all(&path) {
             Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
                 Err(CertError::Write { path, source })
             }

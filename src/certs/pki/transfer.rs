@@ -3,17 +3,16 @@
 
 use std::fs;
 use std::io::Read as _;
-use std::os::unix::fs::{OpenOptionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::OFlags;
 use zeroize::Zeroizing;
 
 use super::{Action, Layout, Phase, Pki, Side, Step, make_dir};
 use crate::certs::store::{New, Owner, certificates_in, read, write_all};
 use crate::certs::{CertError, Key};
-use crate::files::{parent, sync_dir};
+use crate::files::{Resolved, parent, sync_dir};
 
 const SET_ASIDE: &str =
     "the former CA keys of this machine, no longer used; delete them if nothing needs them";
@@ -63,7 +62,8 @@ impl Pki {
             let file = files.iter().find(|file| cas.dir().join(&file.name) == path);
             file.map(|file| file.text.as_str())
         };
-        let cas = layout.of_issuer();
+        let target = layout.for_new_cas();
+        let cas = target.of_issuer();
         let what = "keys of the issuing CAs: this machine can issue";
         let key = cas.ca_key(Side::Client);
         if read(&key)?
@@ -73,7 +73,7 @@ impl Pki {
             return Ok(vec![Step::new(&cas.ca_dir(), Action::Kept, what)]);
         }
         let mut steps = Vec::from_iter(set_cas_aside(layout, now)?);
-        let pki = Self::create(Layout::of(layout.dir()), None, now)?;
+        let pki = Self::create(target, None, now)?;
         let mut new = Vec::new();
         for path in issuer_files(&pki.cas) {
             new.extend(text_of(&pki.cas, &path).map(|text| {
@@ -104,8 +104,9 @@ pub fn set_cas_aside(layout: &Layout, now: Duration) -> Result<Option<Step>, Cer
     let to_error = |source| CertError::Write { path: to.clone(), source };
     fs::rename(&from, &to).and_then(|()| sync_dir(cas.dir())).map_err(to_error)?;
     if layout.is_separated() {
+        let aside = Resolved::new(&to).map_err(to_error)?;
         for path in public_files(&cas).iter().filter(|path| path.exists()) {
-            fs::rename(path, to.join(path.file_name().unwrap_or_default())).map_err(to_error)?;
+            fs::rename(path, aside.entry(path)).map_err(to_error)?;
         }
     }
     Ok(Some(Step::new(&to, Action::Made, SET_ASIDE)))
@@ -115,7 +116,7 @@ pub fn set_cas_aside(layout: &Layout, now: Duration) -> Result<Option<Step>, Cer
 /// so that no descriptor or hard link of their former owner reaches the new ones. An interrupted
 /// move is completed.
 pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
-    let old = Layout::of(dir).in_dir(dir);
+    let old = Layout::unseparated(dir);
     let Some(new) = old.separated() else { return Ok(None) };
     let from = old.ca_dir();
     let to = new.ca_dir();
@@ -139,10 +140,24 @@ pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
         }
         for (from, to) in public_files(&old).iter().zip(public_files(&cas)) {
             if from.exists() {
-                write_all(&[New::public(&to, &read_regular(from)?, owner)])?;
+                write_all(&[New::public(&to, &read_secret(from)?, owner)])?;
             }
         }
+        if staged.exists() {
+            Resolved::remove_dir_all(&staged).map_err(to_error)?;
+        }
         copy_tree(&from, &staged, owner)?;
+        // Tokens and records without keys would be taken over by the next CAs that come here.
+        let is_copied =
+            |side| staged.join(new.ca_key(side).file_name().unwrap_or_default()).is_file();
+        if !Side::ALL.into_iter().any(is_copied) {
+            let detail =
+                "its keys vanished during the move; stop the server, and repeat the command";
+            return Err(CertError::Content {
+                what: from.display().to_string(),
+                detail: detail.to_owned(),
+            });
+        }
         fs::rename(&staged, &to).and_then(|()| sync_dir(cas.dir())).map_err(to_error)?;
     }
     let key = |layout: &Layout, side| read(&layout.ca_key(side)).ok().flatten().map(Zeroizing::new);
@@ -152,17 +167,26 @@ pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
         return Err(CertError::Exists { path: to, detail });
     }
     if old.root_key().is_file() && !new.root_key().exists() {
-        write_all(&[New::private(
-            &new.root_key(),
-            &read_regular(&old.root_key())?,
-            Owner::of(&to)?,
-        )])?;
+        move_root_key(&old, &new)?;
     }
     let removed = fs::remove_dir_all(&from).and_then(|()| sync_dir(parent(&from)));
     removed.map_err(|source| CertError::Write { path: from.clone(), source })?;
     link(&new);
     let what = format!("the CA keys, moved from {}: the server cannot read them", from.display());
     Ok(Some(Step::new(&to, Action::Made, what)))
+}
+
+/// Copies a root key that was brought back to the former CA directory, if it is the issuer's.
+fn move_root_key(old: &Layout, new: &Layout) -> Result<(), CertError> {
+    let what = old.root_key().display().to_string();
+    let text = read_secret(&old.root_key())?;
+    let key = Key::from_pem(&what, &text)?;
+    let root = new.original_root();
+    if !certificates_in(&root).iter().any(|root| root.public_key == key.public()) {
+        let detail = format!("it is not the key of {}; move it away", root.display());
+        return Err(CertError::Content { what, detail });
+    }
+    write_all(&[New::private(&new.root_key(), &text, Owner::of(&new.ca_dir())?)])
 }
 
 /// Whether the CA keys are those of the trusted CAs. A machine that has joined another CA by force
@@ -195,17 +219,16 @@ fn copy_tree(from: &Path, to: &Path, owner: Option<Owner>) -> Result<(), CertErr
         if entry.file_type().map_err(to_error)?.is_dir() {
             copy_tree(&path, &target, owner)?;
         } else if path.extension().is_none_or(|end| end != "tmp") {
-            files.push(New::private(&target, &read_regular(&path)?, owner));
+            files.push(New::private(&target, &read_secret(&path)?, owner));
         }
     }
     write_all(&files)
 }
 
-/// Reads a file, but not through a symbolic link: root must not hand one of its own to the issuer.
-fn read_regular(path: &Path) -> Result<Zeroizing<String>, CertError> {
-    let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
+/// Reads a file that must exist, and may hold a key.
+fn read_secret(path: &Path) -> Result<Zeroizing<String>, CertError> {
     let mut text = Zeroizing::new(String::new());
-    let opened = fs::File::options().read(true).custom_flags(flags).open(path);
+    let opened = Resolved::open(path);
     let read = opened.and_then(|mut file| file.read_to_string(&mut text));
     read.map(|_| text).map_err(|source| CertError::Read { path: path.to_owned(), source })
 }

@@ -190,7 +190,7 @@ pub(super) fn issuers(given: Vec<String>, default: String) -> Result<Vec<Url>, C
 
 /// The pin that identifies the root: the SHA-256 of its SubjectPublicKeyInfo.
 pub(super) fn pin(layout: &Layout) -> Result<Vec<u8>, CommandError> {
-    let path = layout.root();
+    let path = layout.original_root();
     let roots = certificates(&path)?;
     let root = roots
         .first()

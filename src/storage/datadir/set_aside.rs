@@ -1,6 +1,6 @@
 //! Takes a member's store out of use without deleting it.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use super::{
     FORMAT, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private, list,
     lock_file,
 };
-use crate::files::parent;
+use crate::files::{Resolved, parent};
 use crate::storage::{format, wal};
 use crate::types::clock::unix_time;
 
@@ -59,7 +59,7 @@ pub fn replace_store(
 /// The lock file is not created, because root may run this and the member could not open it.
 fn lock_if_used(root: &Path) -> Result<Option<Lock>, StorageError> {
     let lock = root.join(LOCK);
-    match File::open(&lock) {
+    match Resolved::open(&lock) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         file => lock_file(file.map_err(StorageError::io("open", &lock))?, &lock).map(Some),
     }
@@ -103,11 +103,14 @@ fn move_into(
     if paths.is_empty() {
         return Ok(None);
     }
-    let owner = fs::metadata(dir).map_err(StorageError::io("inspect", dir))?;
+    let resolve = |dir: &Path| Resolved::new(dir).map_err(StorageError::io("open", dir));
+    let source = resolve(dir)?;
+    let owner = fs::metadata(source.path()).map_err(StorageError::io("inspect", dir))?;
     let all = dir.join(SET_ASIDE);
     for made in [&all, &target] {
-        create_private(made)?;
-        match lchown(made, Some(owner.uid()), Some(owner.gid())) {
+        let above = resolve(parent(made))?;
+        create_private(&above.entry(made))?;
+        match lchown(above.entry(made), Some(owner.uid()), Some(owner.gid())) {
             // Only root can give a directory away, and only root's would be in the member's way.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             given => given.map_err(StorageError::io("change the owner of", made))?,
@@ -115,9 +118,11 @@ fn move_into(
     }
     format::sync_dir(&all)?;
     format::sync_dir(dir)?;
+    let destination = resolve(&target)?;
     for path in paths {
         let moved = target.join(path.file_name().unwrap_or_default());
-        fs::rename(&path, &moved).map_err(StorageError::io("rename to", &moved))?;
+        fs::rename(source.entry(&path), destination.entry(&path))
+            .map_err(StorageError::io("rename to", &moved))?;
     }
     format::sync_dir(&target)?;
     format::sync_dir(dir)?;

@@ -15,12 +15,12 @@ use crate::support::wait::eventually;
 const DAY: Duration = Duration::from_secs(86_400);
 const CAN_ISSUE: &[&str] = &["--can-issue"];
 
-fn has_file(machine: &Machine, name: &str) -> bool {
+pub(super) fn has_file(machine: &Machine, name: &str) -> bool {
     machine.certs.dir.path().join("pki-issuer").join(name).exists()
 }
 
 /// A client on a machine of its own, which has joined at the issuer of `at`.
-fn client(at: &Machine, name: &str) -> CertDir {
+pub(super) fn client(at: &Machine, name: &str) -> CertDir {
     let words =
         format!("cert token create --role=client --name={name} --issuer={}", url(at.issuer_at));
     let certs = CertDir::new();
@@ -250,7 +250,7 @@ fn an_issuer_that_is_down_shows_in_the_metrics() {
 }
 
 /// Runs `etcd cert setup` for a unit whose certificates are those of `certs`.
-fn setup(machine: &Machine) -> CommandOutput {
+pub(super) fn setup(machine: &Machine) -> CommandOutput {
     let dir = machine.certs.dir.path();
     let unit = format!(
         "[Service]\nEnvironment=ETCD_PKI_DIR={}/pki\nExecStart=/usr/bin/etcd\n",

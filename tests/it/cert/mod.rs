@@ -14,6 +14,7 @@ mod near_quota;
 mod offline;
 mod openssl_and_java;
 mod output;
+mod planted;
 mod rejoin;
 mod renewal;
 mod revocation;

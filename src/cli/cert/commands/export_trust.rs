@@ -28,12 +28,21 @@ pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Repor
     if args.get(&OUT).is_none() {
         args.warn_of(&[*FORCE], "without --out");
     }
-    let root = context::layout(args)?.root();
+    let layout = context::layout(args)?;
+    let root = layout.original_root();
     let info = context::certificates(&root)?;
     let info =
         info.first().ok_or_else(|| CommandError::Failed(format!("{} is empty", root.display())))?;
     let pem = read(&root)?.unwrap_or_default();
     let mut report = Report::default();
+    if read(&layout.root()).ok().flatten().as_ref() != Some(&pem) {
+        report.warn(format!(
+            "this is {}, and the server's copy {} differs; if the CAs were replaced on another \
+             machine, run the command there",
+            root.display(),
+            layout.root().display()
+        ));
+    }
     let whole = fingerprint(&info.der);
     let key = fingerprint(&info.spki);
     match args.get(&OUT) {

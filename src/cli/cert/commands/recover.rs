@@ -66,7 +66,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     }
     let machine = Machine::find(layout.clone(), None, context)?;
     let generation = known.map_or(0, |known| known.generation);
-    let (pki, mut steps) = Pki::recover(layout.clone(), key, &more, generation, context.now)?;
+    let (pki, mut steps) = Pki::recover(&layout, key, &more, generation, context.now)?;
     let address = IssuerAddress {
         issuers,
         root: context::pin(&layout)?,

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::args::{Flag, flags};
 use crate::certs::{
     ADMIN, Action, Layout, Leaf, Lifetimes, Pki, Purpose, Side, Step, full_name, host_name, no_ca,
-    own_names, write_all,
+    own_names, separate_cas, write_all,
 };
 use crate::cli::cert::command::{ADDRESS, Args, FORCE, NOW, SAN, TTL, command, perform};
 use crate::cli::cert::commands::init::described_set::Set;
@@ -87,6 +87,10 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
     }
     let set = Set::of(args)?;
     let layout = context::layout(args)?;
+    if args.on(&FORCE) && !layout.is_separated() {
+        separate_cas(layout.dir())?;
+    }
+    let layout = if args.on(&FORCE) || !layout.has_ca() { layout.for_new_cas() } else { layout };
     let layout = if set.insecure { layout.insecure() } else { layout };
     let force = args.on(&FORCE);
     check_has_keys(&layout, force)?;

@@ -9,6 +9,7 @@ use crate::certs::{
 };
 use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::report::CommandError;
+use crate::files::Resolved;
 use crate::issuer::{
     CertificateRequest, EnrolClient, Enrolled, IssuerAddress, IssuerError, OtherIssuers, Role,
     Token,
@@ -157,7 +158,7 @@ impl<'a> Enrolment<'a> {
             {
                 if entry.file_name().to_string_lossy().starts_with(&name) {
                     let path = entry.path();
-                    std::fs::remove_file(&path)
+                    Resolved::remove_file(&path)
                         .map_err(|source| CertError::Write { path, source })?;
                 }
             }
@@ -199,7 +200,7 @@ fn key(
 
 /// The secret that a token with the right to issue is bound to. It lies where the CA keys will.
 fn nonce(layout: &Layout) -> Result<Vec<u8>, CommandError> {
-    let cas = layout.of_issuer();
+    let cas = layout.for_new_cas().of_issuer();
     let path = cas.dir().join("join.secret");
     if let Some(text) = read(&path)? {
         return Ok(text.into_bytes());
