@@ -70,7 +70,11 @@ impl CertificateInfo {
 
     /// The newest SAN that ties the certificate to a member; see [`member_mark`].
     pub fn member_mark(&self) -> Option<&String> {
-        self.dns_names.iter().rfind(|name| name.ends_with(MEMBER_DOMAIN))
+        self.member_marks().next_back()
+    }
+
+    pub(super) fn member_marks(&self) -> impl DoubleEndedIterator<Item = &String> {
+        self.dns_names.iter().filter(|name| name.ends_with(MEMBER_DOMAIN))
     }
 
     pub fn to_pem(&self) -> String {

@@ -6,6 +6,7 @@ mod ca;
 mod crl_file;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod holder;
 mod inspect;
 mod issue;
 mod key;
@@ -17,6 +18,7 @@ mod store;
 pub use auto::{Pair, ensure_self_signed};
 pub use ca::Ca;
 pub use crl_file::{RevocationList, Revoked};
+pub use holder::is_reserved;
 pub use inspect::member_mark;
 pub use issue::{Issued, Leaf, Purpose, Validity};
 pub use key::{Key, Secret};

@@ -9,7 +9,7 @@ use super::records::{Membership, Record, Role, Tokens};
 use super::reports::{Report, Reports};
 use super::{ISSUER_NAME, admin_text, renewal_text, report_text};
 use crate::certs::{
-    ADMIN, CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side, member_mark,
+    ADMIN, CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side, is_reserved,
 };
 use crate::proto::enrol::{
     CaFile, Credential, EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RenewAnswer,
@@ -80,7 +80,9 @@ impl CsrSigner {
             return Err(Refusal::Denied(format!("the token is over; {hint}")));
         }
         let wanted = wanted(request, &record)?;
-        for (_, request) in &wanted {
+        for (purpose, request) in &wanted {
+            // A refused name must not spend the token.
+            hosts(*purpose, &record, request)?;
             if pki.has_revoked(request.public())? {
                 let hint = "make another token, and join with --force, which makes another key";
                 return Err(Refusal::Denied(format!(
@@ -204,9 +206,9 @@ impl CsrSigner {
         if peer.purpose != Purpose::Peer {
             return Err(Refusal::Denied("the certificate is not a member's".to_owned()));
         }
-        let mark = info.member_mark().cloned().unwrap_or_else(|| member_mark(info.name()));
         let common_name = ADMIN.to_owned();
-        let hosts = vec![mark];
+        // Whichever name revokes the member's certificate must revoke this one too.
+        let hosts = info.holder_marks();
         let leaf = Leaf { common_name, hosts, purpose: Purpose::Client, validity: peer.validity };
         let certificate = pki.sign_request(&wanted, &leaf, None)?;
         let right = format!("certificate {}", hex(&info.serial));
@@ -245,7 +247,7 @@ fn authenticate(
     if pki.is_revoked(&info)? {
         return denied("the certificate was revoked");
     }
-    if leaf.hosts.iter().any(|host| is_reserved(host)) {
+    if leaf.hosts.iter().any(|host| is_issuer_name(host)) {
         return denied("the issuer renews its own certificate");
     }
     let wanted = Request::read("the request", &request.request)
@@ -353,7 +355,7 @@ pub(super) fn wanted(
     Ok(wanted)
 }
 
-/// The SANs for a new certificate. Rejects wildcards and the issuer's own name.
+/// The SANs for a new certificate. Rejects wildcards and reserved names.
 pub(super) fn hosts(
     purpose: Purpose,
     record: &Record,
@@ -387,7 +389,7 @@ fn is_host(host: &str) -> bool {
 }
 
 /// Whether this is [`ISSUER_NAME`], ignoring case and trailing dots.
-fn is_reserved(host: &str) -> bool {
+fn is_issuer_name(host: &str) -> bool {
     host.trim_end_matches('.').eq_ignore_ascii_case(ISSUER_NAME)
 }
 

@@ -6,6 +6,7 @@ mod commands;
 mod diagnosis;
 mod enrol;
 mod flood;
+mod holders;
 mod issuers;
 mod load;
 mod machines;

@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::args::flags;
 use crate::certs::{
     Action, CertificateInfo, Key, Leaf, Lifetimes, New, Owner, Pki, Purpose, Request, Step,
-    Validity, check_name, own_names, read, sibling, write_all,
+    Validity, check_name, is_reserved, own_names, read, sibling, write_all,
 };
 use crate::cli::cert::command::{Args, FORCE, SAN, TTL, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, timestamp};
@@ -178,6 +178,15 @@ pub(in crate::cli::cert) fn sign(args: &Args, context: &Context) -> Result<Repor
         None => sibling(&csr, "crt"),
     };
     let names = context::sans(args, &SAN_OVERRIDE)?;
+    if names.is_empty()
+        && let Some(host) = request.hosts.iter().find(|host| is_reserved(host))
+    {
+        return Err(CommandError::Failed(format!(
+            "{} requests {host:?}, but names in etcd.invalid identify members and issuers; list \
+             the certificate's names with --san",
+            csr.display()
+        )));
+    }
     let leaf = Leaf {
         common_name: args.get(&NAME).unwrap_or(&request.common_name).to_owned(),
         hosts: if names.is_empty() { request.hosts.clone() } else { names },

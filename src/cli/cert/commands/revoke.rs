@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::certs::{Action, CertificateInfo, Layout, Pki, Purpose, Side, Step, member_mark};
+use crate::certs::{Action, CertificateInfo, Layout, Pki, Purpose, Side, Step};
 use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::commands::setup;
 use crate::cli::cert::context::{self, Context, timestamp};
@@ -135,8 +135,7 @@ fn find(pki: &Pki, which: &str) -> Result<Found, CommandError> {
     } else if Path::new(which).is_file() {
         (context::certificates(Path::new(which))?.into_iter().take(1).collect(), true)
     } else {
-        let mark = member_mark(which);
-        known.retain(|info| info.name() == which || info.dns_names.contains(&mark));
+        known.retain(|info| info.is_held_by(which));
         (known, false)
     };
     let mut signed_here = Vec::new();
