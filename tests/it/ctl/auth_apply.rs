@@ -156,3 +156,24 @@ async fn a_file_is_applied_in_the_production_profile() {
     assert_eq!(out(&root, "user list"), before);
     assert_eq!(out(&application, "put k v"), "OK\n");
 }
+
+#[test]
+fn an_administrator_hands_over_to_another_with_one_file() {
+    let (_server, _pki, [root, alice, bob]) = with_certificates(&Kind::Ours, true);
+    // The caller sorts before both its successor and another administrator who goes.
+    for (caller, login) in [(&alice, None), (&bob, Some("--user=alice:secret"))] {
+        let flags = caller.1.iter().cloned().chain(login.map(str::to_owned));
+        let caller = Caller(caller.0.clone(), flags.collect());
+        for kept in ["", ", alice: []", ", carol: []", ", alice: [shop], carol: [shop]"] {
+            root.run("user delete alice");
+            root.out("user add alice:secret");
+            let before = "{roles: {shop: []}, users: {alice: [root, shop], carol: [root]}}";
+            assert!(root.apply(before).out.ends_with(DONE));
+            let file = format!("{{roles: {{shop: []}}, users: {{bob: [root]{kept}}}}}");
+            let ended = caller.apply(&file);
+            assert!(ended.code == Some(0) && ended.out.ends_with(DONE), "{file}: {ended:?}");
+            assert_eq!(bob.apply(&file).out, DONE);
+            assert_ne!(caller.run("user list").code, Some(0));
+        }
+    }
+}

@@ -48,8 +48,16 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     if !has_root {
         first_root::check_certificate(&session)?;
     }
+    let mut demoted = Vec::new();
     for user in users.iter().filter(|user| *user != ROOT && !wanted.users.contains_key(*user)) {
-        delete_if_marked(&session, user).await?;
+        let held = roles_of(&session, user).await?;
+        let holds = |role| held.iter().any(|one| one == role);
+        if holds(MARK) && holds(ROOT) {
+            demoted.push(user.as_str());
+        } else if holds(MARK) {
+            // Later, this user would briefly get what the file adds to its roles.
+            delete_user(&session, user).await?;
+        }
     }
     let named = wanted.roles.iter().map(|(role, all)| (role.as_str(), all.as_slice()));
     for (role, permissions) in named.chain([(MARK, [].as_slice())]) {
@@ -63,8 +71,13 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         if !users.contains(user) {
             add_user(&session, user).await?;
         }
-        set_roles(&session, user, roles).await?;
+        let held = roles_of(&session, user).await?;
+        set_roles(&session, user, &held, roles).await?;
+        if held.iter().any(|role| role == ROOT) && !roles.contains(ROOT) {
+            demoted.push(user);
+        }
     }
+    demote(&session, demoted, &wanted).await?;
     if !has_root {
         first_root::enable(&session).await?;
         report("User root created")?;
@@ -91,10 +104,29 @@ async fn roles_of(session: &Session, user: &str) -> Result<Vec<String>, Failure>
     Ok(session.request(session.client.auth().user_get(request)).await?.roles)
 }
 
-async fn delete_if_marked(session: &Session, user: &str) -> Result<(), Failure> {
-    if !roles_of(session, user).await?.iter().any(|role| role == MARK) {
-        return Ok(());
+/// Takes the role root from these users, or deletes them. Every request needs that role, so this
+/// follows all other changes, and the caller comes last.
+async fn demote(session: &Session, mut users: Vec<&str>, wanted: &AuthFile) -> Result<(), Failure> {
+    let login = session.options().user.as_ref().map(|(name, _)| name.clone());
+    let caller = login.or_else(|| first_root::common_name(session));
+    users.sort_by_key(|user| Some(*user) == caller.as_deref());
+    for user in users {
+        if wanted.users.contains_key(user) {
+            revoke_role(session, user, ROOT).await?;
+        } else {
+            delete_user(session, user).await?;
+        }
     }
+    Ok(())
+}
+
+async fn revoke_role(session: &Session, user: &str, role: &str) -> Result<(), Failure> {
+    let request = AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.to_owned() };
+    session.request(session.client.auth().user_revoke_role(request)).await?;
+    report(&format!("Role {role} is revoked from user {user}"))
+}
+
+async fn delete_user(session: &Session, user: &str) -> Result<(), Failure> {
     let request = AuthUserDeleteRequest { name: user.to_owned() };
     session.request(session.client.auth().user_delete(request)).await?;
     report(&format!("User {user} deleted"))
@@ -137,23 +169,23 @@ async fn set_permissions(
 }
 
 /// Grants the mark first, so that an interrupted run leaves no unmarked user with permissions.
+/// Leaves the role root to [`demote`].
 async fn set_roles(
     session: &Session,
     user: &str,
+    held: &[String],
     wanted: &BTreeSet<String>,
 ) -> Result<(), Failure> {
     let mut auth = session.client.auth();
-    let held = roles_of(session, user).await?;
     let all = [MARK].into_iter().chain(wanted.iter().map(String::as_str));
     for role in all.filter(|role| !held.iter().any(|one| one == role)) {
         let request = AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
         session.request(auth.user_grant_role(request)).await?;
         report(&format!("Role {role} is granted to user {user}"))?;
     }
-    for role in held.iter().filter(|role| *role != MARK && !wanted.contains(*role)) {
-        let request = AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.clone() };
-        session.request(auth.user_revoke_role(request)).await?;
-        report(&format!("Role {role} is revoked from user {user}"))?;
+    for role in held.iter().filter(|role| *role != MARK && *role != ROOT && !wanted.contains(*role))
+    {
+        revoke_role(session, user, role).await?;
     }
     Ok(())
 }

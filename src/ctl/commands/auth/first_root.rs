@@ -14,11 +14,16 @@ use crate::types::hex::hex;
 
 const REMEDY: &str = "add root with a password first: etcdctl user add root";
 
-pub(super) fn check_certificate(session: &Session) -> Result<(), Failure> {
+/// The common name of the client certificate, if there is one.
+pub(super) fn common_name(session: &Session) -> Option<String> {
     let path = session.options().tls.as_ref().and_then(|tls| tls.cert_file.as_ref());
     let pem = path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
     let chain = CertificateInfo::from_pem("--cert", &pem).unwrap_or_default();
-    if chain.first().is_some_and(|own| own.common_name == ROOT) {
+    chain.into_iter().next().map(|own| own.common_name)
+}
+
+pub(super) fn check_certificate(session: &Session) -> Result<(), Failure> {
+    if common_name(session).is_some_and(|name| name == ROOT) {
         return Ok(());
     }
     let text = format!(
