@@ -3,12 +3,24 @@
 
 use super::{CertificateInfo, member_mark};
 
+/// The SAN that only the issuer's certificate has. Clients verify it, so that a member cannot
+/// impersonate the issuer with a certificate from the same root. RFC 2606 reserves `.invalid`, so
+/// the name never resolves.
+pub const ISSUER_NAME: &str = "issuer.etcd.invalid";
+/// The common name of the issuer's client certificate, and so its etcd user name.
+pub const ISSUER_USER: &str = "etcd-issuer";
+
 /// Whether a SAN is in the domain of the names that identify members and issuers.
 pub fn is_reserved(host: &str) -> bool {
     host.trim_end_matches('.').to_ascii_lowercase().ends_with(".etcd.invalid")
 }
 
 impl CertificateInfo {
+    /// Whether this has the name of a certificate that an issuer makes for itself.
+    pub fn is_of_issuer(&self) -> bool {
+        [ISSUER_NAME, ISSUER_USER].contains(&self.common_name.as_str())
+    }
+
     /// The marks of all names whose revocation covers this certificate, the newest last.
     pub fn holder_marks(&self) -> Vec<String> {
         let own = member_mark(self.name());

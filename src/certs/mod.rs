@@ -18,7 +18,7 @@ mod store;
 pub use auto::{Pair, ensure_self_signed};
 pub use ca::Ca;
 pub use crl_file::{RevocationList, Revoked};
-pub use holder::is_reserved;
+pub use holder::{ISSUER_NAME, ISSUER_USER, is_reserved};
 pub use inspect::member_mark;
 pub use issue::{Issued, Leaf, Purpose, Validity};
 pub use key::{Key, Secret};

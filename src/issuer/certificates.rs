@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use super::ISSUER_NAME;
-use crate::certs::{CertError, CertificateInfo, Files, Leaf, Pki, Purpose, own_names, read};
+use crate::certs::{
+    CertError, CertificateInfo, Files, ISSUER_USER, Leaf, Pki, Purpose, own_names, read,
+};
 use crate::types::clock::unix_time;
 
 /// Validity of the issuer's certificates; they are renewed at two thirds of it.
 const LIFE: Duration = Duration::from_secs(86_400);
-/// The common name of the issuer's client certificate, and so its etcd user name.
-pub(super) const CLIENT: &str = "etcd-issuer";
 
 /// The issuer's certificate and key files.
 #[derive(Clone, Debug)]
@@ -32,11 +32,6 @@ pub fn ensure_own(pki: &Pki) -> Result<(), CertError> {
     }
 }
 
-/// Whether this is one of the certificates that an issuer makes for itself.
-pub fn is_own(info: &CertificateInfo) -> bool {
-    [ISSUER_NAME, CLIENT].contains(&info.common_name.as_str())
-}
-
 /// Creates or renews the issuer's server and client certificates as needed. `hosts` are extra SANs
 /// for tools such as curl; joining machines check only [`ISSUER_NAME`].
 pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, CertError> {
@@ -53,7 +48,7 @@ pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, 
     };
     for (files, leaf) in [
         (&own.server, leaf(ISSUER_NAME, names, Purpose::Server)),
-        (&own.client, leaf(CLIENT, Vec::new(), Purpose::Client)),
+        (&own.client, leaf(ISSUER_USER, Vec::new(), Purpose::Client)),
     ] {
         if !is_good(pki, files, &leaf, now)? {
             pki.make_own(files, &leaf)?;

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
-use super::certificates::CLIENT;
 use super::records::Membership;
-use crate::certs::{Files, Layout, Purpose};
+use crate::certs::{Files, ISSUER_USER, Layout, Purpose};
 use crate::client::{Client, ClientError, Options};
 use crate::config::Tls;
 use crate::proto::enrol;
@@ -292,9 +291,9 @@ fn explain(status: &Status) -> String {
     let message = status.message();
     if message.ends_with("user name not found") || message.ends_with("permission denied") {
         return format!(
-            "{message}; the issuer is the user {CLIENT} and needs the role {JOIN}. As a user with the role \
-             root, run these commands, then try again:\n  etcdctl user add {CLIENT} --no-password\n  \
-             etcdctl role add {JOIN}\n  etcdctl user grant-role {CLIENT} {JOIN}"
+            "{message}; the issuer is the user {ISSUER_USER} and needs the role {JOIN}. As a user with the role \
+             root, run these commands, then try again:\n  etcdctl user add {ISSUER_USER} --no-password\n  \
+             etcdctl role add {JOIN}\n  etcdctl user grant-role {ISSUER_USER} {JOIN}"
         );
     }
     if message.ends_with("user name is empty") {

@@ -31,7 +31,7 @@ mod trust_task;
 mod trust_updates;
 
 pub use addresses::{Addresses, OtherIssuers};
-pub use certificates::{ensure_own, is_own};
+pub use certificates::ensure_own;
 pub use client::{CertificateRequest, EnrolClient, Enrolled, IssuerError};
 pub use issuer_file::IssuerAddress;
 pub use members::{Cluster, initial_cluster};
@@ -45,12 +45,8 @@ pub use token::Token;
 pub use trust_task::start_trust_updates;
 pub use trust_updates::{Poll, TrustUpdater};
 
+pub use crate::certs::ISSUER_NAME;
 pub use crate::proto::enrol::{Member, Trust};
-
-/// The SAN that only the issuer's certificate has. Clients verify it, so that a member cannot
-/// impersonate the issuer with a certificate from the same root. RFC 2606 reserves `.invalid`, so
-/// the name never resolves.
-pub const ISSUER_NAME: &str = "issuer.etcd.invalid";
 
 pub const PORT: u16 = 2382;
 

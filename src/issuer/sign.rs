@@ -247,6 +247,9 @@ fn authenticate(
     if pki.is_revoked(&info)? {
         return denied("the certificate was revoked");
     }
+    if pki.is_left_behind(&info)? {
+        return expired("the new CAs do not renew this certificate; join with a new token");
+    }
     if leaf.hosts.iter().any(|host| is_issuer_name(host)) {
         return denied("the issuer renews its own certificate");
     }

@@ -136,6 +136,11 @@ impl Pki {
             let issuer = &info.issuer;
             to_error(format!("issued by {issuer:?}, which is no CA here; renew it there"))
         })?;
+        if self.is_left_behind(info)? {
+            let detail = "the new CAs renew only what `etcd cert rotate-ca status` lists; get another \
+                          certificate with `etcd cert issue --force`, or with a token";
+            return Err(to_error(detail.to_owned()));
+        }
         // The server can write here, and must not get a key for a certificate that it has only seen.
         let owns = || {
             self.layout

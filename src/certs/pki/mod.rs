@@ -12,6 +12,7 @@ mod layout;
 mod leaves;
 mod records;
 mod recovery;
+mod renewable;
 mod replication;
 mod revoke;
 mod rotation;

@@ -25,20 +25,23 @@ impl Pki {
         let Some(info) = info.first() else { return Ok(()) };
         let path = self.layout.issued(&info.serial);
         // A predecessor without a record would escape a revocation by name.
-        if let Some(old) = replaced.filter(|old| !self.layout.issued(&old.serial).exists())
-            && self.purpose(old)?.is_some()
-        {
-            write_all(&[New::private(
-                &self.layout.issued(&old.serial),
-                &old.to_pem(),
-                self.ca_owner,
-            )])?;
+        if let Some(old) = replaced {
+            self.record_if_missing(old)?;
         }
         let replaced = replaced.map(|replaced| hex(&replaced.serial)).unwrap_or_default();
         write_all(&[
             New::private(&path.with_extension(REPLACED), &replaced, self.ca_owner),
             New::private(&path, certificate, self.ca_owner),
         ])
+    }
+
+    /// Records a certificate that a trusted CA has signed elsewhere.
+    pub(super) fn record_if_missing(&self, info: &CertificateInfo) -> Result<(), CertError> {
+        let path = self.layout.issued(&info.serial);
+        if path.exists() || self.purpose(info)?.is_none() {
+            return Ok(());
+        }
+        write_all(&[New::private(&path, &info.to_pem(), self.ca_owner)])
     }
 
     /// All certificates ever issued here, oldest first.

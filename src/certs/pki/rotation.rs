@@ -68,7 +68,7 @@ impl Layout {
         self.ca_dir().join("trust.json")
     }
 
-    fn rotation_dir(&self) -> PathBuf {
+    pub(super) fn rotation_dir(&self) -> PathBuf {
         self.ca_dir().join("rotation")
     }
 
@@ -99,7 +99,7 @@ impl Pki {
         })
     }
 
-    fn advance(&self, phase: Phase) -> Result<Trusted, CertError> {
+    pub(super) fn advance(&self, phase: Phase) -> Result<Trusted, CertError> {
         let trusted = Trusted { generation: self.trusted()?.generation + 1, phase };
         self.keep(trusted)
     }
@@ -271,7 +271,7 @@ impl Pki {
     pub fn sign_with(&self, new: bool) -> Result<Trusted, CertError> {
         let trusted = self.trusted()?;
         match (trusted.phase, new) {
-            (Phase::Trusting, true) => self.advance(Phase::Reissuing),
+            (Phase::Trusting, true) => self.sign_with_new(&self.renewable()?),
             (Phase::Reissuing, false) => self.advance(Phase::Trusting),
             _ => Ok(trusted),
         }

@@ -258,3 +258,61 @@ fn a_key_whose_certificate_was_revoked_gets_no_other() {
     fixture.signer.open().unwrap().revoke(Side::Client, &[info]).unwrap();
     assert!(refused(fixture.signer.enrol(&request, "there")).contains("was revoked"));
 }
+
+/// Two issuers sign, renew, revoke and pass on records at random, before and after one of them
+/// replaces the CAs.
+#[test]
+fn new_cas_renew_exactly_what_was_listed_before_they_signed() {
+    for seed in 0..12 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let issuers = [Fixture::new(), Fixture::new()];
+        let open = |at: usize| issuers[at].signer.open().unwrap();
+        let cas = open(0).export_cas().unwrap().unwrap();
+        Pki::import_cas(&issuers[1].signer.layout, &cas, unix_time()).unwrap();
+        let mut pairs: Vec<Pair> = Vec::new();
+        let mut listed = Vec::new();
+        for step in 0..30 {
+            if step == 20 {
+                listed = open(0).renewable().unwrap();
+                open(0).start_rotation(Lifetimes::default().ca).unwrap();
+                open(0).sign_with(true).unwrap();
+            }
+            let at = if step < 20 { random.usize(..2) } else { 1 };
+            match (random.u8(..5), random.choice(&pairs)) {
+                (0, Some(pair)) => {
+                    open(at).revoke(Side::Client, std::slice::from_ref(&pair.info)).unwrap();
+                }
+                (1, _) => {
+                    let (records, _) =
+                        open(1).records_unlike(&open(0).record_digests(), 0).unwrap();
+                    open(0).merge_records(&records).unwrap();
+                }
+                (action, old) => {
+                    let name = random.choice(["root", "app", crate::certs::ISSUER_USER]).unwrap();
+                    let validity = open(at).validity(HOUR);
+                    let leaf = Leaf {
+                        common_name: name.to_owned(),
+                        hosts: Vec::new(),
+                        purpose: Purpose::Client,
+                        validity,
+                    };
+                    let key = Key::generate().unwrap();
+                    let request = Request::read("", &Request::make(&leaf, &key).unwrap()).unwrap();
+                    let replaced = old.filter(|_| action > 2).map(|old| &old.info);
+                    let chain = open(at).sign_request(&request, &leaf, replaced).unwrap();
+                    let info = CertificateInfo::from_pem("", &chain).unwrap().remove(0);
+                    pairs.push(Pair { info, key, leaf });
+                }
+            }
+        }
+        let files = issuers[0].signer.layout.pair(Purpose::Server, "");
+        for pair in &pairs {
+            let request = pair.request(&Key::generate().unwrap());
+            let by_issuer = issuers[0].signer.renew(&request, "there").is_ok();
+            files.write(&pair.info.to_pem(), &pair.key.secret(), None).unwrap();
+            let by_root = open(0).renew(&files, &[], None).is_ok();
+            assert_eq!([by_issuer, by_root], [listed.contains(&pair.info); 2], "seed {seed}");
+        }
+        assert_eq!(open(0).renewable().unwrap(), listed, "seed {seed}");
+    }
+}

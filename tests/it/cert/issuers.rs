@@ -341,3 +341,45 @@ fn setup_sets_aside_the_keys_of_a_ca_that_the_machine_has_left() {
     assert!(has_file(&machine, "ca.replaced/client-ca.key") && !has_file(&machine, "ca"));
     assert!(!machine.certs.path("ca").exists());
 }
+
+#[test]
+fn a_lost_issuers_certificate_is_shown_before_new_cas_sign_and_does_not_survive_them() {
+    let first = Machine::first();
+    let mut lost = Machine::new("m2");
+    lost.enter("cert join", &first.token("m2", CAN_ISSUE)).good();
+    lost.start_issuer();
+    wait_until_known(&first, &[&lost]);
+    let listed = first.etcdctl("member list").good().stdout;
+    let learner = listed.lines().find(|line| line.ends_with("true")).unwrap();
+    first.etcdctl(&format!("member remove {}", learner.split(',').next().unwrap())).good();
+    first.etcd("cert revoke m2").good();
+    let rotate = |words: &str| {
+        first.etcd(&format!("cert rotate-ca {words} --endpoints={}", url(first.at.0)))
+    };
+    let review = || {
+        let status = rotate("status --output=json").good().json();
+        format!("start --reviewed={}", status["renewable_sha256"].as_str().unwrap())
+    };
+    let early = review();
+
+    let thief = client(&lost, "root");
+    let kept = ["clients/root.crt", "clients/root.key"].map(|name| (name, thief.read(name)));
+    thief.run(&["renew", "--force"]).good();
+    lost.etcd(&format!("cert revoke {}", thief.path("clients/root.crt").display())).good();
+    for (name, text) in kept {
+        std::fs::write(thief.path(name), text).unwrap();
+    }
+    assert!(first.admits(&thief, "root"));
+
+    assert_refused(&rotate(&early), "not those that were reviewed");
+    let status = rotate("status").good().stdout;
+    assert!(status.contains("the old ones sign"), "{status}");
+    let line = status.lines().find(|line| line.contains("of \"root\"")).unwrap();
+    first.etcd(&format!("cert revoke {}", line.split_whitespace().nth(2).unwrap())).good();
+    let shown = rotate(&review()).good().stderr;
+    assert!(shown.contains("of \"admin\"") && !shown.contains("of \"root\""), "{shown}");
+    assert_refused(&thief.run(&["renew", "--force"]), "was revoked");
+    rotate("finish --timeout=60s").good();
+    eventually("the administrator", || first.admits(&first.certs, "admin").then_some(()));
+    assert!(!first.admits(&thief, "root"));
+}

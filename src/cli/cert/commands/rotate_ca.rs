@@ -1,5 +1,7 @@
 //! `etcd cert rotate-ca`: replaces the CAs without interrupting service.
 
+mod review;
+
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -15,7 +17,7 @@ use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::issuer::{
     Addresses, Cluster, IssuerAddress, OtherIssuers, Reports, Revoked, ensure_own,
-    is_from_other_ca, is_own, sync_with_all,
+    is_from_other_ca, sync_with_all,
 };
 use crate::types::clock::unix_time;
 use crate::types::hash::sha256;
@@ -24,6 +26,8 @@ use crate::types::hex::hex;
 flags! { FLAGS + [ENDPOINTS];
     TIMEOUT: String = "timeout", "How long to wait for members.", placeholder("5m");
     CA_TTL: String = "ca-ttl", "Validity of the new CAs.", placeholder("10y");
+    REVIEWED: String = "reviewed",
+        "Let the new CAs sign only if the list that `status` showed with this digest is unchanged.", placeholder("DIGEST");
     FORCE: bool = "force", "After --timeout, continue even if members or certificates are not ready.";
 }
 
@@ -35,6 +39,8 @@ clients by `etcd cert renew` or with new copies of clients/*. `finish` drops the
 certificate in use depends on them. `abort` drops the new ones instead. This machine's issuer must run
 meanwhile, and for `start` the old root's key must be back in ca/root.key. Each command may be repeated.
 Other issuers get the new keys only with a new token, after `finish`.
+
+`status` lists every certificate that new CAs renew. After a theft, review that list before `start`.
 
 Clients that know only the old root are not locked out: servers also present the new CA cross-signed by
 the old root, and each root signs the next, which works for six rotations. Where that does not help,
@@ -60,8 +66,8 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         ));
     };
     match verb.as_str() {
-        "status" => args.warn_of(&[*CA_TTL, *FORCE, *TIMEOUT], "on `status`"),
-        "finish" | "abort" => args.warn_of(&[*CA_TTL], "after `start`"),
+        "status" => args.warn_of(&[*CA_TTL, *FORCE, *REVIEWED, *TIMEOUT], "on `status`"),
+        "finish" | "abort" => args.warn_of(&[*CA_TTL, *REVIEWED], "after `start`"),
         _ => {}
     }
     let rotation = Rotation::of(args, context)?;
@@ -139,7 +145,9 @@ impl Rotation {
             {
                 report.warn(format!("the issuer at {url} was not reached ({error}); what it has signed lately needs a new token"));
             }
-            self.open()?.sign_with(true)?;
+            review::approve(&self.open()?, args.get(&REVIEWED), &mut report)?;
+        } else {
+            args.warn_of(&[*REVIEWED], "once the new CAs sign");
         }
         let pki = self.open()?;
         steps.extend(publish(&pki)?);
@@ -275,6 +283,7 @@ impl Rotation {
         }
         let serials: Vec<_> = view.outstanding.iter().map(|info| hex(&info.serial)).collect();
         report.set("outstanding", serials.into());
+        review::show(&self.open()?, &mut report)?;
         Ok(report)
     }
 
@@ -320,7 +329,7 @@ impl Rotation {
         let trusted = pki.trusted()?;
         let unrecorded = pki.unrecorded_cas()?;
         let mut outstanding = pki.outstanding()?;
-        outstanding.retain(|info| !is_own(info));
+        outstanding.retain(|info| !info.is_of_issuer());
         let reports = Reports::beside(&self.layout.ca_dir());
         let mut states = Vec::new();
         let members = match members {

@@ -1,0 +1,71 @@
+//! Shows the certificates that new CAs renew, and holds `start` to the list that was reviewed.
+
+use super::describe;
+use crate::certs::{CertificateInfo, Phase, Pki};
+use crate::cli::cert::context::dir_flag;
+use crate::cli::cert::report::{CommandError, Report};
+use crate::types::hash::sha256;
+use crate::types::hex::hex;
+
+fn digest(list: &[CertificateInfo]) -> String {
+    let all: Vec<u8> = list.iter().flat_map(|info| &info.der).copied().collect();
+    hex(&sha256(&all))
+}
+
+fn text(list: &[CertificateInfo]) -> String {
+    let line = |info: &CertificateInfo| {
+        let kind = match (info.serves, info.connects) {
+            (true, true) => "member",
+            (true, false) => "server",
+            (false, _) => "client",
+        };
+        let hosts =
+            if info.hosts.is_empty() { String::new() } else { format!(", for {:?}", info.hosts) };
+        format!("\n  {kind} {}{hosts}", describe(info))
+    };
+    let lines: String = list.iter().map(line).collect();
+    format!(
+        "New CAs renew these {} certificates; revoke any that you do not recognise:{lines}",
+        list.len()
+    )
+}
+
+fn set_json(list: &[CertificateInfo], report: &mut Report) {
+    report.set("renewable", list.iter().map(|info| hex(&info.serial)).collect());
+    report.set("renewable_sha256", digest(list).into());
+}
+
+pub(super) fn show(pki: &Pki, report: &mut Report) -> Result<(), CommandError> {
+    let list = pki.renewable()?;
+    report.say(format!("\n{}", text(&list)));
+    set_json(&list, report);
+    if matches!(pki.trusted()?.phase, Phase::Settled | Phase::Trusting) {
+        report.say(format!(
+            "\nTo replace the CAs only if this list is unchanged:\n  \
+             etcd cert rotate-ca start --reviewed {}{}",
+            digest(&list),
+            dir_flag(pki.layout())
+        ));
+    }
+    Ok(())
+}
+
+/// Prints the list and lets the new CAs sign, unless its digest differs from `reviewed`.
+pub(super) fn approve(
+    pki: &Pki,
+    reviewed: Option<&str>,
+    report: &mut Report,
+) -> Result<(), CommandError> {
+    let list = pki.renewable()?;
+    if reviewed.is_some_and(|reviewed| reviewed != digest(&list)) {
+        return Err(CommandError::Failed(format!(
+            "the certificates to renew are not those that were reviewed, so the old CAs still sign; \
+             review them again: etcd cert rotate-ca status{}",
+            dir_flag(pki.layout())
+        )));
+    }
+    eprintln!("{}", text(&list));
+    set_json(&list, report);
+    pki.sign_with_new(&list)?;
+    Ok(())
+}
