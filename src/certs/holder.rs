@@ -28,6 +28,11 @@ impl CertificateInfo {
         [vec![own], others].concat()
     }
 
+    /// The mark of the member that got this certificate, or else that of its own name.
+    pub fn holder(&self) -> String {
+        self.member_mark().cloned().unwrap_or_else(|| member_mark(self.name()))
+    }
+
     /// Whether revoking `name` covers this certificate.
     pub fn is_held_by(&self, name: &str) -> bool {
         self.holder_marks().contains(&member_mark(name))

@@ -33,6 +33,7 @@ static COMMANDS: &[&Command] = &[
     &cert::serve::COMMAND,
     &cert::token::COMMAND,
     &cert::join::COMMAND,
+    &cert::leave::COMMAND,
     &cert::issue::COMMAND,
     &cert::status::COMMAND,
     &cert::verify::COMMAND,

@@ -16,6 +16,10 @@ pub mod user_certificate;
 #[cfg(feature = "tools")]
 pub mod utl;
 
+/// What `etcdctl doctor` shares with `etcd cert leave`.
+#[cfg(feature = "tools")]
+pub use crate::issuer::Holdings;
+
 /// What `etcdctl doctor` shares with `etcd rejoin`.
 #[cfg(feature = "tools")]
 pub mod rejoin {

@@ -12,9 +12,11 @@ use tower::service_fn;
 use super::addresses::parse_issuers;
 use super::issuer_file::IssuerAddress;
 use super::records::Role;
+use super::renewal::load_pair;
 use super::token::Token;
-use super::{MAX_RESPONSE_BYTES, admin_text, renewal_text};
-use crate::certs::{CaFile, CertificateInfo, Key, Leaf, Purpose, Request, Validity};
+use super::{MAX_RESPONSE_BYTES, admin_text, leave_text, renewal_text};
+use crate::certs::{CaFile, CertificateInfo, Files, Key, Leaf, Purpose, Request, Validity};
+use crate::proto::enrol::departure_client::DepartureClient;
 use crate::proto::enrol::issuer_client::IssuerClient;
 use crate::proto::enrol::{
     Credential, EnrolRequest, Member, RegisterRequest, RenewAnswer, RenewRequest, Trust,
@@ -83,6 +85,14 @@ pub struct Enrolled {
 /// A client of one issuer, which connects on its first call. It sends nothing unless the issuer's
 /// chain leads to the pinned root. Needs a tokio runtime.
 pub(super) fn connect(url: &Url, pin: &Pin) -> Result<IssuerClient<Channel>, IssuerError> {
+    channel(url, pin).map(client)
+}
+
+fn client(channel: Channel) -> IssuerClient<Channel> {
+    IssuerClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
+}
+
+fn channel(url: &Url, pin: &Pin) -> Result<Channel, IssuerError> {
     let tls = pinned(pin)?;
     let url = url.clone();
     let connector = service_fn(move |_: Uri| {
@@ -99,7 +109,7 @@ pub(super) fn connect(url: &Url, pin: &Pin) -> Result<IssuerClient<Channel>, Iss
     let channel = Channel::builder(Uri::from_static("http://issuer"))
         .timeout(REQUEST_TIMEOUT)
         .connect_with_connector_lazy(connector);
-    Ok(IssuerClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES))
+    Ok(channel)
 }
 
 /// Makes each call at the first of several issuers that responds.
@@ -116,9 +126,16 @@ impl EnrolClient {
         &self,
         call: impl Fn(IssuerClient<Channel>) -> F,
     ) -> Result<T, IssuerError> {
+        self.on_channel(|channel| call(client(channel))).await
+    }
+
+    async fn on_channel<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        call: impl Fn(Channel) -> F,
+    ) -> Result<T, IssuerError> {
         let mut errors = Vec::new();
         for url in &self.address.issuers {
-            let response = call(connect(url, &self.address.pin())?).await;
+            let response = call(channel(url, &self.address.pin())?).await;
             match response.map_err(|status| classify(&status)) {
                 Err(IssuerError::Unreachable(error)) => errors.push(error),
                 response => return response.map(Response::into_inner),
@@ -196,6 +213,14 @@ impl EnrolClient {
         let response =
             self.call(|mut to| async move { to.register(request.clone()).await }).await?;
         Ok(response.initial_cluster)
+    }
+
+    /// Has all certificates of this former member revoked, by right of its peer certificate.
+    pub async fn leave(&self, peer: &Files) -> Result<(), IssuerError> {
+        let (info, key) = load_pair(peer)?;
+        let request = &signed_request(&info, &key, &Key::generate()?, leave_text)?;
+        let call = |to| async move { DepartureClient::new(to).leave(request.clone()).await };
+        self.on_channel(call).await.map(drop)
     }
 
     /// Renews the certificate `info`, whose key is `old`, for the key `new`.

@@ -12,7 +12,8 @@ use crate::client::{Client, ClientError, Options};
 use crate::config::Tls;
 use crate::proto::enrol;
 use crate::proto::etcdserverpb::{
-    Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, StatusRequest,
+    Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
+    StatusRequest,
 };
 use crate::types::roles::JOIN;
 use crate::types::url::Url;
@@ -65,6 +66,28 @@ impl Cluster {
             root: layout.original_root(),
             client: layout.issuer_pair(Purpose::Client),
         }
+    }
+
+    /// Like [`Self::of`], with the certificate of this machine's administrator.
+    pub fn as_admin(layout: &Layout, endpoints: Vec<String>) -> Self {
+        Self { client: layout.admin(), ..Self::of(layout, endpoints) }
+    }
+
+    /// Removes the member `id`, if one is given, and returns the members that a quorum then confirms.
+    pub async fn members_without(&self, id: Option<u64>) -> Result<Vec<Member>, NotYet> {
+        let client = self.connect().await.map_err(|error| NotYet::Wait(error.to_string()))?;
+        let failed = |status: Status| match classify(&status) {
+            NotYet::Never(_) if !is_unreachable(&status) => {
+                NotYet::Never(status.message().to_owned())
+            }
+            _ => NotYet::Wait(status.message().to_owned()),
+        };
+        let members = list(&client).await.map_err(failed)?;
+        let Some(id) = id.filter(|id| members.iter().any(|member| member.id == *id)) else {
+            return Ok(members);
+        };
+        let removed = within(client.cluster().member_remove(MemberRemoveRequest { id })).await;
+        Ok(removed.map_err(failed)?.members)
     }
 
     pub async fn members(&self) -> Result<Vec<(u64, String)>, NotYet> {

@@ -16,6 +16,7 @@ mod client;
 mod failed_attempts;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod holdings;
 mod issuer_file;
 mod members;
 mod records;
@@ -33,8 +34,9 @@ mod trust_updates;
 pub use addresses::{Addresses, OtherIssuers};
 pub use certificates::ensure_own;
 pub use client::{CertificateRequest, EnrolClient, Enrolled, IssuerError};
+pub use holdings::{Holder, Holdings};
 pub use issuer_file::IssuerAddress;
-pub use members::{Cluster, initial_cluster};
+pub use members::{Cluster, NotYet, initial_cluster};
 pub use records::{Record, Role, Tokens};
 pub use renewal::{is_from_other_ca, renew_client, renew_pair, request_admin};
 pub use renewal_task::{complete_interrupted_renewals, renewed_certificates, start_renewal};
@@ -64,6 +66,11 @@ fn renewal_text(certificate: &[u8], request: &str) -> Vec<u8> {
 /// The message that a member's key signs to request an administrator's certificate.
 fn admin_text(certificate: &[u8], request: &str) -> Vec<u8> {
     signed_text(b"etcd administrator 1\0", &[certificate, request.as_bytes()])
+}
+
+/// The message that a former member's key signs to have its certificates revoked.
+fn leave_text(certificate: &[u8], request: &str) -> Vec<u8> {
+    signed_text(b"etcd departure 1\0", &[certificate, request.as_bytes()])
 }
 
 /// The message that an issuer signs when it calls another.

@@ -46,6 +46,19 @@ impl Reports {
         })
     }
 
+    /// The last report of every present and former member.
+    pub fn all(&self) -> Result<Vec<Report>, CertError> {
+        let mut found = Vec::new();
+        for entry in std::fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+            let name = entry.file_name();
+            let id = name.to_str().and_then(|name| name.strip_suffix(".json"));
+            if let Some(id) = id.and_then(|id| u64::from_str_radix(id, 16).ok()) {
+                found.extend(self.of(id)?);
+            }
+        }
+        Ok(found)
+    }
+
     /// Stores a member's trust report, unless it repeats a recent one.
     pub fn keep(&self, pki: &Pki, report: &Report) -> Result<(), CertError> {
         // A stored trust report that cannot be read is overwritten.

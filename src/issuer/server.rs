@@ -2,6 +2,7 @@
 //! learners.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
@@ -17,6 +18,7 @@ use super::sync::{SYNC_INTERVAL, Syncer};
 use crate::audit::AuditLog;
 use crate::certs::{CertError, Layout};
 use crate::config::{Tls, TlsLimits};
+use crate::proto::enrol::departure_server::DepartureServer;
 use crate::proto::enrol::issuer_server::IssuerServer;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
@@ -110,8 +112,11 @@ impl Issuer {
             stage: Stage::Serving,
         };
         let service = Service::new(signer.clone(), cluster.clone(), credentials.clone(), audit);
-        let service = IssuerServer::new(service).max_decoding_message_size(MAX_REQUEST_BYTES);
-        let service = Routes::new(service).into_axum_router();
+        let service = Arc::new(service);
+        let departure = DepartureServer::from_arc(Arc::clone(&service))
+            .max_decoding_message_size(MAX_REQUEST_BYTES);
+        let service = IssuerServer::from_arc(service).max_decoding_message_size(MAX_REQUEST_BYTES);
+        let service = Routes::new(service).add_service(departure).into_axum_router();
         for bound in bound {
             serve(bound, serving.clone(), service.clone())?;
         }

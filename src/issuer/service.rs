@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
@@ -13,12 +13,14 @@ use super::failed_attempts::Attempts;
 use super::members::{Cluster, NotYet, public};
 use super::records::Membership;
 use super::sign::{CsrSigner, Refusal};
+use super::sync::{Revoked, sync_with_all};
 use crate::audit::AuditLog;
 use crate::certs::CertificateInfo;
+use crate::proto::enrol::departure_server::Departure;
 use crate::proto::enrol::issuer_server::Issuer;
 use crate::proto::enrol::{
-    EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RegisterAnswer, RegisterRequest,
-    RenewAnswer, RenewRequest, SyncAnswer, SyncRequest,
+    EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, LeaveResponse, RegisterAnswer,
+    RegisterRequest, RenewAnswer, RenewRequest, SyncAnswer, SyncRequest,
 };
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::{Credentials, Identity, check_source_address};
@@ -28,6 +30,8 @@ use crate::types::url::{Scheme, Url};
 /// Each call takes the lock of the CA directory, so more concurrent calls would only queue.
 const MAX_CONCURRENT_CALLS: usize = 32;
 const MAX_PEER_URLS: usize = 16;
+/// How long a call waits for one exchange with the other issuers.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Service {
     signer: CsrSigner,
@@ -188,6 +192,39 @@ impl Service {
         Ok(response)
     }
 
+    async fn revoke_caller(&self, request: Request<RenewRequest>) -> Result<LeaveResponse, Status> {
+        let from = Caller::of(&request);
+        let _permit = self.admit(&from)?;
+        let request = request.into_inner();
+        let check = |members: Vec<_>| {
+            let request = request.clone();
+            self.with_signer(&from, move |signer, _| signer.may_leave(&request, &members))
+        };
+        // Only an authenticated caller makes the issuer call the cluster.
+        let peer = check(Vec::new()).await?;
+        if let Err(error) = check_source_address(&peer, &from.remote).await {
+            return Err(self.refuse(&from, Refusal::Denied(error)));
+        }
+        check(self.cluster.listed().await).await?;
+        let mut revoked = Revoked::default();
+        // The first exchange fetches the others' records, and the second passes the revocations on.
+        // An issuer that misses it fetches them by itself.
+        for _ in 0..2 {
+            let _ =
+                tokio::time::timeout(SYNC_TIMEOUT, sync_with_all(&self.signer.layout, &revoked))
+                    .await;
+            let peer = peer.clone();
+            revoked = self.with_signer(&from, move |signer, _| signer.revoke_holder(&peer)).await?;
+        }
+        tracing::info!(
+            logger = "audit",
+            name = peer.name(),
+            "remote-addr" = &*from.remote,
+            "revoked the certificates of a member that has left"
+        );
+        Ok(LeaveResponse {})
+    }
+
     async fn sign_for_member(&self, request: Request<RenewRequest>) -> Result<RenewAnswer, Status> {
         let from = Caller::of(&request);
         let _permit = self.admit(&from)?;
@@ -279,6 +316,18 @@ impl Issuer for Service {
             let _ = self.credentials.reload();
         }
         Ok(Response::new(response))
+    }
+}
+
+#[tonic::async_trait]
+impl Departure for Service {
+    async fn leave(
+        &self,
+        request: Request<RenewRequest>,
+    ) -> Result<Response<LeaveResponse>, Status> {
+        let mut call = AuditedCall::new(self.audit.as_ref(), "Leave", &request);
+        call.presented(&request.get_ref().certificate);
+        call.run(self.revoke_caller(request), |_, _| {}).await.map(Response::new)
     }
 }
 

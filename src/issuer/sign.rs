@@ -7,7 +7,9 @@ use std::time::Duration;
 use super::addresses::{OtherIssuers, texts};
 use super::records::{Membership, Record, Role, Tokens};
 use super::reports::{Report, Reports};
-use super::{ISSUER_NAME, admin_text, renewal_text, report_text};
+use super::{
+    Holder, Holdings, ISSUER_NAME, Revoked, admin_text, leave_text, renewal_text, report_text,
+};
 use crate::certs::{
     ADMIN, CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side, is_reserved,
 };
@@ -15,6 +17,7 @@ use crate::proto::enrol::{
     CaFile, Credential, EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RenewAnswer,
     RenewRequest, Revocations, Trust,
 };
+use crate::proto::etcdserverpb::Member;
 use crate::transport::signed_by;
 use crate::types::clock::unix_time;
 use crate::types::hash::sha256;
@@ -192,6 +195,41 @@ impl CsrSigner {
         let certificate = pki.sign_request(&wanted, &leaf, Some(&info))?;
         audit("renewed", &certificate, &leaf, &format!("certificate {}", hex(&info.serial)), from)?;
         Ok(RenewAnswer { certificate, client_urls: Vec::new() })
+    }
+
+    /// Authenticates a machine that leaves, and returns its peer certificate.
+    pub(super) fn may_leave(
+        &self,
+        request: &RenewRequest,
+        members: &[Member],
+    ) -> Result<CertificateInfo, Refusal> {
+        let pki = self.open()?;
+        let (info, peer, _) = authenticate(&pki, request, leave_text)?;
+        if peer.purpose != Purpose::Peer {
+            return Err(Refusal::Denied("the certificate is not a member's".to_owned()));
+        }
+        match Holdings::read(&pki)?.dependent(&Holder::of(&info), members) {
+            Some(Member { id, name, .. }) => Err(Refusal::Request(format!(
+                "member {id:x} {name:?} uses certificates of this name"
+            ))),
+            None => Ok(info),
+        }
+    }
+
+    /// Revokes all that the owner of this peer certificate holds.
+    pub(super) fn revoke_holder(&self, peer: &CertificateInfo) -> Result<Revoked, Refusal> {
+        let pki = self.open()?;
+        let holder = Holder::of(peer);
+        let holdings = Holdings::read(&pki)?;
+        let held = holdings.unrevoked(&holder).into_iter().chain([peer]).cloned();
+        let (peers, clients): (Vec<_>, Vec<_>) =
+            held.partition(|info| info.serves && info.connects);
+        holder.revoke_tokens(&pki)?;
+        // The peer certificate comes last, because a repeated request needs it.
+        pki.revoke(Side::Client, &clients)?;
+        pki.revoke(Side::Peer, &peers)?;
+        let serials = |all: Vec<CertificateInfo>| all.into_iter().map(|info| info.serial).collect();
+        Ok(Revoked { clients: serials(clients), peers: serials(peers) })
     }
 
     /// Issues an administrator's certificate to a member, which can change all data through its

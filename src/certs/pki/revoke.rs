@@ -20,7 +20,7 @@ impl Pki {
     }
 
     /// The serial numbers on all CRLs.
-    pub(super) fn revoked_serials(&self) -> Result<BTreeSet<Vec<u8>>, CertError> {
+    pub fn revoked_serials(&self) -> Result<BTreeSet<Vec<u8>>, CertError> {
         let mut serials = BTreeSet::new();
         for hierarchy in self.hierarchies()? {
             for side in Side::ALL {

@@ -68,7 +68,7 @@ impl Layout {
         self.ca_dir().join("trust.json")
     }
 
-    pub(super) fn rotation_dir(&self) -> PathBuf {
+    pub fn rotation_dir(&self) -> PathBuf {
         self.ca_dir().join("rotation")
     }
 

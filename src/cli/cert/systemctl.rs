@@ -49,6 +49,17 @@ pub(super) fn start() -> Result<(), CommandError> {
     run("systemctl", &["start", "--no-block", "etcd.service"]).map(drop)
 }
 
+/// Stops the member, its issuer and the units that use its certificates, also for the next boot.
+pub(super) fn retire() -> Result<(), CommandError> {
+    let units = ["etcd.service", "etcd-archive.service", "etcd-backup.timer"];
+    run("systemctl", &[&["disable"], units.as_slice()].concat())?;
+    run(
+        "systemctl",
+        &[&["stop", "etcd-issuer.service", "etcd-renew.timer"], units.as_slice()].concat(),
+    )
+    .map(drop)
+}
+
 pub(super) fn restart_issuer() -> Result<(), CommandError> {
     run("systemctl", &["restart", "etcd-issuer.service"]).map(drop)
 }

@@ -28,7 +28,7 @@ pub(super) fn client(at: &Machine, name: &str) -> CertDir {
     certs
 }
 
-fn wait_until_known(machine: &Machine, issuers: &[&Machine]) {
+pub(super) fn wait_until_known(machine: &Machine, issuers: &[&Machine]) {
     eventually("the list of issuers", || {
         let known = machine.certs.read("issuer.json");
         issuers.iter().all(|one| known.contains(&url(one.issuer_at))).then_some(())

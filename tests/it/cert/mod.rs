@@ -8,6 +8,7 @@ mod enrol;
 mod flood;
 mod holders;
 mod issuers;
+mod leave;
 mod load;
 mod machines;
 mod members;

@@ -5,6 +5,7 @@ pub(in crate::cli) mod export_trust;
 pub(in crate::cli) mod init;
 pub(in crate::cli) mod issue;
 pub(in crate::cli) mod join;
+pub(in crate::cli) mod leave;
 pub(in crate::cli) mod recover;
 pub(in crate::cli) mod rejoin;
 pub(in crate::cli) mod renew;

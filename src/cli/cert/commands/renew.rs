@@ -226,7 +226,7 @@ fn by_issuer(
 }
 
 /// The CRLs in the issuer's trust bundle.
-fn lists(trust: &Trust) -> Result<Vec<RevocationList>, CertError> {
+pub(super) fn lists(trust: &Trust) -> Result<Vec<RevocationList>, CertError> {
     let mut lists = Vec::new();
     for text in [&trust.client_revocations, &trust.peer_revocations] {
         if !text.is_empty() {

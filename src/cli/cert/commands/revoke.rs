@@ -40,7 +40,20 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
     };
     let layout = context::layout(args)?;
     let mut report = Report::default();
-    let (found, steps) = revoke_everywhere(&layout, which, context, &mut report)?;
+    let steps = revoke(&layout, which, &|pki| find(pki, which), context, &mut report)?;
+    report.next(&next(&layout, &steps));
+    Ok(report)
+}
+
+/// Revokes what `select` finds at any issuer, and reports it. `which` names it in errors.
+pub(super) fn revoke(
+    layout: &Layout,
+    which: &str,
+    select: &dyn Fn(&Pki) -> Result<Found, CommandError>,
+    context: &Context,
+    report: &mut Report,
+) -> Result<Vec<Step>, CommandError> {
+    let (found, steps) = revoke_everywhere(layout, which, select, context, report)?;
     for (info, purpose) in &found {
         report.say(format!(
             "revoked   {}  {} {:?}, until {}",
@@ -60,8 +73,7 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
     report.set("revoked", found.iter().map(list).collect::<Vec<Value>>().into());
     report.say("");
     report.steps(&steps);
-    report.next(&next(&layout, &steps));
-    Ok(report)
+    Ok(steps)
 }
 
 /// Revokes here, and exchanges state with the other issuers until that brings no further match: the
@@ -69,6 +81,7 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
 fn revoke_everywhere(
     layout: &Layout,
     which: &str,
+    select: &dyn Fn(&Pki) -> Result<Found, CommandError>,
     context: &Context,
     report: &mut Report,
 ) -> Result<(Found, Vec<Step>), CommandError> {
@@ -84,7 +97,7 @@ fn revoke_everywhere(
     for _ in 0..MAX_ROUNDS {
         let unreached = context::block_on(sync_with_all(layout, &revoked))??;
         let pki = open()?;
-        let mut new = find(&pki, which)?;
+        let mut new = select(&pki)?;
         new.retain(|one| !found.contains(one));
         if new.is_empty() {
             for (url, error) in unreached {

@@ -3,6 +3,7 @@
 
 mod backups;
 mod bundle;
+mod former_members;
 mod members;
 mod metrics;
 mod pods;
@@ -88,6 +89,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let session = timeout(limit, Session::unconnected(values, format)).await;
     let deadlines = Deadlines::starting_now(limit);
     let service = LocalService::find(environment, values.is_given(&ENDPOINTS));
+    let layout = session.iter().flatten().find_map(former_members::layout);
     let mut survey = match session {
         Ok(Ok(session)) => Survey::take(&session, service.as_ref(), environment, deadlines).await,
         Ok(Err(failure)) => {
@@ -105,13 +107,14 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let silent = service.as_ref().filter(|service| !service.responds(&survey));
     let cluster = survey.cluster;
     let wants_log = bundle.is_some() && service.is_some();
-    let ((), backups, start, log) = join!(
+    let ((), backups, start, log, holdings) = join!(
         survey.complete(service.as_ref(), deadlines),
         backups::read(sources, cluster, deadlines.end),
         async { Some(silent?.examine(deadlines.end).await) },
         async {
             if wants_log { service::journal("debug", 2000, deadlines.end).await } else { None }
         },
+        async { Some(former_members::read(layout?, deadlines.end).await) },
     );
     let mut report = Report::default();
     if survey.pods.is_none() {
@@ -120,6 +123,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     members::check(&survey, &mut report);
     storage::check(&survey, &mut report);
     security::check(&survey, unix_time().as_secs_f64(), &mut report);
+    if let Some(holdings) = holdings {
+        former_members::check(holdings, &survey.members, &mut report);
+    }
     backups::check(&backups, service.is_some(), &mut report);
     report.sort();
     let text = if format == Format::Json { format!("{}\n", report.json()) } else { report.text() };

@@ -1,0 +1,187 @@
+//! `etcd cert leave`: removes a member, and revokes what its machine holds.
+
+mod this_machine;
+
+use std::time::{Duration, Instant};
+
+use super::revoke;
+use crate::args::flags;
+use crate::bootstrap::standings;
+use crate::certs::{Layout, Pki};
+use crate::cli::cert::command::{Args, command, perform};
+use crate::cli::cert::context::{self, Context, dir_flag};
+use crate::cli::cert::machine::Machine;
+use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::command::Command;
+use crate::config::Config;
+use crate::issuer::{Cluster, Holdings, NotYet, Revoked, ensure_own, sync_with_all};
+use crate::proto::etcdserverpb::Member;
+use crate::telemetry::metrics::Registry;
+use crate::transport::{Credentials, Metrics};
+
+flags! {
+    FLAGS;
+    ENDPOINTS: Vec<String> = "endpoints",
+        "Client URLs of the cluster. Default: those that this machine's member knows.", placeholder("URL,…");
+    TIMEOUT: String = "timeout", "How long to repeat a request that the cluster cannot serve yet.", placeholder("1m");
+}
+
+pub(in crate::cli) static COMMAND: Command = Command {
+description: "\
+Removes the member NAME unless that was done before, revokes its certificates, and says whether the
+CAs must be replaced. It connects as `admin`, which needs the role root if authentication is enabled.
+
+On the member's own machine it also stops and disables the services, and deletes the keys of the
+member and of the CAs. The data stays. The issuer of another machine must be running.
+
+For a lost machine, run it on one that can issue. The exit code is 1 if the machine keeps some access,
+for example because it has the CA keys.",
+example: "cert leave db3",
+flags: FLAGS,
+run: Some(|_, parsed, env| perform(run, parsed, env)),
+..command("cert leave", "NAME [flags]", "Removes a member and revokes its certificates")
+};
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let Some(name) = args.rest.first().filter(|name| args.rest.len() == 1 && !name.is_empty())
+    else {
+        return Err(CommandError::Usage("name one member: etcd cert leave NAME".to_owned()));
+    };
+    let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
+    let machine = Machine::find(context::layout(args)?, None, context)?;
+    let config = machine.config()?;
+    let mut endpoints = args.list(&ENDPOINTS);
+    if endpoints.is_empty() && !machine.is_set_up() {
+        return Err(CommandError::Usage(format!(
+            "{} does not exist, so the cluster is not known; give --endpoints",
+            machine.file.display()
+        )));
+    }
+    if endpoints.is_empty() {
+        endpoints = client_urls(&config, name)?;
+    }
+    let cluster = Cluster::as_admin(&machine.layout, endpoints);
+    let departure = Departure { name, cluster, timeout };
+    if machine.is_set_up() && config.member.name == *name {
+        return departure.of_this_machine(&machine, &config);
+    }
+    departure.of_another_machine(&machine.layout, context)
+}
+
+/// Where the members that stay are reached. This machine's own may have been removed already.
+fn client_urls(config: &Config, leaving: &str) -> Result<Vec<String>, CommandError> {
+    let own: Vec<String> =
+        config.member.advertise_client_urls.iter().map(ToString::to_string).collect();
+    if config.member.name != leaving {
+        return Ok(own);
+    }
+    let metrics = Metrics::new(&Registry::new());
+    let credentials =
+        Credentials::open_for_peers(config.peer_tls.clone(), config.tls.clone(), metrics).ok();
+    let views = context::block_on(standings(config, credentials.as_ref()))?;
+    let members = views.into_iter().flat_map(|(_, standing)| standing.members);
+    let mut others: Vec<String> = members.flat_map(|member| member.client_urls).collect();
+    others.retain(|url| !own.contains(url));
+    others.sort_unstable();
+    others.dedup();
+    Ok(if others.is_empty() { own } else { others })
+}
+
+struct Departure<'a> {
+    name: &'a str,
+    cluster: Cluster,
+    timeout: Duration,
+}
+
+impl Departure<'_> {
+    fn members_without(&self, id: Option<u64>) -> Result<Vec<Member>, CommandError> {
+        let deadline = Instant::now() + self.timeout;
+        let result = context::block_on(async {
+            loop {
+                match self.cluster.members_without(id).await {
+                    Err(NotYet::Wait(_)) if Instant::now() < deadline => {
+                        tokio::time::sleep(RETRY_INTERVAL).await
+                    }
+                    result => return result,
+                }
+            }
+        })?;
+        let task = id.map_or("list the members".to_owned(), |id| format!("remove member {id:x}"));
+        result.map_err(|error| CommandError::Failed(format!("cannot {task}: {error}; check that the cluster has a quorum and that the user admin \
+                 has the role root, and repeat the command. `etcd cert revoke` needs neither")))
+    }
+
+    fn remove(&self, id: Option<u64>, report: &mut Report) -> Result<(), CommandError> {
+        let name = self.name;
+        match id {
+            Some(id) => {
+                self.members_without(Some(id))?;
+                report.say(format!("removed   member {id:x} {name:?}"));
+            }
+            None => report.say(format!("{name:?} is not in the member list.")),
+        }
+        report.set("removed", id.map(|id| format!("{id:x}")).into());
+        Ok(())
+    }
+
+    fn shared_with(&self, member: &Member) -> CommandError {
+        CommandError::Failed(format!(
+            "nothing was changed, because member {:x} {:?} would lose its certificates with those of \
+             {:?}; use `etcdctl member remove ID` and `etcd cert revoke SERIAL` instead",
+            member.id, member.name, self.name
+        ))
+    }
+
+    fn of_another_machine(
+        &self,
+        layout: &Layout,
+        context: &Context,
+    ) -> Result<Report, CommandError> {
+        let name = self.name;
+        let open = || Pki::open(layout.clone(), context.now);
+        ensure_own(&open()?)?;
+        // The revocation warns of issuers that are not reached.
+        context::block_on(sync_with_all(layout, &Revoked::default()))??;
+        let mut members = self.members_without(None)?;
+        let id = members.iter().find(|member| member.name == name).map(|member| member.id);
+        members.retain(|member| Some(member.id) != id);
+        let holdings = Holdings::read(&open()?)?;
+        let holder = holdings.holder(name, id).ok_or_else(|| CommandError::Failed(format!("nothing was changed, because {} has no record of a member certificate for {name:?} \
+                 from the trusted CAs; check the name with `etcdctl member list`", layout.ca_dir().display())))?;
+        if let Some(member) = holdings.dependent(&holder, &members) {
+            return Err(self.shared_with(member));
+        }
+        let mut report = Report::default();
+        // The removal may need this member's vote, and so its certificate.
+        self.remove(id, &mut report)?;
+        holder.revoke_tokens(&open()?)?;
+        let select = |pki: &Pki| {
+            let held = pki.issued()?.into_iter().filter(|info| holder.holds(info));
+            held.map(|info| Ok(pki.purpose(&info).map(|purpose| (info, purpose))?)).collect()
+        };
+        revoke::revoke(layout, name, &select, context, &mut report)?;
+        let evidence = holdings.evidence_of_ca_keys(&holder);
+        report.set("replace_cas", evidence.is_some().into());
+        if let Some(evidence) = evidence {
+            report.code = 1;
+            report.say(format!(
+                "\nThe CAs must be replaced: {name:?} can make any certificate, because {evidence}."
+            ));
+            report.next(&[format!(
+                "review the certificates, and begin: etcd cert rotate-ca status{}",
+                dir_flag(layout)
+            )]);
+        } else {
+            report.say(format!("\nNo record here shows that {name:?} had the CA keys. Unless it had, the CAs can stay."));
+        }
+        for Member { id, .. } in members.iter().filter(|member| member.name.is_empty()) {
+            report.warn(format!(
+                "member {id:x} has never started; if it is {name:?}: etcdctl member remove {id:x}"
+            ));
+        }
+        Ok(report)
+    }
+}

@@ -1,0 +1,57 @@
+//! Findings about machines that were removed from the cluster and still have access.
+
+use std::path::Path;
+
+use tokio::time::Instant;
+
+use super::blocking;
+use super::report::{Finding, Report, Severity};
+use crate::certs::{Layout, Pki};
+use crate::cli::Holdings;
+use crate::ctl::session::Session;
+use crate::proto::etcdserverpb::Member;
+use crate::types::clock::unix_time;
+use crate::types::hex::hex;
+
+const SUBJECT: &str = "certificates of former members";
+
+/// The directory of `etcd cert` from which the trusted CA is taken, if any.
+pub(super) fn layout(session: &Session) -> Option<Layout> {
+    let root: &Path = session.options().tls.as_ref()?.trusted_ca_file.as_ref()?;
+    let layout = Layout::around(&std::path::absolute(root).ok()?);
+    layout.issuer().is_file().then_some(layout)
+}
+
+/// The issuer's records, or why they cannot be read.
+pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<Holdings, String> {
+    if !layout.has_ca() {
+        return Err("run this as root on a machine that can issue".to_owned());
+    }
+    let read = blocking(deadline, move || Holdings::read(&Pki::open(layout, unix_time())?));
+    read.await.ok_or("the records were not read in time")?.map_err(|error| error.to_string())
+}
+
+pub(super) fn check(holdings: Result<Holdings, String>, members: &[Member], report: &mut Report) {
+    let holdings = match holdings {
+        Ok(_) if members.is_empty() => return,
+        Ok(holdings) => holdings,
+        Err(why) => return report.unchecked(format!("{SUBJECT}: {why}")),
+    };
+    report.checked(format!("{SUBJECT} (that have polled this issuer)"));
+    let now = unix_time().as_secs().cast_signed();
+    for (name, holder) in holdings.former(members) {
+        let valid = holdings.unrevoked(&holder).into_iter().filter(|info| info.not_after >= now);
+        let mut evidence: Vec<String> = valid
+            .map(|info| format!("certificate {} of {:?}", hex(&info.serial), info.name()))
+            .collect();
+        if evidence.is_empty() {
+            continue;
+        }
+        evidence
+            .extend(holdings.evidence_of_ca_keys(&holder).map(|why| format!("the CA keys: {why}")));
+        let summary = format!("{name} is no longer a member, but still has valid certificates.");
+        let command = format!("etcd cert leave '{}'", name.replace('\'', r"'\''"));
+        let finding = Finding::new(Severity::Warning, "former-member", summary).evidence(evidence);
+        report.add(finding.remedy("Unless it is to rejoin, revoke them:", command));
+    }
+}

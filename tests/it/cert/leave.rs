@@ -1,0 +1,120 @@
+//! `etcd cert leave`, and what doctor says of former members.
+
+use std::process::Command;
+
+use crate::cert::issuers::{has_file, wait_until_known};
+use crate::cert::load::url;
+use crate::cert::machines::{Machine, assert_refused};
+use crate::cert::{CertDir, CommandOutput};
+use crate::support::server::Kind;
+use crate::support::wait::eventually;
+
+/// A copy of a machine's certificates and keys, without those of the CAs.
+fn copy(machine: &Machine) -> CertDir {
+    let copy = CertDir::new();
+    std::fs::create_dir_all(copy.path("clients")).unwrap();
+    for name in
+        ["ca.crt", "issuer.json", "peer.crt", "peer.key", "clients/admin.crt", "clients/admin.key"]
+    {
+        std::fs::copy(machine.certs.path(name), copy.path(name)).unwrap();
+    }
+    copy
+}
+
+fn assert_shut_out(copy: &CertDir, at: &Machine) {
+    at.put("k", "2");
+    eventually("the revocation", || (!at.admits(copy, "admin")).then_some(()));
+    for name in ["admin", "peer"] {
+        assert_refused(&copy.run(&["renew", name, "--force"]), "was revoked");
+    }
+    at.put("k", "3");
+}
+
+/// Doctor's report, once it has read the issuer's records.
+fn doctor(at: &Machine) -> String {
+    let mut command = Command::new(Kind::Ours.program("etcdctl"));
+    command.env_clear().env("SYSTEMD_UNIT_PATH", at.certs.path("")).current_dir(at.certs.path(""));
+    command.args(["doctor", "-w=json", "--endpoints", &url(at.at.0), "--cacert=ca.crt"]);
+    command.args(["--cert=clients/admin.crt", "--key=clients/admin.key"]);
+    eventually("doctor's check", || {
+        let report = CommandOutput::of(&command.output().unwrap()).stdout;
+        report.contains("have polled this issuer").then_some(report)
+    })
+}
+
+/// Removes a member as etcd does, once the issuer knows it.
+fn remove(member: &Machine, at: &Machine, voters: usize) {
+    let id = member.id_in(&at.wait_for_voters(voters));
+    eventually("its poll", || has_file(at, &format!("ca/reports/{id}.json")).then_some(()));
+    eventually("the removal", || {
+        at.etcdctl(&format!("member remove {id}"));
+        let listed = at.etcdctl("member list");
+        (listed.code == Some(0) && !listed.stdout.contains(&id)).then_some(())
+    });
+}
+
+#[test]
+fn doctor_names_a_removed_member_until_it_has_left() {
+    let [first, second, third] = Machine::three(&[]);
+    assert!(!doctor(&first).contains("former-member"));
+    assert_refused(&first.etcd("cert leave m1"), "no issuer of another machine");
+    assert_refused(&first.etcd("cert leave admin"), "no record of a member certificate");
+    let host = first.certs.name_of("peer.crt");
+    assert_refused(&first.etcd(&format!("cert leave {host}")), "would lose its certificates");
+
+    remove(&third, &first, 3);
+    let report = doctor(&first);
+    assert!(
+        report.contains("etcd cert leave 'm3'") && report.contains(r#"of \"admin\""#),
+        "{report}"
+    );
+    assert_eq!(first.etcd("cert leave m3 --output=json").good().json()["replace_cas"], false);
+    assert_shut_out(&third.certs, &first);
+    third.etcd("cert leave m3").good();
+    assert!(!third.certs.path("peer.key").exists());
+
+    let kept = copy(&second);
+    remove(&second, &first, 2);
+    second.etcd("cert leave m2").good();
+    assert_shut_out(&kept, &first);
+    assert!(!doctor(&first).contains("former-member"));
+}
+
+#[test]
+fn an_issuer_leaves_without_its_keys_and_keeps_its_data() {
+    let [first, second, third] = Machine::three(&["--can-issue"]);
+    wait_until_known(&first, &[&second, &third]);
+    first.etcd("cert issue client app").good();
+    let kept = copy(&first);
+    assert_refused(&first.etcd("cert leave m1"), "root.key; move it off this machine");
+    first.wait_for_voters(3);
+    std::fs::remove_file(first.certs.path("ca/root.key")).unwrap();
+
+    let left = first.etcd("cert leave m1").good();
+    assert!(left.stderr.contains("app.crt is not revoked"), "{}", left.stderr);
+    second.wait_for_voters(2);
+    assert_shut_out(&kept, &second);
+    for name in ["ca", "peer.key", "server.key", "clients/admin.key"] {
+        assert!(!first.certs.path(name).exists(), "{name}");
+    }
+    assert!(first.certs.dir.path().join("m1.etcd/member").is_dir());
+    eventually("the other client", || third.admits(&first.certs, "app").then_some(()));
+    first.etcd("cert leave m1").good();
+}
+
+#[test]
+fn a_lost_issuer_is_removed_and_revoked_and_needs_new_cas() {
+    let [first, second, mut third] = Machine::three(&["--can-issue"]);
+    third.power_off();
+    let left = first.etcd("cert leave m3");
+    assert!(
+        left.code == Some(1) && left.stdout.contains("The CAs must be replaced"),
+        "{}{}",
+        left.stdout,
+        left.stderr
+    );
+    first.wait_for_voters(2);
+    assert_shut_out(&copy(&third), &second);
+    let tokens = first.etcd("cert token list").good().stdout;
+    assert_eq!(tokens.matches("revoked").count(), 1, "{tokens}");
+}
