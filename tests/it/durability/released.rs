@@ -7,11 +7,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use etcd::lifecycle::{Exclusion, Finding, Trail};
 use etcd::proto::etcdserverpb::RangeRequest;
 use etcd::proto::load::UsageRequest;
 use etcd::proto::load::subject::Kind as SubjectKind;
 use etcd::state::mvcc::checkpoint;
 use etcd::state::{Machine, Options};
+use etcd::storage::applied_mark::AppliedMark;
 use etcd::storage::datadir::DataDir;
 use etcd::storage::engine::{self, Engine};
 use etcd::storage::history_file::HistoryFile;
@@ -36,6 +38,9 @@ const WITH_HISTORY: &str = "format-1-history/three.tgz";
 
 /// Three sole members: bootstrapped, converted and restored.
 const WITH_ORIGINS: &str = "format-1-origin/three.tgz";
+
+/// Three members with content hashes, trails and applied marks. The last has stopped for differing.
+const COMPARED: &str = "format-1-comparison/three.tgz";
 
 const ONE: &str = "revision 166 compacted at 60, 102 keys with hash 56839531; leases \
                    [\"619fa29f2bd04201 of 86400 s with 1 keys\", \"619fa29f2bd04202 of 864000000 s with 0 keys\"]; \
@@ -187,6 +192,27 @@ fn released_origins_are_read() {
         |data: &PathBuf| HistoryFile::of(data).read().unwrap().unwrap().origin.unwrap().to_string();
     let expected = ["bootstrapped", "converted cdf818194e3a8c32 8e9e05c52164694d", "restored 2"];
     assert_eq!(data_dirs(unpacked.path()).iter().map(origin).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn released_members_are_compared_as_they_were() {
+    let unpacked = unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(STORES).join(COMPARED));
+    let mut first = None;
+    let mut found = Vec::new();
+    for dir in data_dirs(unpacked.path()) {
+        let data = DataDir::open(&dir, None).unwrap();
+        let engine = Engine::open(&data.state(), &engine::Options::default()).unwrap();
+        let (machine, reader) =
+            Machine::open(engine, &Options::default(), &Registry::new()).unwrap();
+        let trail = machine.trail().unwrap().unwrap();
+        assert!(Trail::parse(std::str::from_utf8(&trail).unwrap()).is_some());
+        assert!(AppliedMark::of(&dir).read().is_some());
+        let content = reader.content_at(reader.applied_index());
+        let exclusion = HistoryFile::of(&dir).read().unwrap().unwrap().exclusion;
+        found.push((first.get_or_insert(content).compare(&content, 0), exclusion));
+    }
+    let same = (Finding::Same(0), None);
+    assert_eq!(found, [same, same, (Finding::Differs(0), Some(Exclusion::Differs))]);
 }
 
 /// Asserts that `etcdutl wal` accepts the WAL of a store, and dumps it up to its last entry.
