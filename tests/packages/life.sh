@@ -226,6 +226,16 @@ lose_quorum() { # LEFT FORMER OTHER
   run_on "$2" 'etcd cert join TOKEN --now'
   check "the former member votes again" has_voters "$1" 2
   check "with all data" has_every_write "$2"
+}
+
+leave() { # LEAVING STAYING
+  run_on "$1" "etcd cert leave db$1"
+  check "the member that has left is removed" has_voters "$2" 1
+  refused "its services are stopped" on "$1" systemctl is-active etcd etcd-issuer etcd-renew.timer
+  refused "and stay so after a reboot" on "$1" systemctl is-enabled etcd
+  check "its keys are deleted" on "$1" test ! -e /etc/etcd/pki/peer.key -a ! -e /etc/etcd/pki-issuer/ca
+  check "its data is kept" test -n "$(on "$1" find /var/lib/etcd -name '*.wal' -not -path '*/set-aside/*')"
+  check "the other one has all data" has_every_write "$2"
   power_off "$1" "$2"
 }
 
@@ -294,5 +304,6 @@ live_on_three_hosts() {
   fi
   ends_well 2 3 4
   lose_quorum 3 2 4
+  leave 2 3
   if [[ ${LIFE:-} == whole ]]; then live_with_one_issuer; fi
 }
