@@ -24,6 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const OPEN_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest pause between two rounds.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How this member stands among members that differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +52,7 @@ impl Comparison {
             dissent: watch::Sender::new(Dissent::None),
             same: registry.gauge("etcd_rs_peers_with_same_data", same),
             differing: registry.gauge("etcd_rs_peers_with_different_data", differing),
-            quiet: RateLimitedLog::default(),
+            quiet: RateLimitedLog::once_in(LOG_INTERVAL),
         }
     }
 }
