@@ -132,7 +132,11 @@ async fn no_snapshot_replaces_the_store_of_a_member_that_is_far_behind_on_anothe
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forked_member_with_the_newest_term_stops_nobody_and_waits_for_a_majority() {
     let mut cluster = forked(Plan::of(3), 4, 1).await;
+    // An agreement counts until the next comparison has missed that member.
+    let same = "etcd_rs_peers_with_same_data";
+    eventually("an agreement", || cluster.metric(1, same).filter(|count| *count == 1.0));
     cluster.stop(2);
+    eventually("its end", || cluster.metric(1, same).filter(|count| *count == 0.0));
     cluster.launch(KEEPER);
     for member in [KEEPER, 1] {
         logs(&cluster, member, "this member and a peer hold different data");
