@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::command::{ADDRESS, Args, PKI_DIR};
+use super::machine::settings::is_foreign;
 use super::report::CommandError;
-use super::server_config::is_foreign;
 use crate::args::Flag;
 use crate::certs::{
     CertError, CertificateInfo, Layout, Lifetimes, Owner, Purpose, make_dir as make_cert_dir, read,

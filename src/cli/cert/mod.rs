@@ -6,10 +6,7 @@ pub(in crate::cli) mod commands;
 mod context;
 mod handshake;
 mod machine;
-mod new_cluster;
 mod report;
-mod server_config;
-mod systemctl;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

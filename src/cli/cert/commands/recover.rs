@@ -6,8 +6,8 @@ use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::commands::{renew, setup};
 use crate::cli::cert::context::{self, Context, dir_flag};
 use crate::cli::cert::machine::Machine;
+use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::cert::systemctl;
 use crate::cli::command::Command;
 use crate::issuer::{IssuerAddress, PORT, TrustUpdater};
 

@@ -2,10 +2,10 @@
 
 use std::io::ErrorKind;
 
-use super::join::member::Member;
 use super::join::{FLAGS, parse_token};
 use crate::cli::cert::command::{Args, command, perform_as};
 use crate::cli::cert::context::{self, Context};
+use crate::cli::cert::machine::member::Member;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::issuer::Role;

@@ -140,7 +140,11 @@ fn locally(
 
 /// Renews the expired certificates, which an issuer would refuse. That is safe beside the CA keys,
 /// since whoever has those could make any certificate. Revoked ones stay as they are.
-pub(super) fn renew_expired(pki: &Pki, context: &Context, report: &mut Report) -> Vec<Step> {
+pub(in crate::cli::cert) fn renew_expired(
+    pki: &Pki,
+    context: &Context,
+    report: &mut Report,
+) -> Vec<Step> {
     let mut steps = Vec::new();
     for (_, files) in pki.layout().leaves() {
         if certificates_in(&files.certificate)
@@ -158,7 +162,11 @@ pub(super) fn renew_expired(pki: &Pki, context: &Context, report: &mut Report) -
 }
 
 /// Rejects a revoked certificate, unless `forced`.
-pub(super) fn check_not_revoked(pki: &Pki, files: &Files, forced: bool) -> Result<(), CertError> {
+pub(in crate::cli::cert) fn check_not_revoked(
+    pki: &Pki,
+    files: &Files,
+    forced: bool,
+) -> Result<(), CertError> {
     let found = context::certificates(&files.certificate)?;
     match found.first() {
         Some(info) if !forced && pki.is_revoked(info)? => Err(CertError::Content {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::{Args, CommandError, Config, Context, Report, config, context};
 use crate::certs::{Layout, Lifetimes, Pki};
 use crate::cli::cert::command::PKI_DIR;
-use crate::cli::cert::new_cluster;
+use crate::cli::cert::machine::new_cluster;
 use crate::config::{ClusterState, Tls};
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {

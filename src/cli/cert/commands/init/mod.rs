@@ -17,11 +17,11 @@ use crate::cli::cert::command::{ADDRESS, Args, FORCE, NOW, SAN, TTL, command, pe
 use crate::cli::cert::commands::init::described_set::Set;
 use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice};
 use crate::cli::cert::machine::Machine;
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::cert::server_config::{
+use crate::cli::cert::machine::settings::{
     DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, Settings, initial_cluster, secure,
 };
-use crate::cli::cert::{new_cluster, systemctl};
+use crate::cli::cert::machine::{new_cluster, systemctl};
+use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::config::{self, Config};
 use crate::issuer::{IssuerAddress, PORT};

@@ -10,8 +10,8 @@ use crate::certs::{ADMIN, CertError, Files, Layout, Purpose, RevocationList, cer
 use crate::cli::cert::commands::renew;
 use crate::cli::cert::context;
 use crate::cli::cert::machine::Machine;
+use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::cert::systemctl;
 use crate::config::Config;
 use crate::files::{Resolved, parent, sync_dir};
 use crate::issuer::{EnrolClient, IssuerAddress, OtherIssuers, TrustUpdater};

@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
-use super::context;
-use super::report::CommandError;
 use crate::certs::{Layout, Purpose, Side, read};
+use crate::cli::cert::context;
+use crate::cli::cert::report::CommandError;
 use crate::config::yaml::{self, Content};
 use crate::config::{ClusterState, Config};
 use crate::types::url::{Scheme, Url};
@@ -15,15 +15,15 @@ use crate::types::url::{Scheme, Url};
 /// The start of the first line of a configuration file that `etcd cert` has written to.
 const MARK: &str = "# Written by `etcd cert ";
 
-pub(super) const NAME: &str = "name";
-pub(super) const DATA_DIR: &str = "data-dir";
-pub(super) const INITIAL_CLUSTER: &str = "initial-cluster";
-pub(super) const NEAR_QUOTA: &str = "compact-near-quota";
-pub(super) const INITIAL_STATE: &str = "initial-cluster-state";
+pub(in crate::cli::cert) const NAME: &str = "name";
+pub(in crate::cli::cert) const DATA_DIR: &str = "data-dir";
+pub(in crate::cli::cert) const INITIAL_CLUSTER: &str = "initial-cluster";
+pub(in crate::cli::cert) const NEAR_QUOTA: &str = "compact-near-quota";
+pub(in crate::cli::cert) const INITIAL_STATE: &str = "initial-cluster-state";
 
 /// Values by the names of their flags.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Settings(pub(super) Vec<(&'static str, String)>);
+pub(in crate::cli::cert) struct Settings(pub(in crate::cli::cert) Vec<(&'static str, String)>);
 
 /// The flags and values of the listen and advertise URLs for clients or for peers.
 fn urls_of(config: &Config, side: Side) -> [(&'static str, &[Url]); 2] {
@@ -40,7 +40,7 @@ fn urls_of(config: &Config, side: Side) -> [(&'static str, &[Url]); 2] {
     }
 }
 
-pub(super) fn secure(url: &Url) -> Url {
+pub(in crate::cli::cert) fn secure(url: &Url) -> Url {
     let scheme = if url.scheme.is_unix() { Scheme::Unixs } else { Scheme::Https };
     Url { scheme, authority: url.authority.clone() }
 }
@@ -54,12 +54,12 @@ fn address(url: &Url) -> Option<IpAddr> {
 }
 
 /// Whether the URL names an IP address that this machine does not have.
-pub(super) fn is_foreign(url: &Url) -> bool {
+pub(in crate::cli::cert) fn is_foreign(url: &Url) -> bool {
     address(url).is_some_and(|address| UdpSocket::bind((address, 0)).is_err())
 }
 
 /// The value of `--initial-cluster`, with TLS.
-pub(super) fn initial_cluster(config: &Config) -> String {
+pub(in crate::cli::cert) fn initial_cluster(config: &Config) -> String {
     if config.cluster.initial_members.is_empty() {
         return config.cluster.initial_cluster.clone();
     }
@@ -71,7 +71,7 @@ pub(super) fn initial_cluster(config: &Config) -> String {
 
 impl Settings {
     /// The values in `config`.
-    pub(super) fn of(config: &Config) -> Self {
+    pub(in crate::cli::cert) fn of(config: &Config) -> Self {
         let member = &config.member;
         let mut values =
             vec![(NAME, member.name.clone()), (DATA_DIR, member.data_dir.display().to_string())];
@@ -85,7 +85,7 @@ impl Settings {
     }
 
     /// The same values with TLS in every URL.
-    pub(super) fn secured(mut self) -> Self {
+    pub(in crate::cli::cert) fn secured(mut self) -> Self {
         for (_, value) in self.0.iter_mut().filter(|(key, _)| ![NAME, DATA_DIR].contains(key)) {
             *value = value.replace("http://", "https://").replace("unix://", "unixs://");
         }
@@ -93,30 +93,30 @@ impl Settings {
     }
 
     /// Whether every URL that the member advertises uses TLS.
-    pub(super) fn is_secure(&self) -> bool {
+    pub(in crate::cli::cert) fn is_secure(&self) -> bool {
         let mut advertised = self.0.iter().filter(|(key, _)| key.contains("advertise"));
         advertised.all(|(_, urls)| {
             Url::parse_list(urls).is_ok_and(|urls| urls.iter().all(|url| url.scheme.is_tls()))
         })
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&str> {
+    pub(in crate::cli::cert) fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| *known == key).map(|(_, value)| value.as_str())
     }
 
-    pub(super) fn set(&mut self, key: &'static str, value: impl Into<String>) {
+    pub(in crate::cli::cert) fn set(&mut self, key: &'static str, value: impl Into<String>) {
         match self.0.iter_mut().find(|(known, _)| *known == key) {
             Some(entry) => entry.1 = value.into(),
             None => self.0.push((key, value.into())),
         }
     }
 
-    pub(super) fn flags(&self) -> impl Iterator<Item = String> {
+    pub(in crate::cli::cert) fn flags(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(|(key, value)| format!("--{key}={value}"))
     }
 
     /// Advertises `urls`, and listens there. Further listen URLs of the operator stay.
-    pub(super) fn advertise(&mut self, config: &Config, side: Side, urls: &[Url]) {
+    pub(in crate::cli::cert) fn advertise(&mut self, config: &Config, side: Side, urls: &[Url]) {
         let [(listen_key, listen), (key, advertised)] = urls_of(config, side);
         self.set(key, join(urls));
         let is_any = |url: &Url| address(url).is_some_and(|address| address.is_unspecified());
@@ -139,7 +139,7 @@ impl Settings {
     }
 
     /// Puts `host` wherever the member has its present host, or `localhost`.
-    pub(super) fn move_to(&mut self, config: &Config, host: &str) {
+    pub(in crate::cli::cert) fn move_to(&mut self, config: &Config, host: &str) {
         let member = &config.member;
         let old = member.initial_advertise_peer_urls.first().map_or("localhost", Url::host);
         let moved = |urls: &[Url], hosts: &[&str]| -> Vec<Url> {
@@ -167,7 +167,7 @@ impl Settings {
 
     /// Lists the member with its present name and peer URLs in `initial-cluster`, in place of its
     /// entry in `config`.
-    pub(super) fn list_self(&mut self, config: &Config) {
+    pub(in crate::cli::cert) fn list_self(&mut self, config: &Config) {
         let name = self.get(NAME).unwrap_or_default();
         let [_, (key, _)] = urls_of(config, Side::Peer);
         let own = self.get(key).unwrap_or_default().split(',').map(|url| format!("{name}={url}"));
@@ -183,7 +183,7 @@ impl Settings {
     /// The configuration file `text` with these settings. Of the keys that it has, only `changed`
     /// ones are rewritten; comments and all other keys stay. `tls` says whether a side is to get the
     /// certificates of `layout`, given whether the file has a section for it.
-    pub(super) fn merge(
+    pub(in crate::cli::cert) fn merge(
         &self,
         text: &str,
         changed: &[&str],
@@ -284,7 +284,7 @@ fn listening(url: &Url, side: Side) -> Vec<Url> {
 }
 
 /// Fails if the path holds a file that `etcd cert` has not written to, unless `force` is set.
-pub(super) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
+pub(in crate::cli::cert) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
     match read(path)? {
         Some(text) if !force && !text.starts_with(MARK) => Err(CommandError::Failed(format!(
             "{} is there already; --force sets name, addresses and certificates in it and keeps the rest, \
@@ -296,7 +296,10 @@ pub(super) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
 }
 
 /// The path of the configuration file: `given`, or next to the certificate directory.
-pub(super) fn config_path(given: Option<&str>, layout: &Layout) -> Result<PathBuf, CommandError> {
+pub(in crate::cli::cert) fn config_path(
+    given: Option<&str>,
+    layout: &Layout,
+) -> Result<PathBuf, CommandError> {
     match given {
         Some(path) => context::absolute(path),
         None => Ok(layout.dir().with_file_name("etcd.conf.yml")),
@@ -305,7 +308,7 @@ pub(super) fn config_path(given: Option<&str>, layout: &Layout) -> Result<PathBu
 
 /// The client URLs of this machine's server: those of the generated configuration file, or the
 /// packaged default.
-pub(super) fn client_urls(layout: &Layout) -> String {
+pub(in crate::cli::cert) fn client_urls(layout: &Layout) -> String {
     let configured = || {
         let text = read(&config_path(None, layout).ok()?).ok()??;
         let Content::Map(entries) = yaml::parse(&text).ok()?.content else { return None };

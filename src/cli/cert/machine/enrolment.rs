@@ -22,20 +22,20 @@ use crate::types::hex::hex;
 const JOINING: &str = ".joining-";
 
 /// A redeemed token.
-pub(super) struct Enrolment<'a> {
+pub(in crate::cli::cert) struct Enrolment<'a> {
     token: &'a Token,
     layout: &'a Layout,
     requests: Vec<CertificateRequest>,
     owner: Option<Owner>,
-    pub(super) enrolled: Enrolled,
+    pub(in crate::cli::cert) enrolled: Enrolled,
     /// Whether the directory belongs to another CA, which `--force` replaces.
-    pub(super) leaves_ca: bool,
+    pub(in crate::cli::cert) leaves_ca: bool,
 }
 
 impl<'a> Enrolment<'a> {
     /// Has the issuer sign a certificate for each purpose and its SANs. Only the new private keys
     /// are written yet, under names of their own. Existing keys are reused unless a flag is set.
-    pub(super) fn request(
+    pub(in crate::cli::cert) fn request(
         token: &'a Token,
         layout: &'a Layout,
         wanted: &[(Purpose, Vec<String>)],
@@ -87,7 +87,10 @@ impl<'a> Enrolment<'a> {
     }
 
     /// Writes the certificates, and the CA keys if they came along.
-    pub(super) fn install(&self, context: &Context) -> Result<Vec<Step>, CommandError> {
+    pub(in crate::cli::cert) fn install(
+        &self,
+        context: &Context,
+    ) -> Result<Vec<Step>, CommandError> {
         let mut steps = Vec::new();
         if self.leaves_ca {
             steps.extend(set_cas_aside(self.layout, context.now)?);
@@ -105,7 +108,7 @@ impl<'a> Enrolment<'a> {
         Ok(steps)
     }
 
-    pub(super) fn issuers(&self) -> Result<IssuerAddress, CertError> {
+    pub(in crate::cli::cert) fn issuers(&self) -> Result<IssuerAddress, CertError> {
         let issuers = self.enrolled.issuers.clone();
         IssuerAddress { issuers, ..IssuerAddress::of(self.token) }.pinned_to(&self.enrolled.trust)
     }
@@ -149,7 +152,7 @@ impl<'a> Enrolment<'a> {
     }
 
     /// Removes the private keys stored for unfinished joins, including those with other tokens.
-    pub(super) fn finish(&self) -> Result<(), CertError> {
+    pub(in crate::cli::cert) fn finish(&self) -> Result<(), CertError> {
         for CertificateRequest { leaf, .. } in &self.requests {
             let key = self.layout.pair(leaf.purpose, &leaf.common_name).key;
             let name = key.file_name().unwrap_or_default().to_string_lossy().into_owned() + JOINING;

@@ -5,17 +5,19 @@ mod certificates;
 use std::time::{Duration, Instant};
 
 use super::enrolment::Enrolment;
-use super::{CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT};
 use crate::bootstrap::{self, stored_identity};
 use crate::certs::{CertError, Side, Step, certificates_in};
 use crate::cli::cert::command::{Args, NOW};
+use crate::cli::cert::commands::join::{
+    CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT,
+};
 use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::machine::Machine;
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::cert::server_config::{
+use crate::cli::cert::machine::settings::{
     self, INITIAL_CLUSTER, INITIAL_STATE, NAME, NEAR_QUOTA, Settings, is_foreign,
 };
-use crate::cli::cert::systemctl;
+use crate::cli::cert::machine::systemctl;
+use crate::cli::cert::report::{CommandError, Report};
 use crate::config::{Config, MemberFile};
 use crate::issuer::{self, EnrolClient, IssuerAddress, IssuerError, Token};
 use crate::telemetry::metrics::Registry;
@@ -76,7 +78,7 @@ impl<'a> Member<'a> {
         settings.set(NAME, &name);
         match args.get(&DATA_DIR) {
             Some(dir) => {
-                settings.set(server_config::DATA_DIR, context::absolute(dir)?.display().to_string())
+                settings.set(settings::DATA_DIR, context::absolute(dir)?.display().to_string())
             }
             None if token.is_some() => machine.choose_data_dir(&mut settings, &name)?,
             None => {}

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::context::block_on;
-use super::report::CommandError;
+use crate::cli::cert::context::block_on;
+use crate::cli::cert::report::CommandError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The test of sd_booted(3).
-pub(super) fn is_booted() -> bool {
+pub(in crate::cli::cert) fn is_booted() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
@@ -27,22 +27,22 @@ fn run(program: &str, words: &[&str]) -> Result<String, CommandError> {
 }
 
 /// Whether the member has finished starting. It may still lack a quorum.
-pub(super) fn is_active() -> bool {
+pub(in crate::cli::cert) fn is_active() -> bool {
     is_booted() && run("systemctl", &["is-active", "etcd.service"]).is_ok()
 }
 
 /// Whether the member runs, or is starting.
-pub(super) fn is_started() -> bool {
+pub(in crate::cli::cert) fn is_started() -> bool {
     let shown = run("systemctl", &["show", "--property=SubState", "etcd.service"]);
     shown.is_ok_and(|shown| ["SubState=running", "SubState=start"].contains(&shown.trim()))
 }
 
-pub(super) fn stop() -> Result<(), CommandError> {
+pub(in crate::cli::cert) fn stop() -> Result<(), CommandError> {
     run("systemctl", &["stop", "etcd.service"]).map(drop)
 }
 
 /// Enables and starts the member, without waiting for it.
-pub(super) fn start() -> Result<(), CommandError> {
+pub(in crate::cli::cert) fn start() -> Result<(), CommandError> {
     // This fails for a unit that is not loaded, which then has no failure to forget.
     let _ = run("systemctl", &["reset-failed", "etcd.service"]);
     run("systemctl", &["enable", "etcd.service"])?;
@@ -50,7 +50,7 @@ pub(super) fn start() -> Result<(), CommandError> {
 }
 
 /// Stops the member, its issuer and the units that use its certificates, also for the next boot.
-pub(super) fn retire() -> Result<(), CommandError> {
+pub(in crate::cli::cert) fn retire() -> Result<(), CommandError> {
     let units = ["etcd.service", "etcd-archive.service", "etcd-backup.timer"];
     run("systemctl", &[&["disable"], units.as_slice()].concat())?;
     run(
@@ -60,13 +60,15 @@ pub(super) fn retire() -> Result<(), CommandError> {
     .map(drop)
 }
 
-pub(super) fn restart_issuer() -> Result<(), CommandError> {
+pub(in crate::cli::cert) fn restart_issuer() -> Result<(), CommandError> {
     run("systemctl", &["restart", "etcd-issuer.service"]).map(drop)
 }
 
 /// The member's status line: `Ok` once it serves as a voting member, `Err` if it does not within
 /// `timeout`. Fails if the member exits.
-pub(super) fn wait_until_voter(timeout: Duration) -> Result<Result<String, String>, CommandError> {
+pub(in crate::cli::cert) fn wait_until_voter(
+    timeout: Duration,
+) -> Result<Result<String, String>, CommandError> {
     let deadline = Instant::now() + timeout;
     let mut has_run = false;
     loop {
@@ -107,7 +109,7 @@ pub(super) fn wait_until_voter(timeout: Duration) -> Result<Result<String, Strin
 }
 
 /// Like [`wait_until_voter`], where running out of time is a failure. Returns the line to print.
-pub(super) fn await_voter(timeout: Duration) -> Result<String, CommandError> {
+pub(in crate::cli::cert) fn await_voter(timeout: Duration) -> Result<String, CommandError> {
     match wait_until_voter(timeout)? {
         Ok(status) => Ok(format!("etcd.service is {status}")),
         Err(status) => Err(CommandError::Failed(format!(

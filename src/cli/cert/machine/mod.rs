@@ -1,16 +1,22 @@
 //! This machine's member: how it is started, which settings it has, and how they are changed.
 
+pub(super) mod enrolment;
+pub(super) mod member;
+pub(super) mod new_cluster;
+pub(super) mod settings;
+pub(super) mod systemctl;
+
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::commands::init;
 use super::context::{self, Context};
 use super::report::CommandError;
-use super::server_config::{self, DATA_DIR, NEAR_QUOTA, Settings};
 use crate::bootstrap::stored_identity;
 use crate::certs::{Action, Layout, Side, Step, read};
 use crate::config::{Config, Launch, Loaded, Service};
 use crate::files::{Access, Replacement, parent, replace};
+use settings::{DATA_DIR, NEAR_QUOTA, Settings};
 
 pub(super) struct Machine {
     pub(super) layout: Layout,
@@ -47,8 +53,8 @@ impl Machine {
         given: Option<&str>,
         context: &Context,
     ) -> Result<Self, CommandError> {
-        let beside = server_config::config_path(None, &layout)?;
-        let file = server_config::config_path(given, &layout)?;
+        let beside = settings::config_path(None, &layout)?;
+        let file = settings::config_path(given, &layout)?;
         // A user who may not read the service's files is not setting up the service.
         let service = service_launch(context).ok().flatten();
         let service = service
@@ -95,7 +101,7 @@ impl Machine {
         context: &Context,
     ) -> Result<Self, CommandError> {
         let machine = Self::find(layout, given, context)?;
-        server_config::check(&machine.file, force)?;
+        settings::check(&machine.file, force)?;
         if !force || !machine.file.exists() || machine.config().is_ok() {
             return Ok(machine);
         }
@@ -268,7 +274,7 @@ impl Machine {
 
     /// The advice on how to start the member with its new settings.
     pub(super) fn how_to_start(&self) -> String {
-        match (self.is_service, self.is_service && super::systemctl::is_active()) {
+        match (self.is_service, self.is_service && systemctl::is_active()) {
             (true, true) => "systemctl restart etcd".to_owned(),
             (true, false) => "systemctl enable --now etcd".to_owned(),
             (false, _) => format!("etcd --config-file {}", self.file.display()),
@@ -277,7 +283,7 @@ impl Machine {
 
     /// Whether the member is `etcd.service` under a running systemd.
     pub(super) fn is_managed(&self) -> bool {
-        self.is_service && super::systemctl::is_booted()
+        self.is_service && systemctl::is_booted()
     }
 
     /// Refuses `--now` where there is no service to start.

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use super::report::Report;
 use crate::certs::{New, write_all};
+use crate::cli::cert::report::Report;
 use crate::config::{ClusterState, Config, near_quota_file};
 use crate::storage::datadir::may_hold_data;
 
@@ -13,7 +13,7 @@ the oldest history when the space quota is nearly used. The first start of a new
 ";
 
 /// Whether this machine has never been a member, and is to found a cluster.
-pub(super) fn is_new(config: &Config) -> bool {
+pub(in crate::cli::cert) fn is_new(config: &Config) -> bool {
     let is_missing = |path: &Path| path.try_exists().is_ok_and(|exists| !exists);
     config.cluster.initial_cluster_state == ClusterState::New
         && !may_hold_data(&config.member.data_dir)
@@ -21,7 +21,7 @@ pub(super) fn is_new(config: &Config) -> bool {
 }
 
 /// Makes the file in `--pki-dir` that turns the setting on, if the cluster is new.
-pub(super) fn mark(config: &Config, report: &mut Report) {
+pub(in crate::cli::cert) fn mark(config: &Config, report: &mut Report) {
     let Some(dir) = config.pki_dir.as_ref().filter(|dir| dir.is_dir()) else { return };
     let path = near_quota_file(dir);
     if !path.exists()

@@ -9,8 +9,8 @@ use crate::cli::cert::command::SAN;
 use crate::cli::cert::commands::init::named_host;
 use crate::cli::cert::commands::renew;
 use crate::cli::cert::context;
+use crate::cli::cert::machine::settings::NAME;
 use crate::cli::cert::report::CommandError;
-use crate::cli::cert::server_config::NAME;
 use crate::issuer::{IssuerAddress, Token, request_admin};
 use crate::types::url::Url;
 

@@ -1,22 +1,19 @@
 //! `etcd cert join TOKEN`: obtains certificates from the issuer and, for a member, joins the
 //! cluster.
 
-mod enrolment;
-pub(super) mod member;
-
-use enrolment::Enrolment;
-
 use crate::args::flags;
 use crate::certs::{Layout, Purpose, check_name};
 use crate::cli::cert::command::{ADDRESS, Args, NOW, SAN, command, perform};
 use crate::cli::cert::context::{self, Context};
+use crate::cli::cert::machine::enrolment::Enrolment;
+use crate::cli::cert::machine::member::Member;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::cli::user_certificate::Login;
 use crate::issuer::{Role, Token};
 use crate::types::url::Url;
 
-flags! { pub(super) FLAGS + [ADDRESS, NOW, SAN];
+flags! { pub(in crate::cli::cert) FLAGS + [ADDRESS, NOW, SAN];
     CLIENT_URL: String = "client-url",
         "Client URLs of the member. Default: this machine's address, port 2379.", placeholder("URL,…");
     PEER_URL: String = "peer-url",
@@ -55,7 +52,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     };
     let token = parse_token(text)?;
     match token.role {
-        Role::Member => member::Member::plan(Some(token), args, context)?.join(),
+        Role::Member => Member::plan(Some(token), args, context)?.join(),
         Role::Client => join_as_client(&token, args, context),
     }
 }
