@@ -157,22 +157,22 @@ groups:
   - name: etcd-tls
     rules:
       - alert: EtcdCertificateEndsIn30Days
-        expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 30
+        expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 30 unless etcd_rs_tls_certificate_overdue_timestamp_seconds{job="etcd"} > time()
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} ends in {{ $value }} days"
       - alert: EtcdCertificateEndsIn14Days
-        expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 14
+        expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 14 unless etcd_rs_tls_certificate_overdue_timestamp_seconds{job="etcd"} > time()
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} ends in {{ $value }} days"
       - alert: EtcdCertificateEndsIn7Days
-        expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 7
+        expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 7 unless etcd_rs_tls_certificate_overdue_timestamp_seconds{job="etcd"} > time()
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} ends in {{ $value }} days"
       - alert: EtcdCertificateEndsTomorrow
-        expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 1
+        expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 1 unless etcd_rs_tls_certificate_overdue_timestamp_seconds{job="etcd"} > time()
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} ends in less than a day, or has ended"

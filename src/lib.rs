@@ -16,8 +16,8 @@
 //! | 12 | `server` builds and stops a node |
 //! | 11 | `proxy` the gRPC proxy; `migration` moves data from the Go etcd |
 //! | 10 | `api` the gRPC and HTTP handlers; `backup` reads and restores snapshot files, and copies data directories; `statefulset` a member as a pod; `consensus/simulation/` whole members in virtual time, for tests alone |
-//! | 9 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `issuer` certificate enrolment and renewal; `export` writes the state as a snapshot file |
-//! | 8 | `consensus` the only module that uses openraft |
+//! | 9 | `bootstrap` discovery and joining; `lessor` lease expiry; `maintenance` compaction, alarms and other background jobs; `renewal` keeps a machine's certificates current; `export` writes the state as a snapshot file |
+//! | 8 | `consensus` the only module that uses openraft; `issuer` signs and revokes certificates for other machines |
 //! | 7 | `watch` events for watchers; `client` gRPC client |
 //! | 6 | `state` the replicated state machine; `audit` the audit log |
 //! | 5 | `transport` sockets and TLS; `certs` certificates; `tokens` passwords and tokens; `key_sources` master keys |
@@ -93,6 +93,7 @@ mod lessor;
 mod maintenance;
 mod open_file_limit;
 mod proxy;
+mod renewal;
 mod statefulset;
 mod systemd;
 mod tokens;

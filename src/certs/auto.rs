@@ -17,11 +17,8 @@ use rcgen::{
 use super::issue::{Validity, serial, set_validity};
 use super::key::{Key, Secret};
 use super::store::{write_certificate, write_key};
-use super::{CertError, CertificateInfo};
+use super::{CertError, Present, Reason, TrustState, Verdict, Wanted, verdict};
 
-/// The self-signed certificate is regenerated at startup when less validity than this is left,
-/// since it cannot be renewed while the server runs.
-const RENEW_BEFORE: Duration = Duration::from_secs(30 * 86_400);
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// The subject organisation of etcd's self-signed certificates.
 const ORGANISATION: &str = "etcd";
@@ -115,21 +112,18 @@ fn reason_to_regenerate(
     let Ok(Some(key)) = Key::read(key) else {
         return Some("the key on disk is not of a supported kind");
     };
-    let chain = CertificateInfo::from_pem("", &String::from_utf8_lossy(&certificate));
-    let Some(info) = chain.unwrap_or_default().into_iter().next() else {
-        return Some("the certificate on disk is damaged");
-    };
-    if info.public_key != key.public() {
-        return Some("certificate and key on disk do not belong together");
+    let present = Present::from_pem(&String::from_utf8_lossy(&certificate), Some(key.public()));
+    let wanted = Wanted::hosts(hosts.to_vec());
+    match verdict(&present, &wanted, &TrustState::default(), now.as_secs().cast_signed()) {
+        Verdict::Keep { .. } => None,
+        Verdict::Replace(Reason::Missing) => Some("the certificate on disk is damaged"),
+        Verdict::Replace(Reason::OtherKey) => {
+            Some("certificate and key on disk do not belong together")
+        }
+        Verdict::Replace(Reason::MissingHost(_)) => Some("the listening addresses changed"),
+        Verdict::Replace(Reason::NotYetValid) => Some("the one on disk is not valid yet"),
+        Verdict::Replace(_) => Some("the one on disk expires soon or has expired"),
     }
-    if info.not_after < now.saturating_add(RENEW_BEFORE).as_secs().cast_signed() {
-        return Some("the one on disk expires soon or has expired");
-    }
-    let is_named = |host: &String| match host.parse::<IpAddr>() {
-        Ok(address) => info.ip_addresses.contains(&address),
-        Err(_) => info.dns_names.iter().any(|name| name.eq_ignore_ascii_case(host)),
-    };
-    (!hosts.iter().all(is_named)).then_some("the listening addresses changed")
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
-//! Reads certificate files, and decides when a certificate is due for renewal.
+//! Reads certificate files.
 
 use std::time::Duration;
 
 use x509_parser::pem::Pem;
 
-use super::issue::{BACKDATED, name_of};
+use super::issue::name_of;
 use super::{CertError, CertificateInfo};
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
+use crate::types::schedule::Schedule;
 use crate::types::signatures::signed_by;
 
 /// RFC 2606 reserves `.invalid`, so these names never resolve.
@@ -82,25 +83,13 @@ impl CertificateInfo {
         pem::encode_config(&pem::Pem::new("CERTIFICATE", self.der.clone()), config)
     }
 
-    /// When renewal is due, in Unix seconds: after two thirds of the lifetime, but for a CA no
-    /// earlier than half a year before it expires.
-    pub fn due_at(&self) -> i64 {
-        const HALF_A_YEAR: i64 = 180 * 86_400;
-        let third = self.life().as_secs().cast_signed() / 3;
-        self.not_after - if self.is_ca { third.min(HALF_A_YEAR) } else { third }
-    }
-
-    /// Whether the certificate should be renewed now. That includes one that is not valid yet,
-    /// which was issued while a clock was ahead.
-    pub fn is_due(&self, now: i64) -> bool {
-        now >= self.due_at() || now < self.not_before
+    pub fn schedule(&self) -> Schedule {
+        Schedule { not_before: self.not_before, not_after: self.not_after, is_ca: self.is_ca }
     }
 
     /// The lifetime that the certificate was issued for, not counting the backdating.
     pub fn life(&self) -> Duration {
-        let span = self.not_after.saturating_sub(self.not_before).max(0).cast_unsigned();
-        let span = Duration::from_secs(span);
-        if span > BACKDATED { span.saturating_sub(BACKDATED) } else { span }
+        Duration::from_secs(self.schedule().life().cast_unsigned())
     }
 
     /// Whether this is a self-issued CA certificate.
@@ -124,16 +113,5 @@ mod tests {
         for bad in ["db2", "example.org", "a.b.example.org", ".example.org", "10.0.0.2", ""] {
             assert!(!info.is_for(bad), "{bad}");
         }
-    }
-
-    #[test]
-    fn renewal_is_due_near_expiry_and_before_validity() {
-        let info = CertificateInfo {
-            not_before: 100_000,
-            not_after: 400_000,
-            ..CertificateInfo::default()
-        };
-        let due = [99_999, 100_000, 300_000, 302_000].map(|now| info.is_due(now));
-        assert_eq!(due, [true, false, false, true]);
     }
 }

@@ -11,9 +11,9 @@ use time::OffsetDateTime;
 use super::CertError;
 use super::key::Secret;
 use crate::types::hash::sha1;
+use crate::types::schedule;
 
-/// Certificates are backdated by this much, so that machines with a slow clock accept them.
-pub(super) const BACKDATED: Duration = Duration::from_secs(3600);
+pub(super) const BACKDATED: Duration = Duration::from_secs(schedule::BACKDATED.cast_unsigned());
 
 /// A newly issued certificate and its key.
 #[derive(Clone, Debug)]

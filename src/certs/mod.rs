@@ -14,6 +14,7 @@ mod names;
 mod pki;
 mod request;
 mod store;
+mod verdict;
 
 pub use auto::{Pair, ensure_self_signed};
 pub use ca::Ca;
@@ -31,6 +32,7 @@ pub use request::Request;
 pub use store::{
     New, Owner, certificates_in, lock_dir, read, write_all, write_certificate, write_key,
 };
+pub use verdict::{Cas, Present, Reason, TrustState, Verdict, Wanted, verdict};
 
 use std::path::PathBuf;
 

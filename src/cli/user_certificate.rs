@@ -1,12 +1,16 @@
 //! The client certificate in a user's home directory: `etcd cert join` puts it there, and `etcdctl`
 //! uses and renews it without flags.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::certs::{CertError, Files, Layout, New, Purpose, certificates_in, read, write_all};
-use crate::issuer::{IssuerError, renew_client};
+use crate::certs::{
+    CertError, Files, Layout, New, Present, Purpose, Wanted, read, verdict, write_all,
+};
+use crate::issuer::{IssuerAddress, IssuerError};
+use crate::renewal::{Outcome, Renewal, Signer, TrustUpdater};
 use crate::types::clock::unix_time;
 
 /// `$XDG_CONFIG_HOME/etcdctl`, given a way to look up variables.
@@ -50,12 +54,22 @@ impl Login {
     /// Renews the certificate if it is due, and learns the present members on the way.
     pub async fn renew_if_due(self, layout: &Layout) -> Result<(), IssuerError> {
         let files = self.files(layout);
-        let now = unix_time().as_secs().cast_signed();
-        if !certificates_in(&files.certificate).first().is_some_and(|info| info.is_due(now)) {
+        let now = unix_time();
+        let wanted = Wanted::default();
+        let trust = layout.trust_state();
+        if verdict(&Present::read(&files), &wanted, &trust, now.as_secs().cast_signed()).is_keep() {
             return Ok(());
         }
-        let endpoints = renew_client(layout, &files).await?;
-        if !endpoints.is_empty() {
+        let path = layout.issuer();
+        let missing = || CertError::Read { path: path.clone(), source: ErrorKind::NotFound.into() };
+        let known = || IssuerAddress::read(&path)?.ok_or_else(missing);
+        TrustUpdater::anonymous(layout).poll(&known()?, 0).await?.install(layout)?;
+        let known = known()?;
+        let renewal = Renewal { signer: Signer::Remote(&known), trust, now, force: false };
+        if let Outcome::Replaced { client_urls: endpoints, .. } =
+            renewal.ensure(&files, &wanted).await?
+            && !endpoints.is_empty()
+        {
             Self { endpoints, ..self }.write(layout)?;
         }
         Ok(())

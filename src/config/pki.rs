@@ -10,6 +10,7 @@ use super::settings::process::General;
 use super::settings::tls::{ClientTls, PeerTls};
 use super::stack::{Layer, Stack};
 use super::value::{Bool, Text, Urls};
+use crate::types::pki_files::{CLIENT_PORT, PEER_PORT};
 use crate::types::url::{Scheme, Url};
 
 const FROM: &str = "--pki-dir";
@@ -33,10 +34,10 @@ const SIDES: [Side; 2] = [
         advertise: Member::ADVERTISE_CLIENT_URLS,
         port: 2379,
         files: [
-            (ClientTls::CERT_FILE, "server.crt"),
-            (ClientTls::KEY_FILE, "server.key"),
-            (ClientTls::TRUSTED_CA_FILE, "client-ca.crt"),
-            (ClientTls::CRL_FILE, "client.crl"),
+            (ClientTls::CERT_FILE, CLIENT_PORT.certificate),
+            (ClientTls::KEY_FILE, CLIENT_PORT.key),
+            (ClientTls::TRUSTED_CA_FILE, CLIENT_PORT.ca),
+            (ClientTls::CRL_FILE, CLIENT_PORT.revocations),
         ],
         cert_auth: ClientTls::CERT_AUTH,
         auto_tls: ClientTls::AUTO,
@@ -47,10 +48,10 @@ const SIDES: [Side; 2] = [
         advertise: Member::ADVERTISE_PEER_URLS,
         port: 2380,
         files: [
-            (PeerTls::CERT_FILE, "peer.crt"),
-            (PeerTls::KEY_FILE, "peer.key"),
-            (PeerTls::TRUSTED_CA_FILE, "peer-ca.crt"),
-            (PeerTls::CRL_FILE, "peer.crl"),
+            (PeerTls::CERT_FILE, PEER_PORT.certificate),
+            (PeerTls::KEY_FILE, PEER_PORT.key),
+            (PeerTls::TRUSTED_CA_FILE, PEER_PORT.ca),
+            (PeerTls::CRL_FILE, PEER_PORT.revocations),
         ],
         cert_auth: PeerTls::CERT_AUTH,
         auto_tls: PeerTls::AUTO,

@@ -30,7 +30,7 @@ fn write_json(path: &Path, value: &impl Serialize, owner: Option<Owner>) -> Resu
 }
 
 /// The distinct TLS URLs among `texts`.
-pub(super) fn parse_issuers(texts: &[String]) -> Vec<Url> {
+pub fn parse_issuers(texts: &[String]) -> Vec<Url> {
     let mut urls = Vec::new();
     for url in texts.iter().filter_map(|text| Url::parse(text).ok()) {
         if url.scheme.is_tls() && !urls.contains(&url) && urls.len() < MAX_ISSUERS {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::ISSUER_NAME;
 use crate::certs::{
-    CertError, CertificateInfo, Files, ISSUER_USER, Leaf, Pki, Purpose, own_names, read,
+    CertError, Files, ISSUER_USER, Leaf, Pki, Present, Purpose, Wanted, own_names, read, verdict,
 };
 use crate::types::clock::unix_time;
 
@@ -59,15 +59,9 @@ pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, 
 }
 
 fn is_good(pki: &Pki, files: &Files, leaf: &Leaf, now: Duration) -> Result<bool, CertError> {
-    let (Some(certificate), true) = (read(&files.certificate)?, files.key.is_file()) else {
-        return Ok(false);
-    };
-    // An unparsable certificate counts as missing, so the issuer makes itself a new one.
-    let Ok(found) = CertificateInfo::from_pem("", &certificate) else { return Ok(false) };
-    let Some(info) = found.first() else { return Ok(false) };
-    let side = leaf.purpose.side();
-    Ok(!info.is_due(now.as_secs().cast_signed())
-        && certificate.ends_with(&pki.own_tail(side)?)
-        && leaf.hosts.iter().all(|host| info.is_for(host))
-        && !pki.is_revoked(info)?)
+    let now = now.as_secs().cast_signed();
+    let verdict = verdict(&Present::read(files), &Wanted::names_of(leaf), &pki.trust_state()?, now);
+    // Its chain must have every trusted root, since callers pin any of them.
+    let tail = pki.own_tail(leaf.purpose.side())?;
+    Ok(verdict.is_keep() && read(&files.certificate)?.is_some_and(|chain| chain.ends_with(&tail)))
 }

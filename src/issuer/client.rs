@@ -12,14 +12,14 @@ use tower::service_fn;
 use super::addresses::parse_issuers;
 use super::issuer_file::IssuerAddress;
 use super::records::Role;
-use super::renewal::load_pair;
 use super::token::Token;
 use super::{MAX_RESPONSE_BYTES, admin_text, leave_text, renewal_text};
 use crate::certs::{CaFile, CertificateInfo, Files, Key, Leaf, Purpose, Request, Validity};
 use crate::proto::enrol::departure_client::DepartureClient;
 use crate::proto::enrol::issuer_client::IssuerClient;
 use crate::proto::enrol::{
-    Credential, EnrolRequest, Member, RegisterRequest, RenewAnswer, RenewRequest, Trust,
+    Credential, EnrolRequest, FollowAnswer, FollowRequest, Member, RegisterRequest, RenewAnswer,
+    RenewRequest, Trust,
 };
 use crate::transport::{Pin, TlsError, dial, pinned};
 use crate::types::hash::sha256;
@@ -217,14 +217,14 @@ impl EnrolClient {
 
     /// Has all certificates of this former member revoked, by right of its peer certificate.
     pub async fn leave(&self, peer: &Files) -> Result<(), IssuerError> {
-        let (info, key) = load_pair(peer)?;
+        let (info, key) = peer.load()?;
         let request = &signed_request(&info, &key, &Key::generate()?, leave_text)?;
         let call = |to| async move { DepartureClient::new(to).leave(request.clone()).await };
         self.on_channel(call).await.map(drop)
     }
 
     /// Renews the certificate `info`, whose key is `old`, for the key `new`.
-    pub(super) async fn renew(
+    pub async fn renew(
         &self,
         info: &CertificateInfo,
         old: &Key,
@@ -236,7 +236,7 @@ impl EnrolClient {
     }
 
     /// Has an administrator's certificate signed for the key `new`, by right of a peer certificate.
-    pub(super) async fn administer(
+    pub async fn administer(
         &self,
         peer: &CertificateInfo,
         key: &Key,
@@ -247,6 +247,19 @@ impl EnrolClient {
             self.call(|mut to| async move { to.administer(request.clone()).await }).await?;
         check_key(&response.certificate, new).map(|()| response.certificate)
     }
+}
+
+/// Polls the issuer at `url`.
+pub async fn follow(
+    address: &IssuerAddress,
+    url: &Url,
+    request: FollowRequest,
+) -> Result<FollowAnswer, IssuerError> {
+    let response = connect(url, &address.pin())?.follow(request).await;
+    let mut response = response.map_err(|status| classify(&status))?.into_inner();
+    // The TLS handshake has checked the pinned root, so accept the bundle even with a new root.
+    response.trust = response.trust.map(|trust| read_trust(trust, true)).transpose()?;
+    Ok(response)
 }
 
 /// A CSR for `new`, signed by the key of the certificate `info`.

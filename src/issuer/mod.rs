@@ -3,8 +3,8 @@
 //! The [`Issuer`] is a separate process on the machine with the CA keys, so that no CA key is ever
 //! in a process that serves clients. Its clients authenticate it by the pin of its root, taken from
 //! a [`Token`] or from the `issuer.json` that joining leaves ([`IssuerAddress`]). A token
-//! authorises one enrolment, and a certificate authorises its own renewal. Each server runs the
-//! tasks in `renewal_task` and `trust_task` to keep its certificates and trusted CAs current.
+//! authorises one enrolment, and a certificate authorises its own renewal. The other side, which
+//! keeps a machine's certificates and trusted CAs current, is `renewal`.
 //!
 //! Several machines may run an issuer with the same CA keys. Each works alone, and `sync` spreads
 //! what it has signed and revoked to the others. Keys travel only in the response to a token.
@@ -20,32 +20,24 @@ mod holdings;
 mod issuer_file;
 mod members;
 mod records;
-mod renewal;
-mod renewal_task;
 mod reports;
 mod server;
 mod service;
 mod sign;
 mod sync;
 mod token;
-mod trust_task;
-mod trust_updates;
 
-pub use addresses::{Addresses, OtherIssuers};
+pub use addresses::{Addresses, OtherIssuers, parse_issuers};
 pub use certificates::ensure_own;
-pub use client::{CertificateRequest, EnrolClient, Enrolled, IssuerError};
+pub use client::{CertificateRequest, EnrolClient, Enrolled, IssuerError, follow};
 pub use holdings::{Holder, Holdings};
 pub use issuer_file::IssuerAddress;
 pub use members::{Cluster, NotYet, initial_cluster};
 pub use records::{Record, Role, Tokens};
-pub use renewal::{is_from_other_ca, renew_client, renew_pair, request_admin};
-pub use renewal_task::{complete_interrupted_renewals, renewed_certificates, start_renewal};
 pub use reports::Reports;
 pub use server::{Issuer, IssuerOptions};
 pub use sync::{Revoked, sync_with_all};
 pub use token::Token;
-pub use trust_task::start_trust_updates;
-pub use trust_updates::{Poll, TrustUpdater};
 
 pub use crate::certs::ISSUER_NAME;
 pub use crate::proto::enrol::{Member, Trust};
@@ -80,7 +72,7 @@ fn sync_text(state: &[u8]) -> Vec<u8> {
 
 /// The message that a member signs to report to the issuer: its ID, the version of its trust
 /// bundle, and its certificates.
-fn report_text(member: u64, generation: u64, certificates: &[&[u8]]) -> Vec<u8> {
+pub fn report_text(member: u64, generation: u64, certificates: &[&[u8]]) -> Vec<u8> {
     let member = member.to_be_bytes();
     let generation = generation.to_be_bytes();
     let parts = [&[&member[..], &generation[..]], certificates].concat();

@@ -13,7 +13,6 @@ use tokio::task::spawn_blocking;
 use super::addresses::{OtherIssuers, parse_issuers, texts};
 use super::client::{IssuerError, classify, connect};
 use super::members::Cluster;
-use super::renewal::load_pair;
 use super::sign::{CsrSigner, Refusal, revocations};
 use super::{ISSUER_NAME, sync_text};
 use crate::certs::{
@@ -98,7 +97,7 @@ fn request(pki: &Pki, state: SyncState) -> Result<(SyncRequest, Vec<CertificateI
     let record_digests = pki.record_digests();
     let revocations_digest = pki.revocations_digest()?;
     let state = SyncState { record_digests, revocations_digest, ..state }.encode_to_vec();
-    let (own, key) = load_pair(&pki.layout().issuer_pair(Purpose::Server))?;
+    let (own, key) = pki.layout().issuer_pair(Purpose::Server).load()?;
     let signature = key.sign(&sync_text(&state))?.into();
     let request = SyncRequest { certificate: own.der.into(), signature, state: state.into() };
     Ok((request, CertificateInfo::from_pem("the root", &pki.roots()?)?))

@@ -9,7 +9,7 @@ use super::listeners::Listeners;
 use super::service_status::StatusReporter;
 use crate::config::Config;
 use crate::consensus::Node;
-use crate::issuer;
+use crate::renewal;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Expiry};
@@ -32,10 +32,10 @@ pub(super) fn start(
     if credentials.is_empty() {
         return credentials;
     }
-    issuer::start_renewal(config, &credentials, registry, supervisor);
-    let issuers = issuer::start_trust_updates(config, node, &credentials, registry, supervisor);
+    renewal::start_renewal(config, &credentials, registry, supervisor);
+    let issuers = renewal::start_trust_updates(config, node, &credentials, registry, supervisor);
     let reporter = reporter.clone();
-    let renewed = issuer::renewed_certificates(config);
+    let renewed = renewal::renewed_certificates(config);
     let watched = credentials.clone();
     let counters = listeners.counters().clone();
     let stop = supervisor.stop_token(Stage::Maintenance);
@@ -128,8 +128,8 @@ mod tests {
         let first = expiry(1090 * DAY);
         let messages: Vec<usize> = (1000..1093).map(|day| at(day, &first)).collect();
         let days: Vec<i64> = (0..93).filter(|day| messages[*day as usize] > 0).collect();
-        assert_eq!(days, [60, 76, 83, 89, 91], "days since its beginning");
+        assert_eq!(days, [63, 76, 83, 89, 91], "days since its beginning");
         let second = expiry(1180 * DAY);
-        assert_eq!((at(1093, &second), at(1151, &second), at(1151, &second)), (0, 1, 0));
+        assert_eq!((at(1093, &second), at(1153, &second), at(1153, &second)), (0, 1, 0));
     }
 }

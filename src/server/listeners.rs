@@ -12,8 +12,8 @@ use crate::api::json_gateway::Gateway;
 use crate::api::{Backend, Service};
 use crate::certs::ensure_self_signed;
 use crate::config::{Config, Tls};
-use crate::issuer;
 use crate::proxy::Listening;
+use crate::renewal;
 use crate::tasks::{ClientTime, Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::transport::{
@@ -72,7 +72,7 @@ pub(super) async fn bind(
     let member = &config.member;
     let options = bind_options(config);
     // A crash during a renewal may have left a key and a certificate that do not match.
-    issuer::complete_interrupted_renewals(config);
+    renewal::complete_interrupted_renewals(config);
     let counters = Metrics::new(registry);
     for (listener, urls) in [
         ("client", &member.listen_client_urls),

@@ -1,12 +1,14 @@
 //! The log lines of a start. Operators search for them, so they keep etcd's wording.
 
 use crate::bootstrap::Identity;
+use crate::certs::{Files, Layout};
 use crate::config::{ClusterState, Config, Loaded, Retention};
 use crate::lifecycle::Contents;
 use crate::state::quota;
 use crate::storage::go_etcd_data;
 use crate::telemetry::metrics::Registry;
 use crate::types::go_formats;
+use crate::types::pki_files;
 use crate::types::url::Url;
 use crate::types::version;
 
@@ -127,16 +129,21 @@ pub(super) fn next_steps(config: &Config, served_before: bool) {
     let dir =
         config.pki_dir.as_ref().filter(|dir| is_first && dir.join("ca").symlink_metadata().is_ok());
     let Some(dir) = dir else { return };
-    let is_default_dir = dir.as_os_str() == "/etc/etcd/pki";
-    let admin = dir.join("clients/admin");
+    let is_default_dir = dir.as_os_str() == pki_files::DEFAULT_DIR;
+
     let flag = format!(" --pki-dir {}", dir.display());
     let flag = if is_default_dir { "" } else { flag.as_str() };
     let flags = if is_default_dir {
         String::new()
     } else {
-        let ca = dir.join("ca.crt");
-        let admin = admin.display();
-        format!(" --cacert {} --cert {admin}.crt --key {admin}.key", ca.display())
+        let layout = Layout::of(dir);
+        let Files { certificate, key } = layout.admin();
+        format!(
+            " --cacert {} --cert {} --key {}",
+            layout.root().display(),
+            certificate.display(),
+            key.display()
+        )
     };
     let endpoint = config.member.advertise_client_urls.first().map(ToString::to_string);
     let endpoint = endpoint.unwrap_or_default();

@@ -14,16 +14,14 @@ use super::api::{Changes, Object};
 use super::record::Record;
 use super::{POLL_INTERVAL, Pod, RETRY, quiet_log};
 use crate::certs::{
-    Ca, CertError, CertificateInfo, Key, Leaf, New, Purpose, Validity, certificates_in, read,
-    write_all,
+    Ca, Cas, CertError, CertificateInfo, Files, Key, Leaf, New, Present, Purpose, TrustState,
+    Validity, Wanted, certificates_in, read, verdict, write_all,
 };
+use crate::renewal::{self, Renewal, issue_chain};
 use crate::types::clock::unix_time;
 
 const CA_LIFE: Duration = Duration::from_secs(10 * 365 * 86_400);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// Seconds by which the clock of the pod that has issued a certificate may be ahead. One that ends
-/// later than that after a new one would is replaced, since its validity period was shortened.
-const MAX_SKEW: i64 = 3600;
 /// The user of the certificate with which `etcdctl` connects from inside the pod.
 const ROOT: &str = "root";
 
@@ -111,9 +109,13 @@ impl Issuer {
                 if ca != *trusted {
                     write_if_changed(&ca, for_clients)?;
                 }
-                signer.renew_files(&self.leaf(ROOT, Purpose::Client, &[]), &certificate, &key)?;
+                signer
+                    .renew_files(&self.leaf(ROOT, Purpose::Client, &[]), &certificate, &key)
+                    .await?;
             }
-            signer.renew_files(&self.leaf(self.pod.name(), purpose, hosts), certificate, key)?;
+            signer
+                .renew_files(&self.leaf(self.pod.name(), purpose, hosts), certificate, key)
+                .await?;
         }
         // One Secret that is missing must not keep the others from being renewed.
         let mut result = Ok(());
@@ -158,7 +160,7 @@ impl Issuer {
         Ok(cas)
     }
 
-    fn signer(&self, side: &str) -> Outcome<Signer<'_>> {
+    fn signer(&self, side: &str) -> Outcome<SecretCa<'_>> {
         let secret = &self.pod.config.statefulset.ca_secret;
         let get = |ending: &str| {
             let key = format!("{side}-ca.{ending}");
@@ -174,7 +176,7 @@ impl Issuer {
         let (key_name, key) = get("key")?;
         let info = CertificateInfo::from_pem(&what, bundle)?.into_iter().next().unwrap_or_default();
         let ca = Ca::load(&what, &info.to_pem(), Key::from_pem(&key_name, key)?)?;
-        Ok(Signer { ca, info, bundle })
+        Ok(SecretCa { ca, info, bundle })
     }
 
     fn leaf(&self, name: &str, purpose: Purpose, hosts: &[&str]) -> Leaf {
@@ -187,7 +189,7 @@ impl Issuer {
         &self,
         name: &str,
         leaf: &Leaf,
-        signer: &Signer<'_>,
+        signer: &SecretCa<'_>,
         ca: &str,
     ) -> Outcome<()> {
         let secret = self.pod.api.get("secrets", name).await?;
@@ -197,7 +199,12 @@ impl Issuer {
         if text("ca.crt") != ca {
             new.insert("ca.crt".to_owned(), ca.to_owned().into());
         }
-        if let Some((chain, key)) = signer.renew(leaf, text("tls.crt"), text("tls.key"))? {
+        let key = Key::from_pem("", text("tls.key")).ok();
+        let present = Present::from_pem(text("tls.crt"), key.as_ref().map(Key::public));
+        let now = unix_time().as_secs().cast_signed();
+        if !verdict(&present, &wanted(leaf), &signer.trust(), now).is_keep() {
+            let (chain, key) = issue_chain(&signer.ca, leaf)?;
+            let key = key.expose().to_owned().into();
             new.extend([("tls.crt".to_owned(), chain.into()), ("tls.key".to_owned(), key)]);
         }
         if !new.is_empty() {
@@ -209,49 +216,31 @@ impl Issuer {
 }
 
 /// The first CA of a bundle, all of which are trusted.
-struct Signer<'a> {
+struct SecretCa<'a> {
     ca: Ca,
     info: CertificateInfo,
     bundle: &'a str,
 }
 
-impl Signer<'_> {
-    /// A new chain and key, unless the present ones still do for `leaf`.
-    fn renew(
-        &self,
-        leaf: &Leaf,
-        chain: &str,
-        key: &str,
-    ) -> Result<Option<(String, Zeroizing<String>)>, CertError> {
-        let present = CertificateInfo::from_pem("", chain).unwrap_or_default();
-        let is_current = present.first().is_some_and(|present| {
-            present.is_signed_by(&self.info)
-                && !present.is_due(unix_time().as_secs().cast_signed())
-                && present.not_after <= leaf.validity.until.as_secs().cast_signed() + MAX_SKEW
-                && present.common_name == leaf.common_name
-                && leaf
-                    .hosts
-                    .iter()
-                    .all(|host| present.hosts.contains(host) || present.is_for(host))
-                && Key::from_pem("", key).is_ok_and(|key| key.public() == present.public_key)
-        });
-        if is_current {
-            return Ok(None);
-        }
-        let issued = self.ca.issue(leaf)?;
-        let intermediate = if self.info.is_root() { "" } else { self.ca.certificate() };
-        Ok(Some((issued.certificate + intermediate, issued.key.expose().to_owned().into())))
+impl SecretCa<'_> {
+    fn trust(&self) -> TrustState {
+        TrustState { cas: Cas::Only(vec![self.info.clone()]), ..TrustState::default() }
     }
 
-    fn renew_files(&self, leaf: &Leaf, certificate: &Path, key: &Path) -> Result<(), CertError> {
-        let chain = read(certificate)?;
-        let old = Zeroizing::new(read(key)?.unwrap_or_default());
-        if let Some((chain, new)) = self.renew(leaf, &chain.unwrap_or_default(), &old)? {
-            write_all(&[New::private(key, &new, None), New::public(certificate, &chain, None)])?;
+    async fn renew_files(&self, leaf: &Leaf, certificate: &Path, key: &Path) -> Outcome<()> {
+        let files = Files { certificate: certificate.to_owned(), key: key.to_owned() };
+        let signer = renewal::Signer::Secret { ca: &self.ca, leaf };
+        let renewal = Renewal { signer, trust: self.trust(), now: unix_time(), force: false };
+        if let renewal::Outcome::Replaced { .. } = renewal.ensure(&files, &wanted(leaf)).await? {
             tracing::info!(certificate = %certificate.display(), "issued a certificate");
         }
         Ok(())
     }
+}
+
+/// A shorter validity period in the settings takes effect at once.
+fn wanted(leaf: &Leaf) -> Wanted {
+    Wanted { until: Some(leaf.validity.until), ..Wanted::names_of(leaf) }
 }
 
 fn write_if_changed(path: &Path, text: &str) -> Result<(), CertError> {

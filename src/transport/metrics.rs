@@ -22,6 +22,7 @@ pub struct Metrics {
     pub(super) reloads: IntCounterVec,
     pub(super) generation: IntGauge,
     pub(super) not_after: IntGaugeVec,
+    pub(super) overdue: IntGaugeVec,
     pub(super) exposed: IntGaugeVec,
     pub(super) revoked: IntCounterVec,
     pub(super) clients: ClientExpiries,
@@ -72,6 +73,11 @@ impl Metrics {
             generation: registry.gauge(
                 "etcd_rs_tls_generation",
                 "The number of TLS credential sets taken into use since start.",
+            ),
+            overdue: registry.gauge_vec(
+                "etcd_rs_tls_certificate_overdue_timestamp_seconds",
+                "When a certificate or CA in use should have been replaced, Unix seconds.",
+                &["file", "kind"],
             ),
             not_after: registry.gauge_vec(
                 "etcd_rs_tls_certificate_not_after_timestamp_seconds",

@@ -10,6 +10,7 @@ use crate::certs::issue::Purpose;
 use crate::certs::{CertError, Key, Owner};
 use crate::files::Resolved;
 use crate::types::hex::hex;
+use crate::types::pki_files::{CLIENT_PORT, PEER_PORT, PortFiles};
 
 /// One of the two issuing CAs. They are separate so that a client certificate can never pass for a
 /// member's.
@@ -23,6 +24,13 @@ pub enum Side {
 
 impl Side {
     pub const ALL: [Self; 2] = [Self::Client, Self::Peer];
+
+    const fn files(self) -> PortFiles {
+        match self {
+            Self::Client => CLIENT_PORT,
+            Self::Peer => PEER_PORT,
+        }
+    }
 
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -170,12 +178,12 @@ impl Layout {
 
     /// An issuing CA's certificate, which a listener trusts.
     pub fn ca(&self, side: Side) -> PathBuf {
-        self.file(&format!("{}-ca.crt", side.as_str()))
+        self.file(side.files().ca)
     }
 
     /// An issuing CA's CRL.
     pub fn revocations(&self, side: Side) -> PathBuf {
-        self.file(&format!("{}.crl", side.as_str()))
+        self.file(side.files().revocations)
     }
 
     /// The private directory with the CAs' keys and records.
@@ -237,8 +245,10 @@ impl Layout {
     /// This machine's server or peer certificate, or the client certificate `name`.
     pub fn pair(&self, purpose: Purpose, name: &str) -> Files {
         match purpose {
-            Purpose::Server => self.files("server"),
-            Purpose::Peer => self.files("peer"),
+            Purpose::Server | Purpose::Peer => {
+                let port = purpose.side().files();
+                Files { certificate: self.file(port.certificate), key: self.file(port.key) }
+            }
             Purpose::Client => self.files(&format!("clients/{name}")),
         }
     }

@@ -5,14 +5,31 @@ use std::time::Duration;
 
 use super::{ADMIN, Action, Files, Lifetimes, Pki, Side, Step};
 use crate::certs::issue::{Leaf, Purpose, Validity};
-use crate::certs::store::{New, Owner, certificates_in, lock_dir, read, read_public, write_all};
+use crate::certs::store::{New, certificates_in, read, read_public, write_all};
 use crate::certs::{
-    Ca, CertError, CertificateInfo, Issued, Key, Layout, Request, Secret, member_mark,
+    Ca, CertError, CertificateInfo, Issued, Key, Layout, Present, Request, TrustState, Verdict,
+    Wanted, member_mark, verdict,
 };
 
 impl Pki {
     pub fn validity(&self, life: Duration) -> Validity {
         Validity::starting(self.now, life)
+    }
+
+    /// The CAs that sign, and what they have revoked.
+    pub fn trust_state(&self) -> Result<TrustState, CertError> {
+        Ok(TrustState { cas: self.cas.current_cas(), revoked: self.revoked_serials()? })
+    }
+
+    /// The verdict on a certificate file that must be valid for `hosts`.
+    pub fn judge(&self, files: &Files, hosts: &[String]) -> Result<Verdict, CertError> {
+        let wanted = Wanted::hosts(hosts.to_vec());
+        Ok(verdict(
+            &Present::read(files),
+            &wanted,
+            &self.trust_state()?,
+            self.now.as_secs().cast_signed(),
+        ))
     }
 
     /// Ensures that a certificate and its key exist. Existing ones are kept unless `force` is set;
@@ -278,18 +295,6 @@ impl Pki {
         };
         write_all(&[New::public(to, &text, self.owner)])?;
         Ok(Some(Step::new(to, action, what)))
-    }
-}
-
-impl Files {
-    /// Replaces a certificate and its key. The directory is locked meanwhile, since the server, the
-    /// timer and root may all renew the same pair.
-    pub fn write(&self, chain: &str, key: &Secret, owner: Option<Owner>) -> Result<(), CertError> {
-        let _lock = lock_dir(crate::files::parent(&self.certificate))?;
-        write_all(&[
-            New::private(&self.key, key.expose(), owner),
-            New::public(&self.certificate, chain, owner),
-        ])
     }
 }
 

@@ -10,6 +10,7 @@ mod cas;
 mod hierarchy;
 mod layout;
 mod leaves;
+mod pair;
 mod records;
 mod recovery;
 mod renewable;

@@ -14,10 +14,8 @@ use crate::certs::{
 };
 use crate::cli::user_certificate;
 use crate::types::hash::sha256;
+use crate::types::pki_files::DEFAULT_DIR;
 use crate::types::url::Url;
-
-/// The certificate directory of the packaged service.
-const DEFAULT_PKI_DIR: &str = "/etc/etcd/pki";
 
 pub(super) struct Context {
     /// The time at which the command started, since the Unix epoch.
@@ -37,7 +35,7 @@ impl Context {
 
 /// The directory that `--pki-dir` names, or the default.
 pub(super) fn layout(args: &Args) -> Result<Layout, CommandError> {
-    let dir = args.get(&PKI_DIR).unwrap_or(DEFAULT_PKI_DIR);
+    let dir = args.get(&PKI_DIR).unwrap_or(DEFAULT_DIR);
     Ok(Layout::of(&absolute(dir)?))
 }
 
@@ -45,7 +43,7 @@ pub(super) fn layout(args: &Args) -> Result<Layout, CommandError> {
 /// default one.
 pub(super) fn home_layout(args: &Args, context: &Context) -> Option<Layout> {
     let is_own = rustix::process::geteuid().is_root()
-        || rustix::fs::access(DEFAULT_PKI_DIR, rustix::fs::Access::WRITE_OK).is_ok();
+        || rustix::fs::access(DEFAULT_DIR, rustix::fs::Access::WRITE_OK).is_ok();
     let home = user_certificate::layout(|name| context.variable(name));
     home.filter(|_| !is_own && args.get(&PKI_DIR).is_none())
 }
@@ -79,7 +77,7 @@ pub(super) fn address(args: &Args) -> Result<Option<&str>, CommandError> {
 /// itself, and they may still be named one by one.
 pub(super) fn service_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
     let dir = args.get(&PKI_DIR).or(context.variable("ETCD_PKI_DIR"));
-    let dir = dir.filter(|dir| !dir.is_empty()).unwrap_or(DEFAULT_PKI_DIR);
+    let dir = dir.filter(|dir| !dir.is_empty()).unwrap_or(DEFAULT_DIR);
     Ok(Layout::of(&absolute(dir)?))
 }
 
@@ -104,7 +102,7 @@ pub(super) fn absolute(path: &str) -> Result<PathBuf, CommandError> {
 
 /// ` --pki-dir DIR` for suggested commands; empty for the default directory.
 pub(super) fn dir_flag(layout: &Layout) -> String {
-    if layout.dir() == Path::new(DEFAULT_PKI_DIR) {
+    if layout.dir() == Path::new(DEFAULT_DIR) {
         return String::new();
     }
     format!(" --pki-dir {}", layout.dir().display())

@@ -13,8 +13,8 @@ use crate::types::certificate::CertificateInfo;
 use crate::types::hex::hex;
 
 /// Certificates with a shorter lifetime, in seconds, are ignored. They are renewed automatically
-/// with less than a week left, so an expiry alert would fire all the time.
-const MIN_LIFETIME: i64 = 21 * 86_400;
+/// with about a week left or less, so an expiry alert would fire in every cycle.
+const MIN_LIFETIME: i64 = 28 * 86_400;
 /// How long a certificate is remembered after its last connection closed.
 const REMEMBER_FOR: Duration = Duration::from_secs(86_400);
 /// With more certificates tracked than this, one is forgotten when its last connection closes.
@@ -43,14 +43,14 @@ impl ClientExpiries {
         let first = registry.gauge_vec(
             "etcd_rs_tls_client_certificate_first_not_after_timestamp_seconds",
             "The end of validity of the certificate that ends first among those clients showed within a \
-             day, by listener, Unix seconds; zero when there was none. Those made for less than three weeks \
+             day, by listener, Unix seconds; zero when there was none. Those made for less than four weeks \
              do not count.",
             &["listener"],
         );
         let left = registry.gauge_vec(
             "etcd_rs_tls_client_certificate_first_expires_in_seconds",
             "The seconds until the first certificate that clients showed within a day expires, by \
-             listener; negative when it has. Those made for less than three weeks do not count.",
+             listener; negative when it has. Those made for less than four weeks do not count.",
             &["listener"],
         );
         Self { first, left, known: Arc::default() }

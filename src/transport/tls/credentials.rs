@@ -325,9 +325,15 @@ fn announce(material: &Material, metrics: &Metrics) {
     for warning in material.warnings() {
         tracing::warn!("{warning}");
     }
-    for Expiry { file, kind, not_after, .. } in material.expiries() {
+    for expiry @ Expiry { file, kind, not_after, .. } in material.expiries() {
         let file = file.display().to_string();
         metrics.not_after.with_label_values(&[file.as_str(), kind]).set(*not_after);
+        if *kind != super::file_expiry::LISTS {
+            metrics
+                .overdue
+                .with_label_values(&[file.as_str(), kind])
+                .set(expiry.schedule().overdue_at());
+        }
     }
     for (file, mode) in material.keys() {
         let file = file.display().to_string();

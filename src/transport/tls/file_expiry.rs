@@ -7,12 +7,11 @@ use crate::config::Tls;
 use crate::transport::error::TlsError;
 use crate::types::certificate::{CertificateInfo, format_span};
 use crate::types::clock::rfc3339;
+use crate::types::schedule::Schedule;
 
 const DAY: i64 = 86_400;
 /// A warning is logged once at each of these numbers of days before expiry.
 const NOTICE_DAYS: [i64; 4] = [30, 14, 7, 1];
-/// Seconds by which `etcd cert` backdates certificates, to tolerate slow clocks.
-const BACKDATED: i64 = 3600;
 /// The value of [`Expiry::kind`] for CRLs.
 pub(crate) const LISTS: &str = "revocations";
 
@@ -41,13 +40,22 @@ impl Expiry {
         }
     }
 
+    pub(crate) fn schedule(&self) -> Schedule {
+        Schedule {
+            not_before: self.not_before,
+            not_after: self.not_after,
+            is_ca: self.kind == "authority",
+        }
+    }
+
     /// How many expiry warnings are due by `now`, in Unix seconds. Thresholds longer than the
-    /// lifetime are skipped, and none is due in the first two thirds of the lifetime, before
-    /// renewal starts.
+    /// lifetime are skipped, and none is due while a renewal is still on time.
     pub fn notices(&self, now: i64) -> usize {
-        let life = self.not_after.saturating_sub(self.not_before).saturating_sub(BACKDATED);
+        let schedule = self.schedule();
+        let is_late = now >= schedule.due_at().max(schedule.overdue_at());
         let left = self.not_after - now;
-        let is_due = |days: &&i64| left <= **days * DAY && **days * DAY < life && left <= life / 3;
+        let is_due =
+            |days: &&i64| is_late && left <= **days * DAY && **days * DAY < schedule.life();
         NOTICE_DAYS.iter().filter(is_due).count() + usize::from(left < 0)
     }
 
@@ -109,6 +117,7 @@ pub(crate) fn of_lists(tls: &Tls, next_update: Option<i64>) -> Option<Expiry> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::schedule::BACKDATED;
 
     fn ending(life: i64, left: i64) -> (Expiry, i64) {
         let now = 1_800_000_000;
@@ -120,12 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn notices_come_at_thirty_fourteen_seven_and_one_days() {
+    fn notices_come_once_overdue_and_at_fourteen_seven_and_one_days() {
         let due = |left: i64| {
             let (expiry, now) = ending(90 * DAY, left);
             expiry.notices(now)
         };
-        for (days, count) in [(31, 0), (30, 1), (15, 1), (14, 2), (7, 3), (2, 3), (1, 4), (0, 4)] {
+        for (days, count) in [(28, 0), (27, 1), (15, 1), (14, 2), (7, 3), (2, 3), (1, 4), (0, 4)] {
             assert_eq!(due(days * DAY), count, "{days}");
         }
         assert_eq!(due(-1), 5);

@@ -208,3 +208,12 @@ tests:
       - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="EtcdSecondProcess"}', value: 1}]}
       - {expr: *firing, eval_time: 28m}
       - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="EtcdDifferingStoreKept"}', value: 1}]}
+  - name: a certificate with 27 days left is reported only once its renewal is overdue
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x20}
+      - {series: 'etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", file="f", kind="certificate"}', values: 2333400x20}
+      - {series: 'etcd_rs_tls_certificate_overdue_timestamp_seconds{job="etcd", file="f", kind="certificate"}', values: 600x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 8m}
+      - {expr: *firing, eval_time: 12m, exp_samples: [{labels: '{alertname="EtcdCertificateEndsIn30Days"}', value: 1}]}

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use crate::args::flags;
 use crate::certs::{
-    Action, CertificateInfo, Key, Leaf, Lifetimes, New, Owner, Pki, Purpose, Request, Step,
-    Validity, check_name, is_reserved, own_names, read, sibling, write_all,
+    Action, Key, Leaf, Lifetimes, New, Owner, Pki, Present, Purpose, Request, Step, Validity,
+    Wanted, check_name, is_reserved, own_names, read, sibling, verdict, write_all,
 };
 use crate::cli::cert::command::{Args, FORCE, SAN, TTL, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, timestamp};
@@ -253,12 +253,11 @@ fn is_already_signed(
     text: &str,
     context: &Context,
 ) -> bool {
-    let info = CertificateInfo::from_pem("", text).unwrap_or_default();
-    let Some(info) = info.first() else { return false };
-    info.public_key == request.public()
-        && info.common_name == leaf.common_name
-        && info.hosts == leaf.hosts
-        && !info.is_due(context.seconds())
-        && pki.purpose(info).is_ok_and(|found| found == Some(leaf.purpose))
-        && pki.is_revoked(info).is_ok_and(|revoked| !revoked)
+    let present = Present::from_pem(text, Some(request.public()));
+    let Some(info) = &present.certificate else { return false };
+    let wanted = Wanted { removed_hosts: info.hosts.clone(), ..Wanted::names_of(leaf) };
+    pki.purpose(info).is_ok_and(|found| found == Some(leaf.purpose))
+        && pki
+            .trust_state()
+            .is_ok_and(|trust| verdict(&present, &wanted, &trust, context.seconds()).is_keep())
 }

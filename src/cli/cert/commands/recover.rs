@@ -9,7 +9,8 @@ use crate::cli::cert::machine::Machine;
 use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
-use crate::issuer::{IssuerAddress, PORT, TrustUpdater};
+use crate::issuer::{IssuerAddress, PORT};
+use crate::renewal::TrustUpdater;
 
 flags! { FLAGS;
     TRUST: Vec<String> = "trust",
@@ -75,7 +76,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     write_all(&[address.file(&layout.issuer(), pki.owner())])?;
     setup::merge_revocations(&pki, machine.config().ok().as_ref())?;
     let mut report = Report::default();
-    steps.extend(renew::renew_expired(&pki, context, &mut report));
+    steps.extend(renew::renew_expired(&pki, &mut report));
     drop(pki);
     report.steps(&steps);
     let mut next = vec![format!("take {path} off this machine again")];

@@ -4,16 +4,15 @@ use serde_json::json;
 
 use crate::args::flags;
 use crate::certs::{
-    Action, CertError, CertificateInfo, Files, Key, Layout, Pki, RevocationList, Step,
-    certificates_in,
+    Action, Cas, CertError, CertificateInfo, Files, Layout, Pki, Reason, Step, TrustState, Verdict,
+    Wanted, certificates_in,
 };
 use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::context::{self, Context, short_duration};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
-use crate::issuer::{
-    IssuerAddress, IssuerError, Trust, TrustUpdater, is_from_other_ca, renew_pair,
-};
+use crate::issuer::{IssuerAddress, IssuerError};
+use crate::renewal::{Outcome, Renewal, Signer, TrustUpdater};
 
 flags! { FLAGS;
     ALL: bool = "all", "Check all certificates, as when no name is given.";
@@ -92,90 +91,40 @@ fn locally(
 ) -> Result<Report, CommandError> {
     let more = context::sans(args, &SAN)?;
     let life = args.ttl(&TTL)?;
-    let forced = args.on(&FORCE) || !more.is_empty();
-    let mut report = Report::default();
-    let mut steps = Vec::new();
-    let mut skipped = Vec::new();
+    let force = args.on(&FORCE) || !more.is_empty();
+    let signer = Signer::Local { pki, life };
+    let renewal = Renewal { signer, trust: pki.trust_state()?, now: context.now, force };
+    let mut results = Results::default();
     for (stem, files) in leaves {
-        let done = check_not_revoked(pki, &files, forced);
-        let done =
-            done.and_then(|()| due(pki.layout(), &files, context, forced)).and_then(
-                |due| match due {
-                    Due::NotYet { left } => Ok(vec![Step {
-                        path: files.certificate.clone(),
-                        action: Action::Kept,
-                        what: format!("to be renewed in {}", short_duration(left)),
-                    }]),
-                    Due::Now => pki.renew(&files, &more, life),
-                },
-            );
-        match done {
-            Ok(done) => steps.extend(done),
-            // A certificate that is unreadable or from another CA does not stop the renewal of the
-            // others.
-            Err(CertError::Content { what, detail }) if args.rest.is_empty() => {
-                let is_live = |info: &CertificateInfo| {
-                    pki.purpose(info).is_ok_and(|purpose| purpose.is_some())
-                        && pki.is_revoked(info).is_ok_and(|is_revoked| !is_revoked)
-                };
-                if certificates_in(&files.certificate).first().is_some_and(is_live) {
-                    report.code = 1;
-                }
-                report.warn(format!("{what}: {detail}"));
-                skipped.push(stem);
-            }
-            Err(error) => return Err(error.into()),
+        let wanted = Wanted::hosts(more.clone());
+        let is_live = |info: &CertificateInfo| {
+            pki.purpose(info).is_ok_and(|purpose| purpose.is_some())
+                && !renewal.trust.revoked.contains(&info.serial)
+        };
+        if !results.ensure(&renewal, stem, &files, &wanted, args)?
+            && certificates_in(&files.certificate).first().is_some_and(is_live)
+        {
+            results.report.code = 1;
         }
     }
-    if report_steps(&steps, &skipped, &mut report) {
-        let mut next = after_renewal(pki.layout(), &steps);
-        let nodes = pki.layout().nodes_dir();
-        if steps.iter().any(|step| step.action != Action::Kept && step.path.starts_with(&nodes)) {
-            next.push(format!("copy what changed below {} to its machine", nodes.display()));
-        }
-        report.next(&next);
-    }
-    Ok(report)
+    Ok(results.finish(pki.layout()))
 }
 
 /// Renews the expired certificates, which an issuer would refuse. That is safe beside the CA keys,
 /// since whoever has those could make any certificate. Revoked ones stay as they are.
-pub(in crate::cli::cert) fn renew_expired(
-    pki: &Pki,
-    context: &Context,
-    report: &mut Report,
-) -> Vec<Step> {
+pub(in crate::cli::cert) fn renew_expired(pki: &Pki, report: &mut Report) -> Vec<Step> {
     let mut steps = Vec::new();
     for (_, files) in pki.layout().leaves() {
-        if certificates_in(&files.certificate)
-            .first()
-            .is_some_and(|info| info.not_after < context.seconds())
-        {
-            match check_not_revoked(pki, &files, false).and_then(|()| pki.renew(&files, &[], None))
-            {
-                Ok(done) => steps.extend(done),
-                Err(error) => report.warn(error.to_string()),
-            }
+        let done = pki.judge(&files, &[]).and_then(|verdict| match verdict {
+            Verdict::Replace(Reason::Expired) => pki.renew(&files, &[], None),
+            _ => Ok(Vec::new()),
+        });
+        match done {
+            Ok(done) => steps.extend(done),
+            Err(error) => report.warn(error.to_string()),
         }
     }
     steps
-}
-
-/// Rejects a revoked certificate, unless `forced`.
-pub(in crate::cli::cert) fn check_not_revoked(
-    pki: &Pki,
-    files: &Files,
-    forced: bool,
-) -> Result<(), CertError> {
-    let found = context::certificates(&files.certificate)?;
-    match found.first() {
-        Some(info) if !forced && pki.is_revoked(info)? => Err(CertError::Content {
-            what: files.certificate.display().to_string(),
-            detail: "it was revoked; --force makes another with a new key, for its rightful owner"
-                .to_owned(),
-        }),
-        _ => Ok(()),
-    }
 }
 
 /// Renewal on a machine without CA keys: updates the trusted CAs from the issuer, then has it renew
@@ -187,105 +136,99 @@ fn by_issuer(
     args: &Args,
     context: &Context,
 ) -> Result<Report, CommandError> {
-    let mut report = Report::default();
-    let mut steps = Vec::new();
-    let mut skipped = Vec::new();
-    context::block_on(async {
-        // Poll the issuers as if no trusted CAs were known (version 0), so that they send them all: a
-        // client machine has no local file that says which CA currently signs certificates.
-        let poll = TrustUpdater::anonymous(layout).poll(&known, 0).await?;
-        let action = if poll.install(layout)? { Action::Replaced } else { Action::Kept };
-        let what = "root certificate: what clients trust".to_owned();
-        let (signs, lists) = match poll.trust() {
-            Some(trust) => (trust.client_authority.clone(), lists(trust)?),
-            None => Default::default(),
-        };
-        steps.push(Step { path: layout.root(), action, what });
-        let known = IssuerAddress::read(&layout.issuer())?.unwrap_or(known);
-        for (stem, files) in leaves {
-            // Only clients need the signing CA from the issuer; a server finds it in its local CA
-            // files.
-            let signs = stem.starts_with("clients/").then_some(&*signs);
-            let done = match refuse_revoked(&files, &lists) {
-                Ok(()) => {
-                    renew_by_issuer(layout, &known, &files, signs, args.on(&FORCE), context).await
-                }
-                Err(error) => Err(error.into()),
-            };
-            match done {
-                Ok(step) => steps.push(step),
-                // A certificate that cannot be renewed does not stop the renewal of the others.
-                Err(IssuerError::Certs(CertError::Content { what, detail }))
-                    if args.rest.is_empty() =>
-                {
-                    report.warn(format!("{what}: {detail}"));
-                    report.code = 1;
-                    skipped.push(stem);
-                }
-                Err(error) => return Err(error.into()),
+    let mut results = Results::default();
+    // Poll the issuers as if no trusted CAs were known (version 0), so that they send them all: a
+    // client machine has no local file that says which CA currently signs certificates.
+    let poll = context::block_on(TrustUpdater::anonymous(layout).poll(&known, 0))??;
+    let action = if poll.install(layout)? { Action::Replaced } else { Action::Kept };
+    let what = "root certificate: what clients trust".to_owned();
+    results.steps.push(Step { path: layout.root(), action, what });
+    let known = IssuerAddress::read(&layout.issuer())?.unwrap_or(known);
+    let trust = TrustState { cas: Cas::Any, revoked: poll.revoked_serials()? };
+    let mut renewal =
+        Renewal { signer: Signer::Remote(&known), trust, now: context.now, force: args.on(&FORCE) };
+    for (stem, files) in leaves {
+        renewal.trust.cas = match poll.trust().filter(|_| stem.starts_with("clients/")) {
+            Some(trust) => {
+                let cas = CertificateInfo::from_pem("the CA of clients", &trust.client_authority)?;
+                Cas::Only(cas.into_iter().take(1).collect())
             }
-        }
-        Ok::<_, CommandError>(())
-    })??;
-    if report_steps(&steps, &skipped, &mut report) {
-        report.next(&after_renewal(layout, &steps));
-    }
-    Ok(report)
-}
-
-/// The CRLs in the issuer's trust bundle.
-pub(super) fn lists(trust: &Trust) -> Result<Vec<RevocationList>, CertError> {
-    let mut lists = Vec::new();
-    for text in [&trust.client_revocations, &trust.peer_revocations] {
-        if !text.is_empty() {
-            lists.extend(RevocationList::all_from_pem("the issuer's list", text.as_bytes())?);
+            None => layout.current_cas(),
+        };
+        let wanted = Wanted::default();
+        if !results.ensure(&renewal, stem, &files, &wanted, args)? {
+            results.report.code = 1;
         }
     }
-    Ok(lists)
+    Ok(results.finish(layout))
 }
 
-/// Rejects a certificate that is on one of the CRLs; the issuer would refuse to renew it.
-fn refuse_revoked(files: &Files, lists: &[RevocationList]) -> Result<(), CertError> {
-    let found = context::certificates(&files.certificate)?;
-    let is_named = |info: &CertificateInfo| lists.iter().any(|list| list.names(&info.serial));
-    if !found.first().is_some_and(is_named) {
-        return Ok(());
-    }
-    let what = files.certificate.display().to_string();
-    let detail = "it was revoked; a new token brings another: `etcd cert token create` beside the CAs, then \
-         `etcd cert join TOKEN --force` here"
-            .to_owned();
-    Err(CertError::Content { what, detail })
+/// What became of each certificate.
+#[derive(Default)]
+struct Results {
+    report: Report,
+    steps: Vec<Step>,
+    skipped: Vec<String>,
 }
 
-/// Has the issuer renew a certificate that is due, or that was not issued by the first CA in the
-/// PEM bundle `signs`.
-async fn renew_by_issuer(
-    layout: &Layout,
-    known: &IssuerAddress,
-    files: &Files,
-    signs: Option<&str>,
-    forced: bool,
-    context: &Context,
-) -> Result<Step, IssuerError> {
-    let path = files.certificate.clone();
-    let left_behind =
-        signs.map(|signs| is_from_old_ca(files, signs)).transpose()?.unwrap_or_default();
-    if let Due::NotYet { left } = due(layout, files, context, forced || left_behind)? {
-        let what = format!("to be renewed in {}", short_duration(left));
-        return Ok(Step { path, action: Action::Kept, what });
+impl Results {
+    /// Returns whether the certificate is good now. Unless it was named, a failure that concerns
+    /// only this one does not stop the renewal of the others.
+    fn ensure(
+        &mut self,
+        renewal: &Renewal<'_>,
+        stem: String,
+        files: &Files,
+        wanted: &Wanted,
+        args: &Args,
+    ) -> Result<bool, CommandError> {
+        let path = files.certificate.clone();
+        let failure = match context::block_on(renewal.ensure(files, wanted))? {
+            Ok(Outcome::Kept { until }) => {
+                let left = short_duration(until - renewal.now.as_secs().cast_signed());
+                self.steps.push(Step {
+                    path,
+                    action: Action::Kept,
+                    what: format!("to be renewed in {left}"),
+                });
+                return Ok(true);
+            }
+            Ok(Outcome::Replaced { steps, .. }) => {
+                self.steps.extend(steps);
+                return Ok(true);
+            }
+            Err(IssuerError::Certs(error @ CertError::Content { .. })) => error.to_string(),
+            Err(error @ (IssuerError::Refused(_) | IssuerError::Certs(CertError::Read { .. }))) => {
+                self.report.code = 1;
+                format!("{}: {error}", path.display())
+            }
+            Err(error) => return Err(error.into()),
+        };
+        if !args.rest.is_empty() {
+            return Err(CommandError::Failed(failure));
+        }
+        self.report.warn(failure);
+        self.skipped.push(stem);
+        Ok(false)
     }
-    if let Err(error) = renew_pair(known, files).await {
-        // A refusal concerns only this certificate, so it is reported like a bad file and the
-        // others are still tried.
-        let refused =
-            matches!(error, IssuerError::Refused(_) | IssuerError::Certs(CertError::Read { .. }));
-        let what = path.display().to_string();
-        let detail = error.to_string();
-        return Err(if refused { CertError::Content { what, detail }.into() } else { error });
+
+    fn finish(self, layout: &Layout) -> Report {
+        let Self { mut report, steps, skipped } = self;
+        report.steps(&steps);
+        report.set("skipped", json!(skipped));
+        let changed = || steps.iter().filter(|step| step.action != Action::Kept);
+        if changed().next().is_some() {
+            let mut next = after_renewal(layout, &steps);
+            let nodes = layout.nodes_dir();
+            if changed().any(|step| step.path.starts_with(&nodes)) {
+                next.push(format!("copy what changed below {} to its machine", nodes.display()));
+            }
+            report.next(&next);
+        } else if skipped.is_empty() {
+            report.say("\nNothing is due; --force renews all the same.");
+        }
+        report
     }
-    let what = "renewed by the issuer, with a new key".to_owned();
-    Ok(Step { path, action: Action::Replaced, what })
 }
 
 /// The advice that `etcd cert renew` prints after renewing certificates.
@@ -304,25 +247,6 @@ fn after_renewal(layout: &Layout, steps: &[Step]) -> Vec<String> {
          run elsewhere: many read these files once, and are refused when the old certificate expires",
         renewed.join(", ")
     )]
-}
-
-/// Adds what was done to each certificate file to the report; returns whether any changed.
-fn report_steps(steps: &[Step], skipped: &[String], report: &mut Report) -> bool {
-    report.steps(steps);
-    report.set("skipped", json!(skipped));
-    let changed = steps.iter().any(|step| step.action != Action::Kept);
-    if !changed && skipped.is_empty() {
-        report.say("\nNothing is due; --force renews all the same.");
-    }
-    changed
-}
-
-/// Whether a certificate was not issued by the first CA in the PEM bundle `signs`.
-fn is_from_old_ca(files: &Files, signs: &str) -> Result<bool, CertError> {
-    let info = context::certificates(&files.certificate)?;
-    let signs = CertificateInfo::from_pem("", signs)?;
-    let (Some(info), Some(signs)) = (info.first(), signs.first()) else { return Ok(false) };
-    Ok(!info.names_issuer(signs))
 }
 
 /// The certificates that the arguments name, by path or name; all of them without arguments.
@@ -354,23 +278,6 @@ fn is_called(stem: &str, name: &str) -> bool {
     stem == name
         || (dir == "clients" && rest == name)
         || (dir == "nodes" && (node == name || rest == name))
-}
-
-enum Due {
-    Now,
-    NotYet { left: i64 },
-}
-
-fn due(layout: &Layout, files: &Files, context: &Context, forced: bool) -> Result<Due, CertError> {
-    let info = context::certificates(&files.certificate)?;
-    let Some(info) = info.first().filter(|_| !forced) else { return Ok(Due::Now) };
-    let key = Key::read(&files.key).ok().flatten();
-    let now = context.seconds();
-    // An interrupted renewal leaves a key that does not match its certificate.
-    // Without the key nothing can be renewed beside the issuer's directory, so then only dates count.
-    let fits = key.map_or(layout.is_separated(), |key| key.public() == info.public_key);
-    let good = fits && !info.is_due(now) && !is_from_other_ca(files, info);
-    Ok(if good { Due::NotYet { left: info.due_at() - now } } else { Due::Now })
 }
 
 #[cfg(test)]

@@ -8,16 +8,15 @@ use serde_json::json;
 
 use crate::args::flags;
 use crate::certs::{
-    Action, CertError, CertificateInfo, Layout, Lifetimes, Phase, Pki, Side, Step, Trusted, read,
-    write_all,
+    Action, CertError, CertificateInfo, Layout, Lifetimes, Phase, Pki, Reason, Side, Step, Trusted,
+    Verdict, read, write_all,
 };
 use crate::cli::cert::command::{Args, ENDPOINTS, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::issuer::{
-    Addresses, Cluster, IssuerAddress, OtherIssuers, Reports, Revoked, ensure_own,
-    is_from_other_ca, sync_with_all,
+    Addresses, Cluster, IssuerAddress, OtherIssuers, Reports, Revoked, ensure_own, sync_with_all,
 };
 use crate::types::clock::unix_time;
 use crate::types::hash::sha256;
@@ -454,11 +453,9 @@ fn publish(pki: &Pki) -> Result<Vec<Step>, CommandError> {
 fn reissue(pki: &Pki, report: &mut Report) -> Result<Vec<Step>, CommandError> {
     let mut steps = Vec::new();
     for (stem, files) in pki.layout().leaves() {
-        let info = context::certificates(&files.certificate)?;
-        let old = info.first().is_some_and(|info| is_from_other_ca(&files, info));
-        let Some(info) = info.first().filter(|_| old && stem.contains('/')) else { continue };
-        // Revoked certificates are not reissued.
-        if pki.is_revoked(info)? {
+        let is_old =
+            matches!(pki.judge(&files, &[])?, Verdict::Replace(Reason::OtherCa | Reason::Expired));
+        if !is_old || !stem.contains('/') {
             continue;
         }
         match pki.renew(&files, &[], None) {

@@ -62,7 +62,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         Some(pki) => {
             let pki = pki?;
             merge_revocations(&pki, Some(&config))?;
-            let mut steps = renew::renew_expired(&pki, context, &mut report);
+            let mut steps = renew::renew_expired(&pki, &mut report);
             steps.extend(init::mark_as_member(&pki, &config)?);
             if !steps.is_empty() {
                 report.steps(&steps);

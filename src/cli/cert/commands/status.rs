@@ -12,7 +12,8 @@ use crate::cli::cert::context::{self, Context, short_duration, timestamp};
 use crate::cli::cert::handshake::{self, Probe, Prober, load_pair};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
-use crate::issuer::{IssuerAddress, IssuerError, TrustUpdater};
+use crate::issuer::{IssuerAddress, IssuerError};
+use crate::renewal::TrustUpdater;
 use crate::transport::{ChainError, TlsError, verify_chain};
 use crate::types::hex::hex;
 
@@ -26,7 +27,7 @@ pub(in crate::cli) static COMMAND: Command = Command {
 Lists every certificate and revocation list of the directory; or the files named; or, with
 --endpoints, the certificates that servers present, for which no client certificate is needed.
 For a directory it also checks that each issuer in issuer.json responds.
-`renew` means that two thirds of the validity are over. Exit code: 0 all is well, 1 something needs
+`renew` means that a renewal is overdue, or a CA is due. Exit code: 0 all is well, 1 something needs
 attention, 2 something has expired.",
     example: "cert status
 cert status --endpoints https://db1:2379,https://db2:2379 --output json",
@@ -180,11 +181,13 @@ fn entry(row: &Row, context: &Context) -> Value {
 /// The state and exit code that follow from a certificate's validity period.
 fn dates(info: &CertificateInfo, context: &Context) -> (String, i32) {
     let now = context.seconds();
+    // A leaf that is due is being renewed, whereas nothing replaces a CA by itself.
+    let renew_at = if info.is_ca { info.schedule().due_at() } else { info.schedule().overdue_at() };
     if now > info.not_after {
         ("expired".to_owned(), EXPIRED)
     } else if now < info.not_before {
         ("not valid yet: compare the clocks".to_owned(), WARN)
-    } else if now >= info.due_at() {
+    } else if now >= renew_at {
         ("renew".to_owned(), WARN)
     } else {
         ("ok".to_owned(), 0)

@@ -7,15 +7,13 @@ use super::metrics::Sample;
 use super::report::{Finding, Report, Severity};
 use super::survey::{Probe, Seen, Survey, name_of};
 use crate::archive::moment::display_length;
+use crate::types::schedule::MAX_NOTICE;
 use crate::types::url::Url;
 
 const DAY: f64 = 86_400.0;
-/// A certificate of 90 days is renewed 30 days before its end, and the timer may take a day more.
-const CERTIFICATE_NOTICE: f64 = 27.0 * DAY;
-/// The same as a share of the lifetime, for short-lived certificates.
-const LIFETIME_NOTICE: f64 = 0.3;
 const CLIENT_NOTICE: f64 = 7.0 * DAY;
 const NOT_AFTER: &str = "etcd_rs_tls_certificate_not_after_timestamp_seconds";
+const OVERDUE: &str = "etcd_rs_tls_certificate_overdue_timestamp_seconds";
 const PLAINTEXT: &str = "etcd_rs_network_plaintext_listeners";
 
 /// `now` is the Unix time.
@@ -62,13 +60,21 @@ fn certificates(
     if probe.metrics.value("etcd_rs_tls_issuer_up").is_none() {
         report.unchecked("whether certificates will be renewed on members that know no issuer");
     }
-    let life = probe.certificate.as_ref().map_or(f64::MAX, |served| served.life().as_secs_f64());
+    // For a member without that metric, all certificates count as being like the one that it serves.
+    let served = probe.certificate.as_ref();
+    let usual =
+        served.map_or(MAX_NOTICE, |served| served.not_after - served.schedule().overdue_at());
     for (file, kind, end) in files {
         let (what, notice) = match kind {
-            "authority" => ("A CA", CERTIFICATE_NOTICE),
-            "revocations" => ("A revocation list", 0.0),
-            _ => ("A certificate", CERTIFICATE_NOTICE.min(life * LIFETIME_NOTICE)),
+            "authority" => ("A CA", MAX_NOTICE),
+            "revocations" => ("A revocation list", 0),
+            _ => ("A certificate", usual),
         };
+        let overdue = probe
+            .metrics
+            .all(OVERDUE)
+            .find(|it| it.label("file") == file && it.label("kind") == kind);
+        let notice = overdue.map_or(notice as f64, |at| end - at.value);
         let left = end - now;
         if left < notice {
             let severity = Severity::critical_if(kind != "revocations" && left < notice / 4.0);

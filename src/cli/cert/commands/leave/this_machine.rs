@@ -6,15 +6,15 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use super::Departure;
-use crate::certs::{ADMIN, CertError, Files, Layout, Purpose, RevocationList, certificates_in};
-use crate::cli::cert::commands::renew;
+use crate::certs::{ADMIN, CertError, Files, Layout, Purpose, certificates_in};
 use crate::cli::cert::context;
 use crate::cli::cert::machine::Machine;
 use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::config::Config;
 use crate::files::{Resolved, parent, sync_dir};
-use crate::issuer::{EnrolClient, IssuerAddress, OtherIssuers, TrustUpdater};
+use crate::issuer::{EnrolClient, IssuerAddress, OtherIssuers};
+use crate::renewal::TrustUpdater;
 use crate::types::hex::hex;
 
 impl Departure<'_> {
@@ -92,11 +92,7 @@ fn revoked_at(issuers: &IssuerAddress, layout: &Layout) -> Result<BTreeSet<Vec<u
                     token that has --can-issue, and repeat the command";
         return Err(CommandError::Failed(text.to_owned()));
     }
-    let mut serials = BTreeSet::new();
-    for trust in poll.reached().iter().filter_map(|(_, response)| response.trust.as_ref()) {
-        serials.extend(renew::lists(trust)?.iter().flat_map(RevocationList::serials));
-    }
-    Ok(serials)
+    Ok(poll.revoked_serials()?)
 }
 
 /// Fails if this user cannot see the CA directory, or if it holds keys that no other issuer has.

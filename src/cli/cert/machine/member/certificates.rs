@@ -2,8 +2,8 @@
 
 use super::Member;
 use crate::certs::{
-    Action, CertificateInfo, Pki, Purpose, RevocationList, Side, Step, certificates_in,
-    member_mark, own_names, read,
+    Action, Cas, CertError, Pki, Present, Purpose, Reason, Side, Step, TrustState, Verdict, Wanted,
+    certificates_in, member_mark, own_names, verdict,
 };
 use crate::cli::cert::command::SAN;
 use crate::cli::cert::commands::init::named_host;
@@ -11,7 +11,8 @@ use crate::cli::cert::commands::renew;
 use crate::cli::cert::context;
 use crate::cli::cert::machine::settings::NAME;
 use crate::cli::cert::report::CommandError;
-use crate::issuer::{IssuerAddress, Token, request_admin};
+use crate::issuer::{IssuerAddress, Token};
+use crate::renewal::request_admin;
 use crate::types::url::Url;
 
 impl Member<'_> {
@@ -54,18 +55,13 @@ impl Member<'_> {
     pub(super) fn request_admin(&mut self, issuers: &IssuerAddress) -> Result<(), CommandError> {
         let layout = &self.machine.layout;
         let path = self.machine.layout.admin().certificate;
-        let signing = certificates_in(&layout.ca(Side::Client));
-        let now = self.context.seconds();
-        let lists = read(&layout.revocations(Side::Client))?.unwrap_or_default();
-        let lists = RevocationList::all_from_pem("", lists.as_bytes()).unwrap_or_default();
-        let mark = member_mark(self.settings.get(NAME).unwrap_or_default());
-        let is_good = |info: &CertificateInfo| {
-            signing.first().is_some_and(|ca| info.is_signed_by(ca))
-                && !info.is_due(now)
-                && info.member_mark().is_none_or(|own| *own == mark)
-                && !lists.iter().any(|list| list.names(&info.serial))
-        };
-        if certificates_in(&path).first().is_some_and(is_good) && layout.admin().key.is_file() {
+        let signing = certificates_in(&layout.ca(Side::Client)).into_iter().take(1).collect();
+        let trust = TrustState { cas: Cas::Only(signing), ..layout.trust_state() };
+        let wanted =
+            Wanted { member_mark: self.settings.get(NAME).map(member_mark), ..Wanted::default() };
+        if verdict(&Present::read(&layout.admin()), &wanted, &trust, self.context.seconds())
+            .is_keep()
+        {
             return Ok(());
         }
         let action = if path.exists() { Action::Replaced } else { Action::Made };
@@ -105,22 +101,31 @@ impl Member<'_> {
         }
         for (purpose, hosts) in self.hosts()? {
             let files = layout.pair(purpose, "");
-            let Some(info) = certificates_in(&files.certificate).into_iter().next() else {
-                return Err(needs_token(format!("{} is missing", files.certificate.display())));
+            let wanted = Wanted::hosts(hosts.clone());
+            let trust = layout.trust_state();
+            let Verdict::Replace(reason) =
+                verdict(&Present::read(&files), &wanted, &trust, self.context.seconds())
+            else {
+                continue;
             };
-            let problem = match hosts.iter().find(|host| !info.is_for(host)) {
-                Some(host) => format!("is not valid for {host}"),
-                None if info.not_after < self.context.seconds() => "has expired".to_owned(),
-                None => continue,
-            };
-            let problem = format!("{} {problem}", files.certificate.display());
+            let problem = format!("{} {reason}", files.certificate.display());
+            match reason {
+                Reason::Missing | Reason::Revoked => return Err(needs_token(problem)),
+                Reason::Expired | Reason::MissingHost(_) => {}
+                // The running member takes care of the rest.
+                _ => continue,
+            }
             if !layout.has_ca() {
                 return Err(needs_token(format!("{problem}, and this machine has no CA keys")));
             }
             let renewed = Pki::open(layout.clone(), self.context.now).and_then(|pki| {
-                renew::check_not_revoked(&pki, &files, false)?;
+                // The server can write the CRLs that were read above.
+                if pki.judge(&files, &hosts)? == Verdict::Replace(Reason::Revoked) {
+                    let what = files.certificate.display().to_string();
+                    return Err(CertError::Content { what, detail: "it was revoked".to_owned() });
+                }
                 let renewed = pki.renew(&files, &hosts, None)?;
-                Ok([renewed, renew::renew_expired(&pki, self.context, &mut self.report)].concat())
+                Ok([renewed, renew::renew_expired(&pki, &mut self.report)].concat())
             });
             self.steps
                 .extend(renewed.map_err(|error| needs_token(format!("{problem} ({error})")))?);

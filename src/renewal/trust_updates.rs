@@ -2,18 +2,15 @@
 //! certificate directory.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use futures::future::join_all;
 
-use super::addresses::parse_issuers;
-use super::client::{IssuerError, classify, connect, read_trust};
-use super::issuer_file::IssuerAddress;
-use super::renewal::load_pair;
-use super::{Trust, report_text};
 use crate::certs::{
-    CertError, CertificateInfo, Files, Layout, New, Owner, Side, lock_dir, write_all,
+    CertError, CertificateInfo, Files, Layout, New, Owner, RevocationList, Side, lock_dir,
+    write_all,
 };
+use crate::issuer::{IssuerAddress, IssuerError, Trust, follow, parse_issuers, report_text};
 use crate::proto::enrol::{FollowAnswer, FollowRequest};
 use crate::types::url::Url;
 
@@ -49,7 +46,7 @@ impl TrustUpdater {
         address: &IssuerAddress,
         generation: u64,
     ) -> Result<Poll, IssuerError> {
-        let pairs = self.pairs.iter().map(load_pair).collect::<Result<Vec<_>, _>>()?;
+        let pairs = self.pairs.iter().map(Files::load).collect::<Result<Vec<_>, _>>()?;
         let certificates: Vec<&[u8]> = pairs.iter().map(|(info, _)| info.der.as_slice()).collect();
         let text = report_text(self.member, generation, &certificates);
         let signature = pairs.first().map(|(_, key)| key.sign(&text)).transpose()?;
@@ -69,18 +66,6 @@ impl TrustUpdater {
     }
 }
 
-async fn follow(
-    address: &IssuerAddress,
-    url: &Url,
-    request: FollowRequest,
-) -> Result<FollowAnswer, IssuerError> {
-    let response = connect(url, &address.pin())?.follow(request).await;
-    let mut response = response.map_err(|status| classify(&status))?.into_inner();
-    // The TLS handshake has checked the pinned root, so accept the bundle even with a new root.
-    response.trust = response.trust.map(|trust| read_trust(trust, true)).transpose()?;
-    Ok(response)
-}
-
 impl Poll {
     /// The issuers that responded, those with the newest CAs first.
     pub fn reached(&self) -> Vec<(&Url, &FollowAnswer)> {
@@ -96,6 +81,18 @@ impl Poll {
     /// The newest trust bundle, unless it is the one that the request named.
     pub fn trust(&self) -> Option<&Trust> {
         self.reached().first().and_then(|(_, response)| response.trust.as_ref())
+    }
+
+    /// The serial numbers on the CRLs of the trust bundles that were sent.
+    pub fn revoked_serials(&self) -> Result<BTreeSet<Vec<u8>>, CertError> {
+        let bundles = self.reached().into_iter().filter_map(|(_, one)| one.trust.as_ref());
+        let texts = bundles.flat_map(|trust| [&trust.client_revocations, &trust.peer_revocations]);
+        let mut serials = BTreeSet::new();
+        for text in texts.filter(|text| !text.is_empty()) {
+            let lists = RevocationList::all_from_pem("the issuer's CRL", text.as_bytes())?;
+            serials.extend(lists.iter().flat_map(RevocationList::serials));
+        }
+        Ok(serials)
     }
 
     /// The issuers to use from now on. One that is down stays listed, unless a reachable issuer that

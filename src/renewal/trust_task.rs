@@ -8,10 +8,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{IssuerAddress, IssuerError, Poll, TrustUpdater, renewal_task};
+use super::{Poll, TrustUpdater, task};
 use crate::certs::{Layout, Purpose, RevocationList, Side};
 use crate::config::Config;
 use crate::consensus::Node;
+use crate::issuer::{IssuerAddress, IssuerError, PORT};
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::{IntGauge, IntGaugeVec, Registry};
 use crate::transport::Credentials;
@@ -49,7 +50,7 @@ pub fn start_trust_updates(
     let reachability = Reachability::default();
     let Some(layout) = layout(config) else { return reachability };
     let pairs = [Purpose::Peer, Purpose::Server].map(|purpose| layout.pair(purpose, ""));
-    let used = renewal_task::pairs(config);
+    let used = task::pairs(config);
     // The peer certificate must come first: it proves to the issuer that a member is reporting.
     if !used.contains(&pairs[0]) {
         return reachability;
@@ -177,7 +178,7 @@ impl Follower {
     /// The members' hosts with the issuers' port. When all known issuers are lost, one of them may
     /// have taken over; the pinned root tells.
     fn beside_members(&self, known: &IssuerAddress) -> IssuerAddress {
-        let port = known.issuers.first().and_then(Url::port).unwrap_or(super::PORT);
+        let port = known.issuers.first().and_then(Url::port).unwrap_or(PORT);
         let peers = self.node.members().into_iter().flat_map(|member| member.peer_urls);
         let peers =
             peers.filter_map(|url| Url::parse(&url).ok()).filter(|url| !url.scheme.is_unix());

@@ -1,14 +1,13 @@
 //! The server's task that renews its certificates at two thirds of their validity, through the
 //! issuer named by `issuer.json` in their directory. Without that file nothing is renewed.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
-
-use super::{IssuerAddress, IssuerError, is_from_other_ca, renew_pair, request_admin};
-use crate::certs::{CertError, CertificateInfo, Files, Key, Layout, Purpose, read};
+use super::{Renewal, Signer, request_admin};
+use crate::certs::{Files, Layout, Present, Purpose, Reason, TrustState, Verdict, Wanted, verdict};
 use crate::config::{Config, Tls};
+use crate::issuer::{IssuerAddress, IssuerError};
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::{IntCounterVec, Registry};
 use crate::transport::Credentials;
@@ -73,31 +72,12 @@ pub fn renewed_certificates(config: &Config) -> Vec<PathBuf> {
 pub fn complete_interrupted_renewals(config: &Config) {
     for files in pairs(config) {
         if known(&files).is_some()
-            && let Err(error) = complete_pair(&files)
+            && let Err(error) = files.complete()
         {
             let file = files.certificate.display();
             tracing::warn!(%error, certificate = %file, "cannot complete an interrupted renewal");
         }
     }
-}
-
-/// Renames `CERT.tmp` to `CERT` if it matches the key and `CERT` does not. Returns whether it did.
-fn complete_pair(files: &Files) -> Result<bool, CertError> {
-    let mut left = files.certificate.clone().into_os_string();
-    left.push(".tmp");
-    let left = PathBuf::from(left);
-    let fits = |path: &Path, key: &Key| {
-        let text = read(path).ok().flatten().unwrap_or_default();
-        let info = CertificateInfo::from_pem("", &text).ok();
-        info.and_then(|info| Some(info.first()?.public_key == key.public())).unwrap_or_default()
-    };
-    let Some(key) = Key::read(&files.key)? else { return Ok(false) };
-    if fits(&files.certificate, &key) || !fits(&left, &key) {
-        return Ok(false);
-    }
-    let path = files.certificate.clone();
-    let renamed = std::fs::rename(&left, &path);
-    renamed.map(|()| true).map_err(|source| CertError::Write { path, source })
 }
 
 /// The distinct certificate and key pairs that the configuration names.
@@ -150,35 +130,28 @@ impl Renewer {
         let mut tries = 0_u32;
         let mut in_vain = false;
         loop {
-            let (due, left) = match self.due() {
-                Ok(found) => found,
-                Err(error) => {
-                    tracing::warn!(
-                        error,
-                        certificate = file,
-                        "cannot see when it is to be renewed"
-                    );
-                    tokio::time::sleep(MAX_BACKOFF).await;
+            let reason = match self.judge() {
+                Verdict::Replace(reason) => reason,
+                Verdict::Keep { until } => {
+                    tries = 0;
+                    in_vain = false;
+                    tokio::time::sleep(time_until(until).clamp(MIN_BACKOFF, CHECK_INTERVAL)).await;
                     continue;
                 }
             };
-            if !due.is_zero() {
-                tries = 0;
-                in_vain = false;
-                tokio::time::sleep(due.clamp(MIN_BACKOFF, CHECK_INTERVAL)).await;
-                continue;
-            }
-            let pause = backoff(tries, left);
+            let expiry = Present::read(&self.files).certificate.map_or(0, |info| info.not_after);
+            let pause = backoff(tries, time_until(expiry));
             tries = tries.saturating_add(1);
-            match self.renew().await {
+            match self.renew(&reason).await {
                 Ok(()) => {
                     count.with_label_values(&["success"]).inc();
-                    tracing::info!(certificate = file, "renewed by the issuer");
+                    let reason = format!("the old one {reason}");
+                    tracing::info!(certificate = file, reason, "renewed by the issuer");
                     for held in credentials {
                         // Ignore the result: reloading TLS credentials logs its own errors.
                         let _ = held.reload();
                     }
-                    if !self.due().is_ok_and(|(due, _)| due.is_zero()) {
+                    if self.judge().is_keep() {
                         continue;
                     }
                     if !in_vain {
@@ -204,52 +177,37 @@ impl Renewer {
     /// it meanwhile.
     async fn pause(&self, pause: Duration) {
         let end = tokio::time::Instant::now() + pause;
-        while tokio::time::Instant::now() < end && !self.due().is_ok_and(|(due, _)| !due.is_zero())
-        {
+        while tokio::time::Instant::now() < end && !self.judge().is_keep() {
             tokio::time::sleep_until(end.min(tokio::time::Instant::now() + CHECK_INTERVAL)).await;
         }
     }
 
-    /// Renews the certificate, or completes an interrupted renewal.
-    async fn renew(&self) -> Result<(), IssuerError> {
-        let path = &self.files.certificate;
-        let files = self.files.clone();
-        let completed = spawn_blocking(move || complete_pair(&files)).await;
-        if completed.map_err(|error| IssuerError::BadResponse(error.to_string()))?? {
-            return Ok(());
+    async fn renew(&self, reason: &Reason) -> Result<(), IssuerError> {
+        let known = self.known();
+        if self.is_admin && matches!(reason, Reason::Missing | Reason::Expired) {
+            return request_admin(&known, &Layout::around(&self.files.certificate)).await;
         }
-        if self.is_admin && self.due().is_ok_and(|(_, left)| left.is_zero()) {
-            return request_admin(&self.known(), &Layout::around(path)).await;
-        }
-        renew_pair(&self.known(), &self.files).await.map(drop)
+        let renewal = Renewal {
+            signer: Signer::Remote(&known),
+            trust: self.trust(),
+            now: unix_time(),
+            force: false,
+        };
+        renewal.ensure(&self.files, &Wanted::default()).await.map(drop)
     }
 
-    /// The time until the certificate is due for renewal, and the time until it expires.
-    fn due(&self) -> Result<(Duration, Duration), String> {
-        let path = &self.files.certificate;
-        if self.is_admin && !path.exists() {
-            return Ok((Duration::ZERO, Duration::ZERO));
+    /// Without the CRLs: a server can do nothing about a revocation.
+    fn trust(&self) -> TrustState {
+        TrustState {
+            cas: Layout::around(&self.files.certificate).current_cas(),
+            ..TrustState::default()
         }
-        let text = read(path).map_err(|error| error.to_string())?.unwrap_or_default();
-        let info = CertificateInfo::from_pem(&path.display().to_string(), &text);
-        let info = info.map_err(|error| error.to_string())?;
-        let info = info.first().ok_or("it holds no certificate")?;
-        let now = unix_time().as_secs().cast_signed();
-        if is_from_other_ca(&self.files, info) || now < info.not_before {
-            // Renew at once: the certificate's CA is being replaced, or it was issued by a clock
-            // that was ahead.
-            return Ok((Duration::ZERO, until(info.not_after, now)));
-        }
-        let at = info.due_at().saturating_add(jitter(info).as_secs().cast_signed());
-        Ok((until(at, now), until(info.not_after, now)))
     }
-}
 
-/// A delay of up to a twentieth of the validity, so that certificates issued together are not
-/// renewed together. It is derived from the serial number, so that every check gets the same value.
-fn jitter(info: &CertificateInfo) -> Duration {
-    let chance = info.serial.last().copied().unwrap_or_default();
-    info.life() / 20 * u32::from(chance) / 256
+    fn judge(&self) -> Verdict {
+        let present = Present::read(&self.files).or_key_elsewhere();
+        verdict(&present, &Wanted::default(), &self.trust(), unix_time().as_secs().cast_signed())
+    }
 }
 
 /// Exponential backoff, capped at a tenth of the time `left` so that about ten attempts remain
@@ -262,8 +220,8 @@ fn backoff(tries: u32, left: Duration) -> Duration {
         .clamp(MIN_BACKOFF, MAX_BACKOFF)
 }
 
-fn until(moment: i64, now: i64) -> Duration {
-    Duration::from_secs((moment - now).max(0).cast_unsigned())
+fn time_until(moment: i64) -> Duration {
+    Duration::from_secs(moment.max(0).cast_unsigned()).saturating_sub(unix_time())
 }
 
 #[cfg(test)]
@@ -297,24 +255,11 @@ mod tests {
             let purpose = Purpose::Server;
             pki.ensure_leaf(&files, &Leaf { common_name, hosts, purpose, validity }, true).unwrap();
             let known = IssuerAddress { issuers: Vec::new(), root: Vec::new(), generation: 0 };
-            Renewer { files: files.clone(), known, is_admin: false }.due().unwrap().0
+            Renewer { files: files.clone(), known, is_admin: false }.judge()
         };
-        assert!(due_when_made_at(unix_time()) > 50 * day);
-        assert_eq!(due_when_made_at(unix_time() + day), Duration::ZERO);
-    }
-
-    #[test]
-    fn many_certificates_of_one_day_are_not_renewed_at_once() {
-        let life = 90 * 86_400;
-        let of = |last: u8| CertificateInfo {
-            serial: vec![1, last],
-            not_after: life,
-            ..CertificateInfo::default()
-        };
-        let jitters: Vec<u64> = (0..=255).map(|last| jitter(&of(last)).as_secs()).collect();
-        let at_once = jitters.iter().filter(|jitter| **jitter < 3600).count();
-        assert!(at_once <= 3, "{at_once} of 256 within an hour");
-        assert!(jitters.iter().all(|jitter| jitter * 20 < life.cast_unsigned()));
-        assert_eq!(jitter(&of(7)), jitter(&of(7)));
+        assert!(
+            matches!(due_when_made_at(unix_time()), Verdict::Keep { until } if time_until(until) > 50 * day)
+        );
+        assert_eq!(due_when_made_at(unix_time() + day), Verdict::Replace(Reason::NotYetValid));
     }
 }
