@@ -9,6 +9,7 @@ use crate::storage::go_etcd_data;
 use crate::telemetry::metrics::Registry;
 use crate::types::go_formats;
 use crate::types::pki_files;
+use crate::types::shell::shell_path;
 use crate::types::url::Url;
 use crate::types::version;
 
@@ -131,7 +132,7 @@ pub(super) fn next_steps(config: &Config, served_before: bool) {
     let Some(dir) = dir else { return };
     let is_default_dir = dir.as_os_str() == pki_files::DEFAULT_DIR;
 
-    let flag = format!(" --pki-dir {}", dir.display());
+    let flag = format!(" --pki-dir {}", shell_path(dir));
     let flag = if is_default_dir { "" } else { flag.as_str() };
     let flags = if is_default_dir {
         String::new()
@@ -140,9 +141,9 @@ pub(super) fn next_steps(config: &Config, served_before: bool) {
         let Files { certificate, key } = layout.admin();
         format!(
             " --cacert {} --cert {} --key {}",
-            layout.root().display(),
-            certificate.display(),
-            key.display()
+            shell_path(&layout.root()),
+            shell_path(&certificate),
+            shell_path(&key)
         )
     };
     let endpoint = config.member.advertise_client_urls.first().map(ToString::to_string);

@@ -22,6 +22,7 @@ pub mod range;
 pub mod revision;
 pub mod roles;
 pub mod schedule;
+pub mod shell;
 pub mod signatures;
 pub mod url;
 pub mod version;

@@ -10,11 +10,13 @@ use super::machine::settings::is_foreign;
 use super::report::CommandError;
 use crate::args::Flag;
 use crate::certs::{
-    CertError, CertificateInfo, Layout, Lifetimes, Owner, Purpose, make_dir as make_cert_dir, read,
+    CertError, CertificateInfo, Files, Layout, Lifetimes, Owner, Purpose,
+    make_dir as make_cert_dir, read,
 };
 use crate::cli::user_certificate;
 use crate::types::hash::sha256;
 use crate::types::pki_files::DEFAULT_DIR;
+use crate::types::shell::{shell_path, shell_word};
 use crate::types::url::Url;
 
 pub(super) struct Context {
@@ -105,7 +107,19 @@ pub(super) fn dir_flag(layout: &Layout) -> String {
     if layout.dir() == Path::new(DEFAULT_DIR) {
         return String::new();
     }
-    format!(" --pki-dir {}", layout.dir().display())
+    format!(" --pki-dir {}", shell_path(layout.dir()))
+}
+
+/// The beginning of an `etcdctl` command that connects with these files.
+pub(super) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
+    let endpoints: Vec<String> = endpoints.split(',').map(shell_word).collect();
+    format!(
+        "etcdctl --endpoints {} --cacert {} --cert {} --key {}",
+        endpoints.join(","),
+        shell_path(root),
+        shell_path(&files.certificate),
+        shell_path(&files.key)
+    )
 }
 
 /// The advice to move the root's private key off this machine, if it is here.

@@ -13,6 +13,7 @@ use crate::cli::cert::context::{self, Context, dir_flag, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::types::hex::hex;
+use crate::types::shell::{shell_path, shell_word};
 
 flags! { CSR_FLAGS + [SAN];
     OUT: String = "out", "Write into this directory.", placeholder("DIR");
@@ -89,7 +90,7 @@ pub(in crate::cli::cert) fn request(
         report.say(format!("\nrequests {}", leaf.hosts.join(", ")));
     }
     report.set("names", leaf.hosts.into());
-    let file = csr.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let file = shell_word(&csr.file_name().unwrap_or_default().to_string_lossy());
     report.next(&[
         format!("carry {} to the machine with the CA", csr.display()),
         format!("there: etcd cert sign {kind} {file}"),
@@ -210,7 +211,7 @@ pub(in crate::cli::cert) fn sign(args: &Args, context: &Context) -> Result<Repor
         format!("carry {} back to where the key is", out.display()),
         format!(
             "take it back if it was a mistake: etcd cert revoke {}{}",
-            out.display(),
+            shell_path(&out),
             dir_flag(pki.layout())
         ),
     ]);

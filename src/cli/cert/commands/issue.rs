@@ -1,7 +1,5 @@
 //! `etcd cert issue`: issues a certificate for another machine or a client.
 
-use std::path::Path;
-
 use crate::args::flags;
 use crate::certs::{Action, Files, Layout, Leaf, Pki, Purpose, Step, check_name, write_all};
 use crate::cli::cert::command::{Args, FORCE, SAN, TTL, command, perform};
@@ -11,6 +9,7 @@ use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::issuer::IssuerAddress;
 use crate::types::hex::hex;
+use crate::types::shell::shell_word;
 
 flags! { FLAGS + [SAN, TTL, FORCE];
     OUT: String = "out", "Write into this directory.", placeholder("DIR");
@@ -206,21 +205,16 @@ fn report_names(files: &Files, leaf: &Leaf, report: &mut Report) -> Result<(), C
 }
 
 fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> Vec<String> {
-    let show = |path: &Path| path.display().to_string();
-    let certificate = show(&destination.files.certificate);
-    let key = show(&destination.files.key);
+    let name = shell_word(name);
     match (purpose, &destination.trust) {
         (Purpose::Client, trust) => {
             let root = trust.as_ref().unwrap_or(pki.layout()).root();
-            vec![format!(
-                "use it:\netcdctl --endpoints {} --cacert {} --cert {certificate} --key {key} get foo",
-                client_urls(pki.layout()),
-                show(&root)
-            )]
+            let etcdctl = context::etcdctl(&client_urls(pki.layout()), &root, &destination.files);
+            vec![format!("use it:\n{etcdctl} get foo")]
         }
         (_, Some(trust)) => {
             let other = if purpose == Purpose::Server { "peer" } else { "server" };
-            let dir = show(trust.dir());
+            let dir = trust.dir().display();
             vec![
                 format!("copy the contents of {dir} to /etc/etcd/pki of that machine"),
                 format!(

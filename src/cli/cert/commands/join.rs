@@ -107,11 +107,5 @@ fn reached(token: &Token, advertised: Vec<String>) -> Vec<String> {
 
 fn how_to_use(layout: &Layout, name: &str, endpoints: &[String]) -> String {
     let files = layout.pair(Purpose::Client, name);
-    format!(
-        "use it:\netcdctl --endpoints {} --cacert {} --cert {} --key {} get foo",
-        endpoints.join(","),
-        layout.root().display(),
-        files.certificate.display(),
-        files.key.display()
-    )
+    format!("use it:\n{} get foo", context::etcdctl(&endpoints.join(","), &layout.root(), &files))
 }

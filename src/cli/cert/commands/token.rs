@@ -16,6 +16,7 @@ use crate::transport::{TlsError, random};
 use crate::types::go_formats;
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
+use crate::types::shell::shell_word;
 
 flags! { FLAGS;
     ROLE: String = "role", "Whether the machine joins as a member or as a client.", placeholder("member|client");
@@ -250,7 +251,7 @@ fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandErr
     if !record.keys.is_empty() {
         report.next(&[format!(
             "what was signed with it still holds; to take that back: etcd cert revoke {}{}",
-            record.name,
+            shell_word(&record.name),
             dir_flag(pki.layout())
         )]);
     }

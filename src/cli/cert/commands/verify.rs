@@ -13,6 +13,7 @@ use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::transport::{ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain};
 use crate::types::hex::hex;
+use crate::types::shell::{shell_path, shell_word};
 use crate::types::url::Url;
 
 flags! { FLAGS + [CACERT, TIMEOUT];
@@ -282,7 +283,8 @@ fn refusal_reason(
     };
     let name = &leaf.common_name;
     let issuer = &leaf.issuer;
-    let another = format!("etcd cert issue client {name} --force{}", dir_flag(layout));
+    let another =
+        format!("etcd cert issue client {} --force{}", shell_word(name), dir_flag(layout));
     if leaf.not_after < now {
         let text = format!("{name:?} expired at {}", timestamp(leaf.not_after));
         return (text, format!("etcd cert renew, or {another}"));
@@ -413,7 +415,7 @@ fn private_key(certificate: &Path, path: &Path, checks: &mut Checks) {
     if mode & 0o077 == 0 {
         checks.good("mode", format!("{mode:04o}: for its owner only"));
     } else {
-        let fix = format!("chmod 600 {presented}");
+        let fix = format!("chmod 600 {}", shell_path(path));
         checks.bad("mode", format!("{mode:04o}: others can read the key or change it"), &fix);
     }
 }

@@ -16,6 +16,7 @@ use crate::bootstrap::stored_identity;
 use crate::certs::{Action, Layout, Side, Step, read};
 use crate::config::{Config, Launch, Loaded, Service};
 use crate::files::{Access, Replacement, parent, replace};
+use crate::types::shell::shell_path;
 use settings::{DATA_DIR, NEAR_QUOTA, Settings};
 
 pub(super) struct Machine {
@@ -277,7 +278,7 @@ impl Machine {
         match (self.is_service, self.is_service && systemctl::is_active()) {
             (true, true) => "systemctl restart etcd".to_owned(),
             (true, false) => "systemctl enable --now etcd".to_owned(),
-            (false, _) => format!("etcd --config-file {}", self.file.display()),
+            (false, _) => format!("etcd --config-file {}", shell_path(&self.file)),
         }
     }
 

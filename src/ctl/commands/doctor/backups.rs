@@ -21,9 +21,9 @@ use crate::backup::contents::Contents;
 use crate::cli::command::failure::Failure;
 use crate::config::Service;
 use crate::ctl::commands::archive::flags::failed;
-use crate::ctl::commands::top::advice::shell_word;
 use crate::ctl::session::Environment;
 use crate::types::go_formats::io_error;
+use crate::types::shell::shell_word;
 
 /// As in the alert `EtcdArchiveStalled`.
 const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);

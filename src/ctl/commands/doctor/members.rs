@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::pods::Pods;
 use super::report::{Finding, Report, Severity};
 use super::survey::{Probe, Seen, Survey, is_connected, name_of};
-use crate::ctl::commands::top::advice::shell_word;
 use crate::proto::etcdserverpb::Member;
+use crate::types::shell::shell_word;
 use crate::types::url::Url;
 
 pub(super) const RESTART: &str = "systemctl restart etcd";

@@ -1,9 +1,9 @@
 //! The members as pods of a StatefulSet, which are mended with `kubectl` and the chart's values.
 
 use super::report::Finding;
-use crate::ctl::commands::top::advice::shell_word;
 use crate::ctl::session::Environment;
 use crate::proto::etcdserverpb::Member;
+use crate::types::shell::shell_word;
 use crate::types::url::Url;
 
 /// How many pods are tried before any has listed the members.

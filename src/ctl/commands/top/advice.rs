@@ -1,9 +1,8 @@
 //! The command that caps the busiest client.
 
-use std::fmt::Write as _;
-
 use super::summary::{BYTES_PER_REQUEST, MemberRow, Order, Rates, Summary};
 use crate::proto::load::{ActivityResponse, Client};
+use crate::types::shell::shell_word;
 
 /// A sentence, and the command that it introduces; either may be empty.
 pub(super) fn cap_busiest(summary: &Summary, order: Order) -> (&'static str, String) {
@@ -68,25 +67,4 @@ fn half_rate(peak: Rates, order: Order) -> String {
 fn round(value: f64) -> u64 {
     let value = (value as u64).max(1);
     value - value % 10_u64.pow(value.ilog10())
-}
-
-/// Clients choose their names, so none may become more than one word when it is pasted.
-pub(in crate::ctl) fn shell_word(name: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:/@".contains(&byte);
-    if name.bytes().all(is_plain) {
-        return name.to_owned();
-    }
-    if name.bytes().all(|byte| is_plain(byte) || b" *,=+".contains(&byte)) {
-        return format!("'{name}'");
-    }
-    let mut word = String::from("$'");
-    for byte in name.bytes() {
-        if is_plain(byte) {
-            word.push(byte.into());
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(word, "\\x{byte:02x}");
-        }
-    }
-    word + "'"
 }

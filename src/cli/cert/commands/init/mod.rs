@@ -25,6 +25,7 @@ use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::config::{self, Config};
 use crate::issuer::{IssuerAddress, PORT};
+use crate::types::shell::shell_word;
 use crate::types::url::Url;
 
 flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, FORCE];
@@ -352,16 +353,12 @@ fn report_next(
 ) {
     let all: Vec<String> = flags(layout).into_iter().chain(url_flags(config)).collect();
     let url = config.member.advertise_client_urls.first().map(|url| secure(url).to_string());
-    let client = layout.admin();
-    let ctl = format!(
-        "etcdctl --endpoints {} --cacert {} --cert {} --key {} put foo bar",
-        url.unwrap_or_default(),
-        layout.root().display(),
-        client.certificate.display(),
-        client.key.display()
-    );
+    let ctl = context::etcdctl(&url.unwrap_or_default(), &layout.root(), &layout.admin())
+        + " put foo bar";
+    let quote = |flag: &String| flag.split('=').map(shell_word).collect::<Vec<_>>().join("=");
+    let words: Vec<String> = all.iter().map(quote).collect();
     let start =
-        machine.map_or_else(|| format!("etcd {}", all.join(" \\\n  ")), Machine::how_to_start);
+        machine.map_or_else(|| format!("etcd {}", words.join(" \\\n  ")), Machine::how_to_start);
     let mut next = Vec::from_iter((!args.on(&NOW)).then(|| format!("start the server:\n{start}")));
     if machine.is_some_and(|machine| machine.is_service) {
         next.push(

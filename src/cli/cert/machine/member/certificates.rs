@@ -13,6 +13,7 @@ use crate::cli::cert::machine::settings::NAME;
 use crate::cli::cert::report::CommandError;
 use crate::issuer::{IssuerAddress, Token};
 use crate::renewal::request_admin;
+use crate::types::shell::shell_word;
 use crate::types::url::Url;
 
 impl Member<'_> {
@@ -80,7 +81,7 @@ impl Member<'_> {
     pub(super) fn renew_locally(&mut self) -> Result<(), CommandError> {
         let layout = self.machine.layout.clone();
         let name = if layout.root().exists() {
-            self.present.member.name.clone()
+            shell_word(&self.present.member.name)
         } else {
             "NAME".to_owned()
         };
