@@ -5,6 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use x509_parser::pem::Pem;
 use zeroize::Zeroizing;
 
@@ -120,6 +122,30 @@ pub fn read(path: &Path) -> Result<Option<String>, CertError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(CertError::Read { path: path.to_owned(), source }),
     }
+}
+
+/// Reads a JSON file; `None` if it does not exist.
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CertError> {
+    let parsed = read(path)?.map(|text| serde_json::from_str(&text)).transpose();
+    let what = path.display().to_string();
+    parsed.map_err(|error| CertError::Content {
+        what,
+        detail: format!("{error}; correct or delete the file"),
+    })
+}
+
+/// Writes a world-readable JSON file, unless it has these contents already.
+pub fn write_json(
+    path: &Path,
+    value: &impl Serialize,
+    owner: Option<Owner>,
+) -> Result<(), CertError> {
+    // Serialising strings cannot fail.
+    let text = serde_json::to_string_pretty(value).unwrap_or_default() + "\n";
+    if read(path)?.as_ref() == Some(&text) {
+        return Ok(());
+    }
+    write_all(&[New::public(path, &text, owner)])
 }
 
 /// The certificates of a PEM file; none if it is missing, unreadable or malformed.

@@ -1,33 +1,17 @@
 //! The addresses that an issuer keeps in its directory: its own, and those of the other issuers.
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::PORT;
-use crate::certs::{CertError, Layout, New, Owner, Pki, read, write_all};
+use crate::certs::{CertError, Layout, Owner, Pki, read_json, write_json};
 use crate::config::Config;
 use crate::types::url::Url;
 
 /// No cluster has this many machines; the limit keeps every list of issuers short.
 const MAX_ISSUERS: usize = 32;
-
-fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CertError> {
-    let parsed = read(path)?.map(|text| serde_json::from_str(&text)).transpose();
-    let what = path.display().to_string();
-    parsed.map_err(|error| CertError::Content { what, detail: format!("{error}; delete the file") })
-}
-
-fn write_json(path: &Path, value: &impl Serialize, owner: Option<Owner>) -> Result<(), CertError> {
-    // Serialising strings cannot fail.
-    let text = serde_json::to_string_pretty(value).unwrap_or_default() + "\n";
-    if read(path)?.as_ref() == Some(&text) {
-        return Ok(());
-    }
-    write_all(&[New::public(path, &text, owner)])
-}
 
 /// The distinct TLS URLs among `texts`.
 pub fn parse_issuers(texts: &[String]) -> Vec<Url> {

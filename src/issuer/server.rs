@@ -33,6 +33,7 @@ use crate::types::url::Url;
 const PROMOTION_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the issuer checks whether its own certificates are due.
 const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
 pub struct IssuerOptions {
@@ -120,6 +121,7 @@ impl Issuer {
         for bound in bound {
             serve(bound, serving.clone(), service.clone())?;
         }
+        compact_records(signer.clone(), supervisor);
         renew_own_certificates(&signer, options.hosts, credentials, supervisor);
         sync(Syncer::new(signer.clone(), cluster.clone()), supervisor);
         promote(signer, cluster, supervisor);
@@ -172,6 +174,22 @@ fn renew_own_certificates(
                 tracing::error!(%error, "the issuer cannot renew its own certificates");
             }
             credentials.refresh();
+        }
+    });
+}
+
+fn compact_records(signer: CsrSigner, supervisor: &Supervisor) {
+    let stop = supervisor.stop_token(Stage::Maintenance);
+    supervisor.spawn("issuer-records", Stage::Maintenance, async move {
+        loop {
+            let signer = signer.clone();
+            if let Ok(Err(error)) = spawn_blocking(move || signer.open()?.compact_records()).await {
+                tracing::error!(%error, "cannot compact the records of expired certificates");
+            }
+            tokio::select! {
+                () = stop.stopped() => return,
+                () = tokio::time::sleep(COMPACTION_INTERVAL) => {}
+            }
         }
     });
 }

@@ -7,6 +7,7 @@
 
 mod bundle;
 mod cas;
+mod expired;
 mod hierarchy;
 mod layout;
 mod leaves;

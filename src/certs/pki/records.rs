@@ -7,8 +7,8 @@ use std::fs;
 
 use super::Pki;
 use super::hierarchy::is_issued_by_any;
-use crate::certs::store::{New, read, write_all};
-use crate::certs::{CertError, CertificateInfo};
+use crate::certs::store::{New, certificates_in, read, write_all};
+use crate::certs::{CertError, CertificateInfo, Purpose};
 use crate::types::hex::hex;
 
 /// The extension of the file that holds the serial number of a certificate's predecessor.
@@ -44,8 +44,40 @@ impl Pki {
         write_all(&[New::private(&path, &info.to_pem(), self.ca_owner)])
     }
 
-    /// All certificates ever issued here, oldest first.
+    /// The serial number in hex of the certificate that this one has replaced; empty if none.
+    pub fn predecessor(&self, info: &CertificateInfo) -> Result<String, CertError> {
+        Ok(read(&self.layout.issued(&info.serial).with_extension(REPLACED))?.unwrap_or_default())
+    }
+
+    /// Every certificate that is known to have been signed, oldest first: the records, and those in
+    /// this directory. Renewal, revocation, rotation, doctor and `etcd cert list` all go by this.
     pub fn issued(&self) -> Result<Vec<CertificateInfo>, CertError> {
+        let mut found = [self.record_files()?, self.expired()?].concat();
+        for (_, files) in self.layout.leaves() {
+            if let Some(info) = certificates_in(&files.certificate).into_iter().next()
+                && self.has_signed(&info)?
+            {
+                found.push(info);
+            }
+        }
+        found.sort_by(|a, b| (a.not_before, &a.der).cmp(&(b.not_before, &b.der)));
+        found.dedup();
+        Ok(found)
+    }
+
+    /// Those of [`Self::issued`] that members accept.
+    pub fn valid(&self) -> Result<Vec<(CertificateInfo, Purpose)>, CertError> {
+        let revoked = self.revoked_serials()?;
+        let mut valid = Vec::new();
+        for info in self.issued()? {
+            if !self.has_expired(&info) && !revoked.contains(&info.serial) {
+                valid.extend(self.purpose(&info)?.map(|purpose| (info, purpose)));
+            }
+        }
+        Ok(valid)
+    }
+
+    pub(super) fn record_files(&self) -> Result<Vec<CertificateInfo>, CertError> {
         let dir = self.layout.issued_dir();
         let mut found = Vec::new();
         let entries = match fs::read_dir(&dir) {
@@ -60,7 +92,7 @@ impl Pki {
                 found.extend(CertificateInfo::from_pem(&path.display().to_string(), &text)?);
             }
         }
-        found.sort_by_key(|info| info.not_before);
+
         Ok(found)
     }
 
@@ -68,11 +100,12 @@ impl Pki {
     /// have been lost before it passed on its record. CAs that are being replaced need the record,
     /// since their keys may have been stolen.
     pub fn has_signed(&self, info: &CertificateInfo) -> Result<bool, CertError> {
-        if self.is_issued_by_current_cas(info)? {
-            return Ok(true);
-        }
+        Ok(self.is_issued_by_current_cas(info)? || self.is_recorded(info)?)
+    }
+
+    pub fn is_recorded(&self, info: &CertificateInfo) -> Result<bool, CertError> {
         let path = self.layout.issued(&info.serial);
-        let Some(text) = read(&path)? else { return Ok(false) };
+        let Some(text) = read(&path)? else { return Ok(self.expired()?.contains(info)) };
         let kept = CertificateInfo::from_pem(&path.display().to_string(), &text)?;
         Ok(kept.first().is_some_and(|kept| kept.der == info.der))
     }

@@ -24,7 +24,14 @@ pub struct IssuedRecord {
     pub replaced: String,
 }
 
-fn digest(serials: &BTreeSet<Vec<u8>>) -> u64 {
+impl IssuedRecord {
+    pub fn parse(&self) -> Result<CertificateInfo, CertError> {
+        let chain = CertificateInfo::from_pem("a record of another issuer", &self.certificate)?;
+        Ok(chain.into_iter().next().unwrap_or_default())
+    }
+}
+
+pub(super) fn digest(serials: &BTreeSet<Vec<u8>>) -> u64 {
     let all: Vec<u8> = serials.iter().flatten().copied().collect();
     sha256(&all).first_chunk().copied().map_or(0, u64::from_be_bytes)
 }
@@ -80,18 +87,25 @@ impl Pki {
             return Ok(());
         }
         let mut new = std::collections::BTreeMap::new();
-        for IssuedRecord { certificate, replaced } in records {
-            let info = CertificateInfo::from_pem("a record of another issuer", certificate)?;
-            let path = info.first().map(|info| self.layout.issued(&info.serial));
-            if let Some(path) = path.filter(|path| !path.exists()) {
-                let predecessor =
-                    New::private(&path.with_extension(REPLACED), replaced, self.ca_owner);
-                new.insert(
-                    path.clone(),
-                    [predecessor, New::private(&path, certificate, self.ca_owner)],
-                );
+        let mut expired = Vec::new();
+        for record in records {
+            let info = record.parse()?;
+            let path = self.layout.issued(&info.serial);
+            if path.exists() {
+                continue;
             }
+            if self.has_expired(&info) {
+                expired.push(info);
+                continue;
+            }
+            let predecessor =
+                New::private(&path.with_extension(REPLACED), &record.replaced, self.ca_owner);
+            new.insert(
+                info.serial,
+                [predecessor, New::private(&path, &record.certificate, self.ca_owner)],
+            );
         }
+        self.keep_expired(&expired)?;
         write_all(&new.into_values().flatten().collect::<Vec<_>>())
     }
 

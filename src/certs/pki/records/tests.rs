@@ -87,3 +87,22 @@ fn a_join_repeated_within_a_second_does_not_block_ca_rotation() {
     sign(&pki, &Key::generate().unwrap(), Some(&in_use));
     assert_eq!(pki.outstanding().unwrap(), []);
 }
+
+#[test]
+fn the_files_of_years_of_renewals_are_bounded_and_every_certificate_stays_known() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = pair(&pki(dir.path()), "one");
+    let mut all = vec![info(&files)];
+    for round in 1..=12 {
+        let pki = Pki::open(Layout::of(dir.path()), NOW + round * 60 * DAY).unwrap();
+        let (before, _) = pki.records_unlike(&[0; 256], 0).unwrap();
+        pki.renew(&files, &[], None).unwrap();
+        all.push(info(&files));
+        pki.compact_records().unwrap();
+        // An issuer that has not compacted yet offers the same records again.
+        pki.merge_records(&before).unwrap();
+        assert!(fs::read_dir(pki.layout().issued_dir()).unwrap().count() <= 5, "round {round}");
+        assert_eq!(pki.issued().unwrap(), all);
+        assert_eq!(pki.valid().unwrap().len(), 2);
+    }
+}

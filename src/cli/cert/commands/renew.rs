@@ -107,6 +107,7 @@ fn locally(
             results.report.code = 1;
         }
     }
+    pki.compact_records()?;
     Ok(results.finish(pki.layout()))
 }
 
