@@ -15,6 +15,12 @@ pub fn is_reserved(host: &str) -> bool {
     host.trim_end_matches('.').to_ascii_lowercase().ends_with(".etcd.invalid")
 }
 
+/// The mark in the own certificates of the issuer on the machine with the mark `member`. No name
+/// has this mark, since none may contain a slash.
+pub fn issuer_mark(member: &str) -> String {
+    member_mark(&format!("issuer/{member}"))
+}
+
 impl CertificateInfo {
     /// Whether this has the name of a certificate that an issuer makes for itself.
     pub fn is_of_issuer(&self) -> bool {

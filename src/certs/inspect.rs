@@ -5,7 +5,7 @@ use std::time::Duration;
 use x509_parser::pem::Pem;
 
 use super::issue::name_of;
-use super::{CertError, CertificateInfo};
+use super::{CertError, CertificateInfo, Purpose};
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
 use crate::types::schedule::Schedule;
@@ -90,6 +90,15 @@ impl CertificateInfo {
     /// The lifetime that the certificate was issued for, not counting the backdating.
     pub fn life(&self) -> Duration {
         Duration::from_secs(self.schedule().life().cast_unsigned())
+    }
+
+    /// The purpose by the extended key usage, whichever CA has signed the certificate.
+    pub fn stated_purpose(&self) -> Purpose {
+        match (self.serves, self.connects) {
+            (true, true) => Purpose::Peer,
+            (true, false) => Purpose::Server,
+            (false, _) => Purpose::Client,
+        }
     }
 
     /// Whether this is a self-issued CA certificate.

@@ -19,14 +19,15 @@ mod verdict;
 pub use auto::{Pair, ensure_self_signed};
 pub use ca::Ca;
 pub use crl_file::{RevocationList, Revoked};
-pub use holder::{ISSUER_NAME, ISSUER_USER, is_reserved};
+pub use holder::{ISSUER_NAME, ISSUER_USER, is_reserved, issuer_mark};
 pub use inspect::member_mark;
 pub use issue::{Issued, Leaf, Purpose, Validity};
 pub use key::{Key, Secret};
 pub use names::{full_name, host_name, own_names};
 pub use pki::{
-    ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, Phase, Pki, Side,
-    Step, Trusted, check_name, make_dir, no_ca, separate_cas, set_cas_aside, sibling,
+    ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, Phase, Pki,
+    RevokedName, Side, Step, Trusted, check_name, condemned, make_dir, no_ca, separate_cas,
+    set_cas_aside, sibling,
 };
 pub use request::Request;
 pub use store::{
@@ -70,6 +71,11 @@ pub enum CertError {
          `etcd cert join TOKEN` here"
     )]
     Superseded { path: PathBuf },
+    #[error(
+        "this machine no longer issues, because `etcd cert leave` was run for it ({path}); to issue \
+         again, it needs a token with --can-issue"
+    )]
+    Retired { path: PathBuf },
     /// Another rotation would lock out clients that still trust only an older root CA.
     #[error(
         "clients that were not given a new ca.crt when the CAs were replaced last would be shut out: {names}; \
@@ -79,4 +85,11 @@ pub enum CertError {
     ShutOut { names: String },
     #[error("{name:?} cannot be the name of a certificate: {detail}")]
     Name { name: String, detail: &'static str },
+}
+
+impl CertError {
+    /// Whether this machine has CA keys, but must leave the signing to others.
+    pub fn is_out_of_service(&self) -> bool {
+        matches!(self, Self::Superseded { .. } | Self::Retired { .. })
+    }
 }

@@ -36,6 +36,7 @@ static COMMANDS: &[&Command] = &[
     &cert::leave::COMMAND,
     &cert::issue::COMMAND,
     &cert::status::COMMAND,
+    &cert::list::COMMAND,
     &cert::verify::COMMAND,
     &cert::csr::CSR,
     &cert::csr::SIGN,

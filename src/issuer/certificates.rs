@@ -40,6 +40,8 @@ pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, 
     let mut names = vec![ISSUER_NAME.to_owned()];
     names.extend(own_names());
     names.extend(hosts.iter().cloned());
+    let mark = pki.own_issuer_mark()?;
+    names.extend(mark.clone());
     names.sort_unstable();
     names.dedup();
     let leaf = |name: &str, hosts: Vec<String>, purpose| {
@@ -48,7 +50,7 @@ pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, 
     };
     for (files, leaf) in [
         (&own.server, leaf(ISSUER_NAME, names, Purpose::Server)),
-        (&own.client, leaf(ISSUER_USER, Vec::new(), Purpose::Client)),
+        (&own.client, leaf(ISSUER_USER, Vec::from_iter(mark), Purpose::Client)),
     ] {
         if !is_good(pki, files, &leaf, now)? {
             pki.make_own(files, &leaf)?;

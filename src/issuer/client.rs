@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use prost::Message;
 use tonic::transport::{Channel, Uri};
 use tonic::{Code, Response, Status};
 use tower::service_fn;
@@ -13,13 +14,14 @@ use super::addresses::parse_issuers;
 use super::issuer_file::IssuerAddress;
 use super::records::Role;
 use super::token::Token;
-use super::{MAX_RESPONSE_BYTES, admin_text, leave_text, renewal_text};
+use super::{MAX_RESPONSE_BYTES, admin_text, dismissal_text, leave_text, renewal_text};
 use crate::certs::{CaFile, CertificateInfo, Files, Key, Leaf, Purpose, Request, Validity};
 use crate::proto::enrol::departure_client::DepartureClient;
+use crate::proto::enrol::dismissal_client::DismissalClient;
 use crate::proto::enrol::issuer_client::IssuerClient;
 use crate::proto::enrol::{
-    Credential, EnrolRequest, FollowAnswer, FollowRequest, Member, RegisterRequest, RenewAnswer,
-    RenewRequest, Trust,
+    Credential, DismissRequest, DismissResponse, Dismissed, EnrolRequest, FollowAnswer,
+    FollowRequest, Member, RegisterRequest, RenewAnswer, RenewRequest, Trust,
 };
 use crate::transport::{Pin, TlsError, dial, pinned};
 use crate::types::hash::sha256;
@@ -223,6 +225,22 @@ impl EnrolClient {
         self.on_channel(call).await.map(drop)
     }
 
+    /// Has all that another machine holds revoked, by right of this member's peer certificate.
+    pub async fn dismiss(
+        &self,
+        peer: &Files,
+        dismissed: &Dismissed,
+    ) -> Result<DismissResponse, IssuerError> {
+        let (info, key) = peer.load()?;
+        let dismissed = dismissed.encode_to_vec();
+        let proof = signed_request(&info, &key, &Key::generate()?, |der, csr| {
+            dismissal_text(der, csr, &dismissed)
+        })?;
+        let request = &DismissRequest { dismissed: dismissed.into(), proof: Some(proof) };
+        self.on_channel(|to| async move { DismissalClient::new(to).dismiss(request.clone()).await })
+            .await
+    }
+
     /// Renews the certificate `info`, whose key is `old`, for the key `new`.
     pub async fn renew(
         &self,
@@ -267,13 +285,9 @@ fn signed_request(
     info: &CertificateInfo,
     key: &Key,
     new: &Key,
-    text: fn(&[u8], &str) -> Vec<u8>,
+    text: impl Fn(&[u8], &str) -> Vec<u8>,
 ) -> Result<RenewRequest, IssuerError> {
-    let purpose = match (info.serves, info.connects) {
-        (true, true) => Purpose::Peer,
-        (true, false) => Purpose::Server,
-        _ => Purpose::Client,
-    };
+    let purpose = info.stated_purpose();
     let common_name = info.common_name.clone();
     let hosts = info.hosts.clone();
     // The issuer takes everything from the certificate; of the CSR only the key counts.
@@ -331,6 +345,9 @@ pub(super) fn classify(status: &Status) -> IssuerError {
             causes.dedup();
             IssuerError::Unreachable(causes.last().cloned().unwrap_or_default())
         }
+        Code::Unimplemented => IssuerError::Unreachable(
+            "the issuer's release is too old for this request; upgrade it".to_owned(),
+        ),
         _ => IssuerError::Refused(message),
     }
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ISSUER_NAME, Record, Reports, Role, Tokens};
 use crate::certs::{
-    CertError, CertificateInfo, Pki, Purpose, certificates_in, member_mark, own_names,
+    CertError, CertificateInfo, Pki, Purpose, RevokedName, certificates_in, issuer_mark,
+    member_mark, own_names,
 };
 use crate::proto::etcdserverpb::Member;
 use crate::types::hex::hex;
@@ -18,11 +19,21 @@ impl Holder {
         Self(peer.holder_marks().into_iter().collect())
     }
 
-    pub fn holds(&self, info: &CertificateInfo) -> bool {
-        self.0.contains(&info.holder())
+    pub(super) fn named(name: &str) -> Self {
+        Self([member_mark(name)].into())
     }
 
-    fn is_called(&self, name: &str) -> bool {
+    /// The marks of the machine and of its issuer.
+    fn marks(&self) -> impl Iterator<Item = String> {
+        self.0.iter().flat_map(|mark| [mark.clone(), issuer_mark(mark)])
+    }
+
+    pub fn holds(&self, info: &CertificateInfo) -> bool {
+        let holder = info.holder();
+        self.marks().any(|mark| mark == holder)
+    }
+
+    pub(super) fn is_called(&self, name: &str) -> bool {
         self.0.contains(&member_mark(name))
     }
 
@@ -30,11 +41,15 @@ impl Holder {
         token.role == Role::Member && !token.keys.is_empty() && self.is_called(&token.name)
     }
 
-    /// Revokes the tokens that it joined with, which could add a learner again.
-    pub fn revoke_tokens(&self, pki: &Pki) -> Result<(), CertError> {
-        let tokens = Tokens::beside(&pki.layout().ca_dir());
-        let mut used = tokens.all()?.into_iter().filter(|token| self.has_used(token));
-        used.try_for_each(|token| tokens.write(pki, &Record { revoked: true, ..token }))
+    /// The revocations that cover all that it holds, and retire its issuer.
+    pub(super) fn revocations(&self, name: &str, exposed_ca: &str) -> Vec<RevokedName> {
+        let revocation = |mark| RevokedName {
+            mark,
+            is_machine: true,
+            exposed_ca: exposed_ca.to_owned(),
+            ..RevokedName::new(name)
+        };
+        self.marks().map(revocation).collect()
     }
 }
 
@@ -49,6 +64,8 @@ pub struct Holdings {
     tokens: Vec<Record>,
     /// The names of this machine, which identify no other.
     own_hosts: Vec<String>,
+    /// The former members that have kept the keys of trusted CAs.
+    pub exposed_to: BTreeSet<String>,
 }
 
 impl Holdings {
@@ -70,6 +87,7 @@ impl Holdings {
             reported: reported.collect(),
             issued,
             revoked: pki.revoked_serials()?,
+            exposed_to: pki.exposed_to()?,
             tokens: Tokens::beside(&layout.ca_dir()).all()?,
             own_hosts: own.into_iter().flat_map(|info| info.hosts).chain(own_names()).collect(),
         })
@@ -79,10 +97,18 @@ impl Holdings {
         self.issued.iter().filter(|info| info.serves && info.connects)
     }
 
+    /// The peer certificate of a member that has none of its own name. A poll counts only then,
+    /// because any member can poll under another's ID.
+    fn polled_with(&self, name: &str, id: u64) -> Option<&CertificateInfo> {
+        let has_own =
+            self.peers().any(|peer| peer.is_held_by(name) && !self.revoked.contains(&peer.serial));
+        self.reported.get(&id).filter(|_| !has_own)
+    }
+
     /// The machine with peer certificates for `name`, or that of the member `id`.
     pub fn holder(&self, name: &str, id: Option<u64>) -> Option<Holder> {
         let named = self.peers().filter(|peer| peer.is_held_by(name));
-        let peers = named.chain(id.and_then(|id| self.reported.get(&id)));
+        let peers = named.chain(id.and_then(|id| self.polled_with(name, id)));
         let marks: BTreeSet<_> = peers.flat_map(CertificateInfo::holder_marks).collect();
         (!marks.is_empty()).then_some(Holder(marks))
     }
@@ -91,7 +117,7 @@ impl Holdings {
     pub fn dependent<'a>(&self, holder: &Holder, members: &'a [Member]) -> Option<&'a Member> {
         members.iter().find(|member| {
             holder.is_called(&member.name)
-                || self.reported.get(&member.id).is_some_and(|peer| holder.holds(peer))
+                || self.polled_with(&member.name, member.id).is_some_and(|peer| holder.holds(peer))
         })
     }
 
@@ -113,7 +139,9 @@ impl Holdings {
         let issuers = self.issued.iter().filter(|info| info.common_name == ISSUER_NAME);
         let mut hosts =
             issuers.flat_map(|info| &info.hosts).filter(|host| !self.own_hosts.contains(host));
-        if self.tokens.iter().any(|token| token.can_issue && holder.has_used(token)) {
+        if self.issued.iter().any(|info| info.is_of_issuer() && holder.holds(info)) {
+            Some("it has run an issuer")
+        } else if self.tokens.iter().any(|token| token.can_issue && holder.has_used(token)) {
             Some("it joined with a token that had --can-issue")
         } else if hosts.any(|host| peers().any(|peer| peer.hosts.contains(host))) {
             Some("an issuer has run at its address")

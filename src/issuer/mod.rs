@@ -13,6 +13,7 @@ mod addresses;
 mod audit;
 mod certificates;
 mod client;
+mod dismissal;
 mod failed_attempts;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
@@ -21,6 +22,7 @@ mod issuer_file;
 mod members;
 mod records;
 mod reports;
+mod revocation;
 mod server;
 mod service;
 mod sign;
@@ -30,13 +32,14 @@ mod token;
 pub use addresses::{Addresses, OtherIssuers, parse_issuers};
 pub use certificates::ensure_own;
 pub use client::{CertificateRequest, EnrolClient, Enrolled, IssuerError, follow};
+pub use dismissal::{dismiss, shared_with};
 pub use holdings::{Holder, Holdings};
 pub use issuer_file::IssuerAddress;
 pub use members::{Cluster, NotYet, initial_cluster};
 pub use records::{Record, Role, Tokens};
 pub use reports::Reports;
+pub use revocation::{AllIssuers, Target};
 pub use server::{Issuer, IssuerOptions};
-pub use sync::{Revoked, sync_with_all};
 pub use token::Token;
 
 pub use crate::certs::ISSUER_NAME;
@@ -63,6 +66,11 @@ fn admin_text(certificate: &[u8], request: &str) -> Vec<u8> {
 /// The message that a former member's key signs to have its certificates revoked.
 fn leave_text(certificate: &[u8], request: &str) -> Vec<u8> {
     signed_text(b"etcd departure 1\0", &[certificate, request.as_bytes()])
+}
+
+/// The message that a member's key signs to have another machine's certificates revoked.
+fn dismissal_text(certificate: &[u8], request: &str, dismissed: &[u8]) -> Vec<u8> {
+    signed_text(b"etcd dismissal 1\0", &[certificate, request.as_bytes(), dismissed])
 }
 
 /// The message that an issuer signs when it calls another.

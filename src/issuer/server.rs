@@ -19,6 +19,7 @@ use crate::audit::AuditLog;
 use crate::certs::{CertError, Layout};
 use crate::config::{Tls, TlsLimits};
 use crate::proto::enrol::departure_server::DepartureServer;
+use crate::proto::enrol::dismissal_server::DismissalServer;
 use crate::proto::enrol::issuer_server::IssuerServer;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
@@ -116,8 +117,11 @@ impl Issuer {
         let service = Arc::new(service);
         let departure = DepartureServer::from_arc(Arc::clone(&service))
             .max_decoding_message_size(MAX_REQUEST_BYTES);
+        let dismissal = DismissalServer::from_arc(Arc::clone(&service))
+            .max_decoding_message_size(MAX_REQUEST_BYTES);
         let service = IssuerServer::from_arc(service).max_decoding_message_size(MAX_REQUEST_BYTES);
-        let service = Routes::new(service).add_service(departure).into_axum_router();
+        let service =
+            Routes::new(service).add_service(departure).add_service(dismissal).into_axum_router();
         for bound in bound {
             serve(bound, serving.clone(), service.clone())?;
         }

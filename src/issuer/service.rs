@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use prost::Message;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
@@ -13,14 +14,16 @@ use super::failed_attempts::Attempts;
 use super::members::{Cluster, NotYet, public};
 use super::records::Membership;
 use super::sign::{CsrSigner, Refusal};
-use super::sync::{Revoked, sync_with_all};
+use super::{AllIssuers, IssuerError, admin_text, dismiss, dismissal_text, leave_text};
 use crate::audit::AuditLog;
 use crate::certs::CertificateInfo;
 use crate::proto::enrol::departure_server::Departure;
+use crate::proto::enrol::dismissal_server::Dismissal;
 use crate::proto::enrol::issuer_server::Issuer;
 use crate::proto::enrol::{
-    EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, LeaveResponse, RegisterAnswer,
-    RegisterRequest, RenewAnswer, RenewRequest, SyncAnswer, SyncRequest,
+    DismissRequest, DismissResponse, Dismissed, EnrolAnswer, EnrolRequest, FollowAnswer,
+    FollowRequest, LeaveResponse, RegisterAnswer, RegisterRequest, RenewAnswer, RenewRequest,
+    SyncAnswer, SyncRequest,
 };
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::{Credentials, Identity, check_source_address};
@@ -192,30 +195,78 @@ impl Service {
         Ok(response)
     }
 
+    /// Authenticates a member by its key and, as the peer port does, by its address.
+    async fn member(
+        &self,
+        from: &Caller,
+        request: RenewRequest,
+        text: impl Fn(&[u8], &str) -> Vec<u8> + Send + 'static,
+    ) -> Result<CertificateInfo, Status> {
+        let peer = self.with_signer(from, move |signer, _| signer.member(&request, text)).await?;
+        match check_source_address(&peer, &from.remote).await {
+            Ok(()) => Ok(peer),
+            Err(error) => Err(self.refuse(from, Refusal::Denied(error))),
+        }
+    }
+
+    fn fail(&self, from: &Caller, error: IssuerError) -> Status {
+        match error {
+            IssuerError::Certs(error) => self.refuse(from, error.into()),
+            IssuerError::Refused(text) => self.refuse(from, Refusal::Request(text)),
+            other => Status::aborted(other.to_string()),
+        }
+    }
+
+    async fn revoke_other(
+        &self,
+        request: Request<DismissRequest>,
+        dismissed: Dismissed,
+    ) -> Result<DismissResponse, Status> {
+        let from = Caller::of(&request);
+        let _permit = self.admit(&from)?;
+        let DismissRequest { dismissed: signed, proof } = request.into_inner();
+        let peer = self
+            .member(&from, proof.unwrap_or_default(), move |der, csr| {
+                dismissal_text(der, csr, &signed)
+            })
+            .await?;
+        let name = dismissed.name.clone();
+        let own = self.with_signer(&from, |signer, _| Ok(signer.open()?.machine_name()?)).await?;
+        // This code makes the caller try its next issuer.
+        if own.as_ref() == Some(&name) {
+            return Err(Status::unavailable(format!("one issuer runs on {name:?} itself")));
+        }
+        let members = self.cluster.members_without(None).await;
+        let members = members.map_err(|error| {
+            Status::unavailable(format!("an issuer cannot list the members: {error}"))
+        })?;
+        let dry_run = dismissed.dry_run;
+        let response = dismiss(&self.signer.layout, dismissed, members, SYNC_TIMEOUT).await;
+        let response = response.map_err(|error| self.fail(&from, error))?;
+        if !dry_run {
+            tracing::info!(
+                logger = "audit",
+                name,
+                "requested-by" = peer.name(),
+                "remote-addr" = &*from.remote,
+                "revoked the certificates of a former member"
+            );
+        }
+        Ok(response)
+    }
+
     async fn revoke_caller(&self, request: Request<RenewRequest>) -> Result<LeaveResponse, Status> {
         let from = Caller::of(&request);
         let _permit = self.admit(&from)?;
-        let request = request.into_inner();
-        let check = |members: Vec<_>| {
-            let request = request.clone();
-            self.with_signer(&from, move |signer, _| signer.may_leave(&request, &members))
+        let peer = self.member(&from, request.into_inner(), leave_text).await?;
+        let members = self.cluster.listed().await;
+        let leaving = peer.clone();
+        let target =
+            self.with_signer(&from, move |signer, _| signer.departure(leaving, &members)).await?;
+        let revoked = async {
+            AllIssuers::sync(&self.signer.layout, SYNC_TIMEOUT).await?.revoke(&target).await
         };
-        // Only an authenticated caller makes the issuer call the cluster.
-        let peer = check(Vec::new()).await?;
-        if let Err(error) = check_source_address(&peer, &from.remote).await {
-            return Err(self.refuse(&from, Refusal::Denied(error)));
-        }
-        check(self.cluster.listed().await).await?;
-        let mut revoked = Revoked::default();
-        // The first exchange fetches the others' records, and the second passes the revocations on.
-        // An issuer that misses it fetches them by itself.
-        for _ in 0..2 {
-            let _ =
-                tokio::time::timeout(SYNC_TIMEOUT, sync_with_all(&self.signer.layout, &revoked))
-                    .await;
-            let peer = peer.clone();
-            revoked = self.with_signer(&from, move |signer, _| signer.revoke_holder(&peer)).await?;
-        }
+        revoked.await.map_err(|error| self.fail(&from, error))?;
         tracing::info!(
             logger = "audit",
             name = peer.name(),
@@ -229,18 +280,7 @@ impl Service {
         let from = Caller::of(&request);
         let _permit = self.admit(&from)?;
         let request = request.into_inner();
-        // Only the names in a certificate of this CA are resolved.
-        let der = request.certificate.clone();
-        let genuine = self.with_signer(&from, move |signer, _| {
-            let info = CertificateInfo::parse(&der).map_err(Refusal::Request)?;
-            let is_known = signer.open()?.has_signed(&info)?;
-            is_known
-                .then_some(info)
-                .ok_or_else(|| Refusal::Denied("the certificate was not signed here".to_owned()))
-        });
-        if let Err(error) = check_source_address(&genuine.await?, &from.remote).await {
-            return Err(self.refuse(&from, Refusal::Denied(error)));
-        }
+        self.member(&from, request.clone(), admin_text).await?;
         self.with_signer(&from, move |signer, remote| signer.administer(&request, remote)).await
     }
 }
@@ -328,6 +368,24 @@ impl Departure for Service {
         let mut call = AuditedCall::new(self.audit.as_ref(), "Leave", &request);
         call.presented(&request.get_ref().certificate);
         call.run(self.revoke_caller(request), |_, _| {}).await.map(Response::new)
+    }
+}
+
+#[tonic::async_trait]
+impl Dismissal for Service {
+    async fn dismiss(
+        &self,
+        request: Request<DismissRequest>,
+    ) -> Result<Response<DismissResponse>, Status> {
+        let dismissed = Dismissed::decode(&*request.get_ref().dismissed)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let mut call = AuditedCall::new(self.audit.as_ref(), "Dismiss", &request);
+        if let Some(proof) = &request.get_ref().proof {
+            call.presented(&proof.certificate);
+        }
+        call.text("target_name", &dismissed.name);
+        call.text("dry_run", &dismissed.dry_run.to_string());
+        call.run(self.revoke_other(request, dismissed), |_, _| {}).await.map(Response::new)
     }
 }
 

@@ -8,7 +8,7 @@ use super::addresses::{OtherIssuers, texts};
 use super::records::{Membership, Record, Role, Tokens};
 use super::reports::{Report, Reports};
 use super::{
-    Holder, Holdings, ISSUER_NAME, Revoked, admin_text, leave_text, renewal_text, report_text,
+    Holder, Holdings, ISSUER_NAME, Target, admin_text, renewal_text, report_text, shared_with,
 };
 use crate::certs::{
     ADMIN, CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side, is_reserved,
@@ -35,8 +35,8 @@ const REGISTRATION_GRACE_SECONDS: u64 = 3600;
 pub(super) enum Refusal {
     /// The token or certificate is invalid. Counts towards the caller's rate limit.
     Denied(String),
-    /// The certificate is genuine, but has expired or its CA was replaced. Does not count towards
-    /// the rate limit, so that its owner can enrol with a token next.
+    /// The certificate is genuine, but has expired, was revoked, or its CA was replaced. Does not
+    /// count towards the rate limit, which would lock out every client at the caller's address.
     Expired(String),
     Request(String),
     /// The CA directory cannot be read or written.
@@ -197,39 +197,30 @@ impl CsrSigner {
         Ok(RenewAnswer { certificate, client_urls: Vec::new() })
     }
 
-    /// Authenticates a machine that leaves, and returns its peer certificate.
-    pub(super) fn may_leave(
+    /// Authenticates a member, and returns its peer certificate.
+    pub(super) fn member(
         &self,
         request: &RenewRequest,
-        members: &[Member],
+        text: impl Fn(&[u8], &str) -> Vec<u8>,
     ) -> Result<CertificateInfo, Refusal> {
-        let pki = self.open()?;
-        let (info, peer, _) = authenticate(&pki, request, leave_text)?;
+        let (info, peer, _) = authenticate(&self.open()?, request, text)?;
         if peer.purpose != Purpose::Peer {
             return Err(Refusal::Denied("the certificate is not a member's".to_owned()));
         }
-        match Holdings::read(&pki)?.dependent(&Holder::of(&info), members) {
-            Some(Member { id, name, .. }) => Err(Refusal::Request(format!(
-                "member {id:x} {name:?} uses certificates of this name"
-            ))),
-            None => Ok(info),
-        }
+        Ok(info)
     }
 
-    /// Revokes all that the owner of this peer certificate holds.
-    pub(super) fn revoke_holder(&self, peer: &CertificateInfo) -> Result<Revoked, Refusal> {
-        let pki = self.open()?;
-        let holder = Holder::of(peer);
-        let holdings = Holdings::read(&pki)?;
-        let held = holdings.unrevoked(&holder).into_iter().chain([peer]).cloned();
-        let (peers, clients): (Vec<_>, Vec<_>) =
-            held.partition(|info| info.serves && info.connects);
-        holder.revoke_tokens(&pki)?;
-        // The peer certificate comes last, because a repeated request needs it.
-        pki.revoke(Side::Client, &clients)?;
-        pki.revoke(Side::Peer, &peers)?;
-        let serials = |all: Vec<CertificateInfo>| all.into_iter().map(|info| info.serial).collect();
-        Ok(Revoked { clients: serials(clients), peers: serials(peers) })
+    /// What to revoke for the machine with this peer certificate, which deletes its CA keys itself.
+    pub(super) fn departure(
+        &self,
+        peer: CertificateInfo,
+        members: &[Member],
+    ) -> Result<Target, Refusal> {
+        let holder = Holder::of(&peer);
+        if let Some(member) = Holdings::read(&self.open()?)?.dependent(&holder, members) {
+            return Err(Refusal::Request(shared_with(member, peer.name())));
+        }
+        Ok(Target { names: holder.revocations(peer.name(), ""), certificates: vec![peer] })
     }
 
     /// Issues an administrator's certificate to a member, which can change all data through its
@@ -260,7 +251,7 @@ impl CsrSigner {
 fn authenticate(
     pki: &Pki,
     request: &RenewRequest,
-    text: fn(&[u8], &str) -> Vec<u8>,
+    text: impl Fn(&[u8], &str) -> Vec<u8>,
 ) -> Result<(CertificateInfo, Leaf, Request), Refusal> {
     let denied = |text: &str| Err(Refusal::Denied(text.to_owned()));
     let expired = |text: &str| Err(Refusal::Expired(text.to_owned()));
@@ -283,7 +274,13 @@ fn authenticate(
         return expired("the CA that signed the certificate was replaced");
     };
     if pki.is_revoked(&info)? {
-        return denied("the certificate was revoked");
+        return expired("the certificate was revoked");
+    }
+    if pki.may_have_escaped(&info)? {
+        return expired(
+            "the certificate's name was revoked, and this issuer has no record that it was signed \
+             since; try again in a minute, or join with a new token",
+        );
     }
     if pki.is_left_behind(&info)? {
         return expired("the new CAs do not renew this certificate; join with a new token");
@@ -341,11 +338,12 @@ fn reported(pki: &Pki, request: &FollowRequest) -> Result<Option<Report>, Refusa
             if info.not_after < unix_time().as_secs().cast_signed() {
                 return Ok(None);
             }
-            if pki.purpose(&info)? != Some(Purpose::Peer) || pki.is_revoked(&info)? {
-                return denied("the report is not shown to be a member's");
-            }
             if !signed_by(&info.public_key, &text, &request.signature) {
                 return denied("the report is not signed with the key of the certificate");
+            }
+            if pki.purpose(&info)? != Some(Purpose::Peer) || pki.is_revoked(&info)? {
+                let text = "the member's certificate was revoked, or is not from a trusted CA";
+                return Err(Refusal::Expired(text.to_owned()));
             }
         }
         serials.push(hex(&info.serial));

@@ -3,7 +3,7 @@
 //! The exchange needs no quorum and no etcd user, so it also works while the cluster is down. It
 //! carries no key.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -13,10 +13,12 @@ use tokio::task::spawn_blocking;
 use super::addresses::{OtherIssuers, parse_issuers, texts};
 use super::client::{IssuerError, classify, connect};
 use super::members::Cluster;
+use super::revocation::{reconcile, revoke_names};
 use super::sign::{CsrSigner, Refusal, revocations};
 use super::{ISSUER_NAME, sync_text};
 use crate::certs::{
-    self, CertError, CertificateInfo, IssuedRecord, Layout, Pki, Purpose, RevocationList, Side,
+    self, CertError, CertificateInfo, IssuedRecord, Layout, Pki, Purpose, RevocationList,
+    RevokedName, Side,
 };
 use crate::proto::enrol::{self, SyncAnswer, SyncRequest, SyncState};
 use crate::transport::{Pin, signed_by};
@@ -31,72 +33,94 @@ const FORGET_AFTER: Duration = Duration::from_secs(7 * 86_400);
 /// So many serial numbers of each side fit into a request; further ones arrive with the next CRL.
 const MAX_REVOKED: usize = 1500;
 
-/// Serial numbers that were just revoked, and that the other issuers must refuse at once.
+/// What was just revoked, and what the other issuers must refuse at once.
 #[derive(Clone, Debug, Default)]
-pub struct Revoked {
-    pub clients: Vec<Vec<u8>>,
-    pub peers: Vec<Vec<u8>>,
+pub(super) struct Revoked {
+    pub(super) clients: Vec<Vec<u8>>,
+    pub(super) peers: Vec<Vec<u8>>,
+    pub(super) names: Vec<RevokedName>,
 }
 
-/// Exchanges state once with every other issuer of `layout`; returns those that failed, and why.
-pub async fn sync_with_all(
+/// Runs `job` with the CA directory locked. The lock is never held during a call, or two issuers
+/// that call each other would wait for each other.
+pub(super) async fn locked<T: Send + 'static>(
     layout: &Layout,
-    revoked: &Revoked,
-) -> Result<Vec<(Url, String)>, CertError> {
-    let caller = Caller { layout, advertise: &[], revoked };
-    let others = OtherIssuers::read(layout)?;
-    let results = join_all(others.iter().map(|url| caller.exchange(url))).await;
-    let results = others.into_iter().zip(results);
-    Ok(results.filter_map(|(url, result)| Some((url, result.err()?.reason()))).collect())
+    job: impl FnOnce(&Pki) -> Result<T, CertError> + Send + 'static,
+) -> Result<T, IssuerError> {
+    let layout = layout.clone();
+    let done = spawn_blocking(move || job(&Pki::open(layout, unix_time())?)).await;
+    Ok(done.map_err(|error| IssuerError::BadResponse(error.to_string()))??)
 }
 
-struct Caller<'a> {
-    layout: &'a Layout,
-    advertise: &'a [Url],
-    revoked: &'a Revoked,
+pub(super) struct Caller<'a> {
+    pub(super) layout: &'a Layout,
+    pub(super) advertise: &'a [Url],
+    pub(super) revoked: &'a Revoked,
+}
+
+/// What another issuer has said of itself.
+pub(super) struct Exchanged {
+    issuers: Vec<Url>,
+    pub(super) has_retired: bool,
 }
 
 impl Caller<'_> {
-    /// Runs `job` with the CA directory locked. The lock is never held during a call, or two
-    /// issuers that call each other would wait for each other.
-    async fn locked<T: Send + 'static>(
-        &self,
-        job: impl FnOnce(&Pki) -> Result<T, CertError> + Send + 'static,
-    ) -> Result<T, IssuerError> {
-        let layout = self.layout.clone();
-        let done = spawn_blocking(move || job(&Pki::open(layout, unix_time())?)).await;
-        Ok(done.map_err(|error| IssuerError::BadResponse(error.to_string()))??)
-    }
-
-    /// Merges the state of the issuer at `url`, and returns the issuers that it knows.
-    async fn exchange(&self, url: &Url) -> Result<Vec<Url>, IssuerError> {
+    fn state(&self) -> SyncState {
         let serials =
             |all: &[Vec<u8>]| all.iter().rev().take(MAX_REVOKED).cloned().map(Into::into).collect();
-        let mut state = SyncState {
+        SyncState {
             urls: texts(self.advertise),
             revoked_clients: serials(&self.revoked.clients),
             revoked_peers: serials(&self.revoked.peers),
+            revoked_names: self.revoked.names.iter().cloned().map(Into::into).collect(),
             ..SyncState::default()
-        };
+        }
+    }
+
+    /// Merges the state of the issuer at `url`.
+    pub(super) async fn exchange(&self, url: &Url) -> Result<Exchanged, IssuerError> {
+        let mut state = self.state();
         loop {
             let unsigned = state.clone();
-            let (request, roots) = self.locked(move |pki| request(pki, unsigned)).await?;
+            let (request, roots) = locked(self.layout, move |pki| request(pki, unsigned)).await?;
             let response = call(url, &request, &roots).await?;
             let next = response.next_group;
-            let issuers = parse_issuers(&response.issuers);
-            self.locked(move |pki| merge(pki, response)).await?;
-            if next <= state.first_group {
-                return Ok(issuers);
+            let exchanged = Exchanged {
+                issuers: parse_issuers(&response.issuers),
+                has_retired: response.has_retired,
+            };
+            locked(self.layout, move |pki| merge(pki, &request, response)).await?;
+            if next <= state.first_group || exchanged.has_retired {
+                return Ok(exchanged);
             }
             state.first_group = next;
         }
     }
 }
 
+impl From<RevokedName> for enrol::RevokedName {
+    fn from(RevokedName { id, name, mark, is_machine, exposed_ca }: RevokedName) -> Self {
+        Self { id, name, mark, is_machine, exposed_ca }
+    }
+}
+
+fn parse_names(names: Vec<enrol::RevokedName>) -> Vec<RevokedName> {
+    let parse = |enrol::RevokedName { id, name, mark, is_machine, exposed_ca }| RevokedName {
+        id,
+        name,
+        mark,
+        is_machine,
+        exposed_ca,
+    };
+    names.into_iter().map(parse).collect()
+}
+
 fn request(pki: &Pki, state: SyncState) -> Result<(SyncRequest, Vec<CertificateInfo>), CertError> {
     let record_digests = pki.record_digests();
     let revocations_digest = pki.revocations_digest()?;
-    let state = SyncState { record_digests, revocations_digest, ..state }.encode_to_vec();
+    let revoked_names_digest = pki.revoked_names_digest()?;
+    let state = SyncState { record_digests, revocations_digest, revoked_names_digest, ..state }
+        .encode_to_vec();
     let (own, key) = pki.layout().issuer_pair(Purpose::Server).load()?;
     let signature = key.sign(&sync_text(&state))?.into();
     let request = SyncRequest { certificate: own.der.into(), signature, state: state.into() };
@@ -121,12 +145,27 @@ async fn call(
     result
 }
 
-fn merge(pki: &Pki, response: SyncAnswer) -> Result<(), CertError> {
+fn merge(pki: &Pki, request: &SyncRequest, response: SyncAnswer) -> Result<(), CertError> {
     let record = |one: enrol::IssuedRecord| IssuedRecord {
         certificate: one.certificate,
         replaced: one.replaced,
     };
-    pki.merge_records(&response.records.into_iter().map(record).collect::<Vec<_>>())?;
+    let records: Vec<_> = response.records.into_iter().map(record).collect();
+    let sent = SyncState::decode(&*request.state).unwrap_or_default();
+    match response.revoked_names {
+        Some(theirs) => {
+            reconcile(
+                pki,
+                &parse_names(theirs.names),
+                &theirs.vouched.into_iter().collect(),
+                &records,
+            )?;
+            pki.merge_records(&records)?;
+        }
+        // A name was revoked here during the call. The next call brings these records again.
+        None if sent.revoked_names_digest != pki.revoked_names_digest()? => {}
+        None => pki.merge_records(&records)?,
+    }
     let lists = response.revocations.unwrap_or_default();
     for (side, text) in [(Side::Client, lists.client), (Side::Peer, lists.peer)] {
         if !text.is_empty() {
@@ -151,14 +190,22 @@ impl CsrSigner {
             return Err(Refusal::Expired(hint.to_owned()));
         }
         let is_issuer = info.dns_names.iter().any(|name| name == ISSUER_NAME)
-            && info.invalid_at(now.as_secs().cast_signed()).is_none()
-            && !pki.is_revoked(&info)?
             && signed_by(&info.public_key, &sync_text(&request.state), &request.signature);
         if !is_issuer {
             return Err(Refusal::Denied("the caller is not shown to be an issuer".to_owned()));
         }
         let state = SyncState::decode(&*request.state)
             .map_err(|error| Refusal::Request(error.to_string()))?;
+        if let Some(why) = info.invalid_at(now.as_secs().cast_signed()) {
+            return Err(Refusal::Expired(format!(
+                "the calling issuer's certificate is not valid: {why}"
+            )));
+        }
+        // A revoked caller changes nothing here, but learns that it was revoked.
+        if pki.is_revoked(&info)? {
+            return Ok(revoked_state(&pki, &state)?);
+        }
+        revoke_names(&pki, &parse_names(state.revoked_names.clone()), &BTreeSet::new())?;
         OtherIssuers::update(&pki, &parse_issuers(&state.urls), &self.advertise)?;
         for (side, serials) in
             [(Side::Client, &state.revoked_clients), (Side::Peer, &state.revoked_peers)]
@@ -179,12 +226,29 @@ impl CsrSigner {
         Ok(SyncAnswer {
             records: records.into_iter().map(record).collect(),
             next_group: next.and_then(|next| u32::try_from(next).ok()).unwrap_or_default(),
-            revocations: revocations(&pki, state.revocations_digest)?,
+
             issuers: self.issuers()?,
             generation: pki.trusted()?.generation,
             client_authority: pki.ca_certificates(Side::Client)?,
+            has_retired: self.layout.check_not_retired().is_err(),
+            ..revoked_state(&pki, &state)?
         })
     }
+}
+
+/// A response with only the revocations that the caller may lack.
+fn revoked_state(pki: &Pki, caller: &SyncState) -> Result<SyncAnswer, CertError> {
+    let mut response = SyncAnswer {
+        revocations: revocations(pki, caller.revocations_digest)?,
+        ..SyncAnswer::default()
+    };
+    if ![0, pki.revoked_names_digest()?].contains(&caller.revoked_names_digest) {
+        response.revoked_names = Some(enrol::RevokedNames {
+            names: pki.revoked_names()?.into_iter().map(Into::into).collect(),
+            vouched: pki.vouched()?.into_iter().collect(),
+        });
+    }
+    Ok(response)
 }
 
 /// A running issuer's periodic exchange with the others.
@@ -214,8 +278,8 @@ impl Syncer {
         let mut found = Vec::new();
         for (url, result) in others.into_iter().zip(results) {
             match result {
-                Ok(named) => {
-                    self.heard_of.extend(named);
+                Ok(exchanged) => {
+                    self.heard_of.extend(exchanged.issuers);
                     self.down.remove(&url);
                     found.push(url);
                 }
@@ -232,7 +296,7 @@ impl Syncer {
             self.down.remove(url);
         }
         gone.extend_from_slice(advertise);
-        caller.locked(move |pki| OtherIssuers::update(pki, &found, &gone)).await
+        locked(layout, move |pki| OtherIssuers::update(pki, &found, &gone)).await
     }
 
     /// The unreachable issuers whose hosts are no member's, or which have been away for long.
@@ -250,3 +314,6 @@ impl Syncer {
         gone.map(|(url, _)| url.clone()).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

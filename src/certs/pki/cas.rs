@@ -43,6 +43,7 @@ impl Pki {
         let mut steps = Vec::new();
         if force {
             self.forget_issued()?;
+            self.reinstate(&[])?;
         } else {
             self.check_current()?;
         }

@@ -191,6 +191,7 @@ impl Pki {
     /// Adds the mark of the member `name` to those of this machine's certificates that have another
     /// name, so that revoking the member covers them. Revoked and foreign ones stay as they are.
     pub fn mark_as_member(&self, name: &str) -> Result<Vec<Step>, CertError> {
+        self.set_machine_name(name)?;
         let mark = [member_mark(name)];
         let mut steps = Vec::new();
         for purpose in [Purpose::Server, Purpose::Peer, Purpose::Client] {

@@ -17,12 +17,14 @@ mod recovery;
 mod renewable;
 mod replication;
 mod revoke;
+mod revoked_names;
 mod rotation;
 mod transfer;
 
 pub use cas::Lifetimes;
 pub use layout::{ADMIN, Files, INSECURE, Layout, Side, check_name, sibling};
 pub use replication::IssuedRecord;
+pub use revoked_names::{RevokedName, condemned};
 pub use rotation::{Phase, Trusted};
 pub use transfer::{CaFile, separate_cas, set_cas_aside};
 
@@ -149,6 +151,7 @@ impl Pki {
     /// Fails if this machine's server has moved on to a CA that the issuer's directory lacks. That
     /// happens when the CAs are replaced on another machine.
     fn check_current(&self) -> Result<(), CertError> {
+        self.layout.check_not_retired()?;
         if !self.layout.is_separated() || !self.layout.has_ca() {
             return Ok(());
         }

@@ -138,6 +138,23 @@ impl Pki {
         ]
     }
 
+    /// Why members may accept certificates that [`Self::valid`] lacks, each as a sentence.
+    pub fn gaps(&self) -> Result<Vec<String>, CertError> {
+        let exposed = self.exposed_to()?.into_iter();
+        let mut gaps: Vec<String> =
+            exposed.map(|name| format!("the former member {name:?} has the CA keys")).collect();
+        for hierarchy in self.hierarchies()? {
+            let lost = hierarchy.issuing(Side::Client)?.into_iter().skip(1);
+            gaps.extend(lost.map(|ca| format!("the records of {:?} were lost", ca.common_name)));
+        }
+        if self.trusted()?.phase == Phase::Reissuing {
+            gaps.push(
+                "what other issuers sign with the old CAs is no longer recorded here".to_owned(),
+            );
+        }
+        Ok(gaps)
+    }
+
     /// The names of client CAs whose records were lost, and which the end of the present rotation
     /// would distrust.
     pub fn unrecorded_cas(&self) -> Result<Vec<String>, CertError> {

@@ -71,6 +71,34 @@ impl Pki {
         Ok(steps)
     }
 
+    /// Like [`Self::revoke`], for certificates of both sides. One of a replaced CA goes on both CRLs.
+    /// The members' comes last, because a member that repeats its departure needs its certificate.
+    pub fn revoke_all(&self, certificates: &[CertificateInfo]) -> Result<Vec<Step>, CertError> {
+        let mut steps = Vec::new();
+        for side in Side::ALL {
+            let own = self.of_side(side, certificates)?;
+            if !own.is_empty() {
+                steps.extend(self.revoke(side, &own)?);
+            }
+        }
+        Ok(steps)
+    }
+
+    /// The certificates that belong on the CRL of `side`.
+    pub fn of_side(
+        &self,
+        side: Side,
+        certificates: &[CertificateInfo],
+    ) -> Result<Vec<CertificateInfo>, CertError> {
+        let mut own = Vec::new();
+        for info in certificates {
+            if self.purpose(info)?.is_none_or(|purpose| purpose.side() == side) {
+                own.push(info.clone());
+            }
+        }
+        Ok(own)
+    }
+
     /// Copies the revocations of the CAs being retired into the CRLs of those that stay.
     pub(super) fn carry_over_revocations(&self) -> Result<(), CertError> {
         if let [stays, goes] = self.hierarchies()?.as_slice() {

@@ -33,7 +33,7 @@ fn public_files(cas: &Layout) -> Vec<PathBuf> {
 /// last, since they make a directory count as having CAs.
 fn issuer_files(cas: &Layout) -> Vec<PathBuf> {
     let mut files = public_files(cas);
-    files.extend([cas.trusted(), cas.cross(), cas.succession()]);
+    files.extend([cas.trusted(), cas.cross(), cas.succession(), cas.revoked_names()]);
     files.extend([Side::Peer, Side::Client].map(|side| cas.ca_key(side)));
     files
 }
@@ -70,6 +70,9 @@ impl Pki {
             .map(Zeroizing::new)
             .is_some_and(|own| Some(own.as_str()) == text_of(&cas, &key))
         {
+            let earlier = text_of(&cas, &cas.revoked_names())
+                .and_then(|text| serde_json::from_str::<Vec<_>>(text).ok());
+            Self::lock(target, now)?.reinstate(&earlier.unwrap_or_default())?;
             return Ok(vec![Step::new(&cas.ca_dir(), Action::Kept, what)]);
         }
         let mut steps = Vec::from_iter(set_cas_aside(layout, now)?);

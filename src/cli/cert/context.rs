@@ -14,10 +14,14 @@ use crate::certs::{
     make_dir as make_cert_dir, read,
 };
 use crate::cli::user_certificate;
+use crate::issuer::AllIssuers;
 use crate::types::hash::sha256;
 use crate::types::pki_files::DEFAULT_DIR;
 use crate::types::shell::{shell_path, shell_word};
 use crate::types::url::Url;
+
+/// The time for one exchange with another issuer, which may bring many batches of records.
+pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct Context {
     /// The time at which the command started, since the Unix epoch.
@@ -219,6 +223,11 @@ pub(super) fn block_on<T>(job: impl Future<Output = T>) -> Result<T, CommandErro
     // A DNS lookup may still block a thread; do not wait for it.
     runtime.shutdown_background();
     Ok(done)
+}
+
+/// Exchanges records and revocations with the other issuers.
+pub(super) fn sync_issuers(layout: &Layout) -> Result<AllIssuers, CommandError> {
+    Ok(block_on(AllIssuers::sync(layout, SYNC_TIMEOUT))??)
 }
 
 /// Reads the certificates of a PEM file; a missing file is an error.

@@ -6,6 +6,7 @@ pub(in crate::cli) mod init;
 pub(in crate::cli) mod issue;
 pub(in crate::cli) mod join;
 pub(in crate::cli) mod leave;
+pub(in crate::cli) mod list;
 pub(in crate::cli) mod recover;
 pub(in crate::cli) mod rejoin;
 pub(in crate::cli) mod renew;

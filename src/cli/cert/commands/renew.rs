@@ -61,7 +61,7 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
     let life = args.ttl(&TTL)?;
     let leaves = selected(layout, args)?;
     let pki = Pki::open(layout.clone(), context.now);
-    let can_sign = layout.has_ca() && !matches!(pki, Err(CertError::Superseded { .. }));
+    let can_sign = layout.has_ca() && !pki.as_ref().is_err_and(CertError::is_out_of_service);
     if !can_sign && let Some(mut known) = IssuerAddress::read(&layout.issuer())? {
         drop(pki);
         if args.is_given(&ISSUER.spec) {

@@ -15,9 +15,7 @@ use crate::cli::cert::command::{Args, ENDPOINTS, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
-use crate::issuer::{
-    Addresses, Cluster, IssuerAddress, OtherIssuers, Reports, Revoked, ensure_own, sync_with_all,
-};
+use crate::issuer::{Addresses, Cluster, IssuerAddress, OtherIssuers, Reports, ensure_own};
 use crate::types::clock::unix_time;
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
@@ -139,9 +137,7 @@ impl Rotation {
         let mut report = Report::default();
         if trusted.phase == Phase::Trusting {
             self.wait("trust the new CAs", |view| view.missing(false))?;
-            for (url, error) in
-                context::block_on(sync_with_all(&self.layout, &Revoked::default()))??
-            {
+            for (url, error) in context::sync_issuers(&self.layout)?.unreached {
                 report.warn(format!("the issuer at {url} was not reached ({error}); what it has signed lately needs a new token"));
             }
             review::approve(&self.open()?, args.get(&REVIEWED), &mut report)?;

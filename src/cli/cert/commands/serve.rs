@@ -127,12 +127,21 @@ async fn is_served(options: &IssuerOptions) -> bool {
     poll.is_ok_and(|poll| !poll.reached().is_empty())
 }
 
+fn is_retired(layout: &Layout) -> bool {
+    layout.check_not_retired().inspect_err(|error| tracing::warn!("{error}")).is_err()
+}
+
 async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result<(), CommandError> {
     let failed = |text: String| CommandError::Failed(text);
     let mut signals =
         Signals::listen().map_err(|error| failed(format!("cannot listen for signals: {error}")))?;
     let supervisor = Supervisor::new();
     let notifier = Notifier::from_env();
+    // A failure would have systemd start the issuer again and again.
+    if is_retired(layout) {
+        notifier.ready("retired");
+        return Ok(());
+    }
     let audit = AuditLog::start(audit, "issuer", &Registry::new(), &supervisor);
     let audit = audit.map_err(|error| failed(error.to_string()))?;
     let mut is_standing_by = false;
@@ -174,6 +183,9 @@ async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result
                 }
             },
             fatal = supervisor.failed() => break Some(fatal),
+            () = tokio::time::sleep(STANDBY_INTERVAL) => if is_retired(layout) {
+                break None;
+            },
         }
     };
     notifier.stopping("stopping");

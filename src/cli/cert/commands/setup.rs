@@ -58,7 +58,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     }
     match layout.has_ca().then(|| Pki::open(layout, context.now)) {
         None => {}
-        Some(Err(error @ CertError::Superseded { .. })) => report.warn(error.to_string()),
+        Some(Err(error)) if error.is_out_of_service() => report.warn(error.to_string()),
         Some(pki) => {
             let pki = pki?;
             merge_revocations(&pki, Some(&config))?;

@@ -117,7 +117,9 @@ fn check_issuers(
             .push(json!({ "url": url.to_string(), "reachable": error.is_none(), "error": error }));
     }
     report.set("issuers", entries.into());
-    if let Err(error @ CertError::Superseded { .. }) = Pki::open(layout.clone(), context.now) {
+    if let Err(error) = Pki::open(layout.clone(), context.now)
+        && error.is_out_of_service()
+    {
         report.warn(error.to_string());
         report.code = report.code.max(WARN);
     }

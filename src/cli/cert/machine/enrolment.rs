@@ -103,6 +103,7 @@ impl<'a> Enrolment<'a> {
         steps.extend(self.write_certificates()?);
         if !self.enrolled.ca_files.is_empty() {
             let pki = Pki::open(Layout::of(layout.dir()), context.now)?;
+            pki.set_machine_name(&self.token.name)?;
             OtherIssuers::update(&pki, &self.enrolled.issuers, &[])?;
         }
         Ok(steps)

@@ -38,6 +38,13 @@ pub(super) fn check(holdings: Result<Holdings, String>, members: &[Member], repo
         Err(why) => return report.unchecked(format!("{SUBJECT}: {why}")),
     };
     report.checked(format!("{SUBJECT} (that have polled this issuer)"));
+    for name in &holdings.exposed_to {
+        let summary = format!("{name} has left with the CA keys, and can make any certificate.");
+        report.add(Finding::new(Severity::Note, "ca-exposed", summary).remedy(
+            "Unless its keys are known to be destroyed, replace the CAs. Begin with:",
+            "etcd cert rotate-ca status",
+        ));
+    }
     let now = unix_time().as_secs().cast_signed();
     for (name, holder) in holdings.former(members) {
         let valid = holdings.unrevoked(&holder).into_iter().filter(|info| info.not_after >= now);

@@ -4,17 +4,19 @@ mod this_machine;
 
 use std::time::{Duration, Instant};
 
-use super::revoke;
+use super::{revoke, setup};
 use crate::args::flags;
 use crate::bootstrap::standings;
-use crate::certs::{Layout, Pki};
+use crate::certs::{Action, CertificateInfo, Layout, Pki, Purpose, Side, Step};
 use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag};
 use crate::cli::cert::machine::Machine;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::config::Config;
-use crate::issuer::{Cluster, Holdings, NotYet, Revoked, ensure_own, sync_with_all};
+use crate::files::Stamp;
+use crate::issuer::{Cluster, EnrolClient, IssuerAddress, IssuerError, NotYet, dismiss};
+use crate::proto::enrol::{DismissResponse, Dismissed};
 use crate::proto::etcdserverpb::Member;
 use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Metrics};
@@ -34,8 +36,8 @@ CAs must be replaced. It connects as `admin`, which needs the role root if authe
 On the member's own machine it also stops and disables the services, and deletes the keys of the
 member and of the CAs. The data stays. The issuer of another machine must be running.
 
-For a lost machine, run it on one that can issue. The exit code is 1 if the machine keeps some access,
-for example because it has the CA keys.",
+For a lost machine, run it on any other member. That machine's issuer stops signing as soon as it is in
+contact with another. The exit code is 1 if the machine keeps some access, such as the CA keys.",
 example: "cert leave db3",
 flags: FLAGS,
 run: Some(|_, parsed, env| perform(run, parsed, env)),
@@ -68,7 +70,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if machine.is_set_up() && config.member.name == *name {
         return departure.of_this_machine(&machine, &config);
     }
-    departure.of_another_machine(&machine.layout, context)
+    departure.of_another_machine(&machine.layout, &config, context)
 }
 
 /// Where the members that stay are reached. This machine's own may have been removed already.
@@ -127,56 +129,107 @@ impl Departure<'_> {
         Ok(())
     }
 
-    fn shared_with(&self, member: &Member) -> CommandError {
-        CommandError::Failed(format!(
-            "nothing was changed, because member {:x} {:?} would lose its certificates with those of \
-             {:?}; use `etcdctl member remove ID` and `etcd cert revoke SERIAL` instead",
-            member.id, member.name, self.name
-        ))
+    /// Has this machine's CAs dismiss the machine, or else an issuer.
+    fn dismiss(
+        &self,
+        layout: &Layout,
+        dismissed: Dismissed,
+        members: &[Member],
+        context: &Context,
+    ) -> Result<DismissResponse, CommandError> {
+        let state = if dismissed.dry_run {
+            "nothing was changed"
+        } else {
+            "the member is removed, but its certificates are not known to be revoked"
+        };
+        let can_issue = layout.has_ca()
+            && !Pki::open(layout.clone(), context.now)
+                .is_err_and(|error| error.is_out_of_service());
+        let known = if can_issue { None } else { IssuerAddress::read(&layout.issuer())? };
+        let result = match known {
+            None => context::block_on(dismiss(
+                layout,
+                dismissed,
+                members.to_vec(),
+                context::SYNC_TIMEOUT,
+            ))?,
+            Some(known) => context::block_on(
+                EnrolClient::of(&known).dismiss(&layout.pair(Purpose::Peer, ""), &dismissed),
+            )?,
+        };
+        result.map_err(|error| CommandError::Failed(match error {
+IssuerError::Refused(why) => format!("{state}, because {why}"),
+IssuerError::Unreachable(_) => format!(
+                    "{state}: {error}. Start an issuer on another machine than {:?}, or run `etcd cert \
+                     recover` if none is left, and repeat the command",
+self.name
+),
+_ => format!("{state}: {error}"),
+}))
     }
 
     fn of_another_machine(
         &self,
         layout: &Layout,
+        config: &Config,
         context: &Context,
     ) -> Result<Report, CommandError> {
         let name = self.name;
-        let open = || Pki::open(layout.clone(), context.now);
-        ensure_own(&open()?)?;
-        // The revocation warns of issuers that are not reached.
-        context::block_on(sync_with_all(layout, &Revoked::default()))??;
         let mut members = self.members_without(None)?;
         let id = members.iter().find(|member| member.name == name).map(|member| member.id);
         members.retain(|member| Some(member.id) != id);
-        let holdings = Holdings::read(&open()?)?;
-        let holder = holdings.holder(name, id).ok_or_else(|| CommandError::Failed(format!("nothing was changed, because {} has no record of a member certificate for {name:?} \
-                 from the trusted CAs; check the name with `etcdctl member list`", layout.ca_dir().display())))?;
-        if let Some(member) = holdings.dependent(&holder, &members) {
-            return Err(self.shared_with(member));
+        if let Ok(pki) = Pki::open(layout.clone(), context.now) {
+            setup::merge_revocations(&pki, Some(config))?;
         }
+        let dismissed = |dry_run| Dismissed {
+            name: name.to_owned(),
+            member_id: id.unwrap_or_default(),
+            dry_run,
+        };
+        self.dismiss(layout, dismissed(true), &members, context)?;
+        let lists =
+            Side::ALL.map(|side| layout.revocations(side)).map(|path| (Stamp::take([&path]), path));
         let mut report = Report::default();
         // The removal may need this member's vote, and so its certificate.
         self.remove(id, &mut report)?;
-        holder.revoke_tokens(&open()?)?;
-        let select = |pki: &Pki| {
-            let held = pki.issued()?.into_iter().filter(|info| holder.holds(info));
-            held.map(|info| Ok(pki.purpose(&info).map(|purpose| (info, purpose))?)).collect()
-        };
-        revoke::revoke(layout, name, &select, context, &mut report)?;
-        let evidence = holdings.evidence_of_ca_keys(&holder);
-        report.set("replace_cas", evidence.is_some().into());
-        if let Some(evidence) = evidence {
-            report.code = 1;
-            report.say(format!(
-                "\nThe CAs must be replaced: {name:?} can make any certificate, because {evidence}."
-            ));
-            report.next(&[format!(
-                "review the certificates, and begin: etcd cert rotate-ca status{}",
-                dir_flag(layout)
-            )]);
-        } else {
-            report.say(format!("\nNo record here shows that {name:?} had the CA keys. Unless it had, the CAs can stay."));
+        let done = self.dismiss(layout, dismissed(false), &members, context)?;
+        let revoked = done
+            .certificates
+            .iter()
+            .map(|der| CertificateInfo::from_der("a revoked certificate", der));
+        revoke::show(
+            &revoked.collect::<Result<Vec<_>, _>>()?,
+            |info| Some(info.stated_purpose()),
+            &mut report,
+        );
+        report.steps(&lists.map(|(before, path)| {
+            let action =
+                if before == Stamp::take([&path]) { Action::Kept } else { Action::Replaced };
+            Step { path, action, what: "revoked certificates".to_owned() }
+        }));
+        for url in &done.retired {
+            report.say(format!("retired   the issuer at {url}"));
         }
+        report.set("retired", done.retired.into());
+        done.warnings.into_iter().for_each(|warning| report.warn(warning));
+        report.set("replace_cas", (!done.exposure.is_empty()).into());
+        let mut next = vec![revoke::PROXY_ADVICE.to_owned()];
+        if done.exposure.is_empty() {
+            report.say(format!(
+                "\nNo record shows that {name:?} had the CA keys. Unless it had, the CAs can stay."
+            ));
+        } else {
+            report.code = 1;
+            report.say(format!("\nThe CAs must be replaced: {}.", done.exposure));
+            next.insert(
+                0,
+                format!(
+                    "begin on a machine that can issue: etcd cert rotate-ca status{}",
+                    dir_flag(layout)
+                ),
+            );
+        }
+        report.next(&next);
         for Member { id, .. } in members.iter().filter(|member| member.name.is_empty()) {
             report.warn(format!(
                 "member {id:x} has never started; if it is {name:?}: etcdctl member remove {id:x}"

@@ -13,7 +13,7 @@ use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::config::Config;
 use crate::files::{Resolved, parent, sync_dir};
-use crate::issuer::{EnrolClient, IssuerAddress, OtherIssuers};
+use crate::issuer::{EnrolClient, IssuerAddress, OtherIssuers, shared_with};
 use crate::renewal::TrustUpdater;
 use crate::types::hex::hex;
 
@@ -69,7 +69,10 @@ impl Departure<'_> {
             .find(|member| urls.iter().any(|url| member.peer_ur_ls.contains(&url.to_string())));
         let id = own.map(|member| member.id);
         match members.iter().find(|member| member.name == self.name && Some(member.id) != id) {
-            Some(successor) => Err(self.shared_with(successor)),
+            Some(successor) => Err(CommandError::Failed(format!(
+                "nothing was changed, because {}",
+                shared_with(successor, self.name)
+            ))),
             None => Ok(id),
         }
     }
