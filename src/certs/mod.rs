@@ -26,8 +26,8 @@ pub use key::{Key, Secret};
 pub use names::{full_name, host_name, own_names};
 pub use pki::{
     ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, Phase, Pki,
-    RevokedName, Side, Step, Trusted, check_name, condemned, make_dir, no_ca, separate_cas,
-    set_cas_aside, sibling,
+    RevokedName, ServerNames, Side, Step, Trusted, check_name, condemned, make_dir, no_ca,
+    separate_cas, set_cas_aside, sibling,
 };
 pub use request::Request;
 pub use store::{

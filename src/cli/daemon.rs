@@ -41,6 +41,7 @@ static COMMANDS: &[&Command] = &[
     &cert::csr::CSR,
     &cert::csr::SIGN,
     &cert::renew::COMMAND,
+    &cert::names::COMMAND,
     &cert::rotate_ca::COMMAND,
     &cert::revoke::COMMAND,
     &cert::export_trust::COMMAND,

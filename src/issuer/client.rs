@@ -290,7 +290,8 @@ fn signed_request(
     let purpose = info.stated_purpose();
     let common_name = info.common_name.clone();
     let hosts = info.hosts.clone();
-    // The issuer takes everything from the certificate; of the CSR only the key counts.
+    // The issuer takes everything from the certificate; the CSR brings the key, and can only omit
+    // names that the cluster has removed.
     let validity = Validity { from: Duration::ZERO, until: Duration::from_secs(1) };
     let request = Request::make(&Leaf { common_name, hosts, purpose, validity }, new)?;
     let signature = key.sign(&text(&info.der, &request))?.into();

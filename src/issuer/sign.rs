@@ -185,13 +185,21 @@ impl CsrSigner {
         let last = request.generation == pki.trusted()?.generation;
         let trust = if last { None } else { Some(trust(&pki, Role::Member)?) };
         let revocations = revocations(&pki, request.revocations_digest)?;
-        Ok(FollowAnswer { trust, issuers: self.issuers()?, revocations })
+        let server_names = pki.server_names()?.to_message();
+        Ok(FollowAnswer { trust, issuers: self.issuers()?, revocations, server_names })
     }
 
     /// Issues a certificate for a new key to the holder of a valid certificate from this CA.
     pub(super) fn renew(&self, request: &RenewRequest, from: &str) -> Result<RenewAnswer, Refusal> {
         let pki = self.open()?;
-        let (info, leaf, wanted) = authenticate(&pki, request, renewal_text)?;
+        let (info, mut leaf, wanted) = authenticate(&pki, request, renewal_text)?;
+        if leaf.purpose == Purpose::Server {
+            let names = pki.server_names()?;
+            let of_cluster = names.wanted();
+            // A removed name stays if the server still requests it, as it does for its own URLs.
+            leaf.hosts.retain(|host| !of_cluster.drops(host) || wanted.hosts.contains(host));
+            names.add_to(&mut leaf.hosts);
+        }
         let certificate = pki.sign_request(&wanted, &leaf, Some(&info))?;
         audit("renewed", &certificate, &leaf, &format!("certificate {}", hex(&info.serial)), from)?;
         Ok(RenewAnswer { certificate, client_urls: Vec::new() })

@@ -31,7 +31,7 @@ pub(super) const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// announces itself again if it returns.
 const FORGET_AFTER: Duration = Duration::from_secs(7 * 86_400);
 /// So many serial numbers of each side fit into a request; further ones arrive with the next CRL.
-const MAX_REVOKED: usize = 1500;
+const MAX_REVOKED: usize = 600;
 
 /// What was just revoked, and what the other issuers must refuse at once.
 #[derive(Clone, Debug, Default)]
@@ -119,8 +119,15 @@ fn request(pki: &Pki, state: SyncState) -> Result<(SyncRequest, Vec<CertificateI
     let record_digests = pki.record_digests();
     let revocations_digest = pki.revocations_digest()?;
     let revoked_names_digest = pki.revoked_names_digest()?;
-    let state = SyncState { record_digests, revocations_digest, revoked_names_digest, ..state }
-        .encode_to_vec();
+    let server_names = pki.server_names()?.to_message();
+    let state = SyncState {
+        record_digests,
+        revocations_digest,
+        revoked_names_digest,
+        server_names,
+        ..state
+    }
+    .encode_to_vec();
     let (own, key) = pki.layout().issuer_pair(Purpose::Server).load()?;
     let signature = key.sign(&sync_text(&state))?.into();
     let request = SyncRequest { certificate: own.der.into(), signature, state: state.into() };
@@ -175,6 +182,7 @@ fn merge(pki: &Pki, request: &SyncRequest, response: SyncAnswer) -> Result<(), C
             }
         }
     }
+    pki.merge_server_names(&response.server_names)?;
     pki.merge_generation(response.generation, &response.client_authority)
 }
 
@@ -206,6 +214,7 @@ impl CsrSigner {
             return Ok(revoked_state(&pki, &state)?);
         }
         revoke_names(&pki, &parse_names(state.revoked_names.clone()), &BTreeSet::new())?;
+        pki.merge_server_names(&state.server_names)?;
         OtherIssuers::update(&pki, &parse_issuers(&state.urls), &self.advertise)?;
         for (side, serials) in
             [(Side::Client, &state.revoked_clients), (Side::Peer, &state.revoked_peers)]
@@ -230,6 +239,7 @@ impl CsrSigner {
             issuers: self.issuers()?,
             generation: pki.trusted()?.generation,
             client_authority: pki.ca_certificates(Side::Client)?,
+            server_names: pki.server_names()?.to_message(),
             has_retired: self.layout.check_not_retired().is_err(),
             ..revoked_state(&pki, &state)?
         })

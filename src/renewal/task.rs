@@ -4,8 +4,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::trust_task::LastPoll;
 use super::{Renewal, Signer, request_admin};
-use crate::certs::{Files, Layout, Present, Purpose, Reason, TrustState, Verdict, Wanted, verdict};
+use crate::certs::{
+    Files, Layout, Present, Purpose, Reason, TrustState, Verdict, Wanted, own_names, verdict,
+};
 use crate::config::{Config, Tls};
 use crate::issuer::{IssuerAddress, IssuerError};
 use crate::tasks::{Stage, Supervisor};
@@ -29,12 +32,16 @@ struct Renewer {
     known: IssuerAddress,
     /// Whether this is the administrator's certificate, which a member can always get anew.
     is_admin: bool,
+    last_poll: LastPoll,
+    /// The names of this machine and of its client URLs, which stay whatever the cluster removes.
+    own_hosts: Vec<String>,
 }
 
 /// Starts a renewal task for each configured certificate that has an `issuer.json` in its
 /// directory, and for the administrator's certificate beside the peer certificate.
 pub fn start_renewal(
     config: &Config,
+    last_poll: &LastPoll,
     credentials: &[Credentials],
     registry: &Registry,
     supervisor: &Supervisor,
@@ -45,13 +52,21 @@ pub fn start_renewal(
         &["result"],
     );
     let admin = admin_pair(config);
+    let urls = config.member.advertise_client_urls.iter().chain(&config.member.listen_client_urls);
+    let own_hosts: Vec<String> = urls.map(|url| url.host().to_owned()).chain(own_names()).collect();
     for files in pairs(config).into_iter().chain(admin.clone()) {
         let Some(known) = known(&files) else { continue };
         let is_admin = admin.as_ref() == Some(&files);
         let credentials = credentials.to_vec();
         let count = count.clone();
         let stop = supervisor.stop_token(Stage::Maintenance);
-        let renewer = Renewer { files, known, is_admin };
+        let renewer = Renewer {
+            files,
+            known,
+            is_admin,
+            last_poll: last_poll.clone(),
+            own_hosts: own_hosts.clone(),
+        };
         supervisor.spawn("renewal", Stage::Maintenance, async move {
             tokio::select! {
                 () = stop.stopped() => {}
@@ -193,7 +208,18 @@ impl Renewer {
             now: unix_time(),
             force: false,
         };
-        renewal.ensure(&self.files, &Wanted::default()).await.map(drop)
+        renewal.ensure(&self.files, &self.wanted()).await.map(drop)
+    }
+
+    fn wanted(&self) -> Wanted {
+        if self.files != Layout::around(&self.files.certificate).pair(Purpose::Server, "") {
+            return Wanted::default();
+        }
+        let mut wanted = self.last_poll.server_names.lock().wanted();
+        wanted
+            .removed_hosts
+            .retain(|host| !self.own_hosts.iter().any(|own| own.eq_ignore_ascii_case(host)));
+        wanted
     }
 
     /// Without the CRLs: a server can do nothing about a revocation.
@@ -206,7 +232,7 @@ impl Renewer {
 
     fn judge(&self) -> Verdict {
         let present = Present::read(&self.files).or_key_elsewhere();
-        verdict(&present, &Wanted::default(), &self.trust(), unix_time().as_secs().cast_signed())
+        verdict(&present, &self.wanted(), &self.trust(), unix_time().as_secs().cast_signed())
     }
 }
 
@@ -255,7 +281,14 @@ mod tests {
             let purpose = Purpose::Server;
             pki.ensure_leaf(&files, &Leaf { common_name, hosts, purpose, validity }, true).unwrap();
             let known = IssuerAddress { issuers: Vec::new(), root: Vec::new(), generation: 0 };
-            Renewer { files: files.clone(), known, is_admin: false }.judge()
+            Renewer {
+                files: files.clone(),
+                known,
+                is_admin: false,
+                last_poll: LastPoll::default(),
+                own_hosts: Vec::new(),
+            }
+            .judge()
         };
         assert!(
             matches!(due_when_made_at(unix_time()), Verdict::Keep { until } if time_until(until) > 50 * day)

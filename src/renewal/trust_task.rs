@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::{Poll, TrustUpdater, task};
-use crate::certs::{Layout, Purpose, RevocationList, Side};
+use crate::certs::{Layout, Purpose, RevocationList, ServerNames, Side};
 use crate::config::Config;
 use crate::consensus::Node;
 use crate::issuer::{IssuerAddress, IssuerError, PORT};
@@ -20,14 +20,18 @@ use crate::types::url::Url;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// For each issuer of the last poll, why it could not be used; `None` if it responded.
+/// What the last poll of the issuers has brought.
 #[derive(Clone, Default)]
-pub struct Reachability(Arc<Mutex<HashMap<Url, Option<String>>>>);
+pub struct LastPoll {
+    /// For each issuer, why it could not be used; `None` if it responded.
+    errors: Arc<Mutex<HashMap<Url, Option<String>>>>,
+    pub(super) server_names: Arc<Mutex<ServerNames>>,
+}
 
-impl Reachability {
+impl LastPoll {
     /// A phrase for the service's status line; `None` if every issuer has responded.
     pub fn problem(&self) -> Option<String> {
-        let issuers = self.0.lock();
+        let issuers = self.errors.lock();
         let down = issuers.iter().filter(|(_, error)| error.is_some());
         let mut down: Vec<&str> = down.map(|(url, _)| url.authority.as_str()).collect();
         down.sort_unstable();
@@ -46,14 +50,14 @@ pub fn start_trust_updates(
     credentials: &[Credentials],
     registry: &Registry,
     supervisor: &Supervisor,
-) -> Reachability {
-    let reachability = Reachability::default();
-    let Some(layout) = layout(config) else { return reachability };
+) -> LastPoll {
+    let last_poll = LastPoll::default();
+    let Some(layout) = layout(config) else { return last_poll };
     let pairs = [Purpose::Peer, Purpose::Server].map(|purpose| layout.pair(purpose, ""));
     let used = task::pairs(config);
     // The peer certificate must come first: it proves to the issuer that a member is reporting.
     if !used.contains(&pairs[0]) {
-        return reachability;
+        return last_poll;
     }
     let pairs = pairs.into_iter().filter(|files| used.contains(files)).collect();
     let mut follower = Follower {
@@ -70,7 +74,7 @@ pub fn start_trust_updates(
             "Whether an issuer of certificates responded to this member's last poll.",
             &["issuer"],
         ),
-        reachability: reachability.clone(),
+        last_poll: last_poll.clone(),
         last_error: None,
     };
     let stop = supervisor.stop_token(Stage::Maintenance);
@@ -86,7 +90,7 @@ pub fn start_trust_updates(
             }
         }
     });
-    reachability
+    last_poll
 }
 
 /// The certificate directory, if it has an `issuer.json` and the server trusts the CA files in it.
@@ -123,7 +127,7 @@ struct Follower {
     loaded_generation: Option<u64>,
     generation_gauge: IntGauge,
     up_gauge: IntGaugeVec,
-    reachability: Reachability,
+    last_poll: LastPoll,
     /// The last local error, kept so that it is logged only once.
     last_error: Option<String>,
 }
@@ -155,6 +159,7 @@ impl Follower {
         if poll.reached().is_empty() {
             return Ok(false);
         }
+        *self.last_poll.server_names.lock() = poll.server_names();
         for (url, response) in poll.reached() {
             let digest = response.revocations.as_ref().map(|lists| (url.clone(), lists.digest));
             self.updater.digests.extend(digest);
@@ -195,7 +200,7 @@ impl Follower {
             .iter()
             .map(|(url, one)| (url.clone(), one.as_ref().err().map(IssuerError::reason)));
         let now: HashMap<Url, Option<String>> = errors.collect();
-        let before = std::mem::replace(&mut *self.reachability.0.lock(), now.clone());
+        let before = std::mem::replace(&mut *self.last_poll.errors.lock(), now.clone());
         for gone in before.keys().filter(|url| !now.contains_key(url)) {
             // The series exists, since its URL was in the last poll.
             let _ = self.up_gauge.remove_label_values(&[&gone.to_string()]);

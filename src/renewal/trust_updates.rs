@@ -7,8 +7,8 @@ use std::collections::{BTreeSet, HashMap};
 use futures::future::join_all;
 
 use crate::certs::{
-    CertError, CertificateInfo, Files, Layout, New, Owner, RevocationList, Side, lock_dir,
-    write_all,
+    CertError, CertificateInfo, Files, Layout, New, Owner, RevocationList, ServerNames, Side,
+    lock_dir, write_all,
 };
 use crate::issuer::{IssuerAddress, IssuerError, Trust, follow, parse_issuers, report_text};
 use crate::proto::enrol::{FollowAnswer, FollowRequest};
@@ -81,6 +81,15 @@ impl Poll {
     /// The newest trust bundle, unless it is the one that the request named.
     pub fn trust(&self) -> Option<&Trust> {
         self.reached().first().and_then(|(_, response)| response.trust.as_ref())
+    }
+
+    /// The cluster's names, by the issuer that would renew a certificate now.
+    pub fn server_names(&self) -> ServerNames {
+        let mut names = ServerNames::default();
+        if let Some((_, response)) = self.reached().first() {
+            names.merge(&response.server_names);
+        }
+        names
     }
 
     /// The serial numbers on the CRLs of the trust bundles that were sent.

@@ -32,8 +32,8 @@ pub(super) fn start(
     if credentials.is_empty() {
         return credentials;
     }
-    renewal::start_renewal(config, &credentials, registry, supervisor);
     let issuers = renewal::start_trust_updates(config, node, &credentials, registry, supervisor);
+    renewal::start_renewal(config, &issuers, &credentials, registry, supervisor);
     let reporter = reporter.clone();
     let renewed = renewal::renewed_certificates(config);
     let watched = credentials.clone();

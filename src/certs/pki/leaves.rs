@@ -173,7 +173,9 @@ impl Pki {
                 files.key.display()
             )));
         }
-        leaf.hosts.extend(more.iter().filter(|host| !info.is_for(host)).cloned());
+        leaf.hosts.extend(
+            more.iter().filter(|host| !info.hosts.contains(host) && !info.is_for(host)).cloned(),
+        );
         if let Some(life) = life {
             leaf.validity = self.validity(life);
         }

@@ -19,6 +19,7 @@ mod replication;
 mod revoke;
 mod revoked_names;
 mod rotation;
+mod server_names;
 mod transfer;
 
 pub use cas::Lifetimes;
@@ -26,6 +27,7 @@ pub use layout::{ADMIN, Files, INSECURE, Layout, Side, check_name, sibling};
 pub use replication::IssuedRecord;
 pub use revoked_names::{RevokedName, condemned};
 pub use rotation::{Phase, Trusted};
+pub use server_names::ServerNames;
 pub use transfer::{CaFile, separate_cas, set_cas_aside};
 
 use std::fs::{self, DirBuilder, File, Permissions};

@@ -33,7 +33,13 @@ fn public_files(cas: &Layout) -> Vec<PathBuf> {
 /// last, since they make a directory count as having CAs.
 fn issuer_files(cas: &Layout) -> Vec<PathBuf> {
     let mut files = public_files(cas);
-    files.extend([cas.trusted(), cas.cross(), cas.succession(), cas.revoked_names()]);
+    files.extend([
+        cas.trusted(),
+        cas.cross(),
+        cas.succession(),
+        cas.revoked_names(),
+        cas.server_names(),
+    ]);
     files.extend([Side::Peer, Side::Client].map(|side| cas.ca_key(side)));
     files
 }

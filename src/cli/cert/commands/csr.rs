@@ -188,13 +188,16 @@ pub(in crate::cli::cert) fn sign(args: &Args, context: &Context) -> Result<Repor
             csr.display()
         )));
     }
-    let leaf = Leaf {
+    let mut leaf = Leaf {
         common_name: args.get(&NAME).unwrap_or(&request.common_name).to_owned(),
         hosts: if names.is_empty() { request.hosts.clone() } else { names },
         purpose,
         validity: pki.validity(context::leaf_ttl(args, &TTL)?),
     };
     check_name(&leaf.common_name)?;
+    if purpose == Purpose::Server {
+        pki.server_names()?.add_to(&mut leaf.hosts);
+    }
     let action = sign_request(&pki, &request, &leaf, &out, args.on(&FORCE), context)?;
     let mut report = Report::default();
     let what = format!("{} {:?}", purpose.describe(), leaf.common_name);

@@ -87,6 +87,9 @@ fn leaf(pki: &Pki, purpose: Purpose, name: &str, args: &Args) -> Result<Leaf, Co
         purpose,
         validity: pki.validity(context::leaf_ttl(args, &TTL)?),
     };
+    if purpose == Purpose::Server {
+        pki.server_names()?.add_to(&mut leaf.hosts);
+    }
     if args.on(&NO_COMMON_NAME) {
         if purpose != Purpose::Client || !name.is_ascii() {
             let hint = "--no-common-name is for a client whose name is ASCII";

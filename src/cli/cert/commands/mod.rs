@@ -7,6 +7,7 @@ pub(in crate::cli) mod issue;
 pub(in crate::cli) mod join;
 pub(in crate::cli) mod leave;
 pub(in crate::cli) mod list;
+pub(in crate::cli) mod names;
 pub(in crate::cli) mod recover;
 pub(in crate::cli) mod rejoin;
 pub(in crate::cli) mod renew;

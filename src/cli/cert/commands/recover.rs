@@ -93,6 +93,10 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         "on each client that renews by itself: etcd cert renew --issuer URL-OF-THIS-ISSUER"
             .to_owned(),
     );
+    next.push(
+        "if the cluster has a load balancer, set its name again: etcd cert names add NAME"
+            .to_owned(),
+    );
     report.next(&next);
     Ok(report)
 }

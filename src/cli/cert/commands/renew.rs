@@ -4,8 +4,8 @@ use serde_json::json;
 
 use crate::args::flags;
 use crate::certs::{
-    Action, Cas, CertError, CertificateInfo, Files, Layout, Pki, Reason, Step, TrustState, Verdict,
-    Wanted, certificates_in,
+    Action, Cas, CertError, CertificateInfo, Files, Layout, Pki, Reason, ServerNames, Step,
+    TrustState, Verdict, Wanted, certificates_in,
 };
 use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::context::{self, Context, short_duration};
@@ -92,11 +92,18 @@ fn locally(
     let more = context::sans(args, &SAN)?;
     let life = args.ttl(&TTL)?;
     let force = args.on(&FORCE) || !more.is_empty();
+    let names = pki.server_names()?;
+    if let Some(host) = more.iter().find(|host| names.wanted().drops(host)) {
+        return Err(CommandError::Failed(format!(
+            "{host} was removed from the cluster's names, so members drop it; add it again with \
+             `etcd cert names add`"
+        )));
+    }
     let signer = Signer::Local { pki, life };
     let renewal = Renewal { signer, trust: pki.trust_state()?, now: context.now, force };
     let mut results = Results::default();
     for (stem, files) in leaves {
-        let wanted = Wanted::hosts(more.clone());
+        let wanted = wanted(&stem, more.clone(), &names);
         let is_live = |info: &CertificateInfo| {
             pki.purpose(info).is_ok_and(|purpose| purpose.is_some())
                 && !renewal.trust.revoked.contains(&info.serial)
@@ -156,12 +163,21 @@ fn by_issuer(
             }
             None => layout.current_cas(),
         };
-        let wanted = Wanted::default();
+        let wanted = wanted(&stem, Vec::new(), &poll.server_names());
         if !results.ensure(&renewal, stem, &files, &wanted, args)? {
             results.report.code = 1;
         }
     }
     Ok(results.finish(layout))
+}
+
+/// A server's certificate also gets the cluster's names. Only a running member drops a removed one,
+/// since it knows its URLs.
+fn wanted(stem: &str, mut hosts: Vec<String>, names: &ServerNames) -> Wanted {
+    if stem.ends_with("server") && !stem.starts_with("clients/") {
+        names.add_to(&mut hosts);
+    }
+    Wanted::hosts(hosts)
 }
 
 /// What became of each certificate.
