@@ -14,14 +14,16 @@ use super::addresses::parse_issuers;
 use super::issuer_file::IssuerAddress;
 use super::records::Role;
 use super::token::Token;
-use super::{MAX_RESPONSE_BYTES, admin_text, dismissal_text, leave_text, renewal_text};
+use super::{
+    MAX_RESPONSE_BYTES, admin_text, dismissal_text, enrolment_text, leave_text, renewal_text,
+};
 use crate::certs::{CaFile, CertificateInfo, Files, Key, Leaf, Purpose, Request, Validity};
 use crate::proto::enrol::departure_client::DepartureClient;
 use crate::proto::enrol::dismissal_client::DismissalClient;
 use crate::proto::enrol::issuer_client::IssuerClient;
 use crate::proto::enrol::{
-    Credential, DismissRequest, DismissResponse, Dismissed, EnrolRequest, FollowAnswer,
-    FollowRequest, Member, RegisterRequest, RenewAnswer, RenewRequest, Trust,
+    Applicant, Credential, DismissRequest, DismissResponse, Dismissed, EnrolRequest, FollowAnswer,
+    FollowRequest, Member, PresentCertificate, RegisterRequest, RenewAnswer, RenewRequest, Trust,
 };
 use crate::transport::{Pin, TlsError, dial, pinned};
 use crate::types::hash::sha256;
@@ -65,6 +67,9 @@ pub struct CertificateRequest {
     pub key: Key,
     /// The requested certificate. Only its names and purpose count; the issuer decides the rest.
     pub leaf: Leaf,
+    /// The certificate that is to be replaced, whose names the issuer keeps, and its key.
+    pub old_certificate: Option<CertificateInfo>,
+    pub old_key: Option<Key>,
 }
 
 /// The result of enrolling with a token.
@@ -153,14 +158,24 @@ impl EnrolClient {
         &self,
         token: &Token,
         wanted: &[CertificateRequest],
+        applicant: Option<Applicant>,
         nonce: Vec<u8>,
     ) -> Result<Enrolled, IssuerError> {
         let mut request = EnrolRequest {
             credential: Some(credential(token)),
             nonce: nonce.into(),
+            applicant,
             ..EnrolRequest::default()
         };
-        for CertificateRequest { key, leaf } in wanted {
+        for CertificateRequest { key, leaf, old_certificate, old_key } in wanted {
+            if let Some(old) = old_certificate {
+                let text = enrolment_text(&old.der, key.public());
+                let signature = old_key.as_ref().map(|key| key.sign(&text)).transpose()?;
+                request.present.push(PresentCertificate {
+                    certificate: old.der.clone().into(),
+                    signature: signature.unwrap_or_default().into(),
+                });
+            }
             *match leaf.purpose {
                 Purpose::Server => &mut request.server,
                 Purpose::Peer => &mut request.peer,
@@ -171,7 +186,7 @@ impl EnrolClient {
         let response = self.call(|mut to| async move { to.enrol(request.clone()).await }).await?;
         let trust = self.trust(response.trust.clone(), token.role)?;
         let mut certificates = Vec::new();
-        for CertificateRequest { key, leaf } in wanted {
+        for CertificateRequest { key, leaf, .. } in wanted {
             let certificate = match leaf.purpose {
                 Purpose::Server => &response.server,
                 Purpose::Peer => &response.peer,

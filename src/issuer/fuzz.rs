@@ -2,10 +2,11 @@
 
 use prost::Message;
 
+use super::admission::Admission;
 use super::records::{Record, Role};
 use super::reports::Report;
 use super::{IssuerAddress, Token, client, service, sign};
-use crate::certs::{Phase, Trusted};
+use crate::certs::{Phase, ServerNames, Trusted};
 use crate::proto::enrol::{
     EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RegisterAnswer, RegisterRequest,
     RenewAnswer, RenewRequest, SyncAnswer, SyncRequest, SyncState,
@@ -33,8 +34,15 @@ pub(crate) fn enrolment(bytes: &[u8]) {
     if let Ok(request) = EnrolRequest::decode(bytes) {
         for role in [Role::Member, Role::Client] {
             let record = some_record(role);
+            let admission = Admission {
+                token: &record,
+                applicant: request.applicant.as_ref(),
+                source: None,
+                members: &[],
+                names: &ServerNames::default(),
+            };
             for (purpose, wanted) in sign::wanted(&request, &record).unwrap_or_default() {
-                let _ = sign::hosts(purpose, &record, &wanted);
+                let _ = admission.hosts(purpose, &wanted.hosts, &[]);
             }
         }
     }
@@ -54,7 +62,7 @@ pub(crate) fn enrolment(bytes: &[u8]) {
     let _ = serde_json::from_slice::<Trusted>(bytes);
 }
 
-fn some_record(role: Role) -> Record {
+pub(super) fn some_record(role: Role) -> Record {
     Record {
         id: "0011223344556677".to_owned(),
         secret_sha256: "00".repeat(32),

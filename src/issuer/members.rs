@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
-use super::records::Membership;
+use super::records::{Membership, Record};
 use crate::certs::{Files, ISSUER_USER, Layout, Purpose};
 use crate::client::{Client, ClientError, Options};
 use crate::config::Tls;
@@ -133,6 +133,24 @@ impl Cluster {
         tokio::time::timeout(REQUEST_TIMEOUT, call).await.is_ok()
     }
 
+    /// Whether this very member responds at once.
+    pub(super) async fn is_running(&self, member: &Member) -> bool {
+        let one = Self { endpoints: member.client_ur_ls.clone(), ..self.clone() };
+        let call = async {
+            one.connect()
+                .await
+                .ok()?
+                .maintenance()
+                .status(StatusRequest::default())
+                .await
+                .ok()?
+                .into_inner()
+                .header
+        };
+        let header = tokio::time::timeout(LIST_TIMEOUT, call).await.ok().flatten();
+        header.is_some_and(|header| header.member_id == member.id)
+    }
+
     /// Finds a member that is down and so prevents joins, and says how to replace it.
     async fn blocking_member(&self, members: &[Member], peer_urls: &[String]) -> Option<NotYet> {
         for member in members.iter().filter(|member| !member.client_ur_ls.is_empty()) {
@@ -167,13 +185,19 @@ impl Cluster {
     /// `--initial-cluster`.
     pub(super) async fn register(
         &self,
-        name: &str,
+        token: &Record,
         peer_urls: &[String],
     ) -> Result<(u64, String), NotYet> {
+        let name = &token.name;
         let client = self.connect().await?;
         let members = list(&client).await.map_err(|status| classify(&status))?;
         if let Some(existing) = find(&members, name, peer_urls)? {
             return Ok((existing, initial_cluster(&public(&members), existing, name)));
+        }
+        if let Some((id, _)) = token.member {
+            return Err(NotYet::Never(format!(
+                "the token was used already, for member {id:x}; make another: etcd cert token create"
+            )));
         }
         check_reachable(&members, peer_urls)?;
         // A member's `--initial-cluster` must list all others, so only one member at a time may be
@@ -234,7 +258,11 @@ fn is_unreachable(status: &Status) -> bool {
 
 /// The ID of the member that has these peer URLs and can be the joining machine. Fails if another
 /// member has its name or one of its URLs.
-fn find(members: &[Member], name: &str, peer_urls: &[String]) -> Result<Option<u64>, NotYet> {
+pub(super) fn find(
+    members: &[Member],
+    name: &str,
+    peer_urls: &[String],
+) -> Result<Option<u64>, NotYet> {
     let sorted = |urls: &[String]| {
         let mut urls = urls.to_vec();
         urls.sort_unstable();
@@ -270,7 +298,7 @@ fn find(members: &[Member], name: &str, peer_urls: &[String]) -> Result<Option<u
 }
 
 /// Refuses a machine that could not reach a member, because that is listed at a loopback address.
-fn check_reachable(members: &[Member], peer_urls: &[String]) -> Result<(), NotYet> {
+pub(super) fn check_reachable(members: &[Member], peer_urls: &[String]) -> Result<(), NotYet> {
     let is_local =
         |urls: &[String]| urls.iter().all(|url| Url::parse(url).is_ok_and(|url| url.is_local()));
     match members.iter().find(|member| is_local(&member.peer_ur_ls) && !is_local(peer_urls)) {

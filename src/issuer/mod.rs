@@ -10,6 +10,7 @@
 //! what it has signed and revoked to the others. Keys travel only in the response to a token.
 
 mod addresses;
+mod admission;
 mod audit;
 mod certificates;
 mod client;
@@ -56,6 +57,11 @@ const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// the new CSR.
 fn renewal_text(certificate: &[u8], request: &str) -> Vec<u8> {
     signed_text(b"etcd certificate renewal 1\0", &[certificate, request.as_bytes()])
+}
+
+/// The message that the old key signs when a token brings a certificate for the key `new`.
+fn enrolment_text(certificate: &[u8], new: &[u8]) -> Vec<u8> {
+    signed_text(b"etcd enrolment 1\0", &[certificate, new])
 }
 
 /// The message that a member's key signs to request an administrator's certificate.

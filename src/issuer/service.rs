@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use super::audit::AuditedCall;
 use super::failed_attempts::Attempts;
 use super::members::{Cluster, NotYet, public};
-use super::records::Membership;
+use super::records::{Membership, Role};
 use super::sign::{CsrSigner, Refusal};
 use super::{AllIssuers, IssuerError, admin_text, dismiss, dismissal_text, leave_text};
 use crate::audit::AuditLog;
@@ -21,10 +21,11 @@ use crate::proto::enrol::departure_server::Departure;
 use crate::proto::enrol::dismissal_server::Dismissal;
 use crate::proto::enrol::issuer_server::Issuer;
 use crate::proto::enrol::{
-    DismissRequest, DismissResponse, Dismissed, EnrolAnswer, EnrolRequest, FollowAnswer,
+    Applicant, DismissRequest, DismissResponse, Dismissed, EnrolAnswer, EnrolRequest, FollowAnswer,
     FollowRequest, LeaveResponse, RegisterAnswer, RegisterRequest, RenewAnswer, RenewRequest,
     SyncAnswer, SyncRequest,
 };
+use crate::proto::etcdserverpb::Member;
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::{Credentials, Identity, check_source_address};
 use crate::types::hosts::site;
@@ -133,17 +134,51 @@ impl Service {
         let from = Caller::of(&request);
         let _permit = self.admit(&from)?;
         let request = request.into_inner();
-        let signed = self.with_signer(&from, move |signer, remote| signer.enrol(&request, remote));
+        // Only a genuine token makes the issuer call the cluster.
+        let credential = request.credential.clone();
+        let token =
+            self.with_signer(&from, move |signer, _| signer.known(credential.as_ref())).await?;
+        let is_member = token.role == Role::Member;
+        let near_quota = async { is_member && self.cluster.compacts_near_quota().await };
+        let (members, compacts_near_quota) = tokio::join!(self.cluster.listed(), near_quota);
+        if let Some(applicant) = request.applicant.as_ref().filter(|applicant| applicant.replaces) {
+            self.check_replaceable(&token.name, applicant, &members).await?;
+        }
+        let listed = members.clone();
+        let signed =
+            self.with_signer(&from, move |signer, remote| signer.enrol(&request, &listed, remote));
         let mut response = signed.await?;
-        if response.client.is_empty() {
-            let (members, compacts_near_quota) =
-                tokio::join!(self.cluster.listed(), self.cluster.compacts_near_quota());
+        if is_member {
             response.members = public(&members);
             response.compacts_near_quota = compacts_near_quota;
         } else {
-            response.client_urls = self.cluster.client_urls().await;
+            response.client_urls =
+                members.into_iter().flat_map(|member| member.client_ur_ls).collect();
         }
         Ok(response)
+    }
+
+    /// Refuses another machine for the member `name` while that runs, as the cluster would later.
+    async fn check_replaceable(
+        &self,
+        name: &str,
+        applicant: &Applicant,
+        members: &[Member],
+    ) -> Result<(), Status> {
+        let is_applicant = |member: &Member| {
+            member.id == applicant.member_id || member.peer_ur_ls == applicant.peer_urls
+        };
+        if !members.iter().any(is_applicant)
+            && let Some(member) = members.iter().find(|member| member.name == name)
+            && self.cluster.is_running(member).await
+        {
+            return Err(Status::failed_precondition(format!(
+                "the member {name:?} still responds at {}; stop it if this machine is to replace \
+                 it, and repeat the command",
+                member.client_ur_ls.join(",")
+            )));
+        }
+        Ok(())
     }
 
     async fn add_member(
@@ -154,11 +189,15 @@ impl Service {
         let _permit = self.admit(&from)?;
         let RegisterRequest { credential, peer_urls } = request.into_inner();
         check_urls(&peer_urls)?;
-        let record = self
-            .with_signer(&from, move |signer, _| signer.may_register(credential.as_ref()))
-            .await?;
+        let token = || {
+            let credential = credential.clone();
+            self.with_signer(&from, move |signer, _| signer.may_register(credential.as_ref()))
+        };
+        token().await?;
         let _one_at_a_time = self.registering.lock().await;
-        let registered = self.cluster.register(&record.name, &peer_urls).await;
+        // Another call with the same token may have added its member meanwhile.
+        let record = token().await?;
+        let registered = self.cluster.register(&record, &peer_urls).await;
         let (member, initial_cluster) = registered.map_err(|not_yet| match not_yet {
             NotYet::Wait(text) => Status::aborted(text),
             NotYet::Never(text) => Status::failed_precondition(text),

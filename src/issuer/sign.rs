@@ -1,18 +1,18 @@
 //! Authorises requests to the issuer and signs them. Every call opens the CA directory and holds
 //! its lock for one operation, so changes made by `etcd cert` commands take effect at once.
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::addresses::{OtherIssuers, texts};
+use super::admission::Admission;
 use super::records::{Membership, Record, Role, Tokens};
 use super::reports::{Report, Reports};
 use super::{
-    Holder, Holdings, ISSUER_NAME, Target, admin_text, renewal_text, report_text, shared_with,
+    Holder, Holdings, ISSUER_NAME, Target, admin_text, enrolment_text, renewal_text, report_text,
+    shared_with,
 };
-use crate::certs::{
-    ADMIN, CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side, is_reserved,
-};
+use crate::certs::{ADMIN, CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side};
 use crate::proto::enrol::{
     CaFile, Credential, EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RenewAnswer,
     RenewRequest, Revocations, Trust,
@@ -24,8 +24,6 @@ use crate::types::hash::sha256;
 use crate::types::hex::hex;
 use crate::types::url::Url;
 
-/// Maximum SANs in an issued certificate.
-const MAX_HOSTS: usize = 64;
 const MAX_REPORTED_CERTIFICATES: usize = 4;
 /// How long after its expiry a token that was redeemed in time can still register its member, which
 /// may have to wait for others to join.
@@ -74,7 +72,12 @@ impl CsrSigner {
 
     /// Issues the certificates that a token allows. Repeating a request with the same keys costs no
     /// use, since a response can get lost.
-    pub(super) fn enrol(&self, request: &EnrolRequest, from: &str) -> Result<EnrolAnswer, Refusal> {
+    pub(super) fn enrol(
+        &self,
+        request: &EnrolRequest,
+        members: &[Member],
+        from: &str,
+    ) -> Result<EnrolAnswer, Refusal> {
         let pki = self.open()?;
         let now = unix_time();
         let mut record = self.known(request.credential.as_ref())?;
@@ -83,9 +86,7 @@ impl CsrSigner {
             return Err(Refusal::Denied(format!("the token is over; {hint}")));
         }
         let wanted = wanted(request, &record)?;
-        for (purpose, request) in &wanted {
-            // A refused name must not spend the token.
-            hosts(*purpose, &record, request)?;
+        for (_, request) in &wanted {
             if pki.has_revoked(request.public())? {
                 let hint = "make another token, and join with --force, which makes another key";
                 return Err(Refusal::Denied(format!(
@@ -96,13 +97,34 @@ impl CsrSigner {
         let ca_files = if record.can_issue { ca_files(&pki)? } else { Vec::new() };
         let keys = wanted.iter().flat_map(|(_, one)| one.public()).chain(&request.nonce);
         let keys = hex(&sha256(&keys.copied().collect::<Vec<u8>>()));
-        if !record.keys.contains(&keys) {
-            if record.uses_left == 0 {
-                let hint = "each key needs its own use; make another: etcd cert token create";
-                return Err(Refusal::Denied(format!("the token was used already; {hint}")));
-            }
+        let is_repeated = record.keys.contains(&keys);
+        if !is_repeated && record.uses_left == 0 {
+            let hint = "each key needs its own use; make another: etcd cert token create";
+            return Err(Refusal::Denied(format!("the token was used already; {hint}")));
+        }
+        let admission = Admission {
+            token: &record,
+            applicant: request.applicant.as_ref(),
+            source: from.parse::<SocketAddr>().ok().map(|from| from.ip().to_canonical()),
+            members,
+            names: &pki.server_names()?,
+        };
+        let listed = admission.listed_member().map_err(Refusal::Request)?;
+        let mut leaves = Vec::new();
+        for (purpose, csr) in &wanted {
+            let (kept, predecessor) = present(&pki, request, &record.name, *purpose, csr)?;
+            let hosts = admission.hosts(*purpose, &csr.hosts, &kept).map_err(Refusal::Request)?;
+            let validity = pki.validity(self.life);
+            leaves.push((
+                Leaf { common_name: record.name.clone(), hosts, purpose: *purpose, validity },
+                predecessor,
+            ));
+        }
+        if !is_repeated {
             record.uses_left -= 1;
             record.keys.push(keys);
+            // The token of a listed member must not add it again after its removal.
+            record.member = listed.map(|id| (id, Membership::Voter));
             // Persist the enrolment token's use before signing, so that a crash gives no extra use.
             self.tokens().write(&pki, &record)?;
         }
@@ -120,14 +142,8 @@ impl CsrSigner {
         let trust = Some(trust(&pki, record.role)?);
         let issuers = self.issuers()?;
         let mut response = EnrolAnswer { trust, issuers, ca_files, ..EnrolAnswer::default() };
-        for (purpose, request) in &wanted {
-            let leaf = Leaf {
-                common_name: record.name.clone(),
-                hosts: hosts(*purpose, &record, request)?,
-                purpose: *purpose,
-                validity: pki.validity(self.life),
-            };
-            let chain = pki.sign_request(request, &leaf, None)?;
+        for ((purpose, csr), (leaf, predecessor)) in wanted.iter().zip(leaves) {
+            let chain = pki.sign_request(csr, &leaf, predecessor.as_ref())?;
             audit("signed for a token", &chain, &leaf, &format!("token {}", record.id), from)?;
             *match purpose {
                 Purpose::Server => &mut response.server,
@@ -139,7 +155,7 @@ impl CsrSigner {
     }
 
     /// Checks the ID and secret of an enrolment token, and returns the token's stored record.
-    fn known(&self, credential: Option<&Credential>) -> Result<Record, Refusal> {
+    pub(super) fn known(&self, credential: Option<&Credential>) -> Result<Record, Refusal> {
         // Unknown ID, wrong secret and revocation get the same error, so that guessing reveals
         // nothing.
         let denied = || Refusal::Denied("the token is not known here, or was revoked".to_owned());
@@ -304,6 +320,30 @@ fn authenticate(
     Ok((info, leaf, wanted))
 }
 
+/// The SANs of the certificate that a machine with a token for `name` has now, if that was signed
+/// here for this name. Also returns the certificate if the machine has shown that it has the key.
+fn present(
+    pki: &Pki,
+    request: &EnrolRequest,
+    name: &str,
+    purpose: Purpose,
+    csr: &Request,
+) -> Result<(Vec<String>, Option<CertificateInfo>), CertError> {
+    for one in &request.present {
+        let Ok(info) = CertificateInfo::parse(&one.certificate) else { continue };
+        if info.stated_purpose() == purpose && info.is_held_by(name) && pki.has_signed(&info)? {
+            let is_predecessor = signed_by(
+                &info.public_key,
+                &enrolment_text(&info.der, csr.public()),
+                &one.signature,
+            ) && pki.is_recorded(&info)?
+                && pki.purpose(&info)?.is_some();
+            return Ok((info.hosts.clone(), is_predecessor.then_some(info)));
+        }
+    }
+    Ok((Vec::new(), None))
+}
+
 fn ca_files(pki: &Pki) -> Result<Vec<CaFile>, Refusal> {
     let hint = "the CAs are being replaced, and their keys are passed on only afterwards: run `etcd cert \
                 rotate-ca finish` first, or join with a token without --can-issue";
@@ -400,39 +440,6 @@ pub(super) fn wanted(
         }
     }
     Ok(wanted)
-}
-
-/// The SANs for a new certificate. Rejects wildcards and reserved names.
-pub(super) fn hosts(
-    purpose: Purpose,
-    record: &Record,
-    request: &Request,
-) -> Result<Vec<String>, Refusal> {
-    if purpose == Purpose::Client {
-        return Ok(Vec::new());
-    }
-    let hosts = if record.hosts.is_empty() {
-        request.hosts.clone()
-    } else {
-        let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
-        let name = is_host(&record.name).then(|| record.name.clone());
-        local.into_iter().chain(name).chain(record.hosts.iter().cloned()).collect()
-    };
-    let invalid = |text: String| Err(Refusal::Request(text));
-    if hosts.len() > MAX_HOSTS {
-        return invalid(format!("{} names are more than {MAX_HOSTS}", hosts.len()));
-    }
-    match hosts.iter().find(|host| !is_host(host) || is_reserved(host)) {
-        Some(bad) => invalid(format!("{bad:?} is no name a machine may be certified for")),
-        None => Ok(hosts),
-    }
-}
-
-/// Whether this is an IP address or a plain host name. Wildcards can only be issued by hand.
-fn is_host(host: &str) -> bool {
-    let letter = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
-    host.parse::<IpAddr>().is_ok()
-        || (!host.is_empty() && host.len() <= 253 && host.chars().all(letter))
 }
 
 /// Whether this is [`ISSUER_NAME`], ignoring case and trailing dots.

@@ -175,7 +175,7 @@ fn a_token_with_sans_overrides_the_requested_names() {
     let peer = request(Purpose::Peer, &requested);
     let request =
         EnrolRequest { credential: Some(credential), server, peer, ..EnrolRequest::default() };
-    let response = fixture.signer.enrol(&request, "there").unwrap();
+    let response = fixture.signer.enrol(&request, &[], "there").unwrap();
     for (text, purpose) in [(&response.server, Purpose::Server), (&response.peer, Purpose::Peer)] {
         let info = CertificateInfo::from_pem("", text).unwrap().remove(0);
         assert_eq!(info.common_name, "db2");
@@ -202,12 +202,12 @@ fn a_token_brings_no_name_of_the_issuer_and_no_certificate_of_another_role() {
         ..EnrolRequest::default()
     };
     let client = EnrolRequest { client: request("db2", Purpose::Client), ..both("db2") };
-    assert!(refused(fixture.signer.enrol(&client, "there")).contains("is for a member"));
+    assert!(refused(fixture.signer.enrol(&client, &[], "there")).contains("is for a member"));
     let wrong = Credential { secret: b"guessed".to_vec().into(), ..credential.clone() };
     let guessed = EnrolRequest { credential: Some(wrong), ..both("db2") };
-    assert!(refused(fixture.signer.enrol(&guessed, "there")).contains("not known here"));
+    assert!(refused(fixture.signer.enrol(&guessed, &[], "there")).contains("not known here"));
     let named = both("Issuer.etcd.invalid.");
-    assert!(refused(fixture.signer.enrol(&named, "there")).contains("no name a machine"));
+    assert!(refused(fixture.signer.enrol(&named, &[], "there")).contains("no name a machine"));
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn a_revoked_token_allows_nothing() {
         ..EnrolRequest::default()
     };
     let id = &credential.id;
-    fixture.signer.enrol(&both, "there").unwrap();
+    fixture.signer.enrol(&both, &[], "there").unwrap();
     fixture.signer.note(id, 7, Membership::Learner).unwrap();
     let mut record = fixture.signer.may_register(Some(&credential)).unwrap();
     assert!(record.waits());
@@ -235,7 +235,7 @@ fn a_revoked_token_allows_nothing() {
     fixture.signer.tokens().write(&fixture.signer.open().unwrap(), &record).unwrap();
     // Once the token is revoked, even a repeated enrolment with the same private keys is refused,
     // and the learner that joined with it is not promoted.
-    assert!(refused(fixture.signer.enrol(&both, "there")).contains("was revoked"));
+    assert!(refused(fixture.signer.enrol(&both, &[], "there")).contains("was revoked"));
     assert!(refused(fixture.signer.may_register(Some(&credential))).contains("was revoked"));
     let record = fixture.signer.tokens().find(id).unwrap().unwrap();
     assert_eq!((record.waits(), record.state(unix_time())), (false, "revoked"));
@@ -251,12 +251,12 @@ fn a_key_whose_certificate_was_revoked_gets_no_other() {
     let leaf = Leaf { common_name, hosts: Vec::new(), purpose, validity };
     let client = Request::make(&leaf, &Key::generate().unwrap()).unwrap();
     let request = EnrolRequest { credential: Some(credential), client, ..EnrolRequest::default() };
-    let response = fixture.signer.enrol(&request, "there").unwrap();
+    let response = fixture.signer.enrol(&request, &[], "there").unwrap();
     // Enrolling again with the same token and keys is allowed, since a response can get lost.
-    fixture.signer.enrol(&request, "there").unwrap();
+    fixture.signer.enrol(&request, &[], "there").unwrap();
     let info = CertificateInfo::from_pem("", &response.client).unwrap().remove(0);
     fixture.signer.open().unwrap().revoke(Side::Client, &[info]).unwrap();
-    assert!(refused(fixture.signer.enrol(&request, "there")).contains("was revoked"));
+    assert!(refused(fixture.signer.enrol(&request, &[], "there")).contains("was revoked"));
 }
 
 /// Two issuers sign, renew, revoke and pass on records at random, before and after one of them

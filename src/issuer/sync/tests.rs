@@ -141,7 +141,7 @@ impl World {
             request.peer = csr(&key, Purpose::Peer);
             request.server = csr(&Key::generate().unwrap(), Purpose::Server);
         }
-        if let Ok(response) = self.issuers[*issuer].enrol(&request, "there") {
+        if let Ok(response) = self.issuers[*issuer].enrol(&request, &[], "there") {
             let info = first(&(response.client + &response.peer));
             self.held.push(Held { info, key, grant, is_informed: *is_informed });
         }

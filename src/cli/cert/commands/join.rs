@@ -74,7 +74,7 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let home = context::home_layout(args, context);
     let layout = home.clone().map_or_else(|| context::layout(args), Ok)?;
     let wanted = [(Purpose::Client, Vec::new())];
-    let enrolment = Enrolment::request(token, &layout, &wanted, args.on(&FORCE), false, context)?;
+    let enrolment = Enrolment::request(token, &layout, &wanted, args.on(&FORCE), None, context)?;
     let steps = enrolment.install(context)?;
     enrolment.finish()?;
     let endpoints = reached(token, enrolment.enrolled.client_urls);

@@ -26,7 +26,7 @@ flags! { FLAGS;
     ISSUER: Vec<String> = "issuer",
         "URLs of the issuer. Default: port 2382 of the member's address or this machine's name.", placeholder("URL,…");
     SAN: Vec<String> = "san",
-        "The only names a member's certificates may carry beside NAME.", placeholder("NAME,…");
+        "The only new names, besides NAME, that the member's certificates may get.", placeholder("NAME,…");
     CAN_ISSUE: bool = "can-issue",
         "The member also gets the keys of the issuing CAs, so that it renews certificates and admits\n    \
              machines when this one is lost.";

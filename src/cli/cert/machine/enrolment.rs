@@ -1,11 +1,12 @@
 //! Exchanges a token for certificates, and installs them.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::certs::{
-    Action, CertError, CertificateInfo, Key, Layout, Leaf, New, Owner, Pki, Purpose, Side, Step,
-    Validity, certificates_in, lock_dir, read, set_cas_aside, write_all,
+    Action, CertError, CertificateInfo, Key, Layout, Leaf, New, Owner, Pki, Present, Purpose, Side,
+    Step, Validity, certificates_in, is_reserved, lock_dir, read, set_cas_aside, write_all,
 };
 use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::report::CommandError;
@@ -14,6 +15,7 @@ use crate::issuer::{
     CertificateRequest, EnrolClient, Enrolled, IssuerAddress, IssuerError, OtherIssuers, Role,
     Token,
 };
+use crate::proto::enrol::Applicant;
 use crate::transport::random;
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
@@ -34,13 +36,14 @@ pub(in crate::cli::cert) struct Enrolment<'a> {
 
 impl<'a> Enrolment<'a> {
     /// Has the issuer sign a certificate for each purpose and its SANs. Only the new private keys
-    /// are written yet, under names of their own. Existing keys are reused unless a flag is set.
+    /// are written yet, under names of their own. Existing keys are reused, except with `force` and
+    /// for a replacement.
     pub(in crate::cli::cert) fn request(
         token: &'a Token,
         layout: &'a Layout,
         wanted: &[(Purpose, Vec<String>)],
         force: bool,
-        new_keys: bool,
+        applicant: Option<Applicant>,
         context: &Context,
     ) -> Result<Self, CommandError> {
         let roots = certificates_in(&layout.root());
@@ -55,20 +58,24 @@ impl<'a> Enrolment<'a> {
         if token.role == Role::Client {
             context::make_dir(layout, &layout.clients_dir())?;
         }
+        let new_keys = applicant.as_ref().is_some_and(|applicant| applicant.replaces);
         let mut requests = Vec::new();
         for (purpose, hosts) in wanted {
             let key = key(token, layout, *purpose, force || new_keys, owner)?;
             let validity = Validity::starting(context.now, Duration::from_secs(60));
             let common_name = token.name.clone();
             let hosts = hosts.clone();
+            let old = layout.pair(*purpose, &token.name);
             requests.push(CertificateRequest {
+                old_certificate: certificates_in(&old.certificate).into_iter().next(),
+                old_key: layout.read_leaf_key(&old.key).ok().flatten(),
                 key,
                 leaf: Leaf { common_name, hosts, purpose: *purpose, validity },
             });
         }
         let nonce = if token.can_issue { nonce(layout)? } else { Vec::new() };
         let client = EnrolClient::of(&IssuerAddress::of(token));
-        let enrolled = match context::block_on(client.enrol(token, &requests, nonce))? {
+        let enrolled = match context::block_on(client.enrol(token, &requests, applicant, nonce))? {
             Err(error @ IssuerError::Unreachable(_)) => {
                 return Err(CommandError::Failed(format!(
                     "{error}; check that etcd-issuer.service or `etcd cert serve` runs there and that its \
@@ -114,6 +121,20 @@ impl<'a> Enrolment<'a> {
         IssuerAddress { issuers, ..IssuerAddress::of(self.token) }.pinned_to(&self.enrolled.trust)
     }
 
+    /// The names that were requested, or that the old certificates had, and that the new ones lack.
+    pub(in crate::cli::cert) fn lost_names(&self, requested: &[String]) -> BTreeSet<String> {
+        let mut lost = BTreeSet::new();
+        for (request, chain) in self.requests.iter().zip(&self.enrolled.certificates) {
+            let new = Present::from_pem(chain, None).certificate.unwrap_or_default();
+            let old = request.old_certificate.iter().flat_map(|old| &old.hosts);
+            let is_lost = |host: &&String| {
+                !is_reserved(host) && !new.hosts.contains(host) && !new.is_for(host)
+            };
+            lost.extend(old.chain(requested).filter(is_lost).cloned());
+        }
+        lost
+    }
+
     fn write_certificates(&self) -> Result<Vec<Step>, CommandError> {
         let layout = self.layout;
         let trust = &self.enrolled.trust;
@@ -137,7 +158,7 @@ impl<'a> Enrolment<'a> {
             steps.push(step(&path, text, what)?);
             new.push(New::public(&path, text, owner));
         }
-        for (CertificateRequest { key, leaf }, certificate) in
+        for (CertificateRequest { key, leaf, .. }, certificate) in
             self.requests.iter().zip(&self.enrolled.certificates)
         {
             let files = layout.pair(leaf.purpose, &leaf.common_name);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::enrolment::Enrolment;
 use crate::bootstrap::{self, stored_identity};
 use crate::certs::{CertError, Side, Step, certificates_in};
-use crate::cli::cert::command::{Args, NOW};
+use crate::cli::cert::command::{Args, NOW, SAN};
 use crate::cli::cert::commands::join::{
     CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT,
 };
@@ -20,6 +20,7 @@ use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::config::{Config, MemberFile};
 use crate::issuer::{self, EnrolClient, IssuerAddress, IssuerError, Token};
+use crate::proto::enrol::Applicant;
 use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Metrics};
 use crate::types::hash::sha256;
@@ -162,8 +163,21 @@ impl<'a> Member<'a> {
             )));
         }
         let hosts = self.requested_hosts(&token)?;
+        let wanted = self.wanted()?.member;
+        let texts = |urls: &[Url]| urls.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let own_urls = texts(&wanted.initial_advertise_peer_urls);
+        let applicant = Applicant {
+            peer_urls: own_urls.clone(),
+            client_urls: texts(&wanted.advertise_client_urls),
+            member_id: store.map_or(0, |store| store.member.0),
+            registers: !may_replace && (store.is_none() || force),
+            replaces: may_replace,
+        };
         let enrolment =
-            Enrolment::request(&token, &layout, &hosts, force, may_replace, self.context)?;
+            Enrolment::request(&token, &layout, &hosts, force, Some(applicant), self.context)?;
+        for name in enrolment.lost_names(&self.args.list(&SAN)) {
+            self.report.warn(format!("the new certificates are not valid for {name:?}; if clients use that name, see `etcd cert names --help`"));
+        }
         let members = enrolment.enrolled.members.clone();
         let is_listed = |id: u64| members.iter().any(|one| one.id == id && one.name == token.name);
         let is_stranger =
@@ -173,13 +187,6 @@ impl<'a> Member<'a> {
         let has_others = recorded.is_some_and(|file| file.others().next().is_some());
         let may_belong = has_others && self.present.member.name == token.name;
         let leaves = force && (is_stranger || (enrolment.leaves_ca && !may_belong));
-        let own_urls: Vec<String> = self
-            .wanted()?
-            .member
-            .initial_advertise_peer_urls
-            .iter()
-            .map(ToString::to_string)
-            .collect();
         let was_here =
             members.iter().any(|one| one.name == token.name && one.peer_urls == own_urls);
         self.list_members(members, &enrolment.enrolled.issuers, own_urls, leaves);
