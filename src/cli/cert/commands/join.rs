@@ -1,6 +1,8 @@
 //! `etcd cert join TOKEN`: obtains certificates from the issuer and, for a member, joins the
 //! cluster.
 
+use std::io::{self, BufRead as _, BufReader, Read};
+
 use crate::args::flags;
 use crate::certs::{Layout, Purpose, check_name};
 use crate::cli::cert::command::{ADDRESS, Args, NOW, SAN, command, perform};
@@ -10,10 +12,13 @@ use crate::cli::cert::machine::member::Member;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::cli::user_certificate::Login;
+use crate::files::Resolved;
 use crate::issuer::{Role, Token};
 use crate::types::url::Url;
 
 flags! { pub(in crate::cli::cert) FLAGS + [ADDRESS, NOW, SAN];
+    TOKEN_FILE: String = "token-file",
+        "Read the token from this file, which hides it from `ps`. The token `-` is standard input.", placeholder("FILE");
     CLIENT_URL: String = "client-url",
         "Client URLs of the member. Default: this machine's address, port 2379.", placeholder("URL,…");
     PEER_URL: String = "peer-url",
@@ -46,21 +51,43 @@ cert join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0
 };
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let [text] = args.rest.as_slice() else {
+    let Some(token) = token(args)? else {
         let hint = "give the token: etcd cert join TOKEN; `etcd cert token create` makes one";
         return Err(CommandError::Usage(hint.to_owned()));
     };
-    let token = parse_token(text)?;
+
     match token.role {
         Role::Member => Member::plan(Some(token), args, context)?.join(),
         Role::Client => join_as_client(&token, args, context),
     }
 }
 
-pub(super) fn parse_token(text: &str) -> Result<Token, CommandError> {
-    let token = Token::parse(text).map_err(|error| CommandError::Usage(error.to_string()))?;
+/// The token of the command line, of standard input, or of a file.
+pub(super) fn token(args: &Args) -> Result<Option<Token>, CommandError> {
+    let text = match (args.rest.as_slice(), args.get(&TOKEN_FILE)) {
+        ([], None) => return Ok(None),
+        ([word], None) if word != "-" => Ok(word.clone()),
+        ([_], None) | ([], Some("-")) => first_line(io::stdin()),
+        ([], Some(path)) => Resolved::open(path.as_ref()).and_then(first_line),
+        _ => return Err(CommandError::Usage("give one token, or --token-file".to_owned())),
+    };
+    // The message leaves out the path, which may be the token itself.
+    let text = text.map_err(|error| {
+        CommandError::Usage(format!(
+            "cannot read the token: {error}; --token-file takes the path of a text file"
+        ))
+    })?;
+    let token = Token::parse(&text).map_err(|error| CommandError::Usage(error.to_string()))?;
     check_name(&token.name)?;
-    Ok(token)
+    Ok(Some(token))
+}
+
+/// The first line that is not blank, without a byte order mark.
+fn first_line(source: impl Read) -> io::Result<String> {
+    const MAX_BYTES: u64 = 64 << 10;
+    let lines = BufReader::new(source.take(MAX_BYTES)).lines();
+    let mut lines = lines.map(|line| Ok(line?.trim_start_matches('\u{feff}').trim().to_owned()));
+    lines.find(|line| !line.as_ref().is_ok_and(String::is_empty)).unwrap_or(Ok(String::new()))
 }
 
 fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Report, CommandError> {

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use super::join::{FLAGS, parse_token};
+use super::join::{FLAGS, token};
 use crate::cli::cert::command::{Args, command, perform_as};
 use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::machine::member::Member;
@@ -33,11 +33,7 @@ rejoin etcd1.…",
 };
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let token = match args.rest.as_slice() {
-        [] => None,
-        [text] => Some(parse_token(text)?),
-        [_, word, ..] => return Err(CommandError::Usage(format!("{word:?} is one word too many"))),
-    };
+    let token = token(args)?;
     if token.as_ref().is_some_and(|token| token.role != Role::Member) {
         return Err(CommandError::Usage(
             "the token is for a client; a member needs --role member".to_owned(),
