@@ -82,13 +82,16 @@ one_node_with_data() {
 }
 
 five_commands() {
-  local block
+  local block process
   check "the manual has five commands" test "$(cat "$blocks"/cluster/* | wc -l)" = 5
   check "a node on localhost makes no token for a member" \
     fails_with 'cert init --address' on 1 etcd cert token create --role member --name db2
   for block in "$blocks"/cluster/*; do play_on "${block##*db}" "$block"; done
   check "the last command returns with three voters" has_voters 1 3
   is_whole 1 2 3
+  process=$(on 1 systemctl show --property MainPID etcd)
+  run_on 1 "$(grep -h 'cert init' "$blocks"/cluster/*)"
+  check "the first command, repeated, restarts nothing" test "$(on 1 systemctl show --property MainPID etcd)" = "$process"
   run_on 1 'mv /etc/etcd/pki-issuer/ca/root.key /root/'
   check "the root's key was not passed on" test -z "$(on 3 find /etc/etcd -name root.key)"
   refused "nobody is served without a certificate" ip netns exec "$wire" env -i "$programs/etcdctl" \

@@ -287,6 +287,16 @@ impl Machine {
         self.is_service && systemctl::is_booted()
     }
 
+    /// Whether the service is active, and was started after its settings were last changed.
+    pub(super) fn runs_with_present_settings(&self) -> bool {
+        let Some(started) = systemctl::started_at() else { return false };
+        let sources = self.launch.sources.values().filter_map(|source| source.rsplit_once(':'));
+        let files = sources.map(|(path, _)| Path::new(path)).chain([self.file.as_path()]);
+        files
+            .filter_map(|path| path.metadata().ok()?.modified().ok())
+            .all(|changed| changed < started)
+    }
+
     /// Refuses `--now` where there is no service to start.
     pub(super) fn check_now(&self, now: bool) -> Result<(), CommandError> {
         if now && !self.is_managed() {

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
+
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::cli::cert::context::block_on;
 use crate::cli::cert::report::CommandError;
@@ -35,6 +37,16 @@ pub(in crate::cli::cert) fn is_active() -> bool {
 pub(in crate::cli::cert) fn is_started() -> bool {
     let shown = run("systemctl", &["show", "--property=SubState", "etcd.service"]);
     shown.is_ok_and(|shown| ["SubState=running", "SubState=start"].contains(&shown.trim()))
+}
+
+/// When the member's process was started; `None` unless it is active.
+pub(in crate::cli::cert) fn started_at() -> Option<SystemTime> {
+    let shown =
+        run("systemctl", &["show", "--property=ExecMainStartTimestampMonotonic", "etcd.service"])
+            .ok()?;
+    let started = Duration::from_micros(shown.trim().split_once('=')?.1.parse().ok()?);
+    let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).ok()?;
+    SystemTime::now().checked_sub(now.checked_sub(started)?).filter(|_| is_active())
 }
 
 pub(in crate::cli::cert) fn stop() -> Result<(), CommandError> {

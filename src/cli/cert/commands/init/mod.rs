@@ -130,13 +130,18 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         report.set("config", machine.file.display().to_string().into());
     }
     report_files(&layout, &steps, &mut report)?;
+    let machine = configured.map(|configured| configured.machine);
     if args.on(&NOW) {
         // An earlier run may have written settings that the running member does not have.
-        systemctl::stop()?;
+        let is_current = steps.iter().all(|step| step.action == Action::Kept)
+            && machine.as_ref().is_some_and(Machine::runs_with_present_settings);
+        if !is_current {
+            report.say("etcd.service was started with the present settings");
+            systemctl::stop()?;
+        }
         systemctl::start()?;
         report.say(systemctl::await_voter(START_TIMEOUT)?);
     }
-    let machine = configured.map(|configured| configured.machine);
     report_next(&layout, &config, machine.as_ref(), args, is_roots, &mut report);
     Ok(report)
 }
