@@ -1,5 +1,6 @@
 //! `etcd cert rotate-ca`: replaces the CAs without interrupting service.
 
+mod progress;
 mod review;
 
 use std::time::{Duration, Instant};
@@ -15,10 +16,11 @@ use crate::cli::cert::command::{Args, ENDPOINTS, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
-use crate::issuer::{Addresses, Cluster, IssuerAddress, OtherIssuers, Reports, ensure_own};
+use crate::issuer::{Addresses, Cluster, IssuerAddress, OtherIssuers, ensure_own};
 use crate::types::clock::unix_time;
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
+use progress::{MEMBER_PREFIX, View};
 
 flags! { FLAGS + [ENDPOINTS];
     TIMEOUT: String = "timeout", "How long to wait for members.", placeholder("5m");
@@ -52,8 +54,6 @@ cert rotate-ca finish",
 
 /// How long a CA rotation waits for the members if `--timeout` is not given.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// The prefix of each line about a member in the list of what blocks a CA rotation.
-const MEMBER_PREFIX: &str = "member ";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
@@ -85,25 +85,6 @@ struct Rotation {
     cluster: Cluster,
     timeout: Duration,
     force: bool,
-}
-
-/// Which version of the trusted CAs a member has, and why it blocks the CA rotation if it does.
-struct MemberState {
-    id: u64,
-    name: String,
-    generation: Option<u64>,
-    blocker: Option<String>,
-}
-
-/// The current state of a CA rotation: the trusted CAs, and each member's progress.
-struct View {
-    trusted: Trusted,
-    members: Result<Vec<MemberState>, String>,
-    outstanding: Vec<CertificateInfo>,
-    /// Old CAs of whose certificates there are no records.
-    unrecorded: Vec<String>,
-    /// The ` --pki-dir DIR` to append to suggested commands.
-    dir: String,
 }
 
 impl Rotation {
@@ -319,92 +300,7 @@ impl Rotation {
 
     fn view(&self) -> Result<View, CommandError> {
         let members = context::block_on(self.cluster.members())?;
-        let pki = self.open()?;
-        let dir = dir_flag(&self.layout);
-        let trusted = pki.trusted()?;
-        let unrecorded = pki.unrecorded_cas()?;
-        let mut outstanding = pki.outstanding()?;
-        outstanding.retain(|info| !info.is_of_issuer());
-        let reports = Reports::beside(&self.layout.ca_dir());
-        let mut states = Vec::new();
-        let members = match members {
-            Ok(members) => members,
-            Err(error) => {
-                return Ok(View {
-                    trusted,
-                    members: Err(error.to_string()),
-                    outstanding,
-                    unrecorded,
-                    dir,
-                });
-            }
-        };
-        for (id, name) in members {
-            let report = reports.of(id)?;
-            let generation = report.as_ref().map(|report| report.generation);
-            let mut blocker = match generation {
-                None => Some(
-                    "has not reported; `etcd cert serve` must run, and its issuer.json name it \
-                     (`etcd cert issue peer NAME --issuer URL` writes that file)"
-                        .to_owned(),
-                ),
-                Some(found) if found != trusted.generation => {
-                    Some(format!("has loaded generation {found}, not {}", trusted.generation))
-                }
-                Some(_) => None,
-            };
-            for serial in report.iter().flat_map(|report| &report.certificates) {
-                if !is_of_signing(&pki, serial)? {
-                    blocker = Some(format!("still shows certificate {serial}"));
-                }
-            }
-            states.push(MemberState { id, name, generation, blocker });
-        }
-        Ok(View { trusted, members: Ok(states), outstanding, unrecorded, dir })
-    }
-}
-
-impl View {
-    /// One line for each member, and optionally each certificate, that blocks the rotation.
-    fn missing(&self, with_certificates: bool) -> Vec<String> {
-        let mut missing = match &self.members {
-            Err(error) => vec![format!("the members are not known: {error}")],
-            Ok(states) => states.iter().filter_map(MemberState::missing).collect(),
-        };
-        if with_certificates {
-            missing.extend(self.certificates());
-            missing.extend(self.unrecorded.iter().map(|name| {
-                format!("whatever {name:?} signed before its records were lost; --force once none of it is in use")
-            }));
-        }
-        missing
-    }
-
-    /// One line for each certificate that must be renewed or revoked first.
-    fn certificates(&self) -> impl Iterator<Item = String> {
-        self.outstanding.iter().map(|info| {
-            let what = describe(info);
-            let serial = hex(&info.serial);
-            let dir = &self.dir;
-            format!("{what}; its holder must renew it, or if nobody uses it any more: etcd cert revoke {serial}{dir}")
-        })
-    }
-
-    /// The members and certificates that would be locked out if the CAs that do not sign were
-    /// dropped.
-    fn shows_others(&self) -> Vec<String> {
-        let shows = |member: &&MemberState| {
-            member.blocker.as_ref().is_some_and(|text| text.contains("shows"))
-        };
-        let members = self.members.iter().flatten().filter(shows).filter_map(MemberState::missing);
-        members.chain(self.certificates()).collect()
-    }
-}
-
-impl MemberState {
-    fn missing(&self) -> Option<String> {
-        let blocker = self.blocker.as_ref()?;
-        Some(format!("{MEMBER_PREFIX}{:x} {:?}: {blocker}", self.id, self.name))
+        View::read(&self.open()?, members)
     }
 }
 
@@ -412,14 +308,6 @@ fn describe(info: &CertificateInfo) -> String {
     let serial = hex(&info.serial);
     let until = timestamp(info.not_after);
     format!("certificate {serial} of {:?}, until {until}", info.name())
-}
-
-/// Whether the certificate with this hex serial number was issued by a currently signing CA.
-fn is_of_signing(pki: &Pki, serial: &str) -> Result<bool, CommandError> {
-    let path = pki.layout().issued_dir().join(format!("{serial}.crt"));
-    let Some(text) = read(&path)? else { return Ok(false) };
-    let info = CertificateInfo::from_pem(&path.display().to_string(), &text)?;
-    Ok(info.first().is_some_and(|info| pki.is_issued_by_current_cas(info).unwrap_or_default()))
 }
 
 /// Writes this machine's trusted CA files and the root pin in each `issuer.json`, after renewing

@@ -1,0 +1,145 @@
+//! Which members and certificates a CA rotation still waits for.
+
+use super::describe;
+use crate::certs::{CertificateInfo, Pki, Trusted, read};
+use crate::cli::cert::context::dir_flag;
+use crate::cli::cert::report::CommandError;
+use crate::issuer::{Holder, Holdings, NotYet, Reports};
+use crate::types::hex::hex;
+
+/// The prefix of each line about a member in the list of what blocks a CA rotation.
+pub(super) const MEMBER_PREFIX: &str = "member ";
+
+/// Which version of the trusted CAs a member has, and why it blocks the CA rotation if it does.
+pub(super) struct MemberState {
+    pub(super) id: u64,
+    pub(super) name: String,
+    pub(super) generation: Option<u64>,
+    pub(super) blocker: Option<String>,
+}
+
+/// The current state of a CA rotation: the trusted CAs, and each member's progress.
+pub(super) struct View {
+    pub(super) trusted: Trusted,
+    pub(super) members: Result<Vec<MemberState>, String>,
+    pub(super) outstanding: Vec<CertificateInfo>,
+    /// Old CAs of whose certificates there are no records.
+    unrecorded: Vec<String>,
+    /// The ` --pki-dir DIR` to append to suggested commands.
+    dir: String,
+}
+
+impl View {
+    pub(super) fn read(
+        pki: &Pki,
+        members: Result<Vec<(u64, String)>, NotYet>,
+    ) -> Result<Self, CommandError> {
+        let dir = dir_flag(pki.layout());
+        let trusted = pki.trusted()?;
+        let unrecorded = pki.unrecorded_cas()?;
+        let mut outstanding = pki.outstanding()?;
+        outstanding.retain(|info| !info.is_of_issuer());
+        let reports = Reports::beside(&pki.layout().ca_dir());
+        let mut states = Vec::new();
+        let members = match members {
+            Ok(members) => members,
+            Err(error) => {
+                return Ok(Self {
+                    trusted,
+                    members: Err(error.to_string()),
+                    outstanding,
+                    unrecorded,
+                    dir,
+                });
+            }
+        };
+        let holdings = Holdings::read(pki)?;
+        let mut current = Vec::new();
+        for (info, _) in pki.valid()? {
+            current.extend(pki.is_issued_by_current_cas(&info)?.then_some(info));
+        }
+        for (id, name) in members {
+            if let Some(holder) = holdings.holder(&name, Some(id)) {
+                outstanding.retain(|old| !current.iter().any(|new| supersedes(new, old, &holder)));
+            }
+            let report = reports.of(id)?;
+            let generation = report.as_ref().map(|report| report.generation);
+            let mut blocker = match generation {
+                None => Some(
+                    "has not reported; `etcd cert serve` must run, and its issuer.json name it \
+                     (`etcd cert issue peer NAME --issuer URL` writes that file)"
+                        .to_owned(),
+                ),
+                Some(found) if found != trusted.generation => {
+                    Some(format!("has loaded generation {found}, not {}", trusted.generation))
+                }
+                Some(_) => None,
+            };
+            for serial in report.iter().flat_map(|report| &report.certificates) {
+                if !is_of_signing(pki, serial)? {
+                    blocker = Some(format!("still shows certificate {serial}"));
+                }
+            }
+            states.push(MemberState { id, name, generation, blocker });
+        }
+        Ok(Self { trusted, members: Ok(states), outstanding, unrecorded, dir })
+    }
+
+    /// One line for each member, and optionally each certificate, that blocks the rotation.
+    pub(super) fn missing(&self, with_certificates: bool) -> Vec<String> {
+        let mut missing = match &self.members {
+            Err(error) => vec![format!("the members are not known: {error}")],
+            Ok(states) => states.iter().filter_map(MemberState::missing).collect(),
+        };
+        if with_certificates {
+            missing.extend(self.certificates());
+            missing.extend(self.unrecorded.iter().map(|name| {
+                format!("whatever {name:?} signed before its records were lost; --force once none of it is in use")
+            }));
+        }
+        missing
+    }
+
+    /// One line for each certificate that must be renewed or revoked first.
+    fn certificates(&self) -> impl Iterator<Item = String> {
+        self.outstanding.iter().map(|info| {
+            let what = describe(info);
+            let serial = hex(&info.serial);
+            let dir = &self.dir;
+            format!("{what}; its holder must renew it, or if nobody uses it any more: etcd cert revoke {serial}{dir}")
+        })
+    }
+
+    /// The members and certificates that would be locked out if the CAs that do not sign were
+    /// dropped.
+    pub(super) fn shows_others(&self) -> Vec<String> {
+        let shows = |member: &&MemberState| {
+            member.blocker.as_ref().is_some_and(|text| text.contains("shows"))
+        };
+        let members = self.members.iter().flatten().filter(shows).filter_map(MemberState::missing);
+        members.chain(self.certificates()).collect()
+    }
+}
+
+impl MemberState {
+    fn missing(&self) -> Option<String> {
+        let blocker = self.blocker.as_ref()?;
+        Some(format!("{MEMBER_PREFIX}{:x} {:?}: {blocker}", self.id, self.name))
+    }
+}
+
+/// A member uses one server, peer and administrator's certificate, however it got the others.
+fn supersedes(new: &CertificateInfo, old: &CertificateInfo, member: &Holder) -> bool {
+    let is_members = |info: &CertificateInfo| {
+        (info.serves || info.member_mark().is_some()) && !info.is_of_issuer() && member.holds(info)
+    };
+    new.stated_purpose() == old.stated_purpose() && is_members(new) && is_members(old)
+}
+
+/// Whether the certificate with this hex serial number was issued by a currently signing CA.
+fn is_of_signing(pki: &Pki, serial: &str) -> Result<bool, CommandError> {
+    let path = pki.layout().issued_dir().join(format!("{serial}.crt"));
+    let Some(text) = read(&path)? else { return Ok(false) };
+    let info = CertificateInfo::from_pem(&path.display().to_string(), &text)?;
+    Ok(info.first().is_some_and(|info| pki.is_issued_by_current_cas(info).unwrap_or_default()))
+}
