@@ -176,6 +176,11 @@ impl Pki {
         self.owner
     }
 
+    /// Gives new certificates and keys to this owner instead.
+    pub fn set_owner(&mut self, owner: Option<Owner>) {
+        self.owner = owner;
+    }
+
     /// The owner to give new files inside the CA directory, so that the service can still use them;
     /// `None` unless running as root.
     pub fn ca_owner(&self) -> Option<Owner> {

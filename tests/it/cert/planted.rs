@@ -1,7 +1,7 @@
 //! Root's commands, after the daemon has planted files and links in its own directory.
 
 use std::fs;
-use std::os::unix::fs::{chown, lchown, symlink};
+use std::os::unix::fs::{MetadataExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use etcd::certs::{INSECURE, Layout};
@@ -219,4 +219,13 @@ fn cas_behind_a_link_sign_while_the_issuer_has_none() {
     machine.etcd("cert issue client app").good();
     machine.etcd("cert init --force").good();
     assert!(has_file(&machine, "ca/root.key"));
+}
+
+#[test]
+fn a_clients_key_outside_the_directory_is_not_the_daemons() {
+    let Some(machine) = packaged() else { return };
+    machine.etcd("cert issue client app --out=elsewhere --bundle=pem").good();
+    for name in ["", "app.key", "app.pem"] {
+        assert_eq!(beside(&machine, "elsewhere").join(name).metadata().unwrap().uid(), 0, "{name}");
+    }
 }

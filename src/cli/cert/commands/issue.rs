@@ -1,18 +1,19 @@
 //! `etcd cert issue`: issues a certificate for another machine or a client.
 
 use crate::args::flags;
-use crate::certs::{Action, Files, Layout, Leaf, Pki, Purpose, Step, check_name, write_all};
+use crate::certs::{Action, Files, Layout, Leaf, Owner, Pki, Purpose, Step, check_name, write_all};
 use crate::cli::cert::command::{Args, FORCE, SAN, TTL, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag};
 use crate::cli::cert::machine::settings::client_urls;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
+use crate::files::parent;
 use crate::issuer::IssuerAddress;
 use crate::types::hex::hex;
 use crate::types::shell::shell_word;
 
 flags! { FLAGS + [SAN, TTL, FORCE];
-    OUT: String = "out", "Write into this directory.", placeholder("DIR");
+    OUT: String = "out", "Write into this directory. A client's files belong to its owner.", placeholder("DIR");
     BUNDLE: String = "bundle",
         "Also write certificate, issuer and key into one .pem file.", placeholder("pem");
     ISSUER: Vec<String> = "issuer",
@@ -55,10 +56,18 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
             return Err(CommandError::Usage(format!("--bundle is pem, not {other:?}")));
         }
     };
-    let pki = Pki::open(context::layout(args)?, context.now)?;
+    let mut pki = Pki::open(context::layout(args)?, context.now)?;
     let leaf = leaf(&pki, purpose, name, args)?;
     let issuer = issuer(&pki, purpose, args)?;
     let destination = destination(&pki, purpose, name, args)?;
+    let dir = parent(&destination.files.key);
+    // The server's user must not get a client's key that was put out of its reach.
+    if purpose == Purpose::Client
+        && let Some(existing) = dir.ancestors().find(|dir| dir.exists())
+        && !dir.starts_with(pki.layout().dir())
+    {
+        pki.set_owner(Owner::of(existing)?);
+    }
     let force = args.on(&FORCE);
     // Copy the CA certificates first: if the destination already holds another CA's, this fails
     // before any file is written.
