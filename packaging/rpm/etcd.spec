@@ -41,6 +41,8 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %{_unitdir}/etcd-issuer.service
 %{_unitdir}/etcd-renew.service
 %{_unitdir}/etcd-renew.timer
+%{_unitdir}/etcd-applications.service
+%{_unitdir}/etcd-applications.timer
 %{_unitdir}/etcd-archive.service
 %{_unitdir}/etcd-backup.service
 %{_unitdir}/etcd-backup.timer
@@ -134,6 +136,10 @@ fi
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload >/dev/null 2>&1 || :
 fi
+# The removal of the package has disabled the timer, but the applications still need their certificates.
+if [ $1 -eq 1 ] && ls /etc/etcd/applications/*.json >/dev/null 2>&1; then
+  { systemctl enable etcd-applications.timer && systemctl start etcd-applications.timer; } >/dev/null 2>&1 || :
+fi
 for database in /var/lib/etcd/member/snap/db /var/lib/etcd/*/member/snap/db; do
   [ ! -f "$database" ] ||
     echo "etcd: found data of the Go etcd in ${database%%/member/*}; a start with its settings converts it"
@@ -142,10 +148,10 @@ done
 %preun
 if [ $1 -eq 0 ]; then
   systemctl --no-reload disable etcd.service etcd-archive.service etcd-backup.timer etcd-discovery.service \
-    etcd-renew.timer >/dev/null 2>&1 || :
+    etcd-renew.timer etcd-applications.timer >/dev/null 2>&1 || :
   if [ -d /run/systemd/system ]; then
     systemctl stop etcd-archive.service etcd-backup.timer etcd-discovery.service etcd.service \
-      etcd-issuer.service etcd-pki.service etcd-renew.timer >/dev/null 2>&1 || :
+      etcd-issuer.service etcd-pki.service etcd-renew.timer etcd-applications.timer >/dev/null 2>&1 || :
   fi
 fi
 

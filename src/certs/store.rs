@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
+use rustix::process::{getegid, geteuid, getgroups};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use x509_parser::pem::Pem;
@@ -16,6 +17,10 @@ use crate::files::{Access, Replacement, Resolved, parent, replace};
 
 const PUBLIC: u32 = 0o644;
 const PRIVATE: u32 = 0o600;
+const GROUP_READS: u32 = 0o040;
+const SET_GROUP: u32 = 0o2000;
+/// What a service with `PrivateUsers` sees for every group but its own.
+const UNMAPPED_GROUP: u32 = 65534;
 
 /// The user and group that new files should belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +33,7 @@ impl Owner {
     /// The owner for new files in `dir`. When running as root it is the directory's owner, who must
     /// be able to read them; other users cannot change owners.
     pub fn of(dir: &Path) -> Result<Option<Self>, CertError> {
-        if !rustix::process::geteuid().is_root() {
+        if !geteuid().is_root() {
             return Ok(None);
         }
         let found =
@@ -62,6 +67,28 @@ impl New {
     /// A file that only its owner can ever read, such as a private key.
     pub fn private(path: &Path, pem: &str, owner: Option<Owner>) -> Self {
         Self { path: path.to_owned(), text: pem.to_owned().into(), mode: PRIVATE, owner }
+    }
+
+    /// Like [`Self::private`], but a group that may read the present file may read the new one too.
+    /// Only root can keep a group that it is not in.
+    pub fn private_as_before(path: &Path, pem: &str, owner: Option<Owner>) -> Self {
+        let new = Self::private(path, pem, owner);
+        let old = fs::symlink_metadata(path).ok().filter(|old| old.is_file() && old.nlink() == 1);
+        let Some(old) = old.filter(|old| old.mode() & GROUP_READS != 0) else { return new };
+        let gid = old.gid();
+        let is_inherited = fs::metadata(parent(path))
+            .is_ok_and(|dir| dir.gid() == gid && dir.mode() & SET_GROUP != 0);
+        let mut groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
+        if is_inherited && owner.is_none() {
+            Self { mode: PRIVATE | GROUP_READS, ..new }
+        } else if geteuid().is_root()
+            || groups.any(|own| own.as_raw() == gid && gid != UNMAPPED_GROUP)
+        {
+            let uid = owner.map_or(geteuid().as_raw(), |owner| owner.uid);
+            Self { mode: PRIVATE | GROUP_READS, owner: Some(Owner { uid, gid }), ..new }
+        } else {
+            new
+        }
     }
 
     pub fn path(&self) -> &Path {

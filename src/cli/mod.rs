@@ -1,5 +1,6 @@
 //! The commands of `etcd` and `etcdutl`, and what they share with `etcdctl`.
 
+pub mod application;
 pub mod cert;
 pub mod command;
 pub mod config;

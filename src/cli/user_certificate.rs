@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::certs::{
-    CertError, Files, Layout, New, Present, Purpose, Wanted, read, verdict, write_all,
+    CertError, Files, Layout, New, Owner, Present, Purpose, Wanted, read, verdict, write_all,
 };
 use crate::issuer::{IssuerAddress, IssuerError};
 use crate::renewal::{Outcome, Renewal, Signer, TrustUpdater};
@@ -44,7 +44,7 @@ impl Login {
     pub fn write(&self, layout: &Layout) -> Result<(), CertError> {
         // Serialising strings cannot fail.
         let text = serde_json::to_string_pretty(self).unwrap_or_default();
-        write_all(&[New::public(&Self::path(layout), &text, None)])
+        write_all(&[New::public(&Self::path(layout), &text, Owner::of(layout.dir())?)])
     }
 
     pub fn files(&self, layout: &Layout) -> Files {

@@ -147,7 +147,11 @@ async fn write(files: Files, chain: String, key: Key) -> Result<(), IssuerError>
         if old.is_none() || bundled != old {
             return Ok(());
         }
-        write_all(&[New::private(&files.bundle(), &Zeroizing::new(chain + key.expose()), owner)])
+        write_all(&[New::private_as_before(
+            &files.bundle(),
+            &Zeroizing::new(chain + key.expose()),
+            owner,
+        )])
     });
     Ok(written.await.map_err(|error| IssuerError::BadResponse(error.to_string()))??)
 }

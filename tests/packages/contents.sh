@@ -9,6 +9,8 @@ check_contents() {
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-pki.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-issuer.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-renew.service" \
+    "-rw-r--r-- root /usr/lib/systemd/system/etcd-applications.service" \
+    "-rw-r--r-- root /usr/lib/systemd/system/etcd-applications.timer" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-archive.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup.timer" \
@@ -39,7 +41,7 @@ check_contents() {
   for name in /usr/bin/etcd{,ctl,utl} /usr/lib/systemd/system-generators/etcd-generator /usr/lib/etcd/replace-go-etcd; do
     contains "$list" "-rwxr-xr-x root/root $name" || fail "the deb lacks $name"
   done
-  for name in /usr/lib/systemd/system/etcd{,-archive,-discovery,-issuer,-pki}.service /usr/lib/systemd/system/etcd-{renew,backup}.{service,timer} /etc/etcd/etcd.conf \
+  for name in /usr/lib/systemd/system/etcd{,-archive,-discovery,-issuer,-pki}.service /usr/lib/systemd/system/etcd-{applications,renew,backup}.{service,timer} /etc/etcd/etcd.conf \
     /usr/lib/firewalld/services/etcd.xml \
     /usr/lib/sysusers.d/etcd.conf /usr/share/doc/etcd/{copyright,THIRD-PARTY.gz,alerts.yml,dashboard.json,etcd.cdx.json,docs/troubleshooting.md} \
     /usr/share/man/man{8/etcd.8,1/etcd.1,1/etcd-cert.1,1/etcdctl.1,1/etcdutl.1}.gz /usr/share/zsh/vendor-completions/_etcd{,ctl} \

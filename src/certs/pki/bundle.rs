@@ -36,7 +36,7 @@ impl Pki {
                 return Err(CertError::Exists { path, detail });
             }
         };
-        write_all(&[New::private(&path, &text, self.owner)])?;
+        write_all(&[New::private_as_before(&path, &text, self.owner)])?;
         Ok(Step::new(&path, action, WHAT))
     }
 

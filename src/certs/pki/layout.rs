@@ -280,6 +280,28 @@ impl Layout {
         pairs.filter(|(_, files)| files.certificate.is_file()).collect()
     }
 
+    /// Fails if this user cannot enter a directory, whose certificates [`Self::leaves`] would miss.
+    pub fn check_readable(&self) -> Result<(), CertError> {
+        let nodes = std::fs::read_dir(self.nodes_dir())
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|node| node.path());
+        for path in
+            [self.dir.clone(), self.clients_dir(), self.nodes_dir()].into_iter().chain(nodes)
+        {
+            match std::fs::read_dir(path.join(".")) {
+                Err(source)
+                    if !matches!(source.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+                {
+                    return Err(CertError::Read { path, source });
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     fn stems_in(&self, dir: &str) -> Vec<String> {
         let end = format!(".crt{}", self.suffix);
         let entries = std::fs::read_dir(self.dir.join(dir)).into_iter().flatten().flatten();

@@ -27,7 +27,7 @@ impl Files {
     pub fn write(&self, chain: &str, key: &Secret, owner: Option<Owner>) -> Result<(), CertError> {
         let _lock = lock_dir(parent(&self.certificate))?;
         write_all(&[
-            New::private(&self.key, key.expose(), owner),
+            New::private_as_before(&self.key, key.expose(), owner),
             New::public(&self.certificate, chain, owner),
         ])
     }

@@ -10,12 +10,14 @@ use crate::support::allowed::skip;
 use crate::support::cluster::address;
 use crate::support::server::{Kind, Server};
 
-const UNITS: [&str; 9] = [
+const UNITS: [&str; 11] = [
     "etcd.service",
     "etcd-pki.service",
     "etcd-issuer.service",
     "etcd-renew.service",
     "etcd-renew.timer",
+    "etcd-applications.service",
+    "etcd-applications.timer",
     "etcd-archive.service",
     "etcd-backup.service",
     "etcd-backup.timer",
@@ -56,8 +58,11 @@ fn in_effect(unit: &str, version: &str) -> String {
     text
 }
 
+/// The sandboxed services: all but the one that runs the administrator's own commands.
 fn services() -> impl Iterator<Item = &'static str> {
-    UNITS.into_iter().filter(|unit| unit.ends_with(".service"))
+    UNITS
+        .into_iter()
+        .filter(|unit| unit.ends_with(".service") && *unit != "etcd-applications.service")
 }
 
 #[test]

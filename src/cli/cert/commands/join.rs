@@ -3,10 +3,13 @@
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
-use crate::args::flags;
+use crate::args::{Spec, flags};
 use crate::certs::{Layout, Purpose, check_name};
 use crate::cli::cert::command::{ADDRESS, Args, NOW, SAN, command, perform};
 use crate::cli::cert::context::{self, Context};
+use crate::cli::cert::machine::applications::{
+    self, APPLICATIONS_DIR, ON_RENEW, OWNER, Registration,
+};
 use crate::cli::cert::machine::enrolment::Enrolment;
 use crate::cli::cert::machine::member::Member;
 use crate::cli::cert::report::{CommandError, Report};
@@ -31,6 +34,23 @@ flags! { pub(in crate::cli::cert) FLAGS + [ADDRESS, NOW, SAN];
         "Make new keys, and leave another CA or cluster; its CA keys and its data are set aside.";
 }
 
+/// Those of `etcd rejoin`, and those for applications.
+const ALL_FLAGS: &[Spec] = &[
+    TOKEN_FILE.spec,
+    CLIENT_URL.spec,
+    PEER_URL.spec,
+    CONFIG_OUT.spec,
+    DATA_DIR.spec,
+    TIMEOUT.spec,
+    FORCE.spec,
+    ADDRESS.spec,
+    NOW.spec,
+    SAN.spec,
+    OWNER.spec,
+    ON_RENEW.spec,
+    APPLICATIONS_DIR.spec,
+];
+
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
 Makes private keys, which never leave this machine, and has the issuer sign certificates for them.
@@ -44,8 +64,9 @@ member can join while another is down; `etcd rejoin TOKEN` takes the place of a 
 
 A client that is not root gets its certificate in ~/.config/etcdctl/pki, where etcdctl finds and renews it.",
     example: "cert join etcd1.… --now
-cert join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379",
-    flags: FLAGS,
+cert join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379
+cert join etcd1.… --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemctl reload patroni'",
+    flags: ALL_FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
     ..command("cert join", "TOKEN [flags]", "Joins this machine to a cluster as a member or a client")
 };
@@ -57,6 +78,11 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     };
 
     match token.role {
+        Role::Member if applications::FLAGS.iter().any(|flag| args.is_given(flag)) => {
+            Err(CommandError::Usage(
+                "the token is for a member; an application needs one with --role client".to_owned(),
+            ))
+        }
         Role::Member => Member::plan(Some(token), args, context)?.join(),
         Role::Client => join_as_client(&token, args, context),
     }
@@ -100,22 +126,34 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
     args.warn_of(&unused, "with the token of a client");
     let home = context::home_layout(args, context);
     let layout = home.clone().map_or_else(|| context::layout(args), Ok)?;
+    let registration = Registration::prepare(&token.name, &layout, args)?;
     let wanted = [(Purpose::Client, Vec::new())];
     let enrolment = Enrolment::request(token, &layout, &wanted, args.on(&FORCE), None, context)?;
-    let steps = enrolment.install(context)?;
+    let mut steps = enrolment.install(context)?;
     enrolment.finish()?;
     let endpoints = reached(token, enrolment.enrolled.client_urls);
     let mut report = Report::default();
+    let renewal = match registration {
+        Some(registration) => registration.complete(&mut steps, &mut report)?,
+        None if context::dir_flag(&layout).is_empty() => {
+            Some("have it renewed: systemctl enable --now etcd-renew.timer".to_owned())
+        }
+        None => Some(format!(
+            "run daily, or repeat this command with --owner USER for a timer: etcd cert renew{}",
+            context::dir_flag(&layout)
+        )),
+    };
+    Login { name: token.name.clone(), endpoints: endpoints.clone() }.write(&layout)?;
     report.steps(&steps);
     report.set("name", token.name.clone().into());
     report.set("role", token.role.as_str().into());
     if home.is_some() {
-        Login { name: token.name.clone(), endpoints }.write(&layout)?;
         report.next(&[
             "use it; etcdctl finds and renews the certificate:\netcdctl get foo".to_owned()
         ]);
     } else {
-        report.next(&[how_to_use(&layout, &token.name, &endpoints)]);
+        let usage = how_to_use(&layout, &token.name, &endpoints);
+        report.next(&Vec::from_iter(renewal.into_iter().chain([usage])));
     }
     Ok(report)
 }

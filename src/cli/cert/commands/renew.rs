@@ -9,12 +9,15 @@ use crate::certs::{
 };
 use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::context::{self, Context, short_duration};
+use crate::cli::cert::machine::applications::{self, APPLICATIONS_DIR};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::issuer::{IssuerAddress, IssuerError};
 use crate::renewal::{Outcome, Renewal, Signer, TrustUpdater};
 
-flags! { FLAGS;
+flags! { FLAGS + [APPLICATIONS_DIR];
+    APPLICATIONS: bool = "applications",
+        "Renew the certificates of `etcd cert join --owner` instead, and run their commands.";
     ALL: bool = "all", "Check all certificates, as when no name is given.";
     SAN: Vec<String> = "san", "Add these host names or addresses, and renew now.", placeholder("NAME,…");
     TTL: String = "ttl", "Validity of the new certificate. Default: that of the old one.", placeholder("90d");
@@ -44,10 +47,16 @@ cert renew server --san db1.example.org",
 };
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    if args.on(&APPLICATIONS) {
+        args.warn_of(&[*SAN, *TTL, *IF_NEEDED], "with --applications");
+        return applications::renew_all(args, args.on(&FORCE), &args.list(&ISSUER));
+    }
+    args.warn_of(&[*APPLICATIONS_DIR], "without --applications");
     if !args.on(&IF_NEEDED) {
         return renew(&context::own_layout(args, context)?, args, context);
     }
     let layout = context::service_layout(args, context)?;
+    layout.check_readable()?;
     if layout.has_ca() || layout.issuer().is_file() {
         return renew(&layout, args, context);
     }
@@ -268,6 +277,7 @@ fn after_renewal(layout: &Layout, steps: &[Step]) -> Vec<String> {
 
 /// The certificates that the arguments name, by path or name; all of them without arguments.
 fn selected(layout: &Layout, args: &Args) -> Result<Vec<(String, Files)>, CommandError> {
+    layout.check_readable()?;
     let all = layout.leaves();
     if args.rest.is_empty() {
         return Ok(all);

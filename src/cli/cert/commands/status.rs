@@ -267,6 +267,7 @@ fn of_servers(
 fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, CommandError> {
     let mut rows = Vec::new();
     let mut lists = Vec::new();
+    layout.check_readable()?;
     let label = |path: &Path| path.strip_prefix(layout.dir()).unwrap_or(path).display().to_string();
     for path in [layout.root(), layout.ca(Side::Client), layout.ca(Side::Peer)] {
         if path.is_file() {

@@ -1,5 +1,6 @@
 //! This machine's member: how it is started, which settings it has, and how they are changed.
 
+pub(super) mod applications;
 pub(super) mod enrolment;
 pub(super) mod member;
 pub(super) mod new_cluster;

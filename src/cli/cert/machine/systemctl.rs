@@ -72,6 +72,11 @@ pub(in crate::cli::cert) fn retire() -> Result<(), CommandError> {
     .map(drop)
 }
 
+pub(in crate::cli::cert) fn enable_now(unit: &str) -> Result<(), CommandError> {
+    run("systemctl", &["enable", unit])?;
+    run("systemctl", &["start", unit]).map(drop)
+}
+
 pub(in crate::cli::cert) fn restart_issuer() -> Result<(), CommandError> {
     run("systemctl", &["restart", "etcd-issuer.service"]).map(drop)
 }
