@@ -316,3 +316,25 @@ fn new_cas_renew_exactly_what_was_listed_before_they_signed() {
         assert_eq!(open(0).renewable().unwrap(), listed, "seed {seed}");
     }
 }
+
+#[test]
+fn a_revoked_members_calls_do_not_count_against_its_address() {
+    let fixture = Fixture::new();
+    let leaf = Leaf { purpose: Purpose::Peer, ..fixture.pair("db1", &["db1"], HOUR).leaf };
+    let files = fixture.signer.layout.pair(Purpose::Peer, "");
+    let pki = fixture.signer.open().unwrap();
+    pki.ensure_leaf(&files, &leaf, false).unwrap();
+    let (info, key) = files.load().unwrap();
+    pki.revoke(Side::Peer, std::slice::from_ref(&info)).unwrap();
+    drop(pki);
+    let forged =
+        FollowRequest { certificates: vec![info.der.clone().into()], ..FollowRequest::default() };
+    assert!(matches!(fixture.signer.follow(&forged), Err(Refusal::Denied(_))));
+    let signature = key.sign(&report_text(0, 0, &[&info.der])).unwrap().into();
+    assert!(matches!(
+        fixture.signer.follow(&FollowRequest { signature, ..forged }),
+        Err(Refusal::Expired(_))
+    ));
+    let request = Pair { info, key, leaf }.request(&Key::generate().unwrap());
+    assert!(matches!(fixture.signer.renew(&request, "there"), Err(Refusal::Expired(_))));
+}

@@ -43,7 +43,7 @@ fn doctor(at: &Machine) -> String {
 }
 
 /// Removes a member as etcd does, once the issuer knows it.
-fn remove(member: &Machine, at: &Machine, voters: usize) {
+pub(super) fn remove(member: &Machine, at: &Machine, voters: usize) {
     let id = member.id_in(&at.wait_for_voters(voters));
     eventually("its poll", || has_file(at, &format!("ca/reports/{id}.json")).then_some(()));
     eventually("the removal", || {
@@ -117,4 +117,37 @@ fn a_lost_issuer_is_removed_and_revoked_and_needs_new_cas() {
     assert_shut_out(&copy(&third), &second);
     let tokens = first.etcd("cert token list").good().stdout;
     assert_eq!(tokens.matches("revoked").count(), 1, "{tokens}");
+}
+
+#[test]
+fn a_member_without_ca_keys_dismisses_another_and_ends_its_issuer() {
+    let [first, second, mut third] = Machine::three(&[]);
+    let assert_exposed = |left: CommandOutput| {
+        assert_eq!(
+            (left.code, &left.json()["replace_cas"]),
+            (Some(1), &true.into()),
+            "{}",
+            left.stdout
+        )
+    };
+    for (user, role) in [("root", "root"), ("admin", "root"), ("etcd-issuer", "etcd:join")] {
+        first.etcdctl(&format!("role add {role}"));
+        first.etcdctl(&format!("user add {user} --no-password")).good();
+        first.etcdctl(&format!("user grant-role {user} {role}")).good();
+    }
+    first.etcdctl("auth enable").good();
+    assert_refused(&second.etcd("cert leave m1"), "nothing was changed");
+    assert_refused(&second.etcd("cert leave m9"), "no record of a member certificate");
+    third.enter("cert join", &first.token("m3", &["--can-issue"])).good();
+    third.start_issuer();
+    wait_until_known(&second, &[&first, &third]);
+
+    assert_exposed(second.etcd("cert leave m3 --output=json"));
+    first.wait_for_voters(2);
+    assert!(third.issuer.as_mut().unwrap().wait_end().success());
+    assert_refused(&third.etcd("cert issue client root"), "no longer issues");
+    assert_shut_out(&copy(&third), &second);
+    assert_refused(&first.etcd("cert list"), "\"m3\" has the CA keys");
+    assert!(doctor(&first).contains("ca-exposed"));
+    assert_exposed(second.etcd("cert leave m3 --output=json"));
 }

@@ -13,6 +13,7 @@ mod leave;
 mod load;
 mod machines;
 mod members;
+mod names;
 mod near_quota;
 mod offline;
 mod openssl_and_java;
@@ -23,6 +24,7 @@ mod renewal;
 mod revocation;
 mod rotation;
 mod running_server;
+mod tokens;
 mod users;
 
 use std::os::unix::fs::PermissionsExt;
