@@ -57,7 +57,7 @@ struct HashHeader {
 
 /// The gRPC services that members call on each other.
 pub fn services(backend: &Backend) -> Routes {
-    Routes::new(backend.node.peers().server())
+    Routes::new(backend.node.peers().audited(backend.audit.clone()).server())
         .add_service(backend.lessor.server(backend.node.peers().clone()))
         .add_service(backend.corruption_checker.server(backend.node.peers().clone()))
         .add_service(backend.crl_exchange.server(backend.node.peers().clone()))

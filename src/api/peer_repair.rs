@@ -1,24 +1,32 @@
 //! The endpoints of the peer port through which a machine mends its membership. Like every call
-//! between members they need a peer certificate, where those are checked, and no user.
+//! between members they need a peer certificate, where those are checked, and no user. Where they
+//! are not, [`is_permitted`] limits the caller.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
+use axum::{Extension, Router};
 use tokio::time::timeout;
 
 use super::backend::Backend;
 use super::http::respond;
+use crate::audit::{OK, Pending};
 use crate::bootstrap::{REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step};
 use crate::consensus::{Change, ChangeError};
 use crate::lifecycle::{ListedMember, Standing, Witness};
 use crate::proto::etcdserverpb::Member;
+use crate::transport::Identity;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
+
+const UNVERIFIED: &str = "authentication is enabled, and the peer port verifies no certificates, \
+    so a machine can only replace a silent voter at its listed peer URLs; make this change with \
+    `etcdctl member`, or give the members --peer-trusted-ca-file";
 
 pub(super) fn router(backend: &Arc<Backend>) -> Router {
     Router::new()
@@ -55,18 +63,23 @@ async fn standing(State(backend): State<Arc<Backend>>) -> Response {
     })
 }
 
-async fn repair(State(backend): State<Arc<Backend>>, body: Bytes) -> Response {
+async fn repair(
+    State(backend): State<Arc<Backend>>,
+    caller: Option<Extension<Identity>>,
+    body: Bytes,
+) -> Response {
+    let caller = caller.map(|Extension(caller)| caller);
     match serde_json::from_slice(&body) {
-        Ok(request) => respond::json_line(&take_step(&backend, request).await),
+        Ok(request) => respond::json_line(&take_step(&backend, caller, request).await),
         Err(_) => respond::text(StatusCode::BAD_REQUEST, "error unmarshalling request\n"),
     }
 }
 
-async fn take_step(backend: &Backend, request: RepairRequest) -> Result<u64, Refusal> {
-    let history = backend.node.lineage().history.id();
-    if (request.cluster, request.history) != (backend.cluster.0, history) {
-        return Err(refusal("this member has another cluster ID or history", false));
-    }
+async fn take_step(
+    backend: &Backend,
+    caller: Option<Identity>,
+    request: RepairRequest,
+) -> Result<u64, Refusal> {
     let change = match request.step {
         Step::Update { id, peer_urls } => {
             Change::Update { id: MemberId(id), peer_urls: valid(&peer_urls)? }
@@ -80,6 +93,66 @@ async fn take_step(backend: &Backend, request: RepairRequest) -> Result<u64, Ref
         }
         Step::PromoteLater { id } => Change::PromoteLater(MemberId(id)),
     };
+    let is_verified = caller.as_ref().is_some_and(|caller| caller.certificate.is_some());
+    let entry = change.audit_entry("Repair", caller);
+    let attempt = async {
+        let history = backend.node.lineage().history.id();
+        if (request.cluster, request.history) != (backend.cluster.0, history) {
+            return Err(refusal("this member has another cluster ID or history", false));
+        }
+        if !is_verified {
+            check_unverified(backend, &change).await?;
+        }
+        make(backend, change).await
+    };
+    let Some(log) = backend.audit.clone() else { return attempt.await };
+    let mut pending = Pending::new(log, entry);
+    let result = match pending.begin().await {
+        Ok(()) => attempt.await,
+        Err(error) => Err(refusal(error, true)),
+    };
+    if let Err(refusal) = &result {
+        pending.entry.text("error", &refusal.reason);
+    }
+    let recorded = pending.finish(if result.is_ok() { OK } else { "Refused" }).await;
+    recorded.map_err(|error| refusal(error, false)).and(result)
+}
+
+async fn check_unverified(backend: &Backend, change: &Change) -> Result<(), Refusal> {
+    // A member that lags may not know yet that authentication is enabled.
+    backend.linear.read_index().await.map_err(|error| refusal(error, true))?;
+    let is_auth_enabled = backend.reader.auth().is_enabled();
+    let promotions = backend.node.changes().promotions();
+    if is_permitted(change, is_auth_enabled, &backend.members(), &promotions) {
+        Ok(())
+    } else {
+        Err(refusal(UNVERIFIED, false))
+    }
+}
+
+/// Whether a caller without a verified certificate may have this change made. With authentication,
+/// the store and a vote go only to URLs that an administrator has listed.
+fn is_permitted(
+    change: &Change,
+    is_auth_enabled: bool,
+    members: &[Member],
+    promotions: &[MemberId],
+) -> bool {
+    match change {
+        _ if !is_auth_enabled => true,
+        Change::Replace { id, peer_urls } => members.iter().any(|member| {
+            member.id == id.0
+                && BTreeSet::from_iter(&member.peer_ur_ls) == BTreeSet::from_iter(peer_urls)
+        }),
+        // An interrupted replacement repeats this step, which then changes nothing.
+        Change::PromoteLater(id) => promotions.contains(id),
+        Change::Add { .. } | Change::Remove(_) | Change::Update { .. } | Change::Promote(_) => {
+            false
+        }
+    }
+}
+
+async fn make(backend: &Backend, change: Change) -> Result<u64, Refusal> {
     if let Change::Update { id, .. } | Change::Replace { id, .. } | Change::Remove(id) = change
         && backend.node.responds(id).await
     {

@@ -34,9 +34,8 @@ pub(super) fn register_settings(config: &Config, compacts_near_quota: bool, regi
 }
 
 /// The settings that `etcdctl doctor` compares between members.
-fn shared_settings(config: &Config, compacts_near_quota: bool) -> [(&'static str, String); 7] {
+fn shared_settings(config: &Config, compacts_near_quota: bool) -> [(&'static str, String); 8] {
     let member = &config.member;
-    let tls = &config.client_tls;
     let retention = match config.compaction.retention {
         retention if !retention.is_on() => "0".to_owned(),
         Retention::Periodic(time) => go_formats::duration(time),
@@ -44,11 +43,12 @@ fn shared_settings(config: &Config, compacts_near_quota: bool) -> [(&'static str
     };
     [
         ("auto-compaction-retention", retention),
-        ("client-cert-auth", (tls.client_cert_auth || tls.trusted_ca_file.is_some()).to_string()),
+        ("client-cert-auth", config.client_tls.verifies_callers().to_string()),
         ("compact-near-quota", compacts_near_quota.to_string()),
         ("election-timeout", member.election_timeout.as_millis().to_string()),
         ("heartbeat-interval", member.heartbeat_interval.as_millis().to_string()),
         ("max-request-bytes", member.max_request_bytes.to_string()),
         ("max-txn-ops", member.max_txn_ops.to_string()),
+        ("peer-client-cert-auth", config.peer_tls.verifies_callers().to_string()),
     ]
 }

@@ -472,8 +472,7 @@ fn backend(
         provider: parts.access.provider.clone(),
         passwords: Arc::clone(&parts.access.passwords),
         certificates_name_users: config.client_tls.client_cert_auth,
-        verifies_certificates: config.client_tls.client_cert_auth
-            || config.client_tls.trusted_ca_file.is_some(),
+        verifies_certificates: config.client_tls.verifies_callers(),
         compacts_automatically: config.compaction.retention.is_on(),
         ids: RequestIds::new(identity.member, started),
         settings: config.member.clone(),

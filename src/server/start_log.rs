@@ -116,6 +116,20 @@ pub(super) fn urls(identity: Identity, config: &Config) {
         "listen-metrics-urls" = ?texts(&member.listen_metrics_urls),
         "now serving peer/client/metrics"
     );
+    unverified_peer_ports(config);
+}
+
+fn unverified_peer_ports(config: &Config) {
+    const TEXT: &str = "this peer port verifies nobody, so whoever reaches it can act as a member, \
+        even with authentication enabled; use https:// and --peer-trusted-ca-file";
+    let is_verified = |url: &Url| url.scheme.is_tls() && config.peer_tls.verifies_callers();
+    for url in config.member.listen_peer_urls.iter().filter(|url| !is_verified(url)) {
+        if url.is_local() {
+            tracing::info!("listen-peer-url" = %url, "{TEXT}");
+        } else {
+            tracing::warn!("listen-peer-url" = %url, "{TEXT}");
+        }
+    }
 }
 
 fn texts(urls: &[Url]) -> Vec<String> {

@@ -50,6 +50,11 @@ impl Tls {
         files.into_iter().flatten()
     }
 
+    /// Whether a TLS listener demands and verifies its callers' certificates.
+    pub(crate) fn verifies_callers(&self) -> bool {
+        self.client_cert_auth || self.trusted_ca_file.is_some()
+    }
+
     /// Whether no TLS setting is configured.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

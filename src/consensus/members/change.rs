@@ -1,6 +1,8 @@
 //! Membership changes and their errors, and how both are encoded for forwarding to the leader.
 
+use crate::audit::{Entry, Kind};
 use crate::proto::peer::{self, change_request};
+use crate::transport::Identity;
 use crate::types::ids::MemberId;
 
 /// A membership change that concerns one member.
@@ -86,6 +88,28 @@ pub(crate) struct Changed {
 }
 
 impl Change {
+    /// Describes a change that arrived by the peer port.
+    pub(crate) fn audit_entry(&self, method: &'static str, caller: Option<Identity>) -> Entry {
+        let (action, id, peer_urls) = match self {
+            Self::Add { peer_urls, is_learner: true } => ("add_learner", None, Some(peer_urls)),
+            Self::Add { peer_urls, is_learner: false } => ("add", None, Some(peer_urls)),
+            Self::Remove(id) => ("remove", Some(id), None),
+            Self::Update { id, peer_urls } => ("update", Some(id), Some(peer_urls)),
+            Self::Promote(id) => ("promote", Some(id), None),
+            Self::PromoteLater(id) => ("promote_later", Some(id), None),
+            Self::Replace { id, peer_urls } => ("replace", Some(id), Some(peer_urls)),
+        };
+        let mut entry = Entry::new(Kind::Admin, "peer", method, caller);
+        entry.text("action", action);
+        if let Some(id) = id {
+            entry.text("target_member", &id.to_string());
+        }
+        if let Some(peer_urls) = peer_urls {
+            entry.text("peer_urls", &peer_urls.join(","));
+        }
+        entry
+    }
+
     pub(super) fn message(&self) -> peer::ChangeRequest {
         use change_request::Change::{Add, Promote, PromoteLater, Remove, Replace, Update};
         let change = match self.clone() {

@@ -22,6 +22,7 @@ use super::metrics::PeerMetrics;
 use super::receive_snapshot::SnapshotReceiver;
 use super::tunnel::{self, Tunnel, open_tunnels};
 use super::{compare, log_reversion, wire};
+use crate::audit::{AuditLog, OK, Pending};
 use crate::consensus::members::{self, Change, Changes};
 use crate::consensus::node::Core;
 use crate::consensus::propose::proposer::Shared;
@@ -63,6 +64,7 @@ pub struct PeerService {
     space: Space,
     damage: DamageRecord,
     supervisor: Supervisor,
+    audit: Option<AuditLog>,
 }
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -106,7 +108,13 @@ impl PeerService {
             space,
             damage,
             supervisor,
+            audit: None,
         }
+    }
+
+    /// This service, recording the membership changes that it is sent.
+    pub(crate) fn audited(&self, audit: Option<AuditLog>) -> Self {
+        Self { audit, ..self.clone() }
     }
 
     pub(crate) fn is_receiving_snapshot(&self) -> bool {
@@ -377,10 +385,21 @@ impl Raft for PeerService {
         &self,
         request: Request<ChangeRequest>,
     ) -> Result<Response<ChangeAnswer>, Status> {
-        self.admit(&request)?;
+        let from = self.admit(&request)?;
+        let caller = request.extensions().get().cloned();
         let change = Change::read(request.into_inner())
             .ok_or_else(|| Status::invalid_argument("a change of members that names none"))?;
+        let mut entry = change.audit_entry("ChangeMembers", caller);
+        entry.text("from_member", &from.to_string());
+        let pending = self.audit.clone().map(|log| Pending::new(log, entry));
         let decided = self.changes.decide(&change).await;
+        if let Some(mut pending) = pending {
+            if let Err(error) = decided {
+                pending.entry.text("error", &error.to_string());
+            }
+            // A leader whose log cannot be written must not keep the others from replacing it.
+            let _unheeded = pending.end(if decided.is_ok() { OK } else { "Refused" });
+        }
         Ok(Response::new(members::encode_result(decided)))
     }
 }

@@ -6,6 +6,7 @@ mod bundle;
 mod former_members;
 mod members;
 mod metrics;
+mod peer_port;
 mod pods;
 mod report;
 mod security;
@@ -122,6 +123,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     }
     members::check(&survey, &mut report);
     storage::check(&survey, &mut report);
+    peer_port::check(&survey, &mut report);
     security::check(&survey, unix_time().as_secs_f64(), &mut report);
     if let Some(holdings) = holdings {
         former_members::check(holdings, &survey.members, &mut report);

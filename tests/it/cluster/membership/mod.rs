@@ -20,6 +20,7 @@ mod refusals;
 mod removal;
 mod replace;
 mod two_accidents;
+mod unverified;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

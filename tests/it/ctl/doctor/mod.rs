@@ -4,6 +4,7 @@
 mod machine;
 mod members;
 mod own_certificates;
+mod peer_port;
 mod security;
 mod storage;
 

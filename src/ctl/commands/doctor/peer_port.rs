@@ -1,0 +1,33 @@
+//! The finding about peer ports that have TLS and verify nobody. One without TLS is `plaintext`.
+
+use super::report::{Finding, Report, Severity};
+use super::survey::{Seen, Survey};
+use crate::types::url::Url;
+
+pub(super) fn check(survey: &Survey, report: &mut Report) {
+    let mut evidence = Vec::new();
+    let mut is_public = false;
+    for Seen { id, name, probe, .. } in survey.seen() {
+        let listed = survey.members.iter().filter(|member| member.id == id);
+        let urls = listed.flat_map(|member| &member.peer_ur_ls);
+        for url in urls.filter_map(|url| Url::parse(url).ok()).filter(|url| url.scheme.is_tls()) {
+            match probe.setting("peer-client-cert-auth") {
+                Some("false") => {
+                    is_public |= !url.is_local();
+                    evidence.push(format!("{name} demands no certificate at {url}"));
+                }
+                Some(_) => {}
+                None => {
+                    report.unchecked(format!("whether {name} verifies its peers: it does not say"))
+                }
+            }
+        }
+    }
+    if !evidence.is_empty() {
+        let summary = "A peer port verifies nobody, so whoever reaches it can act as a member.";
+        let finding = Finding::new(Severity::warning_if(is_public), "peers-unverified", summary);
+        report.add(finding.evidence(evidence).advice(
+            "Give all members certificates of one CA instead of --peer-auto-tls, and name it with --peer-trusted-ca-file. Until then, let only members through the firewall.",
+        ));
+    }
+}
