@@ -1,6 +1,7 @@
 //! `etcd grpc-proxy start`: reads the flags, and runs the proxy until a signal ends it.
 
 mod flags;
+mod revocations;
 mod unused;
 
 use std::ffi::OsString;
@@ -117,6 +118,7 @@ async fn serve(parsed: &Parsed, log: &LogHandle) -> Result<Signal, String> {
     for warning in unused::warnings(parsed, &settings, is_set) {
         tracing::warn!("{warning}");
     }
+    revocations::log(settings.tls.as_ref(), settings.cluster.tls.as_ref());
     let listening = listening(values, settings.tls.is_some()).await?;
     let address = listening.clients.first().map(|bound| bound.url().authority.clone());
     let supervisor = Supervisor::with_stall_monitor().map_err(|error| error.to_string())?;
@@ -205,7 +207,8 @@ fn client_tls(values: &Values) -> Result<Option<Tls>, String> {
         cert_file: file(values, &flags::CERT_FILE),
         key_file: file(values, &flags::KEY_FILE),
         trusted_ca_file: file(values, &flags::TRUSTED_CA_FILE),
-        crl_file: file(values, &flags::CLIENT_CRL_FILE),
+        crl_file: file(values, &flags::CLIENT_CRL_FILE)
+            .or_else(|| revocations::beside(&file(values, &flags::TRUSTED_CA_FILE)?)),
         auto: values.get(&flags::AUTO_TLS),
         ..Tls::default()
     };

@@ -19,6 +19,7 @@ mod offline;
 mod openssl_and_java;
 mod output;
 mod planted;
+mod proxy;
 mod rejoin;
 mod renewal;
 mod revocation;

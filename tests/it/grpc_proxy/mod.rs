@@ -24,7 +24,7 @@ use crate::support::server::{Kind, Server};
 use crate::support::wait::within;
 
 pub(crate) struct Proxy {
-    process: Process,
+    pub(crate) process: Process,
     pub(crate) address: String,
     _home: TempDir,
 }
