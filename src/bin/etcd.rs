@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use etcd::cli;
 use etcd::config::{self, Exit};
 use etcd::server::{self, Ending};
+use etcd::types::url::mask_logins;
 
 fn main() -> ExitCode {
     if let Some(code) = entrypoint::dispatch() {
@@ -49,22 +50,22 @@ fn main() -> ExitCode {
     match ending {
         Err(mut exit) => {
             // As in etcd the usage goes to standard error, and must come before the long list of flags.
-            eprint!("{}", std::mem::take(&mut exit.stderr));
+            eprint!("{}", mask_logins(&std::mem::take(&mut exit.stderr)));
             print_exit(&exit)
         }
         Ok(Ok(Ending::Signal(signal))) => end_by(signal.number()),
         Ok(Ok(Ending::Removed)) => ExitCode::SUCCESS,
         Ok(Ok(Ending::Failed)) => ExitCode::FAILURE,
         Ok(Err(error)) => {
-            eprintln!("etcd: {error}");
+            eprintln!("etcd: {}", mask_logins(&error.to_string()));
             ExitCode::FAILURE
         }
     }
 }
 
 fn print_exit(exit: &Exit) -> ExitCode {
-    print!("{}", exit.stdout);
-    eprint!("{}", exit.stderr);
+    print!("{}", mask_logins(&exit.stdout));
+    eprint!("{}", mask_logins(&exit.stderr));
     ExitCode::from(u8::try_from(exit.code).unwrap_or(u8::MAX))
 }
 

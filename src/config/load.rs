@@ -255,7 +255,7 @@ fn validate(
     let provenance = listed.filter_map(|setting| {
         Some(Provenance {
             name: setting.name,
-            value: setting.kind.display(values.get(setting.name)?),
+            value: settings::mask(setting, &setting.kind.display(values.get(setting.name)?)),
             origin: stack.describe(setting.name),
             serves: setting.no_effect.is_none(),
         })

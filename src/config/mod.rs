@@ -56,6 +56,7 @@ pub use settings::encryption::{Encryption, KeySource};
 pub use settings::features::{Features, Gate};
 pub use settings::initial_cluster::{InitialMember, members as initial_members};
 pub use settings::logging::{Log, LogFormat, LogLevel, Tracing};
+pub(crate) use settings::mask_arguments;
 pub use settings::member::{Member, MetricsMode};
 pub use settings::process::{Hardening, LooseDirectories};
 pub use settings::statefulset::StatefulSet;

@@ -2,7 +2,7 @@
 
 use crate::bootstrap::Identity;
 use crate::certs::{Files, Layout};
-use crate::config::{ClusterState, Config, Loaded, Retention};
+use crate::config::{ClusterState, Config, Loaded, Retention, mask_arguments};
 use crate::lifecycle::Contents;
 use crate::state::quota;
 use crate::storage::go_etcd_data;
@@ -16,7 +16,7 @@ use crate::types::version;
 /// Logs the command line, the notes and warnings from loading, and the effective settings.
 pub(super) fn configuration(loaded: &Loaded) {
     let arguments: Vec<String> = std::env::args().collect();
-    tracing::info!(args = ?arguments, "Running: ");
+    tracing::info!(args = ?mask_arguments(&arguments), "Running: ");
     for note in &loaded.notes {
         tracing::info!("{note}");
     }

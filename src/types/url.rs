@@ -1,5 +1,6 @@
 //! The URLs etcd accepts for listening and advertising: `http`, `https`, `unix`, `unixs`.
 
+use std::borrow::Cow;
 use std::fmt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -135,6 +136,37 @@ pub fn socket_address(address: &str) -> String {
         Some((host, port)) if !host.contains(':') => format!("{host}:{port}"),
         _ => address.to_owned(),
     }
+}
+
+/// Hides the password of one URL, which may lack its scheme and have any characters in its login.
+/// A user without a password is hidden too, since it may be a token.
+pub fn mask_login(url: &str) -> String {
+    let Some((before, host)) = url.rsplit_once('@') else { return url.to_owned() };
+    let scheme = before.split_once("://").filter(|(scheme, _)| !scheme.contains(':'));
+    let login = scheme.map_or(before, |(_, login)| login);
+    let secret = login.split_once(':').map_or(login, |(_, password)| password);
+    format!("{}***@{host}", before.strip_suffix(secret).unwrap_or_default())
+}
+
+/// Applies [`mask_login`] to every URL in a text that is logged or printed.
+pub fn mask_logins(text: &str) -> Cow<'_, str> {
+    if !text.contains('@') {
+        return text.into();
+    }
+    let mut parts = text.split("://");
+    let mut masked = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let is_socket = masked.ends_with("unix") || masked.ends_with("unixs");
+        let end = part.find(|next: char| next.is_whitespace() || next == '"');
+        let (url, rest) = part.split_at(end.unwrap_or(part.len()));
+        // An `@` after a well-formed host belongs to the path, or to the next item of a list.
+        let first = url.split(['/', '?', '#', ',']).next().unwrap_or_default();
+        let is_host = !first.contains('@') && (!first.contains(':') || has_host_and_port(first));
+        masked += "://";
+        masked += &if is_socket || is_host { url.to_owned() } else { mask_login(url) };
+        masked += rest;
+    }
+    masked.into()
 }
 
 fn has_host_and_port(authority: &str) -> bool {

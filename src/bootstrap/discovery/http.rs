@@ -12,7 +12,7 @@ use super::DiscoveryError;
 use super::proxy::Proxy;
 use crate::config::{Tls, TlsLimits};
 use crate::transport::{Material, dial, http_client};
-use crate::types::url::Url;
+use crate::types::url::{Url, mask_logins};
 
 /// The former public discovery service, which tutorials still name.
 const PUBLIC_SERVICE: &str = "discovery.etcd.io";
@@ -36,7 +36,8 @@ pub(super) struct HttpResponse {
 impl Service {
     /// Parses a discovery URL, and `proxy` unless it is empty.
     pub(super) fn of(text: &str, proxy: &str) -> Result<Self, DiscoveryError> {
-        let bad = |why: &str| DiscoveryError::BadEndpoint(format!("{text:?} {why}"));
+        let bad =
+            |why: &str| DiscoveryError::BadEndpoint(mask_logins(&format!("{text:?} {why}")).into());
         let (scheme, rest) =
             text.split_once("://").ok_or_else(|| bad(&format!("is no URL; {EXAMPLE}")))?;
         let (authority, path) = match rest.find('/') {

@@ -8,6 +8,7 @@ use super::find::{Found, find, unknown};
 use super::output::show_help;
 use super::{Command, Run, Tool};
 use crate::args::{self, HELP, Parsed};
+use crate::types::url::mask_logins;
 use crate::types::version::Level;
 
 /// Finds the command and parses its flags. Returns `None` after printing the help, if the command
@@ -40,7 +41,7 @@ pub fn resolve(
 
 /// Prints the error and the usage. [`finish`] then prints the error again, as etcd's tools do.
 fn usage_error(command: &Command, level: Level, error: String) -> Failure {
-    eprintln!("Error: {error}");
+    eprintln!("Error: {}", mask_logins(&error));
     if let Err(failure) = (command.tool.show_usage)(command, level) {
         return failure;
     }
@@ -64,7 +65,7 @@ pub fn explain(tool: &'static Tool, level: Level, topic: &[OsString]) -> Result<
 pub fn finish(result: Result<(), Failure>) -> ExitCode {
     let Err(failure) = result else { return ExitCode::SUCCESS };
     if let Some(message) = failure.message {
-        eprintln!("Error: {message}");
+        eprintln!("Error: {}", mask_logins(&message));
     }
     ExitCode::from(failure.exit.code())
 }

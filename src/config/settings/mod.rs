@@ -31,6 +31,7 @@ use super::stack::{Entry, Origin, Stack};
 use super::value::Kind;
 use crate::lifecycle::Contents;
 use crate::storage::datadir::inspect;
+use crate::types::url::mask_login;
 use audit::Audit;
 use auth::Auth;
 use cluster::Cluster;
@@ -231,7 +232,33 @@ pub(super) fn effective(stack: &Stack) -> Vec<(&'static Setting, Entry)> {
 
 /// A setting's value as written on the command line, with secrets hidden.
 pub(super) fn display(entry: &Entry) -> String {
-    named(entry.key).map(|setting| setting.kind.display(&entry.value)).unwrap_or_default()
+    named(entry.key)
+        .map(|setting| mask(setting, &setting.kind.display(&entry.value)))
+        .unwrap_or_default()
+}
+
+/// A setting's value without its secrets. Only a proxy's URL can lack the scheme by which
+/// [`crate::types::url::mask_logins`] finds a login.
+pub(super) fn mask(setting: &Setting, text: &str) -> String {
+    match setting.kind {
+        Kind::Secret => setting.kind.display(&text.into()),
+        _ if setting.name == "discovery-proxy" => mask_login(text),
+        _ => text.to_owned(),
+    }
+}
+
+/// A command line without its secrets.
+pub(crate) fn mask_arguments(arguments: &[String]) -> Vec<String> {
+    let setting = |word: &str| by_flag(word.strip_prefix('-')?.trim_start_matches('-'));
+    let previous = [""].into_iter().chain(arguments.iter().map(String::as_str));
+    let masked = previous.zip(arguments).map(|(previous, word)| {
+        let word = setting(previous).map_or_else(|| word.clone(), |setting| mask(setting, word));
+        let joined = word.split_once('=');
+        let joined =
+            joined.and_then(|(flag, text)| Some(format!("{flag}={}", mask(setting(flag)?, text))));
+        joined.unwrap_or(word)
+    });
+    masked.collect()
 }
 
 /// Whether a value that the user gave equals its setting's default.

@@ -1,6 +1,7 @@
 //! JSON log lines on standard error, in the format of etcd's Go client.
 
 use crate::types::clock::unix_time;
+use crate::types::url::mask_logins;
 
 pub(in crate::ctl) fn log(level: &str, fields: &[(&str, &str)]) {
     let now = unix_time();
@@ -12,7 +13,7 @@ pub(in crate::ctl) fn log(level: &str, fields: &[(&str, &str)]) {
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     let mut line = format!("{{\"level\":{},\"ts\":{}", quoted(level), quoted(&moment));
     for (name, value) in fields {
-        line.push_str(&format!(",{}:{}", quoted(name), quoted(value)));
+        line.push_str(&format!(",{}:{}", quoted(name), quoted(&mask_logins(value))));
     }
     eprintln!("{line}}}");
 }

@@ -31,6 +31,7 @@ use crate::ctl::session::client_log::log;
 use crate::ctl::session::settings::Settings;
 use crate::transport::TlsError;
 use crate::types::go_formats::io_error;
+use crate::types::url::mask_logins;
 use crate::types::version::Level;
 
 pub(in crate::ctl) use crate::cli::command::Environment;
@@ -76,7 +77,7 @@ impl Session {
     ) -> Result<Format, Failure> {
         let settings = Settings::resolve(values, environment, Path::new("/"))?;
         if values.get(&DEBUG) {
-            settings.show(values).iter().for_each(|line| eprintln!("{line}"));
+            settings.show(values).iter().for_each(|line| eprintln!("{}", mask_logins(line)));
         }
         Format::parse(values.text(&WRITE_OUT))
     }
@@ -274,7 +275,8 @@ fn options(values: &Values) -> Result<Options, Failure> {
     let skips = level(values) == Level::V3_7 && values.get(&INSECURE_SKIP_TLS_VERIFY);
     let wanted = tls != Tls::default() || skips || !values.get(&INSECURE_TRANSPORT);
     Ok(Options {
-        endpoints: values.get(&ENDPOINTS),
+        // The client ignores a login in an endpoint, and many commands print their endpoints.
+        endpoints: values.get(&ENDPOINTS).iter().map(|url| mask_logins(url).into()).collect(),
         tls: wanted.then_some(tls),
         insecure_skip_verify: values.get(&INSECURE_SKIP_TLS_VERIFY),
         server_name: None,

@@ -15,6 +15,7 @@ use crate::config::{Tls, TlsLimits};
 use crate::ctl::session::credentials;
 use crate::transport::{Material, TlsError};
 use crate::types::go_formats::io_error;
+use crate::types::url::mask_logins;
 
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
@@ -74,11 +75,13 @@ pub(super) fn endpoints(values: &Values) -> Vec<String> {
     let scheme = if tls_files(values) == Tls::default() { "http" } else { "https" };
     let items = list.split(',').map(str::trim).filter(|item| !item.is_empty());
     items
-        .map(
-            |item| {
-                if item.contains("://") { item.to_owned() } else { format!("{scheme}://{item}") }
-            },
-        )
+        .map(|item| {
+            if item.contains("://") {
+                mask_logins(item).into()
+            } else {
+                format!("{scheme}://{item}")
+            }
+        })
         .collect()
 }
 

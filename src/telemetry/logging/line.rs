@@ -10,6 +10,7 @@ use tracing::field::{Field, Visit};
 
 use super::Format;
 use super::severity::Severity;
+use crate::types::url::mask_logins;
 
 /// The longest string in a log line. Some come from clients and may have megabytes.
 const MAX_FIELD_BYTES: usize = 8 << 10;
@@ -31,6 +32,7 @@ impl Content {
     }
 
     fn text(&mut self, name: &str, value: &str) {
+        let value = &*mask_logins(value);
         match name {
             "message" => self.message.push_str(&clipped(value)),
             "logger" => self.logger = Some(String::from(value)),
@@ -76,7 +78,7 @@ impl Visit for Content {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let text = format!("{value:?}");
         let listed = text.starts_with('[') && text.len() <= MAX_FIELD_BYTES;
-        let list = listed.then(|| serde_json::from_str::<Vec<Value>>(&text));
+        let list = listed.then(|| serde_json::from_str::<Vec<Value>>(&mask_logins(&text)));
         match list {
             // Re-serialize the parsed list, so that only valid JSON reaches the log line.
             Some(Ok(list)) => self.field(field.name(), Value::Array(list)),

@@ -3,3 +3,4 @@
 mod background_jobs;
 mod configuration;
 mod hardening;
+mod passwords;

@@ -31,6 +31,7 @@ use crate::ctl::global_flags::{COMMAND_TIMEOUT, ENDPOINTS, WRITE_OUT};
 use crate::ctl::session::{Environment, Session, block_on};
 use crate::types::clock::unix_time;
 use crate::types::go_formats::io_error;
+use crate::types::url::mask_logins;
 use report::Report;
 use service::LocalService;
 use survey::Survey;
@@ -131,7 +132,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     backups::check(&backups, service.is_some(), &mut report);
     report.sort();
     let text = if format == Format::Json { format!("{}\n", report.json()) } else { report.text() };
-    show(text.as_bytes())?;
+    show(mask_logins(&text).as_bytes())?;
     if let Some(path) = bundle {
         save(&path, &bundle::contents(&report, &survey, service.as_ref(), log.as_deref()))?;
     }
@@ -147,7 +148,7 @@ fn absolute(values: &Values, flag: &Flag<String>) -> Result<Option<PathBuf>, Fai
 }
 
 fn save(path: &Path, contents: &str) -> Result<(), Failure> {
-    crate::files::create_private(path, contents.as_bytes()).map_err(|error| {
+    crate::files::create_private(path, mask_logins(contents).as_bytes()).map_err(|error| {
         let path = path.display();
         let why = io_error(&error);
         Failure::bad_args(format!("cannot create {path}: {why}; give --bundle a new file"))
