@@ -40,8 +40,22 @@ need_tools() {
   command -v cargo >/dev/null || fail "cargo is missing; install a Rust toolchain"
   [[ $compress =~ ^(yes|no)$ ]] || fail "COMPRESS is yes or no, not '$compress'"
   [[ $release =~ ^[1-9][0-9]*$ ]] || fail "PACKAGE_RELEASE is a number from 1 on, not '$release'"
-  [[ -z $key ]] || gpg --batch --list-secret-keys "$key" >/dev/null 2>&1 ||
+  [[ -z $key ]] || check_key
+}
+
+# CentOS 7's rpm knows neither elliptic curves nor subkeys. A trial signature shows which key GnuPG chooses.
+check_key() {
+  local listed signed algorithm signer primaries
+  listed=$(gpg --batch --with-colons --list-secret-keys "$key" 2>/dev/null) ||
     fail "SIGNING_KEY is '$key', but GnuPG's keyring has no secret key of that name"
+  signed=$(gpg --batch --quiet --status-fd 3 --local-user "$key" --detach-sign 3>&1 </dev/null >/dev/null) ||
+    fail "SIGNING_KEY is '$key', but GnuPG cannot sign with it"
+  read -r algorithm signer < <(awk '$2 == "SIG_CREATED" { print $4, $8 }' <<<"$signed")
+  primaries=$(awk -F: '$1 == "fpr" && last == "sec" { print $10 } { last = $1 }' <<<"$listed")
+  [[ $primaries == *"$signer"* ]] ||
+    fail "SIGNING_KEY '$key' signs with a subkey, which CentOS 7 cannot verify; name an RSA primary key as 'FINGERPRINT!'"
+  [[ $algorithm == 1 ]] ||
+    fail "SIGNING_KEY '$key' is no RSA key, which CentOS 7 needs; make one with: gpg --quick-generate-key NAME rsa3072 sign"
 }
 
 # The API's version comes first, so that the packages follow those of the Go etcd; README.md tells more.

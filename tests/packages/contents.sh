@@ -145,6 +145,20 @@ check_refusals() {
   check "the build fails with programs for a newer glibc" grep -q 'etcdutl needs GLIBC_.*CentOS 7 has GLIBC_2.17' <<<"$said"
   said=$(SIGNING_KEY=nobody "$source/packaging/build" "$work/refused" 2>&1 || true)
   check "the build fails without the key that it is given" grep -q "has no secret key of that name" <<<"$said"
+  check_unusable_keys
+}
+
+check_unusable_keys() {
+  local -x GNUPGHOME=$work/stranger
+  local said primary make=(gpg --batch --quiet --passphrase '')
+  "${make[@]}" --quick-generate-key curve ed25519 sign never 2>/dev/null
+  said=$(SIGNING_KEY=curve "$source/packaging/build" "$work/refused" 2>&1 || true)
+  check "the build refuses an Ed25519 key" grep -q "is no RSA key" <<<"$said"
+  "${make[@]}" --quick-generate-key divided rsa2048 sign never 2>/dev/null
+  primary=$(gpg --batch --quiet --with-colons --list-keys divided | awk -F: '$1 == "fpr" { print $10 }')
+  "${make[@]}" --quick-add-key "$primary" rsa2048 sign never
+  said=$(SIGNING_KEY=divided "$source/packaging/build" "$work/refused" 2>&1 || true)
+  check "the build refuses a key that signs with a subkey" grep -q "signs with a subkey" <<<"$said"
 }
 
 # The same programs packaged once more, without a key.
