@@ -1,9 +1,9 @@
 //! `auth apply`: makes users and roles match a file, and enables authentication.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::file::{self, AuthFile, MARK, same_keys};
+use super::file::{self, AuthFile, MARK, keys};
 use super::{ROOT, enable_with_root, first_root};
 use crate::args::Parsed;
 use crate::cli::command::Command;
@@ -44,7 +44,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let is_enabled = session.request(auth.auth_status(AuthStatusRequest {})).await?.enabled;
     let users = session.request(auth.user_list(AuthUserListRequest {})).await?.users;
     let roles = session.request(auth.role_list(AuthRoleListRequest {})).await?.roles;
-    let has_root = users.iter().any(|user| user == ROOT);
+    let users = BTreeSet::from_iter(users);
+    let roles = BTreeSet::from_iter(roles);
+    let has_root = users.contains(ROOT);
     if !has_root {
         first_root::check_certificate(&session)?;
     }
@@ -61,7 +63,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     }
     let named = wanted.roles.iter().map(|(role, all)| (role.as_str(), all.as_slice()));
     for (role, permissions) in named.chain([(MARK, [].as_slice())]) {
-        if !roles.iter().any(|known| known == role) {
+        if !roles.contains(role) {
             session.request(auth.role_add(AuthRoleAddRequest { name: role.to_owned() })).await?;
             report(&format!("Role {role} created"))?;
         }
@@ -151,16 +153,16 @@ async fn set_permissions(
     let mut auth = session.client.auth();
     let request = AuthRoleGetRequest { role: role.to_owned() };
     let held = session.request(auth.role_get(request)).await?.perm;
+    let mut surplus: BTreeMap<_, _> = held.iter().map(|one| (keys(one), one.perm_type)).collect();
     let mut is_changed = false;
     // A grant replaces the permission for the same keys.
-    for missing in wanted.iter().filter(|one| !held.contains(one)) {
+    for missing in wanted.iter().filter(|one| surplus.remove(&keys(one)) != Some(one.perm_type)) {
         let perm = Some(missing.clone());
         let request = AuthRoleGrantPermissionRequest { name: role.to_owned(), perm };
         session.request(auth.role_grant_permission(request)).await?;
         is_changed = true;
     }
-    for surplus in held.into_iter().filter(|one| !wanted.iter().any(|it| same_keys(it, one))) {
-        let Permission { key, range_end, .. } = surplus;
+    for (key, range_end) in surplus.into_keys() {
         let request = AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
         session.request(auth.role_revoke_permission(request)).await?;
         is_changed = true;

@@ -47,15 +47,17 @@ pub(super) fn parse(text: &str) -> Result<AuthFile, YamlError> {
     Ok(file)
 }
 
-pub(super) fn same_keys(one: &Permission, other: &Permission) -> bool {
-    one.key == other.key && one.range_end == other.range_end
+/// What identifies a permission within its role.
+pub(super) fn keys(permission: &Permission) -> (Bytes, Bytes) {
+    (permission.key.clone(), permission.range_end.clone())
 }
 
 fn permissions(node: &Node) -> Result<Vec<Permission>, YamlError> {
     let mut all: Vec<Permission> = Vec::new();
+    let mut seen = BTreeSet::new();
     for item in list(node)? {
         let next = permission(item)?;
-        if all.iter().any(|earlier| same_keys(earlier, &next)) {
+        if !seen.insert(keys(&next)) {
             return Err(at(item.line, "the role names these keys twice; keep one permission"));
         }
         all.push(next);
