@@ -1,9 +1,14 @@
 //! Durable creation and replacement of small files, and change detection and permission checks for
 //! externally managed ones: certificates, CRLs and keys.
 
+mod privileged;
 mod resolved;
 
-pub(crate) use resolved::Resolved;
+pub use privileged::{
+    AsOwner, Reading, check_path, distrust_other_users, open, read, read_to_string,
+};
+pub(crate) use privileged::{as_root, check_tree, is_roots_command};
+pub use resolved::Resolved;
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
@@ -46,6 +51,8 @@ pub fn loose_mode(path: &Path) -> Option<u32> {
 /// the key in it.
 pub fn create_private(path: &Path, contents: &[u8]) -> io::Result<()> {
     let path = std::path::absolute(path)?;
+    let dir = Resolved::new(parent(&path))?;
+    let path = dir.entry(&path);
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
     let written = file.write_all(contents).and_then(|()| file.sync_all());
     if written.is_err() {
@@ -62,7 +69,7 @@ pub fn parent(path: &Path) -> &Path {
 
 /// Makes created, renamed and removed names in a directory durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+    open(dir)?.sync_all()
 }
 
 /// The new contents of a file, for [`replace`].

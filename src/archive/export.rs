@@ -29,6 +29,7 @@ pub async fn export(
         let mut part = path.clone().into_os_string();
         part.push(".part");
         let part = Path::new(&part);
+        files::check_path(part).map_err(StorageError::io("create", part))?;
         let file = File::create_new(part).map_err(StorageError::io("create", part))?;
         write(job, target, file, part, &path).inspect_err(|_| drop(fs::remove_file(part)))
     })

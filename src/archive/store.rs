@@ -247,7 +247,7 @@ impl Store {
     /// The client for a request about `name`.
     async fn client(&self, name: &str) -> Result<Arc<dyn ObjectStore>, Cause> {
         match &self.backend {
-            Backend::Directory(directory) => directory.client(name != FORMAT).await,
+            Backend::Directory(directory) => directory.client(name).await,
             Backend::Bucket(bucket) => Ok(Arc::clone(&bucket.client)),
         }
     }

@@ -1,6 +1,6 @@
 //! Finds the files of a log, whether the server or logrotate has rotated it, and puts them in order.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
@@ -68,9 +68,9 @@ pub fn open_log(path: &Path) -> io::Result<Box<dyn BufRead>> {
     }
     let mut packed = path.as_os_str().to_owned();
     packed.push(".gz");
-    let (file, is_packed) = match File::open(path) {
+    let (file, is_packed) = match files::open(path) {
         Ok(file) => (file, extension == "gz"),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => (File::open(packed)?, true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => (files::open(packed)?, true),
         Err(error) => return Err(error),
     };
     Ok(if is_packed {

@@ -1,6 +1,5 @@
 //! Encrypts snapshot files and the objects of an archive in the age format.
 
-use std::fs::File;
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,6 +10,7 @@ use age::{Decryptor, Encryptor, IdentityFile};
 use zeroize::Zeroizing;
 
 use crate::args::secret;
+use crate::files;
 use crate::types::signatures::FIPS;
 
 const MAGIC: &[u8] = b"age-encryption.org/";
@@ -175,7 +175,7 @@ fn identities(path: &Path) -> Result<Vec<Box<Identity>>, String> {
     if FIPS {
         return Err(NOT_IN_FIPS.to_owned());
     }
-    let file = File::open(path).map_err(|error| error.to_string())?;
+    let file = files::open(path).map_err(|error| error.to_string())?;
     let parsed = IdentityFile::from_buffer(io::BufReader::new(file));
     let keys = parsed.map_err(|error| error.to_string())?.into_identities();
     let keys = keys.map_err(|error| error.to_string())?;

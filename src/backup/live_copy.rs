@@ -10,9 +10,10 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::own_data::MemberDirs;
+use crate::files::{self, Reading};
 use crate::state::{self, Machine};
 use crate::storage::StorageError;
-use crate::storage::datadir::{StoreFiles, is_empty, segments};
+use crate::storage::datadir::{StoreFiles, as_owner, is_empty, segments};
 use crate::storage::encryption::MasterKeys;
 use crate::storage::engine::{self, Engine};
 use crate::storage::new_data_dir::NewDataDir;
@@ -48,6 +49,7 @@ pub fn copy(
     target: MemberDirs<'_>,
     keys: &MasterKeys,
 ) -> Result<(), CopyError> {
+    let _owner = as_owner(target.root, target.wal, Reading::All)?;
     let member = target.root.join(MEMBER);
     if member.exists() || is_empty(target.root)? {
         return copy_to_empty(source, target, keys);
@@ -55,6 +57,7 @@ pub fn copy(
     // Backup scripts keep other files in the target, such as a snapshot, so stage the copy inside
     // it.
     let staging = target.root.join(STAGING);
+    let _staging_owner = as_owner(&staging, target.wal, Reading::All)?;
     copy_to_empty(source, MemberDirs { root: &staging, ..target }, keys)?;
     fs::rename(staging.join(MEMBER), &member).map_err(failed(&member))?;
     fs::remove_dir_all(&staging).map_err(failed(&staging))?;
@@ -169,7 +172,7 @@ fn list(root: &Path) -> Result<Listing, CopyError> {
 /// Copies a file, unless it has been deleted. Journals and segments grow from the front, so reading
 /// back to front yields a prefix without holes.
 fn copy_file(from: &Path, to: &Path) -> Result<(), CopyError> {
-    let Some(source) = unless_gone(File::open(from), from)? else { return Ok(()) };
+    let Some(source) = unless_gone(files::open(from), from)? else { return Ok(()) };
     let copy = || {
         let length = source.metadata()?.len();
         let target = File::create(to)?;
@@ -206,7 +209,7 @@ fn verify(new: &NewDataDir) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 fn sync(folder: &Path) -> Result<(), CopyError> {
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed(folder))
+    files::open(folder).and_then(|folder| folder.sync_all()).map_err(failed(folder))
 }
 
 /// Maps "not found" to `None`, because a running member deletes files at any time.

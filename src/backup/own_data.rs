@@ -2,13 +2,14 @@
 
 pub mod snapshot;
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use crate::files::{self, Reading};
 use crate::storage::StorageError;
-use crate::storage::datadir::{DataDir, StoreFiles, segments};
+use crate::storage::datadir::{DataDir, StoreFiles, as_owner, segments};
 use crate::storage::encryption::MasterKeys;
 use crate::storage::engine::{self, Engine, Space};
 use crate::storage::new_data_dir::NewDataDir;
@@ -35,6 +36,7 @@ pub fn defragment(
     wal: Option<&Path>,
     keys: &MasterKeys,
 ) -> Result<Sizes, StorageError> {
+    let _owner = as_owner(root, wal, Reading::Own)?;
     let dir = DataDir::open_existing_with(root, wal, keys)?;
     let options = engine::Options { cipher: dir.cipher(), ..engine::Options::default() };
     let engine = Engine::open(&dir.state(), &options)?;
@@ -50,7 +52,10 @@ pub fn copy(
     target: MemberDirs<'_>,
     keys: &MasterKeys,
 ) -> Result<(), StorageError> {
+    let owner = as_owner(source.root, source.wal, Reading::Own)?;
     let dir = DataDir::open_existing_with(source.root, source.wal, keys)?;
+    drop(owner);
+    let _owner = as_owner(target.root, target.wal, Reading::All)?;
     let mut new = NewDataDir::begin(target.root, target.wal)?;
     new.share_key_of(&StoreFiles::read(source.root, source.wal)?, keys)?;
     new.share_history_of(source.root)?;
@@ -78,13 +83,13 @@ fn copy_into(sources: &[PathBuf], to: &Path) -> Result<(), StorageError> {
         if source.is_dir() {
             copy_folder(source, &copy)?;
         } else {
-            fs::copy(source, &copy).map_err(StorageError::io("copy to", &copy))?;
-            let file = File::open(&copy).map_err(StorageError::io("open", &copy))?;
-            // Make the copy writable: it inherits the mode of the source, which may be read-only.
-            let writable = file.set_permissions(Permissions::from_mode(0o600));
-            writable.map_err(StorageError::io("change the mode of", &copy))?;
+            let mut source = files::open(source).map_err(StorageError::io("open", source))?;
+            let file =
+                File::options().write(true).create(true).truncate(true).mode(0o600).open(&copy);
+            let mut file = file.map_err(StorageError::io("copy to", &copy))?;
+            io::copy(&mut source, &mut file).map_err(StorageError::io("copy to", &copy))?;
             file.sync_all().map_err(StorageError::io("fsync", &copy))?;
         }
     }
-    File::open(to).and_then(|folder| folder.sync_all()).map_err(StorageError::io("fsync", to))
+    files::open(to).and_then(|folder| folder.sync_all()).map_err(StorageError::io("fsync", to))
 }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use super::contents::Contents;
 use super::encryption::{self, Identities};
 use super::error::BackupError;
+use crate::files;
 use crate::storage::read_at::ReadAt;
 
 /// Like [`Contents::read`], for a plain or an encrypted file.
@@ -20,7 +21,7 @@ pub fn open(
     identities: &Identities,
     check_hash: bool,
 ) -> Result<Contents, BackupError> {
-    let file = File::open(path).map_err(BackupError::io("open", path))?;
+    let file = files::open(path).map_err(BackupError::io("open", path))?;
     let mut start = [0; 32];
     // A file that is too short or unreadable is reported by `Contents`.
     if file.fill_at(&mut start, 0).is_err() || !encryption::is_encrypted(&start) {

@@ -21,6 +21,10 @@ fn main() -> ExitCode {
     etcd::types::version::set_commit(option_env!("ETCD_GIT_SHA"));
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let environment = tls_environment::operator_variables;
+    let commands = ["cert", "config", "preflight", "rejoin"];
+    if arguments.first().is_some_and(|first| commands.iter().any(|command| first == command)) {
+        etcd::files::distrust_other_users();
+    }
     match arguments.split_first() {
         Some((first, rest)) if first == "config" => {
             return print_exit(&cli::config::run(rest, environment()));

@@ -21,6 +21,7 @@ use etcd::{
 
 fn main() -> ExitCode {
     allocator::tune();
+    files::distrust_other_users();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     // Skip variables that are not UTF-8: none of them can be an `ETCDCTL_*` setting.
     let environment = std::env::vars_os()

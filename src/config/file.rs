@@ -13,6 +13,7 @@ use super::value::Kind;
 use super::yaml::{self, Content, Node, dialect};
 use super::{invisible, settings};
 use crate::args::suggest::nearest;
+use crate::files;
 use crate::types::go_formats::syntax as go_syntax;
 use ignored::Ignored;
 
@@ -36,7 +37,7 @@ pub(super) fn read(path: &str) -> Contents {
         let message = format!("{path}: {size} bytes are too many for a configuration file");
         return Contents { errors: vec![message], ..Contents::default() };
     }
-    match std::fs::read(path).map(|bytes| dialect::decode(&bytes)) {
+    match files::read(path).map(|bytes| dialect::decode(&bytes)) {
         Ok(Some(text)) => parse(path, &text),
         Ok(None) => {
             let message = format!("read {path}: the text is neither UTF-8 nor UTF-16");

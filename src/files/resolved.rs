@@ -51,7 +51,7 @@ struct Link {
 }
 
 /// An existing file or directory, with a path to it that no other user can redirect.
-pub(crate) struct Resolved {
+pub struct Resolved {
     path: PathBuf,
     _descriptor: Option<File>,
 }
@@ -59,8 +59,8 @@ pub(crate) struct Resolved {
 impl Resolved {
     /// Resolves a file to read or a directory to change. For a user other than root the kernel's
     /// checks suffice, and the path stays as it is.
-    pub(crate) fn new(path: &Path) -> io::Result<Self> {
-        let is_root = rustix::process::geteuid().is_root();
+    pub fn new(path: &Path) -> io::Result<Self> {
+        let is_root = rustix::process::geteuid().is_root() || super::is_roots_command();
         let descriptor = if is_root { walk(path)? } else { None };
         let fixed = descriptor.as_ref().map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()));
         // A chroot in which an image is built may lack /proc. No service runs there.
@@ -69,12 +69,12 @@ impl Resolved {
     }
 
     /// Valid until `self` is dropped.
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// The entry of this directory that has the file name of `path`.
-    pub(crate) fn entry(&self, path: &Path) -> PathBuf {
+    pub fn entry(&self, path: &Path) -> PathBuf {
         self.path.join(path.file_name().unwrap_or_default())
     }
 

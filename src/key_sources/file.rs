@@ -1,7 +1,6 @@
 //! A master key in a file: 32 random bytes in base64, on one line.
 
 use std::fmt;
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -10,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
 use crate::config::KeySource;
+use crate::files;
 use crate::files::create_private;
 use crate::storage::encryption::{Cipher, KEY_BYTES, KeyError, MasterKey, WrappedKey};
 
@@ -29,7 +29,7 @@ impl FileKey {
         // Reserved at once, so that growing leaves no copy of the key behind.
         let mut text = Zeroizing::new(Vec::with_capacity(2 * MAX_FILE_BYTES));
         let read =
-            File::open(path).and_then(|it| it.take(MAX_FILE_BYTES as u64).read_to_end(&mut text));
+            files::open(path).and_then(|it| it.take(MAX_FILE_BYTES as u64).read_to_end(&mut text));
         read.map_err(|error| {
             let advice = match (error.kind(), source) {
                 (io::ErrorKind::PermissionDenied, _) => "make this process's user its owner",

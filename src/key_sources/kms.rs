@@ -15,6 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use zeroize::Zeroizing;
 
+use crate::files;
 use crate::proto::kms::key_management_service_client::KeyManagementServiceClient;
 use crate::proto::kms::{DecryptRequest, EncryptRequest, EncryptResponse, StatusRequest};
 use crate::storage::encryption::{KeyError, MasterKey, WrappedKey};
@@ -146,8 +147,8 @@ impl KeyService {
             runtime.map_err(failed)?.block_on(calls)
         };
         std::thread::scope(|scope| {
-            let thread =
-                std::thread::Builder::new().name("kms".to_owned()).spawn_scoped(scope, run);
+            let thread = std::thread::Builder::new().name("kms".to_owned());
+            let thread = files::as_root(|| thread.spawn_scoped(scope, run));
             thread.map_err(failed)?.join().unwrap_or_else(|cause| std::panic::resume_unwind(cause))
         })
     }

@@ -9,6 +9,7 @@ mod key_change;
 mod keys;
 mod layout;
 mod log_owner;
+mod owner;
 mod read_only;
 mod restored_log;
 mod reversion;
@@ -35,6 +36,7 @@ use super::generations::Generations;
 use super::wal;
 pub use super::wal::segments;
 use crate::failpoint::{self, Point};
+use crate::files;
 pub use damaged::{damaged_stores_set_aside, differing_stores_set_aside, verify_small_files};
 pub(super) use first_start::discard as discard_first_start;
 pub use go_data_dir::{GoDataDir, Kept, check_is_exchangeable};
@@ -45,6 +47,7 @@ pub(super) use layout::{Layout, resolve};
 pub(crate) use layout::{is_same, is_within};
 pub(super) use log_owner::has_log_owner;
 use log_owner::{STORE, STORE_UNFINISHED};
+pub use owner::as_owner;
 pub use read_only::{StoppedMember, StoreFiles};
 pub use reversion::{Reversion, Reverted, Staging};
 pub use set_aside::{replace_store, set_aside, set_aside_under_other_keys};
@@ -371,8 +374,11 @@ pub(crate) fn flock_with_timeout(file: &File, operation: FlockOperation) -> Resu
 fn lock(path: &Path) -> Result<Lock, StorageError> {
     let mut options = OpenOptions::new();
     let options = options.read(true).write(true).create(true).truncate(false).mode(0o600);
-    let file = options.open(path).map_err(StorageError::io("create", path))?;
-    lock_file(file, path)
+    let file = options.open(path).or_else(|error| {
+        // Root works as the directory's owner, and the file may be left from a server of root's.
+        if files::is_roots_command() { files::open(path).map_err(|_| error) } else { Err(error) }
+    });
+    lock_file(file.map_err(StorageError::io("create", path))?, path)
 }
 
 fn lock_file(file: File, path: &Path) -> Result<Lock, StorageError> {

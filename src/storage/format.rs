@@ -68,7 +68,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<Header>, StorageError> {
     if size > MAX_BYTES {
         return Err(damaged(path, &format!("{size} bytes long, expected at most {MAX_BYTES}")));
     }
-    let raw = fs::read(path).map_err(StorageError::io("read", path))?;
+    let raw = files::read(path).map_err(StorageError::io("read", path))?;
     let text = String::from_utf8(raw).map_err(|_| damaged(path, "not text"))?;
     decode(path, &text).map(Some)
 }

@@ -221,7 +221,7 @@ pub(super) fn valid_number(states: &Path) -> Result<u64, StorageError> {
 }
 
 fn valid(current: &Path, must_exist: bool) -> Result<u64, StorageError> {
-    match fs::read(current) {
+    match files::read(current) {
         // A flipped bit can make the contents invalid UTF-8.
         Ok(bytes) => {
             read_current(&String::from_utf8_lossy(&bytes)).ok_or_else(|| StorageError::Damaged {

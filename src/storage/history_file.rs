@@ -1,12 +1,13 @@
 //! `member/history`: the history and the origin of a store, and the incarnations of the members that
 //! it has worked with. Earlier releases ignore the file, and it is never encrypted.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use super::datadir::MEMBER;
 use super::error::StorageError;
 use super::format;
+use crate::files;
 use crate::lifecycle::HistoryRecord;
 
 pub(super) fn decode(bytes: &[u8]) -> Option<HistoryRecord> {
@@ -37,7 +38,7 @@ impl HistoryFile {
 
     /// Like [`Self::read`], but fails if the file is damaged.
     pub fn verified(&self) -> Result<Option<HistoryRecord>, StorageError> {
-        let bytes = match fs::read(&self.0) {
+        let bytes = match files::read(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(StorageError::io("read", &self.0))?,
         };
@@ -56,6 +57,8 @@ impl HistoryFile {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::types::history::{History, HistoryId};
     use crate::types::identity::Identity;

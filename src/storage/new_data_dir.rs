@@ -269,9 +269,13 @@ fn beside(target: &Path) -> PathBuf {
     target.with_file_name(name)
 }
 
+pub(super) fn staging_dirs(target: &Path) -> Vec<PathBuf> {
+    vec![target.join(STAGING), beside(target)]
+}
+
 /// The staging directories of `target` that exist.
 fn marks(target: &Path) -> Vec<PathBuf> {
-    let mut marks = vec![target.join(STAGING), beside(target)];
+    let mut marks = staging_dirs(target);
     marks.dedup();
     marks.retain(|mark| mark.is_dir());
     marks

@@ -1,7 +1,6 @@
 //! The data directory of a v2 proxy. It holds the members' peer URLs in `proxy/cluster`, in the Go
 //! etcd's format.
 
-use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::datadir::{Lock, PROXY, claim, create_private, discard_first_start};
 use super::error::StorageError;
 use super::format;
+use crate::files;
 
 /// Size limit for reading `proxy/cluster`; enough for thousands of members.
 const MAX_BYTES: u64 = 1 << 20;
@@ -51,7 +51,7 @@ impl ProxyDir {
     pub fn peer_urls(&self) -> Vec<String> {
         let mut text = Vec::new();
         let read =
-            File::open(&self.file).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut text));
+            files::open(&self.file).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut text));
         match read.map(|_| serde_json::from_slice::<Cluster>(&text)) {
             Ok(Ok(cluster)) => cluster.peer_urls,
             Ok(Err(error)) => {

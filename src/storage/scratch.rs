@@ -15,6 +15,7 @@ use rustix::fs::{Advice, fadvise};
 
 use super::encryption::Cipher;
 use super::read_at::ReadAt;
+use crate::files;
 
 /// Bytes that are encrypted together: a page of a snapshot file.
 const BLOCK: usize = 4096;
@@ -50,9 +51,12 @@ impl ScratchFile {
         let (cipher, _) = Cipher::generate().map_err(io::Error::other)?;
         // Not `O_TMPFILE`, which CentOS 7's kernel and some file systems lack.
         let path = dir.join(format!("scratch-{}-{:016x}", process::id(), fastrand::u64(..)));
-        let file =
-            File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-        fs::remove_file(&path)?;
+        // Root may have named a directory of its own. A new file without a name harms none.
+        let file = files::as_root(|| {
+            let file =
+                File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+            fs::remove_file(&path).map(|()| file)
+        })?;
         Ok(Self(Arc::new(Shared { file, cipher, end: RwLock::default() })))
     }
 

@@ -51,6 +51,7 @@ impl Directory {
 
     pub(super) async fn create(&self) -> Result<(), Cause> {
         self.blocking(|root| {
+            files::check_path(root)?;
             let missing = root.ancestors().take_while(|dir| !dir.exists()).count();
             DirBuilder::new().recursive(true).mode(0o700).create(root)?;
             for parent in root.ancestors().skip(1).take(missing) {
@@ -61,11 +62,13 @@ impl Directory {
         .await
     }
 
-    /// With `needs_format`, fails unless the archive is still there. object_store would take an
+    /// Except for `format`, fails unless the archive is still there. object_store would take an
     /// unmounted file system for an empty archive, and write onto the disk below it.
-    pub(super) async fn client(&self, needs_format: bool) -> Result<Arc<dyn ObjectStore>, Cause> {
+    pub(super) async fn client(&self, name: &str) -> Result<Arc<dyn ObjectStore>, Cause> {
+        let name = name.to_owned();
         self.blocking(move |root| {
-            if needs_format && !root.join(FORMAT).try_exists()? {
+            files::check_path(&root.join(&name))?;
+            if name != FORMAT && !root.join(FORMAT).try_exists()? {
                 return Err(
                     "the archive's file `format` is gone: is its file system mounted?".into()
                 );

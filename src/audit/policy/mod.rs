@@ -2,7 +2,6 @@
 
 mod effect;
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -11,6 +10,7 @@ use bytes::Bytes;
 use crate::audit::AuditError;
 use crate::audit::entry::{Entry, Kind};
 use crate::config::yaml::{self, Content, Node, YamlError};
+use crate::files;
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
 use crate::types::range::KeyRange;
@@ -104,7 +104,8 @@ impl Policy {
 
 fn read(path: &Path) -> io::Result<String> {
     let mut text = String::new();
-    if File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_string(&mut text)? as u64 > MAX_FILE_BYTES
+    if files::open(path)?.take(MAX_FILE_BYTES + 1).read_to_string(&mut text)? as u64
+        > MAX_FILE_BYTES
     {
         return Err(io::Error::other(format!("it has more than {MAX_FILE_BYTES} bytes")));
     }

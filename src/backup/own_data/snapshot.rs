@@ -14,7 +14,7 @@ use crate::backup::BackupError;
 use crate::backup::encryption::Recipients;
 use crate::consensus::{self, ConsensusError};
 use crate::export::{Blob, Export, ExportError};
-use crate::files;
+use crate::files::{self, AsOwner, Reading, Resolved};
 use crate::state::{self, Machine, Reader};
 use crate::storage::StorageError;
 use crate::storage::datadir::StoppedMember;
@@ -27,15 +27,33 @@ use crate::telemetry::metrics::Registry;
 pub struct MemberCopy {
     pub reader: Reader,
     _machine: Machine,
-    _folder: WorkFolder,
+    folder: WorkFolder,
 }
 
-struct WorkFolder(PathBuf);
+struct WorkFolder {
+    name: PathBuf,
+    resolved: Resolved,
+    /// For a directory that the owner of the one above has put in the place of root's.
+    _owner: Option<AsOwner>,
+}
+
+impl WorkFolder {
+    fn create(name: &Path) -> io::Result<Self> {
+        DirBuilder::new().mode(0o700).create(Resolved::new(files::parent(name))?.entry(name))?;
+        let resolved = Resolved::new(name)?;
+        let _owner = AsOwner::of(&[resolved.path().to_owned()], Reading::All)?;
+        Ok(Self { name: name.to_owned(), resolved, _owner })
+    }
+
+    fn join(&self, name: &str) -> PathBuf {
+        self.resolved.path().join(name)
+    }
+}
 
 impl Drop for WorkFolder {
     fn drop(&mut self) {
         // If the temporary copy cannot be removed, its name still marks it as unfinished.
-        let _ = fs::remove_dir_all(&self.0);
+        let _ = Resolved::remove_dir_all(&self.name);
     }
 }
 
@@ -49,10 +67,9 @@ impl MemberCopy {
     ) -> Result<Self, BackupError> {
         let cipher = if skip_wal { member.state_cipher(keys)? } else { member.cipher(keys)? };
         let wal = if skip_wal { None } else { Some(member.wal()?) };
-        DirBuilder::new().mode(0o700).create(folder).map_err(StorageError::io("create", folder))?;
-        let folder = WorkFolder(folder.to_path_buf());
-        let state_copy = folder.0.join("state");
-        let wal_copy = folder.0.join("wal");
+        let folder = WorkFolder::create(folder).map_err(StorageError::io("create", folder))?;
+        let state_copy = folder.join("state");
+        let wal_copy = folder.join("wal");
         copy_folder(&member.state()?, &state_copy)?;
         let options = engine::Options { cipher: cipher.clone(), ..engine::Options::default() };
         let engine = Engine::open(&state_copy, &options)?;
@@ -67,7 +84,7 @@ impl MemberCopy {
             consensus::replay(&wal, &recovered, &mut machine)?;
         }
         machine.persist()?;
-        Ok(Self { reader, _machine: machine, _folder: folder })
+        Ok(Self { reader, _machine: machine, folder })
     }
 
     /// Writes the snapshot to `file`; `path` is used in error messages.
@@ -124,13 +141,15 @@ pub fn save(
     }
     let copy = MemberCopy::new(member, keys, &folder, skip_wal)?;
     let path = folder.join("snapshot");
-    let file = File::create(&path).and_then(|file| recipients.encrypt(file));
+    let written = copy.folder.join("snapshot");
+    let file = File::create_new(&written).and_then(|file| recipients.encrypt(file));
     let mut file = file.map_err(StorageError::io("create", &path))?;
     copy.export(&mut file, &path, stop)?;
     let file = file.finish().map_err(StorageError::io("write", &path))?;
     file.sync_all().map_err(StorageError::io("fsync", &path))?;
-    fs::rename(&path, target).map_err(StorageError::io("rename to", target))?;
     let parent = files::parent(target);
+    let renamed = Resolved::new(parent).and_then(|dir| fs::rename(&written, dir.entry(target)));
+    renamed.map_err(StorageError::io("rename to", target))?;
     files::sync_dir(parent).map_err(StorageError::io("fsync", parent))?;
     Ok(copy.reader.revision())
 }

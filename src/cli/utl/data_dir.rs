@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use crate::args::{Flag, Parsed, Spec};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::utl::encryption::master_keys;
+use crate::files::Reading;
 use crate::storage::StorageError;
-use crate::storage::datadir::DataDir;
+use crate::storage::datadir::{DataDir, as_owner};
 
 pub const DATA_DIR: Flag<String> = Flag::new("data-dir", "data directory (required)");
 pub const WAL_DIR: Flag<String> =
@@ -31,6 +32,8 @@ pub fn failed(error: &StorageError) -> Failure {
 pub fn open(parsed: &Parsed) -> Result<DataDir, Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let keys = master_keys(&parsed.values)?;
+    let _owner =
+        as_owner(&data_dir, wal_dir.as_deref(), Reading::Own).map_err(|error| failed(&error))?;
     DataDir::open_existing_with(&data_dir, wal_dir.as_deref(), &keys)
         .map_err(|error| failed(&error))
 }

@@ -4,12 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::data_dir::path;
+use super::data_dir::{failed, path};
 use crate::args::{Flag, Parsed, Values};
 use crate::bootstrap;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::config::{self, Config};
 use crate::consensus::{Founding, Member};
+use crate::files::{AsOwner, Reading};
+use crate::storage::datadir::as_owner;
 use crate::storage::encryption::MasterKeys;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::url::Url;
@@ -48,14 +50,24 @@ pub fn bump(values: &Values) -> Result<i64, Failure> {
     Ok(bump)
 }
 
+fn output_dir(parsed: &Parsed) -> PathBuf {
+    path(parsed, &OUTPUT_DIR)
+        .unwrap_or_else(|| format!("{}.etcd", parsed.values.text(&NAME)).into())
+}
+
+/// [`as_owner`] for the data directory of a restore.
+pub fn as_output_owner(parsed: &Parsed) -> Result<Option<AsOwner>, Failure> {
+    as_owner(&output_dir(parsed), path(parsed, &NEW_WAL_DIR).as_deref(), Reading::All)
+        .map_err(|error| failed(&error))
+}
+
 /// Starts to fill the data directory of a restore, and returns its path too.
 pub fn begin_output_dir(
     parsed: &Parsed,
     keys: &MasterKeys,
     stop: &Arc<AtomicBool>,
 ) -> Result<(PathBuf, NewDataDir), Failure> {
-    let default = || format!("{}.etcd", parsed.values.text(&NAME)).into();
-    let data_dir = path(parsed, &OUTPUT_DIR).unwrap_or_else(default);
+    let data_dir = output_dir(parsed);
     let new = NewDataDir::begin_with(&data_dir, path(parsed, &NEW_WAL_DIR).as_deref(), keys);
     Ok((
         data_dir,

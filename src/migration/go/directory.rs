@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use super::log::GoLog;
 use crate::backup::BackupError;
 use crate::backup::contents::database;
+use crate::files;
 use crate::storage::datadir::flock_with_timeout;
 use crate::types::ids::{ClusterId, MemberId};
 
@@ -54,7 +55,7 @@ pub fn rank<'a>(
 /// Takes a shared `flock` on the Go etcd's database, which fails while its server runs.
 pub fn lock(path: &Path) -> Result<File, BackupError> {
     let open = BackupError::io("open", path);
-    let file = File::open(path).map_err(open)?;
+    let file = files::open(path).map_err(open)?;
     match flock_with_timeout(&file, FlockOperation::NonBlockingLockShared) {
         Ok(()) => Ok(file),
         Err(Errno::WOULDBLOCK) => {

@@ -10,6 +10,7 @@ use prost::Message;
 
 use super::entry::v2_request;
 use crate::backup::BackupError;
+use crate::files;
 use crate::types::ids::{ClusterId, MemberId};
 
 /// The unit that disks write atomically; a torn write leaves whole sectors zero.
@@ -120,7 +121,7 @@ impl GoLog {
         let newest = segments.len() - 1;
         for (number, path) in segments.iter().enumerate() {
             let failed = BackupError::io("read", path);
-            let file = File::open(path).map_err(failed)?;
+            let file = files::open(path).map_err(failed)?;
             let left = file.metadata().map_err(failed)?.len();
             let mut frames = Frames { file: BufReader::new(file), left, at: 0 };
             loop {

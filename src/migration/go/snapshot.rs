@@ -1,7 +1,6 @@
 //! The Go etcd's `.snap` files: the v2 store as a JSON tree, which holds the membership and the v2
 //! keys.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -10,6 +9,7 @@ use serde_json::Value;
 
 use super::log::GoLog;
 use crate::backup::BackupError;
+use crate::files;
 
 /// `snappb.Snapshot`: a checksum and a snapshot of Raft.
 #[derive(Clone, PartialEq, Message)]
@@ -44,7 +44,7 @@ impl GoSnapshot {
         marks.sort_unstable();
         for (term, index) in marks.into_iter().rev().filter(|(_, index)| *index > 0) {
             let path = folder.join(format!("{term:016x}-{index:016x}.snap"));
-            let bytes = match fs::read(&path) {
+            let bytes = match files::read(&path) {
                 Ok(bytes) => bytes,
                 // The WAL can have a snapshot record whose file was never written.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,

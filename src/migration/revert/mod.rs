@@ -23,9 +23,10 @@ use crate::backup::BackupError;
 use crate::consensus::Configuration;
 use crate::export::schema::TAKEOVER;
 use crate::export::{Blob, Export, ExportError};
+use crate::files::Reading;
 use crate::proto::etcdserverpb::AlarmType;
 use crate::state::Reader;
-use crate::storage::datadir::{Reversion, Reverted, Staging, StoreFiles, segments};
+use crate::storage::datadir::{Reversion, Reverted, Staging, StoreFiles, as_owner, segments};
 use crate::storage::encryption::MasterKeys;
 use crate::types::byte_size::byte_size;
 use crate::types::identity::Identity;
@@ -39,6 +40,7 @@ pub fn revert(
     keys: &MasterKeys,
     stop: &AtomicBool,
 ) -> Result<Option<Reverted>, RevertError> {
+    let _owner = as_owner(root, wal_dir, Reading::Own)?;
     let reversion = Reversion::lock(root, wal_dir)?;
     if !reversion.is_committed()? {
         let store = StoreFiles::read(root, wal_dir)?;

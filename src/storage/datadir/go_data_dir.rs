@@ -17,6 +17,7 @@ use super::{
     FORMAT, LOCK, Lock, MEMBER, StorageError, claim, create_private, headers, holds_files, list,
 };
 use crate::failpoint::{self, Point};
+use crate::files;
 use crate::storage::encryption::MasterKeys;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::storage::{format, go_etcd_data};
@@ -97,7 +98,7 @@ impl GoDataDir {
             let target = same_name_in(wal, &file);
             match fs::rename(&file, &target) {
                 Err(error) if error.kind() == ErrorKind::CrossesDevices => {
-                    let bytes = fs::read(&file).map_err(StorageError::io("read", &file))?;
+                    let bytes = files::read(&file).map_err(StorageError::io("read", &file))?;
                     format::write_atomically(&target, &bytes)?;
                 }
                 renamed => renamed.map_err(StorageError::io("rename to", &target))?,
@@ -119,7 +120,7 @@ impl GoDataDir {
             let header = format::read(&self.layout.header())?;
             if header.is_none_or(|header| header.identity().is_none()) {
                 let text =
-                    fs::read_to_string(&marker).map_err(StorageError::io("read", &marker))?;
+                    files::read_to_string(&marker).map_err(StorageError::io("read", &marker))?;
                 let number = text.lines().next().and_then(|line| line.parse().ok());
                 let number = number.filter(|number| self.marker(*number) == text);
                 let refusal = || StorageError::InterruptedExchange { marker: marker.clone() };

@@ -1,12 +1,12 @@
 //! Ties a WAL to its store by a random store ID. Member and cluster ID do not suffice, because a
 //! restore with the same flags repeats them.
 
-use std::fs;
 use std::io;
 use std::path::Path;
 
 use super::StorageError;
 use super::layout::{Layout, is_same};
+use crate::files;
 use crate::storage::format::{self, Header, Phase};
 use crate::storage::generations::{current_text, read_current};
 use crate::storage::wal::segments;
@@ -62,7 +62,7 @@ pub(in crate::storage) fn has_log_owner(wal: &Path) -> bool {
 
 pub(super) fn read(wal: &Path) -> Result<Option<u64>, StorageError> {
     let path = wal.join(STORE);
-    match fs::read(&path) {
+    match files::read(&path) {
         Ok(bytes) => read_current(&String::from_utf8_lossy(&bytes)).map(Some).ok_or_else(|| {
             let why = "it does not hold a store ID and its checksum".to_owned();
             StorageError::Damaged { path, why }

@@ -1,13 +1,13 @@
 //! Locates a member's files for tools that only read them. Nothing is created or changed, so the
 //! directory may be read-only or belong to another user.
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf, absolute};
 
 use super::keys::{Key, Keys};
 use super::layout::Layout;
 use super::{LOCK, Lock, MEMBER, StorageError, headers, lock_file, log_owner, no_member};
+use crate::files;
 use crate::storage::encryption::{Cipher, Keyring, MasterKeys};
 use crate::storage::format;
 use crate::storage::generations::{CURRENT, has_copy_under_other_key, valid_state};
@@ -88,7 +88,7 @@ impl StoppedMember {
         let member = Self::locate(path).ok_or_else(|| no_member(&Layout::new(path, None)))?;
         let root = member.parent().unwrap_or(&member).to_path_buf();
         let lock = root.join(LOCK);
-        let lock = match member.ends_with(MEMBER).then(|| File::open(&lock)) {
+        let lock = match member.ends_with(MEMBER).then(|| files::open(&lock)) {
             Some(Ok(file)) => Some(lock_file(file, &lock)?),
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
                 return Err(StorageError::io("open", &lock)(error));

@@ -11,6 +11,7 @@ use tracing::info;
 
 use super::layout::{Layout, is_same, resolve};
 use super::{DataDir, StorageError, clear_log, log_owner, segments};
+use crate::files;
 use crate::storage::format::{self, Header};
 use crate::storage::generations::UNSTARTED;
 
@@ -77,5 +78,5 @@ fn same_name_in(folder: &Path, file: &Path) -> PathBuf {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, StorageError> {
-    fs::read(path).map_err(StorageError::io("read", path))
+    files::read(path).map_err(StorageError::io("read", path))
 }

@@ -5,7 +5,7 @@
 //! While that name exists this program refuses to start, and the Go etcd finds a log that it cannot
 //! open. All other files move meanwhile, and the segment gets its real name last.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
@@ -61,7 +61,7 @@ impl Reversion {
         GoDataDir::clean_up(root, wal_dir)?;
         // The lock file is not created, because root may run this and the member could not open it.
         let path = root.join(LOCK);
-        let lock = match File::open(&path) {
+        let lock = match files::open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             file => Some(lock_file(file.map_err(StorageError::io("open", &path))?, &path)?),
         };
@@ -99,13 +99,19 @@ impl Reversion {
         let pending = layout.wal.join(PENDING);
         let read = |name| {
             let path = staging.join(name);
-            fs::read_to_string(&path).map_err(StorageError::io("read", &path))
+            files::read_to_string(&path).map_err(StorageError::io("read", &path))
         };
         let (number, report) = match (read(NUMBER), read(REPORT)) {
             (Ok(number), Ok(report)) => (number, report),
             (Err(error), _) | (_, Err(error)) if pending.exists() => return Err(error),
             _ => return remove_folder(&staging).map(|()| None),
         };
+        if number.parse::<u64>().is_err() {
+            return Err(StorageError::Damaged {
+                path: staging.join(NUMBER),
+                why: "not a number".to_owned(),
+            });
+        }
         let (store, log) = self.destinations(&number)?;
         if pending.exists() {
             let mut segments = wal::segments(&layout.wal)?;
@@ -225,7 +231,7 @@ impl Staging<'_> {
         }
         for path in staged.into_iter().chain([self.segment(), self.snap(), staging]) {
             self.reversion.give(&path)?;
-            let synced = File::open(&path).and_then(|file| file.sync_all());
+            let synced = files::open(&path).and_then(|file| file.sync_all());
             synced.map_err(StorageError::io("fsync", &path))?;
         }
         failpoint::hit(Point::Exchange);

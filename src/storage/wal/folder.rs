@@ -1,12 +1,13 @@
 //! Operations on the files of a WAL that is not open. Other files in its directory are left alone.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use super::frame::{HEAD, Head, Kind, is_zero};
 use super::header::{BLOCK, Header, Marks};
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION};
+use crate::files;
 use crate::storage::StorageError;
 use crate::storage::datadir::list;
 
@@ -30,7 +31,7 @@ pub(in crate::storage) fn is_used(folder: &Path) -> Result<bool, StorageError> {
 /// Whether a WAL segment holds anything but sync marker frames, which closing writes even to an
 /// empty WAL. Undecodable data also makes it true.
 fn is_segment_used(path: &Path) -> io::Result<bool> {
-    let mut file = File::open(path)?;
+    let mut file = files::open(path)?;
     let mut read = |offset: u64, bytes: usize| {
         let mut found = Vec::new();
         file.seek(SeekFrom::Start(offset))?;

@@ -16,6 +16,7 @@ use super::scan::Replay;
 use super::types::{Frame, Torn, WalOptions};
 use super::window::Window;
 use super::{encrypted, read, recover};
+use crate::files;
 use crate::storage::encryption::Cipher;
 
 /// The result of scanning a WAL. It holds 8 bytes per entry; the entries stay on disk.
@@ -106,7 +107,7 @@ impl Disk for DryRun {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(ReadOnly(File::open(path)?)))
+        Ok(Arc::new(ReadOnly(files::open(path)?)))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {

@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 
 use super::Claims;
 use crate::config::Jwt;
+use crate::files;
 use crate::files::loose_mode;
 use crate::types::{der, keys};
 
@@ -272,7 +273,7 @@ pub(super) fn fuzz(bytes: &[u8]) {
 }
 
 fn read(what: &'static str, path: &Path) -> Result<Zeroizing<Vec<u8>>, KeyError> {
-    let read = std::fs::read(path).map(Zeroizing::new);
+    let read = files::read(path).map(Zeroizing::new);
     read.map_err(|error| KeyError::Read { what, path: path.to_owned(), error })
 }
 

@@ -6,6 +6,7 @@ use rustls::pki_types::pem::{Error as PemError, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
+use crate::files;
 use crate::transport::error::TlsError;
 
 /// The size limit of a PEM file: larger than any real chain or bundle, it keeps a wrong path, such
@@ -75,7 +76,7 @@ fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
         let detail = format!("it has {size} bytes, expected at most {MAX_FILE_BYTES}; wrong file?");
         return Err(TlsError::Content { what, path: path.to_owned(), detail });
     }
-    std::fs::read(path).map_err(to_error)
+    files::read(path).map_err(to_error)
 }
 
 fn missing_key(bytes: &[u8]) -> &'static str {

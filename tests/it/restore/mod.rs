@@ -6,6 +6,7 @@ mod follow;
 mod handover;
 mod import;
 mod memory;
+mod planted;
 mod running_clients;
 mod unfinished;
 

@@ -7,11 +7,13 @@ use crate::args::{Flag, Parsed, flags};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::commands::command;
-use crate::cli::utl::data_dir::path;
+use crate::cli::utl::data_dir::{failed, path};
 use crate::cli::utl::encryption::{KEY, master_keys};
 use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried, with_private_umask};
+use crate::files::Reading;
 use crate::migration::go::directory::rank;
 use crate::migration::import::{self, Imported, Old};
+use crate::storage::datadir::as_owner;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::ids::MemberId;
 
@@ -50,6 +52,8 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
     let wal = path(parsed, &WAL_DIR);
     let name = parsed.values.non_empty(&NAME);
     let stop = interrupt_flag()?;
+    let _owner =
+        as_owner(&data_dir, wal.as_deref(), Reading::All).map_err(|error| failed(&error))?;
     let new = NewDataDir::begin_with(&data_dir, wal.as_deref(), &master_keys(&parsed.values)?);
     let new = new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?.marked_if(&stop);
     let drop_v2 = parsed.values.get(&DROP_V2);

@@ -26,9 +26,10 @@ use crate::cli::utl::encryption::{
 use crate::cli::utl::global_flags::{TIMEOUT, WRITE_OUT, level};
 use crate::cli::utl::new_cluster::{
     ADVERTISE, BUMP_REVISION, INITIAL_CLUSTER, MARK_COMPACTED, NAME, NEW_WAL_DIR, OUTPUT_DIR,
-    TOKEN, added, begin_output_dir, bump, new_cluster,
+    TOKEN, added, as_output_owner, begin_output_dir, bump, new_cluster,
 };
 use crate::cli::utl::offline::{backup_failure, interrupt_flag, with_private_umask};
+use crate::files;
 use crate::storage::datadir::{StoppedMember, flock_with_timeout};
 use crate::types::byte_size::byte_size as size;
 use crate::types::version::Level;
@@ -119,6 +120,7 @@ pub fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let file = argument(parsed, "snapshot restore")?;
     let values = &parsed.values;
     let bump = bump(values)?;
+    let _owner = as_output_owner(parsed)?;
     let failure = |text: String| Failure::new(Exit::Error, text);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| failure(format!("cannot start the runtime: {error}")))?;
@@ -250,7 +252,7 @@ fn hash_kv(parsed: &Parsed) -> Result<(), Failure> {
 /// Waits until no running Go etcd holds bbolt's lock on the file, and keeps one from starting.
 /// Errors other than the timeout are left to [`open`], which reports them in etcd's words.
 fn lock_database(path: &Path) -> Result<Option<File>, Failure> {
-    let Ok(file) = File::open(path) else { return Ok(None) };
+    let Ok(file) = files::open(path) else { return Ok(None) };
     if flock_with_timeout(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK) {
         let advice = "stop that server, or wait longer with --timeout";
         let text = format!("{} is locked by another process: {advice}", path.display());

@@ -14,7 +14,7 @@ use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::encryption::{KEY, master_keys};
 use crate::cli::utl::new_cluster::{
     ADVERTISE, BUMP_REVISION, INITIAL_CLUSTER, MARK_COMPACTED, NAME, NEW_WAL_DIR, OUTPUT_DIR,
-    TOKEN, added, begin_output_dir, bump, new_cluster,
+    TOKEN, added, as_output_owner, begin_output_dir, bump, new_cluster,
 };
 use crate::cli::utl::offline::interrupt_flag;
 use crate::ctl::commands::command;
@@ -42,6 +42,7 @@ async fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let values = &parsed.values;
     let target = target(values)?;
     let bump = bump(values)?;
+    let _owner = as_output_owner(parsed)?;
     let source = source(values)?;
     let founding = new_cluster(parsed).await?;
     let added = added(&founding.members);

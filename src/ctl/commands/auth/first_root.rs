@@ -6,6 +6,7 @@ use crate::certs::CertificateInfo;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::client::{Client, Options};
 use crate::ctl::session::{Session, client_failure};
+use crate::files;
 use crate::proto::etcdserverpb::{
     AuthDisableRequest, AuthUserAddRequest, AuthUserDeleteRequest, AuthUserListRequest,
 };
@@ -17,7 +18,7 @@ const REMEDY: &str = "add root with a password first: etcdctl user add root";
 /// The common name of the client certificate, if there is one.
 pub(super) fn common_name(session: &Session) -> Option<String> {
     let path = session.options().tls.as_ref().and_then(|tls| tls.cert_file.as_ref());
-    let pem = path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+    let pem = path.and_then(|path| files::read_to_string(path).ok()).unwrap_or_default();
     let chain = CertificateInfo::from_pem("--cert", &pem).unwrap_or_default();
     chain.into_iter().next().map(|own| own.common_name)
 }

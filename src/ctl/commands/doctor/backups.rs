@@ -1,6 +1,6 @@
 //! The age of the last backup that can be restored, in an archive or a directory of snapshots.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -22,6 +22,7 @@ use crate::cli::command::failure::Failure;
 use crate::config::Service;
 use crate::ctl::commands::archive::flags::failed;
 use crate::ctl::session::Environment;
+use crate::files;
 use crate::types::go_formats::io_error;
 use crate::types::shell::shell_word;
 
@@ -197,7 +198,7 @@ async fn snapshots(directory: PathBuf, deadline: Instant) -> Result<Inventory, S
     for (time, bytes, path) in blocking(deadline, move || list(&directory)).await.ok_or(LATE)?? {
         let name = path.display().to_string();
         let verify = move || {
-            let file = File::open(&path).map_err(BackupError::io("open", &path))?;
+            let file = files::open(&path).map_err(BackupError::io("open", &path))?;
             Contents::read(file, &path, true).map(drop)
         };
         let is_readable = bytes <= MAX_HASHED_BYTES && !name.ends_with(".age");

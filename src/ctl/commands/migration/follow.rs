@@ -20,9 +20,11 @@ use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried};
 use crate::ctl::commands::command;
 use crate::ctl::progress::Progress;
 use crate::ctl::session::{Environment, Session, block_on};
+use crate::files::Reading;
 use crate::migration::live;
 use crate::migration::live::{Followed, Step, V2Options};
 use crate::storage::StorageError;
+use crate::storage::datadir::as_owner;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::byte_size::byte_size as size;
 
@@ -60,6 +62,7 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     };
     let wal = path(&NEW_WAL_DIR);
     let unusable = |error: StorageError| Failure::new(Exit::Error, error.to_string());
+    let _owner = as_owner(&data_dir, wal.as_deref(), Reading::All).map_err(unusable)?;
     NewDataDir::mark(&data_dir, wal.as_deref()).map_err(unusable)?;
     let session = Session::open(&mut parsed.values, environment).await?;
     let founding = new_cluster(parsed).await?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use futures::TryStreamExt;
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::{Errno, retry_on_intr};
 use tokio::fs::File;
 use tonic::Status;
@@ -25,7 +25,7 @@ use crate::ctl::global_flags::level;
 use crate::ctl::progress::Progress;
 use crate::ctl::session::client_log::log;
 use crate::ctl::session::{Environment, Session, block_on};
-use crate::files;
+use crate::files::{self, Resolved};
 use crate::proto::etcdserverpb::SnapshotRequest;
 use crate::tasks::Signals;
 use crate::types::go_formats::io_error;
@@ -89,6 +89,7 @@ fn interrupted(message: impl Into<String>) -> Failure {
 
 /// The `.part` file of a download. It is removed on drop unless it has been renamed.
 struct PartFile {
+    dir: Resolved,
     path: PathBuf,
     /// The open `.part` file; holds an flock, so that no other `snapshot save` writes to it.
     file: std::fs::File,
@@ -96,27 +97,42 @@ struct PartFile {
 }
 
 impl PartFile {
-    /// Creates and locks the download's `.part` file. One left by a killed run is truncated.
+    /// Creates and locks the download's `.part` file. One left by a killed run is replaced: another
+    /// user may own it, or have it open.
     fn begin(path: PathBuf) -> Result<Self, Failure> {
         let shown = path.display();
         let to_failure = |error: std::io::Error| {
             let why = io_error(&error);
             interrupted(format!("could not open {shown} (open {shown}: {why})"))
         };
+        let dir = Resolved::new(files::parent(&path)).map_err(to_failure)?;
+        let entry = dir.entry(&path);
+        let lock = |file: &std::fs::File| {
+            let locked = retry_on_intr(|| flock(file, FlockOperation::NonBlockingLockExclusive));
+            let own = file.metadata().map_err(to_failure)?;
+            // Another `snapshot save` may have renamed the `.part` file before we got its lock.
+            let is_there = std::fs::metadata(&entry).is_ok_and(|there| there.ino() == own.ino());
+            if locked == Err(Errno::WOULDBLOCK) || !is_there {
+                return Err(interrupted(format!(
+                    "{shown} belongs to another `snapshot save`: wait for its end, or save under another name"
+                )));
+            }
+            Ok(())
+        };
         let mut options = std::fs::OpenOptions::new();
-        let options = options.write(true).create(true).truncate(false).mode(0o600);
-        let file = options.open(&path).map_err(to_failure)?;
-        let locked = retry_on_intr(|| flock(&file, FlockOperation::NonBlockingLockExclusive));
-        let own = file.metadata().map_err(to_failure)?;
-        // Another `snapshot save` may have renamed the `.part` file before we got its lock.
-        let is_there = std::fs::metadata(&path).is_ok_and(|there| there.ino() == own.ino());
-        if locked == Err(Errno::WOULDBLOCK) || !is_there {
-            return Err(interrupted(format!(
-                "{shown} belongs to another `snapshot save`: wait for its end, or save under another name"
-            )));
+        let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
+        options.write(true).mode(0o600).custom_flags(flags.bits().cast_signed());
+        match options.open(&entry) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            left => {
+                let left = left.map_err(to_failure)?;
+                lock(&left)?;
+                std::fs::remove_file(&entry).map_err(to_failure)?;
+            }
         }
-        file.set_len(0).map_err(to_failure)?;
-        Ok(Self { path, file, is_renamed: false })
+        let file = options.create_new(true).open(&entry).map_err(to_failure)?;
+        lock(&file)?;
+        Ok(Self { dir, path, file, is_renamed: false })
     }
 }
 
@@ -124,7 +140,7 @@ impl Drop for PartFile {
     fn drop(&mut self) {
         if !self.is_renamed {
             // If removal fails, the `.part` suffix still marks the file as incomplete.
-            let _ = std::fs::remove_file(&self.path);
+            let _ = std::fs::remove_file(self.dir.entry(&self.path));
         }
     }
 }
@@ -147,11 +163,13 @@ async fn save(session: &Session, path: &Path, recipients: &Recipients) -> Result
     let fields =
         [("msg", "fetched snapshot"), ("endpoint", &endpoint), ("size", &fetched), ("took", &took)];
     log("info", &fields);
-    std::fs::rename(&partial.path, path).map_err(|error| {
-        let from = &shown;
-        let to = path.display();
-        interrupted(format!("could not rename {from} to {to} ({error})"))
-    })?;
+    std::fs::rename(partial.dir.entry(&partial.path), partial.dir.entry(path)).map_err(
+        |error| {
+            let from = &shown;
+            let to = path.display();
+            interrupted(format!("could not rename {from} to {to} ({error})"))
+        },
+    )?;
     partial.is_renamed = true;
     // Sync the directory so that the rename survives a power cut. Some network file systems refuse
     // this and do not need it.

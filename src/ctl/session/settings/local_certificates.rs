@@ -1,7 +1,6 @@
 //! Defaults from the certificates that `etcd cert` has put on this machine, so that its
 //! administrators need no flags.
 
-use std::fs::File;
 use std::path::Path;
 
 use crate::certs::{Files, Layout};
@@ -11,6 +10,7 @@ use crate::config;
 use crate::config::stack::{Entry, Origin};
 use crate::ctl::global_flags::{CACERT, CERT, ENDPOINTS, KEY};
 use crate::ctl::session::client_log::log;
+use crate::files;
 
 /// The default `--pki-dir` of `etcd cert`, relative to the root directory.
 const DIRECTORY: &str = "etc/etcd/pki";
@@ -35,7 +35,7 @@ pub(in crate::ctl) fn find(environment: &Environment, root: &Path) -> Vec<Entry>
 fn entries(layout: &Layout, pair: &Files, endpoints: impl Fn() -> String) -> Option<Vec<Entry>> {
     let ca = layout.root();
     let there =
-        [&ca, &pair.certificate, &pair.key].into_iter().all(|path| File::open(path).is_ok());
+        [&ca, &pair.certificate, &pair.key].into_iter().all(|path| files::open(path).is_ok());
     // Certificate files ending in `.insecure` are for testing, and used only if named explicitly.
     if !there || !layout.suffix().is_empty() {
         return None;

@@ -1,0 +1,27 @@
+//! How root's commands write to another user's data directory.
+
+use std::path::Path;
+
+use super::{MEMBER, OWN, StorageError};
+use crate::files::{self, AsOwner, Reading};
+use crate::storage::new_data_dir::staging_dirs;
+
+/// Refuses links out of a store, and takes the IDs of its owner against those that appear later.
+/// Call it before the first write, and before any thread starts that writes.
+pub fn as_owner(
+    root: &Path,
+    wal_dir: Option<&Path>,
+    reading: Reading,
+) -> Result<Option<AsOwner>, StorageError> {
+    if !files::is_roots_command() {
+        return Ok(None);
+    }
+    let mut dirs = vec![root.join(MEMBER)];
+    dirs.extend(wal_dir.map(Path::to_path_buf));
+    dirs.extend(staging_dirs(root).into_iter().filter(|dir| dir.symlink_metadata().is_ok()));
+    for path in OWN.map(|name| root.join(name)).iter().chain(&dirs) {
+        files::check_tree(path).map_err(StorageError::io("use", root))?;
+    }
+    dirs.push(root.to_owned());
+    AsOwner::of(&dirs, reading).map_err(StorageError::io("use", root))
+}

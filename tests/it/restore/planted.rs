@@ -1,0 +1,142 @@
+//! Root's tools, after the daemon's user has planted links and pipes in its own directory.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::process::{Command, Output};
+
+use super::{err, out};
+use crate::support::allowed::skip;
+use crate::support::server::{Kind, Server};
+
+/// The daemon owns `lib`, with a stopped member in `lib/data`. Root has a snapshot and a copy of that
+/// member in `vault`.
+struct Host(Server);
+
+impl Host {
+    fn new() -> Option<Self> {
+        if !rustix::process::geteuid().is_root() {
+            skip("only root gives files away");
+            return None;
+        }
+        let host = Self(Server::start(&Kind::Ours));
+        host.succeed(
+            "chmod 755 .; mkdir -m 700 vault lib; echo SECRET >vault/secret
+             etcdctl snapshot save vault/s.db; etcdutl snapshot restore vault/s.db --data-dir vault/data
+             cp -a vault/data lib; chown -R 12345:12345 lib",
+        );
+        Some(host)
+    }
+
+    fn run(&self, script: &str) -> Output {
+        let programs = Kind::Ours.program("etcd").with_file_name("");
+        let mut shell = Command::new("/usr/bin/timeout");
+        shell.current_dir(self.0.home()).env_clear().env("ETCDCTL_ENDPOINTS", self.0.url());
+        shell.env("PATH", format!("{}:/usr/bin:/bin", programs.display()));
+        shell.args(["60", "sh", "-ec", script]).output().unwrap()
+    }
+
+    fn succeed(&self, script: &str) -> String {
+        let output = self.run(script);
+        assert!(output.status.success(), "{script}: {}", err(&output));
+        out(&output)
+    }
+}
+
+/// A name in `lib`, its target in `vault`, and a command that uses it.
+const USES: [(&str, &str, &str); 20] = [
+    ("data", "data", "etcdutl defrag --data-dir lib/data"),
+    ("data/member/state", "data/member/state", "etcdutl defrag --data-dir lib/data"),
+    ("data/set-aside", "", "etcdutl revert --data-dir lib/data"),
+    ("data/member/wal/reverting.tmp", "secret", "etcdutl revert --data-dir lib/data"),
+    ("data/lock", "secret", "etcdutl migrate --data-dir lib/data --target-version 3.6"),
+    ("data/member/state/1/x", "secret", "etcdutl backup --data-dir lib/data --backup-dir lib/b"),
+    (
+        "data/member/state/1/x",
+        "secret",
+        "ETCDCTL_API=2 etcdctl backup --data-dir lib/data --backup-dir lib/b",
+    ),
+    ("data/member/state/1/x", "secret", "etcdutl snapshot save lib/s.db --data-dir lib/data"),
+    ("data/member/format", "secret", "etcdutl encryption status --data-dir lib/data"),
+    ("data/lock", "secret", "etcdutl wal verify --data-dir lib/data"),
+    ("new.unfinished", "", "etcdutl snapshot restore vault/s.db --data-dir lib/new"),
+    ("new.unfinished", "", "etcdutl import --from old --data-dir lib/new"),
+    ("new", "", "etcdctl follow --data-dir lib/new"),
+    ("s.db", "s.db", "etcdutl snapshot restore lib/s.db --data-dir lib/new"),
+    ("backups", "", "etcdctl snapshot save lib/backups/secret"),
+    ("backups", "", "etcdctl doctor --bundle lib/backups/bundle"),
+    ("format", "secret", "etcdctl archive verify --archive lib"),
+    ("ca.crt", "secret", "ETCDCTL_ENDPOINTS=unixs://none etcdctl --cacert lib/ca.crt get k"),
+    ("key", "secret", "etcdutl defrag --data-dir lib/data --encryption-key lib/key"),
+    ("etcd.yml", "secret", "etcd config show --config-file lib/etcd.yml"),
+];
+
+#[test]
+fn no_link_or_pipe_misleads_a_tool() {
+    let Some(host) = Host::new() else { return };
+    let vault = || host.succeed("find vault -printf '%p %U %m %s %T@\\n'");
+    let before = vault();
+    for (name, target, command) in USES {
+        let link = format!("ln -s $PWD/vault/{target}");
+        for (plant, reason) in [(link.as_str(), "is a link"), ("mkfifo", "neither a regular file")]
+        {
+            host.succeed(&format!(
+                "rm -rf lib/*; cp -a vault/data lib; rm -rf lib/{name}; {plant} lib/{name}
+                 chown -hR 12345:12345 lib"
+            ));
+            let output = host.run(command);
+            let said = err(&output);
+            assert!(
+                !output.status.success() && said.contains(reason),
+                "{plant}, {command}: {said}"
+            );
+            assert!(!said.contains("SECRET"), "{command}: {said}");
+            assert_eq!(vault(), before, "{command}");
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_is_not_written_into_a_planted_file() {
+    let Some(host) = Host::new() else { return };
+    host.succeed("ln -s ../vault/secret lib/a.part; ln vault/secret lib/b.part; mkfifo lib/c.part");
+    for name in ["a", "c"] {
+        let said = err(&host.run(&format!("etcdctl snapshot save lib/{name}")));
+        assert!(said.contains("could not open"), "{said}");
+    }
+    host.succeed("etcdctl snapshot save lib/b; etcdutl snapshot status lib/b");
+    assert_eq!(host.succeed("cat vault/secret"), "SECRET\n");
+}
+
+#[test]
+fn root_writes_a_store_as_its_owner_also_behind_the_owners_links() {
+    let Some(host) = Host::new() else { return };
+    // The second mode hides the directories from their owner, as Docker does with a volume.
+    for mode in ["755", "700"] {
+        host.succeed(&format!(
+            "chmod {mode} .; rm -rf lib/* wal
+             etcdutl snapshot restore vault/s.db --data-dir lib/new
+             ln -s new lib/data; mv lib/new/member/wal wal; ln -s $PWD/wal lib/new/member/wal
+             etcdutl defrag --data-dir lib/data
+             etcdutl backup --data-dir lib/data --backup-dir lib/copy
+             etcdutl backup --data-dir lib/data --backup-dir vault/{mode}
+             etcdutl snapshot restore lib/copy --data-dir lib/again
+             etcdutl snapshot save lib/s.db --data-dir lib/data"
+        ));
+        assert_eq!(host.succeed("find lib wal ! -type l ! -uid 12345"), "lib/s.db\n");
+        assert_eq!(host.succeed("find vault ! -uid 0"), "");
+    }
+}
+
+#[test]
+fn roots_own_store_in_another_users_directory_stays_usable() {
+    let Some(host) = Host::new() else { return };
+    host.succeed("chown -R 0:0 lib/data/*; etcdutl defrag --data-dir lib/data");
+    assert_eq!(fs::metadata(host.0.home().join("lib/data/member")).unwrap().uid(), 0);
+    host.succeed("rm -r lib/data/member; etcdutl snapshot restore vault/s.db --data-dir lib/data");
+    // A mounted Secret is a link to a link.
+    host.succeed(
+        "mkdir -p mount/..1; etcdutl encryption keygen mount/..1/key; ln -s ..1 mount/..data
+         ln -s ..data/key mount/key
+         etcdutl snapshot restore vault/s.db --data-dir lib/sealed --encryption-key mount/key",
+    );
+}
