@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use x509_parser::pem::Pem;
 
-use super::{CertError, CertificateInfo};
+use super::{Ca, CertError, CertificateInfo, Validity};
 use crate::types::certificate::without_leading_zeros;
 use crate::types::signatures::signed_by;
 
@@ -33,20 +33,42 @@ impl RevocationList {
     /// Parses the first CRL of a PEM text; `what` names the file in errors.
     pub fn from_pem(what: &str, pem: &[u8]) -> Result<Self, CertError> {
         let (_, block) = x509_parser::pem::parse_x509_pem(pem).map_err(|_| none(what))?;
-        Self::read(what, &block)
+        Self::from_der(what, &block.contents)
     }
 
     /// Parses every CRL of a PEM text; during a CA rotation there are two.
     pub fn all_from_pem(what: &str, pem: &[u8]) -> Result<Vec<Self>, CertError> {
         let blocks = Pem::iter_from_buffer(pem);
-        let lists = blocks.map(|block| Self::read(what, &block.map_err(|_| none(what))?));
+        let lists =
+            blocks.map(|block| Self::from_der(what, &block.map_err(|_| none(what))?.contents));
         let lists: Vec<Self> = lists.collect::<Result<_, _>>()?;
         if lists.is_empty() { Err(none(what)) } else { Ok(lists) }
     }
 
-    fn read(what: &str, block: &Pem) -> Result<Self, CertError> {
+    /// Parses a file as a server does: DER, or any number of PEM blocks.
+    pub fn all_from_file(what: &str, bytes: &[u8]) -> Result<Vec<Self>, CertError> {
+        Self::from_der(what, bytes)
+            .map(|list| vec![list])
+            .or_else(|_| Self::all_from_pem(what, bytes))
+    }
+
+    /// One CRL in DER that revokes all that `lists` do. The Go etcd reads only one, and from 3.7 on no
+    /// PEM. It checks no signature, so a key that is then dropped signs for several CAs.
+    pub fn for_go_etcd(lists: &[Self], now: Duration) -> Result<Vec<u8>, CertError> {
+        let serials: BTreeSet<_> = lists.iter().flat_map(Self::serials).collect();
+        if let Some(whole) = lists.iter().find(|list| list.serials() == serials) {
+            return Ok(whole.der.clone());
+        }
+        let name = "merged revocation lists";
+        let life = Duration::from_secs(10 * 365 * 86_400);
+        let ca = Ca::create(name, Validity::starting(now, life))?;
+        let merged = ca.revoke(&Vec::from_iter(serials), 1, now, life)?;
+        Ok(Self::from_pem(name, merged.as_bytes())?.der)
+    }
+
+    fn from_der(what: &str, der: &[u8]) -> Result<Self, CertError> {
         let to_error = |detail: String| CertError::Content { what: what.to_owned(), detail };
-        let (_, list) = x509_parser::parse_x509_crl(&block.contents)
+        let (_, list) = x509_parser::parse_x509_crl(der)
             .map_err(|error| to_error(format!("not a certificate revocation list: {error}")))?;
         let revoked = list.iter_revoked_certificates().map(|entry| Revoked {
             serial: without_leading_zeros(entry.raw_serial()).to_vec(),
@@ -58,7 +80,7 @@ impl RevocationList {
             number: number.and_then(|digits| digits.first().copied()).unwrap_or_default(),
             next_update: list.next_update().map(|time| time.timestamp()),
             issuer: list.issuer().to_string(),
-            der: block.contents.clone(),
+            der: der.to_vec(),
         })
     }
 

@@ -207,7 +207,7 @@ impl Launch {
 impl Config {
     /// The file for CRLs from other members, for the `side` "client" or "peer".
     pub(crate) fn passed_crl_file(&self, side: &str) -> PathBuf {
-        self.member.data_dir.join("revocations").join(format!("{side}.crl"))
+        crate::storage::datadir::passed_crl_file(&self.member.data_dir, side)
     }
 }
 

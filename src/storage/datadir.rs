@@ -55,11 +55,12 @@ pub use set_aside::{replace_store, set_aside, set_aside_under_other_keys};
 pub(super) const LOCK: &str = "lock";
 pub(super) const FORMAT: &str = "format";
 pub(super) const MEMBER: &str = "member";
+const REVOCATIONS: &str = "revocations";
 pub(super) const PROXY: &str = "proxy";
 const SET_ASIDE: &str = "set-aside";
 /// Every name that etcd creates in a data directory, plus `lost+found`.
 pub const OWN: [&str; 8] =
-    [LOCK, FORMAT, MEMBER, PROXY, SET_ASIDE, "revocations", "fixtures", "lost+found"];
+    [LOCK, FORMAT, MEMBER, PROXY, SET_ASIDE, REVOCATIONS, "fixtures", "lost+found"];
 /// Names that do not make a directory non-empty: our files without data in use, and `lost+found`.
 const IGNORED: [&str; 6] = [LOCK, STORE, STORE_UNFINISHED, SET_ASIDE, "format.tmp", "lost+found"];
 /// Mode of the data directory: as in etcd, only the owner has access.
@@ -404,6 +405,11 @@ pub(super) fn create_private(path: &Path) -> Result<(), StorageError> {
         );
     }
     Ok(())
+}
+
+/// The file for CRLs from other members, for the `side` "client" or "peer".
+pub(crate) fn passed_crl_file(root: &Path, side: &str) -> PathBuf {
+    root.join(REVOCATIONS).join(format!("{side}.crl"))
 }
 
 /// Whether a directory holds nothing but `IGNORED` names.

@@ -14,6 +14,7 @@ mod load;
 mod machines;
 mod members;
 mod names;
+mod move_back;
 mod near_quota;
 mod offline;
 mod openssl_and_java;

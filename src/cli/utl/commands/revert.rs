@@ -1,5 +1,8 @@
 //! `etcdutl revert`: gives a data directory back to the Go etcd.
 
+mod revocations;
+
+use self::revocations::{CLIENT_CRL_FILE, PEER_CRL_FILE};
 use crate::args::Parsed;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::{Arguments, Command};
@@ -11,13 +14,20 @@ use crate::migration::revert::{self, RevertError};
 use crate::storage::StorageError;
 
 pub(in crate::cli::utl) static COMMAND: Command = Command {
-    flags: &[DATA_DIR.spec, WAL_DIR.spec, KEY.spec, OLD_KEYS.spec],
+    flags: &[
+        DATA_DIR.spec,
+        WAL_DIR.spec,
+        KEY.spec,
+        OLD_KEYS.spec,
+        CLIENT_CRL_FILE.spec,
+        PEER_CRL_FILE.spec,
+    ],
     required: &[DATA_DIR.spec],
     arguments: Arguments::None,
     run: Some(|_, parsed, _| with_private_umask(run, parsed)),
     description: "Turns the data directory of a stopped member into one of the Go etcd, 3.5 to 3.7, which starts on it\n\
                   with the same flags: with the same history, leases, users, members and IDs. Its files are plaintext.\n\
-                  The store of this program is kept in the folder set-aside.\n\n\
+                  The store of this program is kept in the folder set-aside. Revocation lists are converted too.\n\n\
                   Stop all members of a cluster, run this on each, and start them in any order.\n\
                   After an interruption, run it again.",
     example: "revert --data-dir /var/lib/etcd",
@@ -39,7 +49,7 @@ fn run(parsed: &Parsed) -> Result<(), Failure> {
     })?;
     let Some(reverted) = reverted else {
         eprintln!("{} already is a data directory of the Go etcd", data_dir.display());
-        return Ok(());
+        return revocations::convert(parsed, &data_dir);
     };
     let log = reverted.log.map(|log| format!(", and its log in {}", log.display()));
     eprintln!("{}", reverted.report);
@@ -48,5 +58,5 @@ fn run(parsed: &Parsed) -> Result<(), Failure> {
         reverted.store.display(),
         log.unwrap_or_default()
     );
-    Ok(())
+    revocations::convert(parsed, &data_dir)
 }

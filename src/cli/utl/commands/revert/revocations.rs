@@ -1,0 +1,64 @@
+//! The revocation lists of a member that goes back, in the form that every Go etcd reads.
+
+use std::error::Error;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::args::{Flag, Parsed};
+use crate::certs::{Layout, RevocationList, Side};
+use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::utl::data_dir::path;
+use crate::files::{self, Access, Reading, Replacement};
+use crate::storage::datadir::{as_owner, passed_crl_file};
+use crate::types::clock::unix_time;
+
+pub(super) const CLIENT_CRL_FILE: Flag<String> = Flag::new(
+    "client-crl-file",
+    "the member's list of revoked clients (the package's if not given)",
+);
+pub(super) const PEER_CRL_FILE: Flag<String> =
+    Flag::new("peer-crl-file", "the member's list of revoked peers (the package's if not given)");
+
+/// Merges each port's own list with those that other members have sent, and names the result.
+pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
+    for (side, flag) in [(Side::Client, CLIENT_CRL_FILE), (Side::Peer, PEER_CRL_FILE)] {
+        let existing = |path: PathBuf| path.exists().then_some(path);
+        let packaged = || existing(Layout::of(Path::new("/etc/etcd/pki")).revocations(side));
+        let passed = passed_crl_file(data_dir, side.as_str());
+        let target = passed.with_extension("der");
+        let own = path(parsed, &flag).or_else(packaged);
+        let sources: Vec<_> = own.into_iter().chain(existing(passed)).collect();
+        if sources.is_empty() {
+            continue;
+        }
+        let shown = target.display();
+        write(&sources, data_dir, &target).map_err(|error| {
+            let text = format!("the store is reverted, but {shown} is not written: {error}; mend that, and run this again");
+            Failure::new(Exit::Error, text)
+        })?;
+        eprintln!("start the Go etcd with --{}={shown}, which is made from {sources:?}", flag.name);
+    }
+    Ok(())
+}
+
+fn write(sources: &[PathBuf], data_dir: &Path, path: &Path) -> Result<(), Box<dyn Error>> {
+    let mut lists = Vec::new();
+    for source in sources {
+        let name = source.display().to_string();
+        let bytes = files::read(source).map_err(|error| format!("cannot read {name}: {error}"))?;
+        lists.extend(RevocationList::all_from_file(&name, &bytes)?);
+    }
+    let contents = &RevocationList::for_go_etcd(&lists, unix_time())?;
+    let _owner = as_owner(data_dir, None, Reading::Own)?;
+    let dir = files::parent(path);
+    if !dir.exists() {
+        fs::create_dir(dir)?;
+        // Lists are public, and root may be unable to take the IDs of the user who reads them.
+        fs::set_permissions(dir, fs::Permissions::from_mode(0o755))?;
+        files::sync_dir(data_dir)?;
+    }
+    let access = Access::Exact { mode: 0o644, owner: None };
+    let file = Replacement { path, temporary: path.with_extension("tmp"), contents, access };
+    Ok(files::replace(&[file], drop).map_err(|error| error.source)?)
+}
