@@ -37,6 +37,7 @@ keeps_the_ca_from_the_member() {
       refused "$as" cat "$key"
       refused "$as" cat "/etc/etcd/pki/ca/${key##*/}"
     done
+    refused "$as" etcd cert issue client intruder --pki-dir /etc/etcd/pki
     refused "$as" touch "$ca/planted"
     refused "$as" touch /etc/etcd/pki/ca/planted
     refused "$as" touch /etc/etcd/pki-issuer/planted

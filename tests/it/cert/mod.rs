@@ -28,6 +28,7 @@ mod rotation;
 mod running_server;
 mod tokens;
 mod users;
+mod who_can_do_what;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
