@@ -124,12 +124,13 @@ impl Settings {
         self.encrypted = !self.keys.is_empty();
     }
 
-    /// Takes over an agent's keys if one of them is new to the archive. Fewer keys, or former ones,
+    /// Takes over an agent's keys if one of them is new to the archive. Fewer keys, or a former one,
     /// are what a forgotten flag or a forgotten machine looks like, and are refused.
     pub(super) fn admit_keys(&mut self, recipients: &Recipients) -> Result<(), ArchiveError> {
         let given = fingerprints(recipients);
-        let is_new = |key| !self.keys.contains(key) && !self.former_keys.contains(key);
-        if !self.encrypted || given.iter().any(is_new) || (given == self.keys && !given.is_empty())
+        let has_former = given.iter().any(|key| self.former_keys.contains(key));
+        let has_new = given.iter().any(|key| !self.keys.contains(key));
+        if !self.encrypted || (has_new && !has_former) || (given == self.keys && !given.is_empty())
         {
             self.set_keys(recipients);
             return Ok(());

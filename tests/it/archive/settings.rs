@@ -31,6 +31,8 @@ async fn an_agent_without_all_current_keys_writes_nothing_into_an_encrypted_arch
     assert_mentions(&active.refusal(), &["was replaced"]);
     successor.stop();
     assert_mentions(&archive.launch(&endpoints, &[&first, &second]).refusal(), &["was replaced"]);
+    let newer = format!("--encrypt-to={}", archive.keygen("newer.key"));
+    assert_mentions(&archive.launch(&endpoints, &[&first, &newer]).refusal(), &["was replaced"]);
     fs::remove_file(archive.root.join("settings.json")).unwrap();
     assert_mentions(&archive.launch(&endpoints, &[]).refusal(), &["has no --encrypt-to"]);
     assert!(archive.objects("").iter().all(|object| file_name(object).ends_with(".age")));
