@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::ArchiveError;
-use super::catalog::Timeline;
+use super::catalog::{Position, Timeline};
 use super::decode::number;
 use super::history::Source;
 use super::job::Job;
@@ -36,8 +36,10 @@ pub struct Searched {
     pub timeline: TimelineId,
     /// The first and the last revision, if there was any.
     pub revisions: Option<(i64, i64)>,
-    /// What is missing or damaged between them.
+    /// What is missing or damaged between them, or since the timeline before.
     pub skipped: Vec<String>,
+    /// The times that the timeline covers.
+    pub times: Option<(Time, Time)>,
 }
 
 /// Passes the changes to `found`, oldest first, until it breaks.
@@ -49,10 +51,38 @@ pub async fn search(
 ) -> Result<Vec<Searched>, ArchiveError> {
     Job::run(source, stop, drop, move |job| {
         let catalog = job.catalog()?;
-        let timelines = catalog.named(job.source.timeline.as_deref())?.into_iter();
-        timelines.map(|timeline| search_timeline(job, timeline, &query, &mut found)).collect()
+        let mut all = Vec::new();
+        // The last revision in the earlier timelines of the same history.
+        let mut archived = None;
+        for timeline in catalog.named(job.source.timeline.as_deref())? {
+            let mut searched = search_timeline(job, timeline, &query, &mut found)?;
+            if let Some((from, to)) = extent(timeline) {
+                let gap = archived.filter(|end| *end < from.revision && from.time >= query.since);
+                searched.skipped.extend(gap.map(|end| {
+                    format!("{}, since no agent has recorded them", missing(end, from.revision))
+                }));
+                archived = archived.max(Some(to.revision));
+            }
+            archived = archived.filter(|_| !catalog.is_abandoned(timeline));
+            all.push(searched);
+        }
+        Ok(all)
     })
     .await
+}
+
+/// The position after which a timeline has changes, and the one up to which it was written.
+fn extent(timeline: &Timeline) -> Option<(Position, Position)> {
+    let at = |revision, time| Position { revision, time };
+    let snapshots = timeline.snapshots.iter().map(|it| at(it.name.revision, it.name.time));
+    let segments = timeline.segments.iter().map(|it| it.name);
+    let segments = segments.flat_map(|it| [at(it.after, it.time), at(it.last, it.time)]);
+    let all = snapshots.chain(segments).chain(timeline.written);
+    all.clone().min().zip(all.max())
+}
+
+fn missing(after: i64, last: i64) -> String {
+    format!("revisions {} to {last} are missing", after + 1)
 }
 
 fn search_timeline(
@@ -74,7 +104,6 @@ fn search_timeline(
 
     let mut reached = start;
     let mut skipped = Vec::new();
-    let missing = |after: i64, last: i64| format!("revisions {} to {last} are missing", after + 1);
     for (name, records) in job.segments(id, segments) {
         skipped.extend((name.after > reached).then(|| missing(reached, name.after)));
         let records = match records {
@@ -107,5 +136,6 @@ fn search_timeline(
         timeline: id,
         revisions: (reached > start).then_some((start + 1, reached)),
         skipped,
+        times: extent(timeline).map(|(from, to)| (from.time, to.time)),
     })
 }

@@ -30,6 +30,13 @@ async fn a_compaction_that_overtakes_the_agent_leaves_a_gap_that_is_shown() {
     agent.process.wait_line("the reason", |line| line.contains("has overtaken").then_some(()));
     let last = write(&client, "after", 5).await;
     agent.stop();
+    let history = archive.fails(&["history", "key", "--deletions"]);
+    let gap = format!("revisions {} to {missed} are missing", before.revision + 1);
+    assert_mentions(&history, &[&gap, "could not be searched"]);
+    assert!(!history.contains("found no change"), "{history}");
+    archive.fails(&["history", "key", &format!("--since=@{in_the_gap:.3}")]);
+    archive.succeeds(&["history", "key", "--since=0s ago"]);
+    archive.succeeds(&["history", "key", "--timeline", &archive.timelines()[1]]);
     assert_eq!(archive.spans(), [(1, before.revision), (began, last)]);
     assert_mentions(&archive.succeeds(&["list"]).to_lowercase(), &["gap"]);
     archive.refuses_restore(&[&format!("--to-revision={}", before.revision + 1)]);
@@ -103,6 +110,7 @@ async fn rewind(is_paused: bool, diverge: impl AsyncFnOnce(&Client)) {
         assert_mentions(&refusal, &["--timeline", &timelines[0], &timelines[1]]);
     }
     archive.succeeds(&["verify"]);
+    archive.succeeds(&["history", "last"]);
 }
 
 /// Another history with the same number of revisions, and the very same last one.

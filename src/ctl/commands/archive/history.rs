@@ -81,7 +81,7 @@ async fn history(parsed: &mut Parsed, environment: &Environment) -> Result<(), F
     let searched = key_history::search(&source, query, interrupt_flag()?, print).await;
     let has_printed = printed.lock().take().transpose()?.is_some();
     let searched = searched.map_err(failed)?;
-    if !has_printed {
+    if !has_printed && searched.iter().all(|timeline| timeline.skipped.is_empty()) {
         let hint =
             if values.get(&PREFIX) { "" } else { "; --prefix finds the keys that begin with it" };
         eprintln!("found no change{hint}");
@@ -134,9 +134,12 @@ fn json(change: &Change<'_>) -> String {
 }
 
 fn summarise(searched: &[Searched]) -> Result<(), Failure> {
-    for Searched { timeline, revisions, skipped } in searched {
+    for Searched { timeline, revisions, skipped, times } in searched {
         let span = revisions.map(|(first, last)| format!("revisions {first} to {last}"));
-        eprintln!("searched {} of timeline {timeline}", span.as_deref().unwrap_or("no revision"));
+        let span = span.as_deref().unwrap_or("no revision");
+        let times =
+            times.map(|(from, to)| format!(", which covers {} to {}", display(from), display(to)));
+        eprintln!("searched {span} of timeline {timeline}{}", times.unwrap_or_default());
         skipped.iter().for_each(|skipped| eprintln!("warning: {skipped}"));
     }
     if searched.iter().any(|timeline| !timeline.skipped.is_empty()) {
