@@ -8,6 +8,10 @@ use crate::backup::encryption::{DecryptError, Identities, Recipients};
 
 /// The fastest of zstd's regular levels: the agent may share its cores with a member.
 const LEVEL: i32 = 1;
+/// A segment may expand to this many bytes, or by this factor if that is more. Segments end at
+/// 4 MiB, but hold whole revisions, and one revision can delete any number of keys.
+const EXPANDED_BYTES: u64 = 256 << 20;
+const MAX_EXPANSION: u64 = 1024;
 
 pub(super) fn seal(plain: &[u8], recipients: &Recipients) -> io::Result<Vec<u8>> {
     seal_into(plain, plain.len() as u64, Vec::new(), recipients)
@@ -34,9 +38,16 @@ pub(super) fn unseal(
     identities: &Identities,
 ) -> Result<Vec<u8>, ArchiveError> {
     let mut plain = Vec::new();
+    let stored = sealed.len() as u64;
+    let limit = EXPANDED_BYTES.max(stored * MAX_EXPANSION);
     unsealing(name, sealed, identities)?
+        .take(limit + 1)
         .read_to_end(&mut plain)
         .map_err(|error| DecryptError::damaged(name, &error))?;
+    if plain.len() as u64 > limit {
+        let why = format!("its {stored} bytes expand to more than {} MiB", limit >> 20);
+        return Err(ArchiveError::Damaged { object: name.to_owned(), why });
+    }
     Ok(plain)
 }
 

@@ -162,3 +162,16 @@ async fn an_unknown_format_is_neither_read_nor_written() {
     }
     assert_eq!(archive.objects(""), objects);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_segment_that_expands_to_gigabytes_is_damaged() {
+    let archive = Archive::new();
+    let [first, second, _] = three_groups(&archive, &[]).await;
+    let object = archive.segment_of(second.revision);
+    let frame = zstd::bulk::compress(&vec![0; 4 << 20], 1).unwrap();
+    fs::write(&object, frame.repeat(1024)).unwrap();
+    let named = [file_name(&object), "is damaged", "expand to more than 256 MiB"];
+    assert_mentions(&archive.refuses_restore(&[]), &named);
+    assert_mentions(&archive.fails(&["history", "key"]), &named);
+    archive.assert_restores(&first, &[]).await;
+}
