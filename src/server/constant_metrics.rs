@@ -46,6 +46,7 @@ fn shared_settings(config: &Config, compacts_near_quota: bool) -> [(&'static str
         ("client-cert-auth", config.client_tls.verifies_callers().to_string()),
         ("compact-near-quota", compacts_near_quota.to_string()),
         ("election-timeout", member.election_timeout.as_millis().to_string()),
+        ("enable-v2", member.enable_v2.to_string()),
         ("heartbeat-interval", member.heartbeat_interval.as_millis().to_string()),
         ("max-request-bytes", member.max_request_bytes.to_string()),
         ("max-txn-ops", member.max_txn_ops.to_string()),

@@ -75,6 +75,8 @@ impl DamageWatch {
         let help =
             "Stores that differed from the cluster and were set aside, until they are deleted.";
         let differing = self.registry.gauge("etcd_rs_differing_stores_set_aside", help);
+        let help = "Stores of another history that were set aside, until they are deleted.";
+        let foreign = self.registry.gauge("etcd_rs_foreign_stores_set_aside", help);
         let data_dir = self.config.member.data_dir.clone();
         let mut found = self.reader.damage().subscribe();
         let refresh = move |has_damage: bool| {
@@ -83,7 +85,9 @@ impl DamageWatch {
             kept.set(i64::try_from(count).unwrap_or(i64::MAX));
             let others = datadir::differing_stores_set_aside(&data_dir);
             differing.set(i64::try_from(others).unwrap_or(i64::MAX));
-            count + others
+            let former = datadir::foreign_stores_set_aside(&data_dir);
+            foreign.set(i64::try_from(former).unwrap_or(i64::MAX));
+            count + others + former
         };
         let mut count = refresh(found.borrow().is_some());
         async move {

@@ -4,6 +4,7 @@ use crate::bootstrap::{Identity, keep_member_file, peer_url_mismatch};
 use crate::config::Config;
 use crate::consensus::{Change, Node};
 use crate::tasks::Supervisor;
+use crate::telemetry::metrics::Registry;
 
 /// Brings the member list and the member file up to date, once the cluster has accepted this member.
 pub(super) async fn record_membership(
@@ -42,6 +43,15 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
              ones are right, change it with `etcd rejoin` or `member update`"
         );
     }
+}
+
+/// Shows in a metric that this member has begun to serve at other peer URLs than the listed ones.
+pub(super) async fn show_if_moved(config: &Config, node: &Node, registry: &Registry) {
+    let Some(own) = node.members().into_iter().find(|it| it.id == node.id()) else { return };
+    let Some(moved) = peer_url_mismatch(config, own.id, &own.peer_urls).await else { return };
+    let help = "The listed and the configured peer URLs, if they differed at the start. Always 1.";
+    let urls = registry.gauge_vec("etcd_rs_moved_info", help, &["listed", "configured"]);
+    urls.with_label_values(&[&own.peer_urls.join(","), &moved.to]).set(1);
 }
 
 /// A sole member with a member file, or in a StatefulSet, follows its configuration: no other member

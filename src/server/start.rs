@@ -12,7 +12,7 @@ use super::damage::DamageWatch;
 use super::error::ServerError;
 use super::listeners::Listeners;
 use super::open_stores::{StoreOpener, Stores};
-use super::own_membership::{record_membership, warn_if_moved};
+use super::own_membership::{record_membership, show_if_moved, warn_if_moved};
 use super::service_status::{Phase, Serving, StatusReporter};
 use super::steps::{self, Entry, Steps};
 use super::{certificates, conversion, hardening, listeners, master_keys, start_log, watchdog};
@@ -121,6 +121,7 @@ pub(super) async fn start(
     access.simple.end_all();
     confirm(&mut data_dir)?;
     record_membership(config, identity, &node, supervisor).await;
+    show_if_moved(config, &node, &registry).await;
     watch_damage(config, pod.is_some(), &bound, &parts).await;
     bound.serve(&backend, config, supervisor)?;
     reporter.start_serving(status_sources(&parts));

@@ -37,7 +37,10 @@ use super::wal;
 pub use super::wal::segments;
 use crate::failpoint::{self, Point};
 use crate::files;
-pub use damaged::{damaged_stores_set_aside, differing_stores_set_aside, verify_small_files};
+pub use damaged::{
+    damaged_stores_set_aside, differing_stores_set_aside, foreign_stores_set_aside,
+    verify_small_files,
+};
 pub(super) use first_start::discard as discard_first_start;
 pub use go_data_dir::{GoDataDir, Kept, check_is_exchangeable};
 pub use inspect::{check_takes_a_store, inspect, inspect_damaged, may_hold_data};

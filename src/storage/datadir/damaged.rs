@@ -6,11 +6,12 @@ use std::path::Path;
 
 use super::layout::{Layout, is_within};
 use super::{SET_ASIDE, StorageError, headers, list, log_owner};
-use crate::lifecycle::{Damage, Exclusion};
+use crate::lifecycle::{Damage, Exclusion, HistoryRecord};
 use crate::storage::damage::is_marked;
 use crate::storage::disk_space::{FreeSpace, Space};
 use crate::storage::generations::valid_number;
 use crate::storage::history_file::HistoryFile;
+use crate::types::history::History;
 
 /// Verifies the files of a store that only a start reads. Each is replaced atomically, so this works
 /// while the member runs.
@@ -28,9 +29,19 @@ pub fn damaged_stores_set_aside(root: &Path) -> usize {
 
 /// The stores that were set aside for differing from their cluster.
 pub fn differing_stores_set_aside(root: &Path) -> usize {
+    records_set_aside(root).filter(|record| record.exclusion == Some(Exclusion::Differs)).count()
+}
+
+/// The stores that were set aside with data of another history than the present store's.
+pub fn foreign_stores_set_aside(root: &Path) -> usize {
+    let Ok(Some(own)) = HistoryFile::of(root).verified() else { return 0 };
+    let known = [History::Blank, own.lineage.history];
+    records_set_aside(root).filter(|record| !known.contains(&record.lineage.history)).count()
+}
+
+fn records_set_aside(root: &Path) -> impl Iterator<Item = HistoryRecord> {
     let stores = list(&root.join(SET_ASIDE)).unwrap_or_default();
-    let records = stores.iter().filter_map(|store| HistoryFile::of(store).verified().ok()?);
-    records.filter(|record| record.exclusion == Some(Exclusion::Differs)).count()
+    stores.into_iter().filter_map(|store| HistoryFile::of(&store).verified().ok()?)
 }
 
 /// The facts for the repair of a store that is damaged.
