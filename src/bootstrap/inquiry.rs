@@ -222,11 +222,27 @@ impl<'a> Inquiry<'a> {
         self.facts.lists = Some(lists);
     }
 
-    /// Collects the standings of the known members, and of those that they list.
+    /// The standings of all members that run, this machine's among them. It takes two rounds of
+    /// calls, each of which ends within `limit`.
+    pub async fn all_standings(
+        config: &'a Config,
+        credentials: Option<&'a Credentials>,
+        limit: Duration,
+    ) -> Vec<(Url, Standing)> {
+        let mut inquiry = Self::without_directory(config, credentials);
+        let mut known = inquiry.sources();
+        known.extend_from_slice(&config.member.initial_advertise_peer_urls);
+        inquiry.survey_from(known, limit).await.views
+    }
+
+    /// Collects the standings of the other known members, and of those that they list.
     pub(super) async fn survey(&mut self) -> Survey<Standing> {
-        let dialer = self.dialer;
         let limit = STANDING_TIMEOUT + self.config.member.election_timeout;
-        let known = self.sources();
+        self.survey_from(self.sources(), limit).await
+    }
+
+    async fn survey_from(&mut self, known: Vec<Url>, limit: Duration) -> Survey<Standing> {
+        let dialer = self.dialer;
         let standing = |url| probe::get::<Standing>(url, STANDING_PATH, dialer, limit);
         let mut survey = probe::survey(&known, standing, |_, _| false).await;
         let members = survey.views.iter().flat_map(|(_, standing)| &standing.members);

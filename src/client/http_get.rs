@@ -1,6 +1,8 @@
 //! Plain HTTP requests to the client port, for `/version`, `/metrics` and the like.
 
-use http::header::HOST;
+use std::time::SystemTime;
+
+use http::header::{DATE, HOST};
 use http::request::Builder;
 use http::{Request, Version};
 
@@ -16,6 +18,12 @@ impl Client {
     /// # Errors
     /// The connection failed, or the status is not 2xx.
     pub async fn page(&self, path: &str) -> Result<String, String> {
+        Ok(self.dated_page(path).await?.0)
+    }
+
+    /// Like [`Self::page`], with the server's time in whole seconds.
+    #[doc(hidden)]
+    pub async fn dated_page(&self, path: &str) -> Result<(String, Option<SystemTime>), String> {
         let request = self.get_request(path)?.body(String::new());
         let request = request.map_err(|error| error.to_string())?;
         let response = http_client::send(self.connection().await?, request).await?;
@@ -23,7 +31,9 @@ impl Client {
         if !response.status().is_success() {
             return Err(format!("the response was {}", response.status()));
         }
-        Ok(String::from_utf8_lossy(response.body()).into_owned())
+        let date = response.headers().get(DATE);
+        let date = date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
+        Ok((String::from_utf8_lossy(response.body()).into_owned(), date))
     }
 
     /// Starts a `GET` request for [`Self::connection`], which negotiates HTTP/2 over TLS. Plaintext

@@ -8,5 +8,5 @@ mod data_directory;
 mod failed_first_start;
 mod go_data_directory;
 mod image;
-mod import;
+pub(crate) mod import;
 mod v2;

@@ -74,9 +74,9 @@ fn server(name: &str, probe: &Probe) -> Value {
             "revision": probe.revision(), "size": status.db_size, "size_in_use": status.db_size_in_use,
             "errors": status.errors})
     });
-    let hash = probe.hash.iter().flatten().next();
+    let hash = probe.hashes.taken.first();
     json!({"name": name, "version": version(probe), "status": status,
-        "hash": hash.map(|hash| json!({"hash": hash.hash, "compacted": hash.compact_revision})),
+        "hash": hash.map(|hash| json!({"hash": hash.value, "compacted": hash.compacted})),
         "metrics": probe.metrics.0.iter().filter_map(series).collect::<Vec<_>>()})
 }
 

@@ -1,10 +1,13 @@
-//! Findings about the members: who works, their links, and where they differ.
+//! Findings about the members: who works, their links, and where their settings differ.
 
 use std::collections::BTreeMap;
 
+use super::judgement::checked_on;
 use super::pods::Pods;
+use super::probe::Port;
+use super::quorum::{self, Presence, Tolerance, host, no_quorum, presence};
 use super::report::{Finding, Report, Severity};
-use super::survey::{Probe, Seen, Survey, is_connected, name_of};
+use super::survey::{Probe, Seen, Survey, name_of};
 use crate::proto::etcdserverpb::Member;
 use crate::types::shell::shell_word;
 use crate::types::url::Url;
@@ -17,19 +20,24 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         report.unchecked(format!("what needs a login, which failed: {failure}"));
     }
     if seen.is_empty() {
-        return no_response(survey, report);
+        report.unchecked(
+            "everything that members report: links, data, disks, quota and certificates",
+        );
+        if survey.members.is_empty() {
+            return no_response(survey, report);
+        }
     }
     gaps(survey, &seen, report);
     if survey.members.is_empty() {
         without_list(survey, &seen, report);
     } else {
-        tolerance(survey, &seen, report);
+        let tolerance = quorum::check(survey, report);
+        absences(survey, &tolerance, report);
+        if seen.is_empty() && tolerance.has_quorum {
+            report.add(unreached(survey));
+        }
     }
     links(survey, &seen, report);
-    comparisons(&seen, report);
-    if survey.members.len() != 1 {
-        hashes(survey, &seen, report);
-    }
     if seen.len() > 1 {
         differences(survey, &seen, report);
     }
@@ -42,6 +50,10 @@ fn failure(probe: &Probe) -> String {
 fn no_response(survey: &Survey, report: &mut Report) {
     "It is not known how many machines may fail: no known member responds."
         .clone_into(&mut report.headline);
+    report.add(unreached(survey));
+}
+
+fn unreached(survey: &Survey) -> Finding {
     let mut finding = Finding::new(Severity::Critical, "no-response", "No known member responds.")
         .evidence(survey.probes.iter().map(failure));
     if let Some(pods) = &survey.pods {
@@ -50,12 +62,13 @@ fn no_response(survey: &Survey, report: &mut Report) {
         finding = finding.advice(
             "Other members may still serve: run this on their machines, or name them in --endpoints.",
         );
-        for probe in survey.probes.iter().filter(|probe| !probe.hint.is_empty()) {
+        // The finding about the service says whether it is safe to start.
+        let is_explained = |probe: &Probe| probe.is_here && probe.port == Port::Closed;
+        for probe in survey.probes.iter().filter(|it| !it.hint.is_empty() && !is_explained(it)) {
             finding = finding.advice(format!("For {}, {}.", probe.endpoint, probe.hint));
         }
     }
-    report.add(finding);
-    report.unchecked("everything that members report: links, data, disks, quota and certificates");
+    finding
 }
 
 /// Lists what the members that respond have withheld, and the endpoints that are no member's.
@@ -95,118 +108,26 @@ fn without_list(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     }
 }
 
-fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>) -> Finding {
-    let summary = "The cluster has no quorum, and takes no writes.";
-    let finding = Finding::new(Severity::Critical, "no-quorum", summary).evidence(evidence);
-    if let Some(pods) = &survey.pods {
-        return pods.recover(finding);
-    }
-    finding
-        .remedy("Start the members that are down, each on its machine:", RESTART)
-        .advice(
-            "If they are lost for good, start one that is left once with ETCD_FORCE_NEW_CLUSTER=true. Writes that had not reached it are lost.",
-        )
-}
-
-fn host(member: &Member) -> String {
-    let url = member.peer_ur_ls.first().and_then(|url| Url::parse(url).ok());
-    match url {
-        Some(url) if url.is_local() => "localhost".to_owned(),
-        Some(url) => url.host().to_owned(),
-        None => name_of(member),
-    }
-}
-
-/// Whether messages of the member `id` arrived between the samples, other than the refusals of one
-/// that waits to start.
-fn has_heard(probe: &Probe, id: u64) -> bool {
-    let rises = |name, label| {
-        let sample = probe.metrics.with(name, label, &format!("{id:x}"));
-        sample.is_some_and(|sample| sample.value > probe.earlier.value_of(sample))
-    };
-    rises("etcd_network_peer_received_bytes_total", "From")
-        && !rises("etcd_network_peer_sent_failures_total", "To")
-}
-
-/// A member works if it has a leader, or if it is out of our reach and another hears from it. The
-/// connection to one that hangs stays open for a while, so it counts only between followers, which
-/// send each other nothing.
-fn works(survey: &Survey, seen: &[Seen<'_>], member: &Member) -> bool {
-    let is_leader_seen = seen.iter().any(|it| it.probe.metrics.is_set("etcd_server_is_leader"));
-    let reaches = |Seen { probe, .. }: &Seen<'_>| {
-        let leader = probe.status.as_ref().map_or(0, |status| status.leader);
-        probe.has_leader
-            && is_connected(&probe.metrics, member.id)
-            && (has_heard(probe, member.id) || (!is_leader_seen && has_heard(probe, leader)))
-    };
-    survey.probe_of(member.id).map_or_else(|| seen.iter().any(reaches), |probe| probe.has_leader)
-}
-
-fn tolerance(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
-    let voters: Vec<&Member> = survey.members.iter().filter(|it| !it.is_learner).collect();
-    let working: Vec<_> = voters.iter().filter(|member| works(survey, seen, member)).collect();
-    let count = working.len();
-    let total = voters.len();
-    let needed = voters.len() / 2 + 1;
-    let mut hosts = BTreeMap::<String, usize>::new();
-    for member in working {
-        *hosts.entry(host(member)).or_default() += 1;
-    }
-    let spare = count.saturating_sub(needed);
-    let machines = machines_may_fail(hosts.values().copied().collect(), spare);
-    let unit = if survey.pods.is_some() { "pod" } else { "machine" };
-    let lead = match machines {
-        _ if count < needed => format!("No {unit} may fail, and the quorum is lost"),
-        0 => format!("No {unit} may fail now"),
-        1 => format!("1 {unit} may fail now"),
-        many => format!("{many} {unit}s may fail now"),
-    };
-    let shared = hosts.iter().filter(|_| machines < spare).max_by_key(|(_, count)| **count);
-    let shared = shared.map(|(host, count)| format!("; {count} share the machine {host}"));
-    report.headline = format!(
-        "{lead} (voting members that work: {count} of {total}; needed: {needed}{}).",
-        shared.unwrap_or_default()
-    );
-    report.tolerance = Some((machines, spare));
-    report.checked("members");
-    if let Some(pods) = survey.pods.as_ref().filter(|_| machines > 0) {
-        report.unchecked(format!("whether pods share a node: `{}` says", pods.list()));
-    }
-    if count < needed {
-        let absent = voters.iter().filter(|member| !works(survey, seen, member));
-        report.add(no_quorum(
-            survey,
-            absent.map(|member| match survey.probe_of(member.id) {
-                Some(_) => format!("{} responds, and has no leader", name_of(member)),
-                None => format!("{} does not respond", name_of(member)),
-            }),
-        ));
-    }
+/// Findings about each member that does not work, or could not be checked.
+fn absences(survey: &Survey, tolerance: &Tolerance, report: &mut Report) {
+    let has_quorum = tolerance.has_quorum;
     for member in &survey.members {
-        let severity = Severity::critical_if(spare == 0 && !member.is_learner);
-        match (survey.probe_of(member.id), works(survey, seen, member)) {
-            (None, false) => report.add(down(survey, member, severity, count >= needed)),
-            (None, true) => {
+        let severity = Severity::critical_if(tolerance.members == 0 && !member.is_learner);
+        match presence(survey, member) {
+            Presence::Silent => report.add(down(survey, member, severity, has_quorum)),
+            Presence::Heard => {
                 let name = name_of(member);
                 let why = attempts(survey, member).join("; ");
                 let why = if why.is_empty() { "it has no client URL yet" } else { &why };
                 report.unchecked(format!("the member {name}, which only the others reach: {why}"));
                 report.is_incomplete = true;
             }
-            (Some(_), false) if count >= needed => report.add(cut_off(survey, member, severity)),
-            (Some(_), _) => {}
+            Presence::Leaderless | Presence::Waiting if has_quorum => {
+                report.add(cut_off(survey, member, severity));
+            }
+            Presence::Leaderless | Presence::Waiting | Presence::Serving => {}
         }
     }
-}
-
-/// How many machines may fail in the worst case, given the working voters on each.
-fn machines_may_fail(mut voters: Vec<usize>, spare: usize) -> usize {
-    voters.sort_unstable();
-    let lost = voters.iter().rev().scan(0, |lost, count| {
-        *lost += count;
-        Some(*lost)
-    });
-    lost.take_while(|lost| *lost <= spare).count()
 }
 
 fn attempts(survey: &Survey, member: &Member) -> Vec<String> {
@@ -277,10 +198,14 @@ fn cut_off(survey: &Survey, member: &Member, severity: Severity) -> Finding {
 
 fn links(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     let mut broken = Vec::new();
+    if seen.len() > 1 {
+        checked_on(survey, "links", Probe::shows_links, report);
+    }
     for from in seen.iter().filter(|from| !from.probe.metrics.is_empty()) {
         for to in seen.iter().filter(|to| to.id != from.id) {
-            report.checked("links");
-            if !from.probe.reaches(to.id) {
+            if !from.probe.shows_links() {
+                report.unchecked(format!("the links of {}: it does not show them", from.name));
+            } else if !from.probe.reaches(to.id) {
                 broken.push(format!("{} has no connection to {}", from.name, to.name));
             }
         }
@@ -301,63 +226,6 @@ fn links(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     }
 }
 
-fn hashes(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
-    let mut hashed = Vec::new();
-    for one in seen {
-        match &one.probe.hash {
-            Some(Ok(hash)) => hashed.push((one, hash)),
-            Some(Err(why)) => report.unchecked(format!("the hash of {}: {why}", one.name)),
-            None => report.unchecked(format!(
-                "the hash of {}: it takes two voting members with small stores; see `etcdctl endpoint hashkv`",
-                one.name
-            )),
-        }
-    }
-    let [(_, first), _, ..] = hashed.as_slice() else { return };
-    if hashed.iter().any(|(_, hash)| hash.compact_revision != first.compact_revision) {
-        return report.unchecked("the hashes: the members were at different compactions");
-    }
-    report.checked("hashes");
-    if hashed.iter().all(|(_, hash)| hash.hash == first.hash) {
-        return;
-    }
-    let evidence =
-        hashed.iter().map(|(one, hash)| format!("{} has the hash {}", one.name, hash.hash));
-    let summary = "The members hold different data at the same revision.";
-    let mut finding = Finding::new(Severity::Critical, "data-differs", summary).evidence(evidence);
-    let voters = survey.members.iter().filter(|member| !member.is_learner).count();
-    let is_majority = |hash: u32| {
-        let same = hashed.iter().filter(|(_, other)| other.hash == hash).count();
-        voters > 0 && 2 * same > voters
-    };
-    if hashed.iter().any(|(_, hash)| is_majority(hash.hash)) {
-        for (one, _) in hashed.iter().filter(|(_, hash)| !is_majority(hash.hash)) {
-            finding = replace(survey, finding, &one.name, one.id);
-        }
-    } else {
-        finding = finding
-            .advice("No majority agrees. Save a snapshot of each, and restore the right one.");
-    }
-    report.add(finding);
-}
-
-/// What the members' own comparison has found, also of a member that has stopped for it.
-fn comparisons(seen: &[Seen<'_>], report: &mut Report) {
-    let differs = |one: &Seen<'_>| {
-        let count = one.probe.metrics.value("etcd_rs_peers_with_different_data")?;
-        (count > 0.0).then(|| format!("{} differs from {count} of the others", one.name))
-    };
-    let evidence: Vec<String> = seen.iter().filter_map(differs).collect();
-    if !evidence.is_empty() {
-        let summary = "The members have found that their data differs.";
-        report.add(Finding::new(Severity::Critical, "members-differ", summary).evidence(evidence).advice(
-            "A member that differs from a majority stops, and may hold the only copy of some writes: \
-             save its store with `etcdutl snapshot save`, and run `etcd rejoin` on its machine. If none \
-             has stopped, start the missing members first. See \"Members that differ\" in the manual.",
-        ));
-    }
-}
-
 /// Adds the steps that give a member the data of the others.
 pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) -> Finding {
     if !survey.has_leader() {
@@ -365,10 +233,8 @@ pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) ->
     }
     if let Some(pods) = &survey.pods {
         // The cluster refuses a removal that costs the quorum, but Kubernetes deletes any volume.
-        let seen = survey.seen();
-        let voters = survey.members.iter().filter(|it| !it.is_learner);
-        let others = voters.clone().filter(|it| it.id != id && works(survey, &seen, it));
-        if 2 * others.count() <= voters.count() {
+        let others = survey.voters().filter(|it| it.id != id && presence(survey, it).has_leader());
+        if 2 * others.count() <= survey.voters().count() {
             let text = format!("Once the others are a quorum without {name}, it can be replaced.");
             return finding.advice(text);
         }
@@ -421,8 +287,8 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         }
     }
     if versions.len() > 1 {
-        report.checked("versions");
-        report.checked("settings");
+        checked_on(survey, "versions", |it| it.status.is_some() && !it.metrics.is_empty(), report);
+        checked_on(survey, "settings", |it| it.setting("election-timeout").is_some(), report);
     }
     let advise = |finding: Finding, text: &str| match &survey.pods {
         Some(pods) => pods.finish_rollout(finding),
@@ -453,19 +319,5 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             finding.evidence(differing),
             "Give all the same values (`etcd config show` says where each is set), and restart one at a time:",
         ));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::machines_may_fail;
-
-    #[test]
-    fn the_machines_with_more_voters_are_taken_to_fail_first() {
-        assert_eq!(machines_may_fail(vec![1, 1, 1], 1), 1);
-        assert_eq!(machines_may_fail(vec![1; 5], 2), 2);
-        assert_eq!(machines_may_fail(vec![1, 2, 2], 2), 1);
-        assert_eq!(machines_may_fail(vec![1, 2], 1), 0);
-        assert_eq!(machines_may_fail(Vec::new(), 0), 0);
     }
 }

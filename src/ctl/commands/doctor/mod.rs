@@ -1,16 +1,25 @@
 //! `doctor`: gathers facts about a cluster and this machine under one deadline, and turns them into
 //! findings. It makes only calls that commit nothing.
 
+mod addresses;
 mod backups;
 mod bundle;
+mod ca_keys;
+mod clocks;
+mod data;
 mod former_members;
+mod hashes;
+mod judgement;
 mod members;
 mod metrics;
 mod peer_port;
 mod pods;
+mod probe;
+mod quorum;
 mod report;
 mod security;
 mod service;
+mod service_findings;
 mod storage;
 mod survey;
 
@@ -32,7 +41,7 @@ use crate::ctl::session::{Environment, Session, block_on};
 use crate::types::clock::unix_time;
 use crate::types::go_formats::io_error;
 use crate::types::url::mask_logins;
-use report::Report;
+use judgement::{Facts, judge};
 use service::LocalService;
 use survey::Survey;
 
@@ -54,7 +63,7 @@ pub(in crate::ctl) static COMMAND: Command = Command {
                   and the command that mends it. On a member's machine it also checks the backups, and says\n\
                   why the service does not start. It changes nothing, and ends within --command-timeout.\n\n\
                   The exit code is 2 for a critical finding, 1 for a warning, 3 if there is neither but a\n\
-                  member could not be checked, and otherwise 0.",
+                  member could not be checked or compared, and otherwise 0.",
     example: "doctor\ndoctor -w json\ndoctor --bundle report.json",
     ..command("doctor", "[flags]", "Finds what is wrong with a cluster, and says how to mend it")
 };
@@ -62,6 +71,9 @@ pub(in crate::ctl) static COMMAND: Command = Command {
 /// The moments by which the steps must end, as shares of `--command-timeout`.
 #[derive(Clone, Copy)]
 struct Deadlines {
+    limit: Duration,
+    /// From here on the peer ports are called, if a member has not responded.
+    peers: Instant,
     login: Instant,
     members: Instant,
     second_sample: Instant,
@@ -73,7 +85,8 @@ impl Deadlines {
         let now = Instant::now();
         let limit = limit.min(Duration::from_secs(86_400));
         let at = |percent: u32| now + limit * percent / 100;
-        Self { login: at(25), members: at(60), second_sample: at(70), end: at(90) }
+        let peers = at(10).min(now + Duration::from_millis(500));
+        Self { limit, peers, login: at(25), members: at(60), second_sample: at(70), end: at(90) }
     }
 }
 
@@ -106,35 +119,32 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     if let Some(pods) = &survey.pods {
         backups::advise_for_pods(&mut sources, pods);
     }
-    let silent = service.as_ref().filter(|service| !service.responds(&survey));
+    let responder = survey.probes.iter().find(|probe| probe.is_here && probe.responds());
+    let responder = responder.and_then(|probe| probe.url().cloned());
     let cluster = survey.cluster;
     let wants_log = bundle.is_some() && service.is_some();
-    let ((), backups, start, log, holdings) = join!(
-        survey.complete(service.as_ref(), deadlines),
+    let ((), backups, examination, log, holdings, ca_keys) = join!(
+        survey.complete(deadlines),
         backups::read(sources, cluster, deadlines.end),
-        async { Some(silent?.examine(deadlines.end).await) },
+        async { Some(service.as_ref()?.examine(responder, deadlines.end).await) },
         async {
             if wants_log { service::journal("debug", 2000, deadlines.end).await } else { None }
         },
-        async { Some(former_members::read(layout?, deadlines.end).await) },
+        async { Some(former_members::read(layout.clone()?, deadlines.end).await) },
+        async { Some(ca_keys::read(layout.clone()?, deadlines.end).await) },
     );
-    let mut report = Report::default();
-    if survey.pods.is_none() {
-        service::check(service.as_ref(), start.as_ref(), &mut report);
-    }
-    members::check(&survey, &mut report);
-    storage::check(&survey, &mut report);
-    peer_port::check(&survey, &mut report);
-    security::check(&survey, unix_time().as_secs_f64(), &mut report);
+    let service = service.zip(examination);
+    let facts = Facts { survey, service, backups, ca_keys, now: unix_time().as_secs_f64() };
+    let mut report = judge(&facts);
     if let Some(holdings) = holdings {
-        former_members::check(holdings, &survey.members, &mut report);
+        former_members::check(holdings, &facts.survey.members, &mut report);
     }
-    backups::check(&backups, service.is_some(), &mut report);
     report.sort();
     let text = if format == Format::Json { format!("{}\n", report.json()) } else { report.text() };
     show(mask_logins(&text).as_bytes())?;
     if let Some(path) = bundle {
-        save(&path, &bundle::contents(&report, &survey, service.as_ref(), log.as_deref()))?;
+        let service = facts.service.as_ref().map(|(service, _)| service);
+        save(&path, &bundle::contents(&report, &facts.survey, service, log.as_deref()))?;
     }
     match report.exit_code() {
         0 => Ok(()),

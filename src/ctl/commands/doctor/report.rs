@@ -66,7 +66,7 @@ pub(super) struct Report {
     pub(super) headline: String,
     /// How many machines, and how many members, may fail. `None` if that is not known.
     pub(super) tolerance: Option<(usize, usize)>,
-    /// Whether a member, or the list of members, could not be checked.
+    /// Whether a member, the list of members, their data or their alarms could not be checked.
     pub(super) is_incomplete: bool,
     pub(super) findings: Vec<Finding>,
     checked: Vec<String>,
@@ -89,6 +89,15 @@ impl Report {
         let what = what.into();
         if !self.unchecked.contains(&what) {
             self.unchecked.push(what);
+        }
+    }
+
+    /// Replaces the findings `id`, if there are any, by a line that `subject` was not checked.
+    pub(super) fn withdraw(&mut self, id: &str, subject: &str, why: &str) {
+        if self.findings.iter().any(|finding| finding.id == id) {
+            self.findings.retain(|finding| finding.id != id);
+            self.checked.retain(|what| !what.starts_with(subject));
+            self.unchecked(format!("{subject}: {why}"));
         }
     }
 

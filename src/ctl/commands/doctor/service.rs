@@ -1,19 +1,19 @@
 //! This machine's `etcd.service`: whether it is a member of the cluster, and why it does not start.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
+use futures::future::OptionFuture;
 use futures::join;
 use serde_json::Value;
-use tokio::runtime::Handle;
+use tokio::runtime::Builder;
 use tokio::time::{Instant, timeout_at};
 
 use super::blocking;
-use super::members::RESTART;
-use super::report::{Finding, Report, Severity};
 use super::survey::{Probe, Survey};
 use crate::cli::preflight::start_refusals;
-use crate::cli::rejoin::{self, Contents, Inquiry, Obstacle, RejoinError, Step};
+use crate::cli::rejoin::{self, Contents, Inquiry, Obstacle, RejoinError, Standing, Step};
 use crate::config::{Config, Launch, Loaded, Service};
 use crate::ctl::session::Environment;
 use crate::storage::datadir::inspect;
@@ -21,8 +21,10 @@ use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Metrics};
 use crate::types::url::Url;
 
-/// How the warnings about a misspelt variable and a misspelt key begin.
-const UNKNOWN_SETTING: [&str; 2] = ["unrecognized environment variable", "unknown key"];
+/// Beside the peer key, `etcd cert join` keeps a file with this in its name until it has finished.
+const JOINING: &str = ".joining-";
+/// The longest wait for one round of calls to the peer ports.
+const MAX_PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) struct LocalService {
     launch: Result<Launch, String>,
@@ -30,24 +32,49 @@ pub(super) struct LocalService {
     is_wrapped: bool,
     pub(super) loaded: Option<Loaded>,
     /// The configuration, or what is valid of it.
-    config: Option<Config>,
+    pub(super) config: Option<Config>,
     are_endpoints_given: bool,
 }
 
-/// What the local files say about a service that does not respond.
-#[derive(Default)]
-pub(super) struct Start {
-    /// The settings, certificates and keys that a start refuses.
-    refusals: Vec<String>,
-    membership: Membership,
-    /// The output of `systemctl show`.
-    state: Option<String>,
-    last_error: Option<String>,
+/// What systemd and the local files say about the service.
+pub(super) struct Examination {
+    pub(super) unit: Unit,
+    /// The URL of the service at which a member responds, which need not be this machine's.
+    pub(super) responder: Option<Url>,
+    /// The key file of a join that has not finished.
+    pub(super) joining: Option<PathBuf>,
+    /// `None` if the service serves.
+    pub(super) start: Option<Start>,
 }
 
-#[derive(Default)]
-enum Membership {
-    #[default]
+/// The output of `systemctl show`; empty if that has failed.
+pub(super) struct Unit(String);
+
+impl Unit {
+    pub(super) fn property(&self, name: &str) -> Option<&str> {
+        let mut values = self.0.lines().filter_map(|it| it.strip_prefix(name)?.strip_prefix('='));
+        values.find(|value| !value.is_empty())
+    }
+
+    pub(super) fn state(&self) -> Option<&str> {
+        self.property("ActiveState")
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        matches!(self.state(), Some("active" | "reloading"))
+    }
+}
+
+/// Why a service does not serve.
+pub(super) struct Start {
+    /// The settings, certificates and keys that a start refuses.
+    pub(super) refusals: Vec<String>,
+    pub(super) membership: Membership,
+    pub(super) last_error: Option<String>,
+    pub(super) has_data: bool,
+}
+
+pub(super) enum Membership {
     Sound,
     /// The service has never run, and makes its certificates at its first start.
     New,
@@ -86,29 +113,46 @@ impl LocalService {
         survey.probes.iter().any(|probe| self.is_at(probe))
     }
 
-    pub(super) fn responds(&self, survey: &Survey) -> bool {
-        survey.probes.iter().any(|probe| self.is_at(probe) && probe.responds())
+    /// What the members say on their peer ports, which also respond without a quorum.
+    pub(super) async fn standings(&self, deadline: Instant) -> Option<Vec<(Url, Standing)>> {
+        let config = self.config.as_ref()?;
+        let credentials = peer_credentials(config).ok()?;
+        // Time must be left for a second round, and for the client ports that the members list.
+        let limit = MAX_PEER_TIMEOUT.min(deadline.duration_since(Instant::now()) * 2 / 5);
+        timeout_at(deadline, Inquiry::all_standings(config, credentials.as_ref(), limit)).await.ok()
     }
 
-    /// The client URLs that the other members list on their peer ports.
-    pub(super) async fn client_urls_of_cluster(&self, deadline: Instant) -> Vec<String> {
-        let Some(config) = &self.config else { return Vec::new() };
-        let Ok(credentials) = peer_credentials(config) else { return Vec::new() };
-        let standings = timeout_at(deadline, rejoin::standings(config, credentials.as_ref()));
-        let members = standings.await.into_iter().flatten().flat_map(|(_, it)| it.members);
-        members.flat_map(|member| member.client_urls).collect()
+    pub(super) async fn examine(&self, responder: Option<Url>, deadline: Instant) -> Examination {
+        let properties = "--property=ActiveState,SubState,StatusText".to_owned();
+        let show = vec!["show".to_owned(), properties, "etcd.service".to_owned()];
+        let config = self.config.clone();
+        let (unit, joining, mut start) = join!(
+            output("systemctl", show, deadline),
+            blocking(deadline, move || unfinished_join(&config?)),
+            OptionFuture::from(responder.is_none().then(|| self.examine_start(deadline))),
+        );
+        let unit = Unit(unit.unwrap_or_default());
+        // A server may have been started by hand on this machine, in place of the service.
+        let is_by_hand =
+            unit.state() == Some("inactive") && responder.as_ref().is_some_and(Url::is_local);
+        if start.is_none() && unit.state().is_some() && !unit.is_active() && !is_by_hand {
+            start = Some(self.examine_start(deadline).await);
+        }
+        Examination { unit, responder, joining: joining.flatten(), start }
     }
 
-    pub(super) async fn examine(&self, deadline: Instant) -> Start {
+    async fn examine_start(&self, deadline: Instant) -> Start {
         let launch = self.launch.clone();
-        let runtime = Handle::current();
+        let directory = launch.as_ref().ok().zip(self.config.as_ref());
+        let directory = directory.map(|(launch, it)| launch.directory.join(&it.member.data_dir));
+        let contents = blocking(deadline, move || inspect(&directory?, None).ok());
         let unchecked = |why: &str| (Vec::new(), Membership::Unchecked(why.to_owned()));
         let is_wrapped = self.is_wrapped;
         let files = blocking(deadline, move || match launch {
             Ok(_) if is_wrapped => unchecked("the unit runs another program"),
             Ok(launch) => match start_refusals(launch) {
                 (refusals, Some(config)) if refusals.is_empty() => {
-                    (refusals, runtime.block_on(membership(&config)))
+                    (refusals, membership_on_this_thread(&config))
                 }
                 (_, Some(config)) if is_new(&config) => (Vec::new(), Membership::New),
                 (refusals, _) => {
@@ -117,12 +161,25 @@ impl LocalService {
             },
             Err(why) => (vec![why], Membership::Sound),
         });
-        let properties = "--property=ActiveState,SubState,StatusText".to_owned();
-        let show = vec!["show".to_owned(), properties, "etcd.service".to_owned()];
-        let (files, state, log) =
-            join!(files, output("systemctl", show, deadline), journal("info", 50, deadline));
+        let (files, contents, log) = join!(files, contents, journal("info", 50, deadline));
         let (refusals, membership) = files.unwrap_or_else(|| unchecked("no result in time"));
-        Start { refusals, membership, state, last_error: log.as_deref().and_then(last_error) }
+        let has_data = contents.flatten().is_some_and(|contents| contents.holds_data());
+        Start { refusals, membership, last_error: log.as_deref().and_then(last_error), has_data }
+    }
+}
+
+fn unfinished_join(config: &Config) -> Option<PathBuf> {
+    let beside_key = config.peer_tls.key_file.as_deref().and_then(Path::parent);
+    let entries = std::fs::read_dir(config.pki_dir.as_deref().or(beside_key)?).ok()?.flatten();
+    let pending = entries.filter(|entry| entry.file_name().to_string_lossy().contains(JOINING));
+    pending.map(|entry| entry.path()).min()
+}
+
+/// This thread may outlive the command's runtime, whose timers would then panic, so it has its own.
+fn membership_on_this_thread(config: &Config) -> Membership {
+    match Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime.block_on(membership(config)),
+        Err(error) => Membership::Unchecked(error.to_string()),
     }
 }
 
@@ -190,83 +247,4 @@ fn last_error(log: &str) -> Option<String> {
     let parts = [text("msg"), text("error")].into_iter().flatten();
     matches!(text("level")?, "error" | "fatal" | "panic")
         .then(|| parts.collect::<Vec<_>>().join(": "))
-}
-
-/// `start` is `None` if the service responds.
-pub(super) fn check(service: Option<&LocalService>, start: Option<&Start>, report: &mut Report) {
-    let Some(service) = service else {
-        return report.unchecked("the service and its files: run this on a member's machine");
-    };
-    let warnings = service.loaded.iter().flat_map(|loaded| &loaded.warnings);
-    let is_unknown = |text: &&String| UNKNOWN_SETTING.iter().any(|words| text.contains(words));
-    let unknown: Vec<String> = warnings.filter(is_unknown).cloned().collect();
-    if !unknown.is_empty() {
-        let summary = "This machine's service has a setting that does not exist, and ignores it.";
-        let finding = Finding::new(Severity::Warning, "setting-unknown", summary).evidence(unknown);
-        report.add(finding.remedy("Correct or remove it, and restart the member:", RESTART));
-    }
-    match start {
-        Some(start) => explain(start, report),
-        None => report.checked("this machine's service"),
-    }
-}
-
-fn explain(start: &Start, report: &mut Report) {
-    let is_denied = |text: &&String| text.to_lowercase().contains("permission denied");
-    let (denied, refusals): (Vec<_>, Vec<_>) = start.refusals.iter().partition(is_denied);
-    if !denied.is_empty() {
-        report
-            .unchecked("the files of etcd.service, which this user may not read: run this as root");
-    }
-    let property = |name: &str| {
-        let lines = start.state.iter().flat_map(|state| state.lines());
-        lines.filter_map(|line| line.strip_prefix(name)).find(|value| !value.is_empty())
-    };
-    let state = property("ActiveState=");
-    let mut finding =
-        Finding::new(Severity::Critical, "service", "etcd.service does not serve on this machine.")
-            .evidence(refusals.iter().map(|refusal| format!("a start is refused: {refusal}")))
-            .evidence(state.map(|state| {
-                format!("systemd has it as {state} ({})", property("SubState=").unwrap_or_default())
-            }))
-            .evidence(property("StatusText=").map(|text| format!("its last status is: {text}")))
-            .evidence(start.last_error.iter().map(|error| format!("its log ends with: {error}")));
-    let mut has_cause = !refusals.is_empty() || start.last_error.is_some();
-    match &start.membership {
-        Membership::Sound => {}
-        Membership::New => {
-            let finding = finding.evidence(["it has never been started".to_owned()]);
-            return report.add(finding.remedy("Start it:", "systemctl enable --now etcd"));
-        }
-        Membership::Unchecked(why) => {
-            report.unchecked(format!("this machine's data and membership: {why}"))
-        }
-        Membership::Broken(error) if is_denied(&error) => {
-            report.unchecked(format!("this machine's data and membership: {error}"));
-        }
-        Membership::Broken(error) => {
-            finding = finding.evidence([error.clone()]);
-            has_cause = true;
-        }
-        Membership::Mendable(repair) => {
-            let finding = finding.evidence([format!("`etcd rejoin` finds: {repair}")]);
-            return report.add(
-                finding.remedy("Mount the disk if it is missing. Otherwise run:", "etcd rejoin"),
-            );
-        }
-    }
-    if has_cause {
-        report.add(finding.remedy("Mend that, and start it:", RESTART));
-    } else if state == Some("activating") {
-        let advice = "It is starting, or waits for a quorum. Check again in a moment.";
-        finding.severity = Severity::Warning;
-        report.add(finding.advice(advice));
-    } else if state != Some("active") {
-        let finding = finding.evidence(["no cause was found in its files".to_owned()]);
-        report.add(
-            finding
-                .remedy("Start it:", RESTART)
-                .remedy("If it stops again, read its log:", "journalctl -u etcd -n 50"),
-        );
-    }
 }

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use super::data::save;
+use super::judgement::checked_on;
 use super::members::{RESTART, replace};
 use super::report::{Finding, Report, Severity};
 use super::survey::{Seen, Survey, name_of};
@@ -19,14 +21,22 @@ const LATENCIES: [(&str, &str, &str); 2] = [
 ];
 /// Fewer slow operations than this are taken for chance.
 const MIN_SLOW_OPERATIONS: f64 = 5.0;
+/// A disk stands out if its mean sync takes so many times that of each other, and so many seconds.
+const OUTLIER_FACTOR: f64 = 5.0;
+const OUTLIER_SECONDS: f64 = 0.005;
+/// The mean of fewer syncs says little.
+const MIN_SYNCS: f64 = 20.0;
+const SAVE_SET_ASIDE: &str = "They may hold writes that the cluster has lost. Save what you need with `etcdutl \
+    snapshot save`, and delete them from set-aside in the data directory.";
+const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     let seen = survey.seen();
+    checked_on(survey, "disks", |probe| !probe.metrics.is_empty(), report);
     for one in seen.iter().filter(|one| !one.probe.metrics.is_empty()) {
-        report.checked("disks");
         report.findings.extend(full_disk(survey, one).into_iter().chain(slow_disk(survey, one)));
         report.findings.extend(damaged(survey, one).into_iter().chain(repaired(one)));
-        report.findings.extend(differed(one));
+        report.findings.extend(differed(one).into_iter().chain(other_history(one)));
         if !one.probe.is_ours() {
             report.unchecked("free disk space: the Go etcd does not show it");
         }
@@ -34,8 +44,13 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     let usages = seen.iter().filter_map(Usage::of);
     if let Some(usage) = usages.max_by(|one, other| one.share().total_cmp(&other.share())) {
         report.checked("quota");
-        report.checked("history");
-        report.findings.extend(quota(survey, &usage).into_iter().chain(history(survey, &usage)));
+        report.findings.extend(quota(survey, &usage));
+        if usage.seen.probe.metrics.value(COMPACTED).is_some() {
+            report.checked("history");
+            report.findings.extend(history(survey, &usage));
+        } else {
+            report.unchecked("the history: the members do not show their last compaction");
+        }
         report.findings.extend(near_quota(survey, &usage));
     }
     alarms(survey, &seen, report);
@@ -97,14 +112,43 @@ fn differed(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
         let summary = format!("{name} has replaced a store that differed from the cluster.");
         Finding::new(Severity::Warning, "differed", summary)
             .evidence([format!("such stores that it keeps: {kept}")])
-            .advice(
-                "They may hold writes that the cluster has lost. Save what you need with `etcdutl \
-                 snapshot save`, and delete them from set-aside in the data directory.",
-            )
+            .advice(SAVE_SET_ASIDE)
     })
 }
 
-fn slow_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
+fn other_history(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
+    let kept = probe.metrics.value("etcd_rs_foreign_stores_set_aside")?;
+    (kept > 0.0).then(|| {
+        let summary =
+            format!("{name} has set aside a store of another history than the cluster's.");
+        Finding::new(Severity::Note, "other-history", summary)
+            .evidence([format!("such stores that it keeps: {kept}")])
+            .advice(SAVE_SET_ASIDE)
+    })
+}
+
+/// The mean duration of a member's syncs of the log, in seconds.
+fn mean_sync(Seen { probe, .. }: &Seen<'_>) -> Option<f64> {
+    let count = probe.metrics.value("etcd_disk_wal_fsync_duration_seconds_count")?;
+    let sum = probe.metrics.value("etcd_disk_wal_fsync_duration_seconds_sum")?;
+    (count >= MIN_SYNCS).then_some(sum / count)
+}
+
+fn slower_than_others(survey: &Survey, one: &Seen<'_>) -> Option<String> {
+    let own = mean_sync(one)?;
+    let seen = survey.seen();
+    let others = seen.iter().filter(|it| it.id != one.id).filter_map(mean_sync).reduce(f64::max)?;
+    (own >= OUTLIER_SECONDS.max(others * OUTLIER_FACTOR)).then(|| {
+        format!(
+            "its mean sync takes {:.1} ms, and that of the others at most {:.1} ms",
+            own * 1e3,
+            others * 1e3
+        )
+    })
+}
+
+fn slow_disk(survey: &Survey, one: &Seen<'_>) -> Option<Finding> {
+    let Seen { name, probe, .. } = one;
     let mut evidence = Vec::new();
     if probe.metrics.is_set("etcd_rs_disk_slow") {
         evidence.push("a sync of the log takes longer than the election timeout".to_owned());
@@ -117,8 +161,10 @@ fn slow_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Fin
             evidence.push(format!("{slow} of {all} {what} since its start took over {limit} s"));
         }
     }
+    let severity = Severity::warning_if(!evidence.is_empty());
+    evidence.extend(slower_than_others(survey, one));
     (!evidence.is_empty()).then(|| {
-        Finding::new(Severity::Warning, "disk-slow", format!("The disk of {name} is slow."))
+        Finding::new(severity, "disk-slow", format!("The disk of {name} is slow."))
             .evidence(evidence)
             .advice(match survey.pods {
                 Some(_) => "Take other load off that disk, or use a faster storage class.",
@@ -144,16 +190,11 @@ impl<'a> Usage<'a> {
         // The Go etcd counts the free pages of its file as well.
         let used = if probe.is_ours() { status.db_size_in_use } else { status.db_size } as f64;
         let quota = probe.metrics.value("etcd_server_quota_backend_bytes")?;
-        let compacted = probe.metrics.value("etcd_debugging_mvcc_compact_revision")?;
+        let hashed = probe.hashes.taken.last().map_or(0, |hash| hash.compacted);
+        let compacted = probe.metrics.value(COMPACTED).map_or(hashed, |revision| revision as i64);
         // A negative quota is none.
         let quota = if quota > 0.0 { quota } else { f64::INFINITY };
-        Some(Self {
-            seen,
-            used,
-            quota,
-            revision: probe.revision()?,
-            compacted: (compacted as i64).max(0),
-        })
+        Some(Self { seen, used, quota, revision: probe.revision()?, compacted: compacted.max(0) })
     }
 
     fn share(&self) -> f64 {
@@ -244,6 +285,11 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     let mut raised = BTreeSet::new();
     for Seen { probe, id, .. } in seen {
         let Some(status) = &probe.status else { continue };
+        if probe.is_before_3_4() {
+            report.unchecked("alarms, which etcd before 3.4 shows only to `etcdctl alarm list`");
+            report.is_incomplete = true;
+            continue;
+        }
         report.checked("alarms");
         let is_disk_full = probe.metrics.is_set("etcd_rs_disk_space_low");
         for error in &status.errors {
@@ -264,6 +310,8 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             .evidence([format!("{kind}, raised for the member {name}")]);
         let (finding, text) = match kind {
             "CORRUPT" if member.is_some() => {
+                let holder = seen.iter().filter(|it| it.id == id);
+                let finding = holder.fold(finding, |finding, it| save(survey, finding, it));
                 (replace(survey, finding, &name, id), "Then clear the alarm:")
             }
             "NOSPACE" => (

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
-use super::{Operator, advised, assert_has, finding};
+use super::{Operator, SERVING, advised, assert_has, finding};
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::process::Process;
@@ -73,7 +73,7 @@ fn a_default_installation_a_stopped_issuer_and_a_stale_snapshot() {
     let report = operator.until("a healthy member with an issuer", |report| {
         report["status"] == "ok" && report["checked"].to_string().contains("issuers")
     });
-    for note in ["no-backup", "no-authentication", "history"] {
+    for note in ["no-backup", "no-authentication", "history", "root-key"] {
         assert_eq!(finding(&report, note, "").unwrap()["severity"], "note");
     }
     issuer.kill();
@@ -151,7 +151,8 @@ fn a_service_that_does_not_start_is_explained_from_its_files() {
     assert_has(&service, "systemd has it as failed");
     operator.follow_to_systemd(&service, "systemctl", "restart etcd");
     let _server = machine.start(&machine.server);
-    operator.loses(&["service", "no-response"]);
+    operator.write("state", SERVING);
+    assert_has(&operator.loses(&["service", "no-response"])["checked"], "this machine's service");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,11 +1,22 @@
 //! Members that are down, cut off or different.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
 
 use super::{Operator, advised, assert_has, finding};
+use crate::support::clock::ClockOffset;
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::process::Process;
 use crate::support::wait::{LIMIT, comes_true, eventually};
+
+/// Follows the first remedy, which must save what only m2 has.
+fn save_the_altered_word(cluster: &mut Cluster, operator: &Operator, finding: &Value) {
+    cluster.stop(2);
+    let command = finding["remedies"][0]["command"].as_str().unwrap();
+    operator.succeed(&command.replace("DATA_DIR", cluster.members[2].data().to_str().unwrap()));
+    assert_eq!(operator.run("grep -q drow member-*.db").code, Some(0));
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_members_broken_links_and_a_lost_quorum_in_production() {
@@ -99,13 +110,14 @@ async fn members_with_other_versions_settings_or_data() {
     cluster.members[2].by = ["/usr/bin/env", "FAIL_ALTER=word"].map(String::from).into();
     cluster.launch(0);
     cluster.launch(1);
-    cluster.launch_with(2, &["--emulated-version=3.5", "--max-txn-ops=7"]);
+    cluster.launch_with(2, &["--emulated-version=3.5", "--max-txn-ops=7", "--enable-v2"]);
     for member in 0..3 {
         cluster.wait_ready(member).await;
     }
     let operator = Operator::of(&cluster, 0);
     let versions = operator.finds("versions-differ", "as etcd 3.5");
-    operator.finds("settings-differ", "--max-txn-ops is 128 on m0, m1; 7 on m2");
+    let settings = operator.finds("settings-differ", "--max-txn-ops is 128 on m0, m1; 7 on m2");
+    assert_has(&settings, "--enable-v2 is false on m0, m1; true on m2");
     operator.follow_to_systemd(&versions, "systemctl", "restart etcd");
     cluster.stop(2);
     cluster.restart(2).await;
@@ -115,6 +127,7 @@ async fn members_with_other_versions_settings_or_data() {
     let differs = operator.finds("data-differs", "Remove m2");
     let remove = advised(&differs, "member remove");
     assert!(remove.ends_with(&format!(" {:x}", cluster.id(2).await)), "{remove}");
+    save_the_altered_word(&mut cluster, &operator, &differs);
     operator.until("two members that agree", |report| {
         operator.run(&remove);
         finding(report, "data-differs", "").is_none()
@@ -136,6 +149,7 @@ async fn a_member_that_cannot_be_checked_and_one_that_is_corrupt() {
     let mut operator = Operator::of(&cluster, 0);
     operator.until("the exit code 3", |report| {
         report["status"] == "unknown"
+            && report["members_may_fail"].is_null()
             && report["not_checked"].to_string().contains("m1, which only the others reach")
     });
     let endpoints = [0, 1].map(|member| cluster.members[member].client_url());
@@ -148,6 +162,7 @@ async fn a_member_that_cannot_be_checked_and_one_that_is_corrupt() {
         finding(&operator.report(), "alarm", "Remove m2")
     });
     assert_has(&alarm["evidence"], "CORRUPT, raised for the member m2");
+    save_the_altered_word(&mut cluster, &operator, &alarm);
     let remove = advised(&alarm, "member remove");
     assert!(remove.ends_with(&format!(" {id:x}")), "{remove}");
     operator.until("two members", |report| {
@@ -175,4 +190,40 @@ fn a_pod_that_does_not_serve_finds_the_others_by_their_names() {
         operator.until("the other pod", |report| report["summary"].to_string().contains("1 of 1"));
     assert_has(&report["not_checked"], "etcd-0:2379");
     assert!(!report.to_string().contains("etcd-2"), "a pod that does not exist is no gap");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clock_that_is_ahead_is_named_from_every_machine() {
+    let clock = ClockOffset::new();
+    let mut cluster = Cluster::start(Plan::of(3).steady()).await;
+    let mut ahead = Operator::beside(&cluster, 2);
+    cluster.members[2].by.push("/usr/bin/env".to_owned());
+    for (name, value) in clock.environment() {
+        ahead.set(&name, &value);
+        cluster.members[2].by.push(format!("{name}={value}"));
+    }
+    cluster.stop(2);
+    cluster.restart(2).await;
+    assert_has(&ahead.healthy()["checked"], "\"clocks\"");
+    for (operator, hours, length) in [(Operator::of(&cluster, 0), 2, "2h"), (ahead, 70 * 24, "70d")]
+    {
+        clock.set(Duration::from_secs(hours * 3600));
+        let found = finding(&operator.loses(&["member-down"]), "clock", "").unwrap();
+        assert_eq!(found["summary"], format!("The clock of m2 is {length} ahead."));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_all_advertise_one_loopback_url() {
+    let mut cluster = Cluster::found(Plan::of(3).steady());
+    let flag = format!("--advertise-client-urls={}", cluster.members[0].client_url());
+    (0..3).for_each(|member| cluster.launch_with(member, &[&flag]));
+    for member in 0..3 {
+        cluster.wait_ready(member).await;
+    }
+    let report = Operator::of(&cluster, 0).until("three names", |report| {
+        finding(report, "advertises-localhost", "m2 advertises").is_some()
+    });
+    assert_ne!(report["status"], "ok");
+    assert_has(&report["checked"], "disks (only of m0)");
 }

@@ -1,13 +1,16 @@
 //! `etcdctl doctor`. Each test causes conditions, waits for their findings, follows the advice, and
 //! waits for the findings to go.
 
+mod go_etcd;
 mod machine;
 mod members;
 mod own_certificates;
 mod peer_port;
 mod security;
 mod storage;
+mod worst_day;
 
+use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -22,14 +25,17 @@ use crate::support::process::install;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
-/// Stands in for `systemctl` and `journalctl`. It records what it is to do, and leaves that to the test.
+/// Stands in for `systemctl` and `journalctl`. It records what it is to do and with which settings, and
+/// leaves that to the test.
 const SYSTEMD: &str = r#"#!/bin/sh
 case $1 in
 show) cat "$HOME/state" ;;
 --unit=*) cat "$HOME/journal" ;;
-*) echo "$*" >> "$HOME/calls" ;;
+*) echo "$*" >> "$HOME/calls"; cat "$HOME/etcd.conf" > "$HOME/loaded" 2>/dev/null || : ;;
 esac
 "#;
+
+const SERVING: &str = "ActiveState=active\nSubState=running\nStatusText=serving\n";
 
 /// An operator's shell, on a machine whose units are the files in its directory.
 struct Operator {
@@ -62,6 +68,21 @@ impl Operator {
 
     fn of(cluster: &Cluster, member: usize) -> Self {
         Self::new(&cluster.members[member].client_url(), &cluster.client_flags())
+    }
+
+    /// On the machine of a member, whose service has the member's flags.
+    fn beside(cluster: &Cluster, member: usize) -> Self {
+        let operator = Self::of(cluster, member);
+        let member = &cluster.members[member];
+        let unit = format!(
+            "[Service]\nWorkingDirectory={}\nEnvironmentFile=-{}\nExecStart=etcd {}\n",
+            member.home().display(),
+            operator.path("etcd.conf").display(),
+            member.arguments(&[]).join(OsStr::new(" ")).display()
+        );
+        operator.write("etcd.service", &unit);
+        operator.write("state", SERVING);
+        operator
     }
 
     fn set(&mut self, name: &str, value: &str) {
@@ -126,6 +147,7 @@ impl Operator {
         let code =
             ["ok", "warning", "critical", "unknown"].iter().position(|it| report["status"] == *it);
         assert_eq!(ended.code, code.map(|code| i32::try_from(code).unwrap()), "{ended:?}");
+        assert!(!ended.err.contains("panicked"), "{ended:?}");
         eprintln!("{report}");
         report
     }
@@ -164,6 +186,11 @@ fn advised(finding: &Value, words: &str) -> String {
     let command =
         remedies.filter_map(|remedy| remedy["command"].as_str()).find(|it| it.contains(words));
     command.unwrap_or_else(|| panic!("no command with {words:?} in {finding}")).to_owned()
+}
+
+fn assert_lacks(text: &impl ToString, words: &str) {
+    let text = text.to_string();
+    assert!(!text.contains(words), "{words:?} in {text}");
 }
 
 fn assert_has(text: &impl ToString, words: &str) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{Operator, advised, finding};
+use super::{Operator, advised, assert_lacks, finding};
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::address;
 use crate::support::process::Process;
@@ -94,6 +94,7 @@ fn broken_settings_a_lost_disk_and_a_lost_machine() {
         host.enter("cert join", &first.run(&create))
     });
     third.sees_all_work();
+    third.operator.finds("sole-issuer", &first.issuer);
 
     member.kill();
     third.operator.write("etcd.conf", "ETCD_HEARTBEAT_INTERVAL=often\n");
@@ -133,10 +134,13 @@ fn a_certificate_is_renewed_and_a_ca_replaced() {
     clock.set(75 * DAY);
     let _issuer = host.start_issuer();
     let overdue = operator.finds("certificate", "A CA of m1");
-    for step in ["rotate-ca start", "rotate-ca finish"] {
-        host.follow(&overdue, step, &format!("--endpoints={}", host.client));
-    }
-    operator.loses(&["certificate"]);
+    let endpoints = format!("--endpoints={}", host.client);
+    host.follow(&overdue, "rotate-ca start", &endpoints);
+    let unfinished = operator.finds("ca-rotation", "reissuing");
+    assert_eq!(advised(&unfinished, "rotate-ca"), advised(&overdue, "rotate-ca finish"));
+    host.follow(&overdue, "rotate-ca finish", &endpoints);
+    fs::remove_file(operator.path("pki/ca/root.key")).unwrap();
+    operator.loses(&["certificate", "ca-rotation", "root-key"]);
 }
 
 #[test]
@@ -158,4 +162,38 @@ fn a_plaintext_port_gets_certificates() {
     host.operator.set("ETCD_PKI_DIR", "pki");
     let _member = Process::start(&mut host.operator.shell(&server));
     host.operator.loses(&["plaintext"]);
+}
+
+#[test]
+fn after_a_refused_join_no_start_is_advised() {
+    let [first, second] = [(); 2].map(|()| Host::new());
+    let _first = first.found("");
+    let _issuer = first.start_issuer();
+    let token = first
+        .run(&format!("etcd cert token create --role=member --name=m2 --issuer={}", first.issuer));
+    let Host { operator, client, peer, .. } = &second;
+    let joined = fs::read_to_string(operator.path("etcd.service")).unwrap();
+    let home = operator.home.path().display();
+    let unit = format!(
+        "[Service]\nExecStart=etcd --pki-dir={home}/pki --data-dir={home}/data --listen-client-urls={client} \
+         --advertise-client-urls={client} --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}\n"
+    );
+    operator.write("etcd.service", &unit);
+    // A cluster takes one learner at a time.
+    let add = format!("etcdctl member add m3 --learner --peer-urls=https://{}", address::reserve());
+    let added = first.operator.succeed(&add);
+    let join =
+        format!("etcd cert join {token} --pki-dir=pki --client-url={client} --peer-url={peer}");
+    let refused = operator.run(&format!("{join} --timeout=1s"));
+    assert!(refused.err.contains("the new keys and certificates stay"), "{refused:?}");
+    let report = operator.report();
+    assert_eq!(report["findings"][0]["id"], "join-unfinished");
+    assert_lacks(&report, "systemctl restart");
+    assert_lacks(&report, "start the server");
+
+    let learner = added.split_whitespace().nth(1).unwrap();
+    first.operator.succeed(&format!("etcdctl member remove {learner}"));
+    operator.write("etcd.service", &joined);
+    let _second = second.enter("cert join", &token);
+    operator.loses(&["join-unfinished", "service"]);
 }

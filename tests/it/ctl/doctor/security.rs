@@ -94,7 +94,9 @@ async fn a_bundle_holds_no_key_value_password_or_token() {
     operator.set("ETCDCTL_USER", "root:SECRET");
     let unit = format!(
         "[Service]\nEnvironment=ETCD_INITIAL_CLUSTER_TOKEN=SECRET ETCD_DISCOVERY_PASSWORD=SECRET AWS_KEY=SECRET\n\
-         ExecStart=/usr/bin/etcd --max-txn-ops=77 --listen-client-urls={url} --advertise-client-urls={url} {}\n",
+         ExecStart=/usr/bin/etcd --max-txn-ops=77 --listen-client-urls={url} --advertise-client-urls={url} \
+         --initial-advertise-peer-urls={} {}\n",
+        cluster.members[0].peer_url(),
         cluster.pki().server_flags().join(" ")
     );
     operator.write("etcd.service", &unit);

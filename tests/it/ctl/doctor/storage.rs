@@ -4,6 +4,7 @@ use std::fs;
 
 use super::{Operator, advised, assert_has, finding};
 use crate::durability::damage::{flip, flip_all};
+use crate::durability::shim;
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -128,4 +129,22 @@ async fn a_damaged_store_and_one_that_was_replaced() {
     assert_eq!(operator.finds("repaired", "m1")["severity"], "warning");
     fs::remove_dir_all(data.join("set-aside")).unwrap();
     operator.loses(&["repaired"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_that_is_far_slower_than_the_others() {
+    let plan = Plan::of(3)
+        .steady()
+        .variable("SHIM_ROOT", "{home}/data")
+        .variable("SHIM_RULES", "{home}/rules");
+    let cluster =
+        Cluster::start(plan.variable("LD_PRELOAD", shim::library().to_str().unwrap())).await;
+    let slow = cluster.follower().await;
+    fs::write(cluster.members[slow].home().join("rules"), "sync .wal slow 200").unwrap();
+    let operator = Operator::of(&cluster, slow);
+    let found = eventually("a slower disk", || {
+        operator.run("for n in $(seq 20); do etcdctl put key value; done");
+        finding(&operator.report(), "disk-slow", "that of the others")
+    });
+    assert_eq!(found["summary"], format!("The disk of m{slow} is slow."));
 }

@@ -9,7 +9,7 @@ use crate::support::session;
 pub(super) const WAITING: &str = "waiting for a majority";
 
 /// A cluster of a release of the Go etcd.
-pub(super) async fn go_cluster(release: &Path, plan: Plan) -> Cluster {
+pub(crate) async fn go_cluster(release: &Path, plan: Plan) -> Cluster {
     let mut cluster = Cluster::found(plan);
     let size = cluster.members.len();
     (0..size).for_each(|member| launch_go(&mut cluster, member, release));
@@ -19,7 +19,7 @@ pub(super) async fn go_cluster(release: &Path, plan: Plan) -> Cluster {
     cluster
 }
 
-pub(super) fn launch_go(cluster: &mut Cluster, member: usize, release: &Path) {
+pub(crate) fn launch_go(cluster: &mut Cluster, member: usize, release: &Path) {
     // The wrapper runs real etcd instead of our daemon, which is its first argument. etcd 3.3 has
     // no `--logger`.
     let script = r#"shift; for word; do shift; [ "$word" = --logger=zap ] || set -- "$@" "$word"; done

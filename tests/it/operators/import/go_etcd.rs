@@ -14,7 +14,7 @@ use crate::support::reference;
 use crate::support::wait::eventually;
 
 /// The program directories of all available Go etcd releases.
-pub(super) fn releases() -> Vec<PathBuf> {
+pub(crate) fn releases() -> Vec<PathBuf> {
     let more = std::env::var_os("ETCD_IMPORT_REFERENCE_DIRS");
     let usual = [reference::folder(), reference::patched()].into_iter().chain(reference::others());
     usual.chain(more.iter().flat_map(std::env::split_paths)).collect()

@@ -3,9 +3,9 @@
 mod clusters;
 mod differences;
 mod directories;
-mod exchange;
+pub(crate) mod exchange;
 mod follow;
-mod go_etcd;
+pub(crate) mod go_etcd;
 mod lost_disks;
 mod one_member;
 mod preflight;

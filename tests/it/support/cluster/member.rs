@@ -165,7 +165,7 @@ impl Member {
     }
 
     /// This member's flags, followed by the extra flags `once`.
-    pub(super) fn arguments(&self, once: &[&str]) -> Vec<OsString> {
+    pub(crate) fn arguments(&self, once: &[&str]) -> Vec<OsString> {
         let own = [
             format!("--name={}", self.name),
             format!("--data-dir={}", self.data().display()),

@@ -1,0 +1,70 @@
+//! Findings about members that are not where the member list says.
+
+use super::members::RESTART;
+use super::probe::MOVED;
+use super::quorum::host;
+use super::report::{Finding, Report, Severity};
+use super::survey::{Probe, Survey, name_of};
+use crate::proto::etcdserverpb::Member;
+use crate::types::url::Url;
+
+pub(super) fn check(survey: &Survey, report: &mut Report) {
+    if survey.members.len() > 1 {
+        report.findings.extend(survey.members.iter().filter_map(|it| moved(survey, it)));
+        report.findings.extend(loopback(survey));
+    }
+    if !survey.members.is_empty() {
+        report.findings.extend(survey.probes.iter().filter_map(|it| unlisted(survey, it)));
+    }
+}
+
+fn moved(survey: &Survey, member: &Member) -> Option<Finding> {
+    let probe = survey.probe_of(member.id).filter(|probe| probe.has_moved)?;
+    let listed = member.peer_ur_ls.join(",");
+    let configured = probe.metrics.with(MOVED, "listed", &listed)?.label("configured");
+    let summary = format!(
+        "The member {} runs at another address than the listed one, so it may be a copy.",
+        name_of(member)
+    );
+    let finding = Finding::new(Severity::Warning, "member-moved", summary)
+        .evidence([format!("it runs at {configured}, and {listed} takes no connection")])
+        .advice(
+            "If it is a copy, stop it for good, and run `etcd rejoin` on the original machine.",
+        );
+    Some(finding.remedy("If it is to stay, run on its machine:", "etcd rejoin"))
+}
+
+/// Members that share one machine may advertise loopback URLs, each its own.
+fn loopback(survey: &Survey) -> Option<Finding> {
+    let are_local = |urls: &[String]| {
+        !urls.is_empty() && urls.iter().all(|url| Url::parse(url).is_ok_and(|url| url.is_local()))
+    };
+    let misleads = |member: &&Member| {
+        let mut others = survey.members.iter().filter(|other| other.id != member.id);
+        are_local(&member.client_ur_ls)
+            && others.any(|it| it.client_ur_ls == member.client_ur_ls || host(it) != host(member))
+    };
+    let describe =
+        |it: &Member| format!("{} advertises {}", name_of(it), it.client_ur_ls.join(","));
+    let evidence: Vec<String> = survey.members.iter().filter(misleads).map(describe).collect();
+    (!evidence.is_empty()).then(|| {
+        let summary = "Members advertise only loopback URLs, so clients that follow the member list miss them.";
+        Finding::new(Severity::Note, "advertises-localhost", summary).evidence(evidence).remedy(
+            "Put the address of each into its --advertise-client-urls and --listen-client-urls, and restart one at a time:",
+            RESTART,
+        )
+    })
+}
+
+fn unlisted(survey: &Survey, probe: &Probe) -> Option<Finding> {
+    let id = probe.id().filter(|id| survey.members.iter().all(|member| member.id != *id))?;
+    (probe.status.is_some() && !survey.is_foreign(probe)).then(|| {
+        let summary = "A server responds that the cluster does not list, so its data may be old.";
+        let finding = Finding::new(Severity::Warning, "not-a-member", summary)
+            .evidence([format!("{} responds as the member {id:x}", probe.endpoint)]);
+        match &survey.pods {
+            Some(pods) => pods.explain(finding, "POD"),
+            None => finding.remedy("Stop it, or run on its machine:", "etcd rejoin"),
+        }
+    })
+}

@@ -1,0 +1,80 @@
+//! Findings about where the keys of the CAs are, and about their replacement.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use tokio::time::Instant;
+
+use super::blocking;
+use super::report::{Finding, Report, Severity};
+use super::survey::Survey;
+use crate::certs::{CertError, Layout, Phase, Pki};
+use crate::types::clock::unix_time;
+use crate::types::url::Url;
+
+/// What a machine that can issue holds.
+pub(super) struct CaKeys {
+    root_key: Option<PathBuf>,
+    phase: Phase,
+}
+
+pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<CaKeys, String> {
+    if !layout.has_ca() {
+        return Err("run this as root on a machine that can issue".to_owned());
+    }
+    let read = blocking(deadline, move || -> Result<CaKeys, CertError> {
+        let root_key = Some(layout.root_key()).filter(|path| path.is_file());
+        Ok(CaKeys { root_key, phase: Pki::open(layout, unix_time())?.trusted()?.phase })
+    });
+    read.await.ok_or("they were not read in time")?.map_err(|error| error.to_string())
+}
+
+pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, report: &mut Report) {
+    report.findings.extend(sole_issuer(survey));
+    let keys = match keys {
+        Some(Ok(keys)) => keys,
+        Some(Err(why)) => return report.unchecked(format!("the CA keys: {why}")),
+        None => return,
+    };
+    report.checked("this machine's CA keys");
+    if let Some(path) = &keys.root_key {
+        let summary = "The key of the root CA is still on this machine.";
+        let finding = Finding::new(Severity::Note, "root-key", summary);
+        report.add(finding.evidence([format!("it is in {}", path.display())]).advice(
+            "Move it to a safe place. Renewals do not need it, and a recovery of the CAs does.",
+        ));
+    }
+    let finish = "etcd cert rotate-ca finish";
+    let repeat = "Unless the command still runs, repeat it where it was begun:";
+    let (text, command) = match keys.phase {
+        Phase::Settled => return,
+        Phase::Trusting => (repeat, "etcd cert rotate-ca start"),
+        Phase::Reissuing => ("Once all clients have new certificates, drop the old CAs:", finish),
+        Phase::Finishing => (repeat, finish),
+    };
+    let severity = Severity::warning_if(keys.phase != Phase::Reissuing);
+    let summary = "The replacement of the CAs is unfinished, so the old ones are still trusted.";
+    let finding = Finding::new(severity, "ca-rotation", summary);
+    let phase = format!("it is in the phase {}", keys.phase.as_str());
+    report.add(finding.evidence([phase]).remedy(text, command));
+}
+
+fn sole_issuer(survey: &Survey) -> Option<Finding> {
+    let seen = survey.seen();
+    let known = seen.iter().flat_map(|it| it.probe.metrics.all("etcd_rs_tls_issuer_up"));
+    let mut urls: Vec<Url> = known.filter_map(|it| Url::parse(it.label("issuer")).ok()).collect();
+    // A member may know its own issuer by a loopback address, and the others know it by another.
+    if !urls.iter().all(Url::is_local) {
+        urls.retain(|url| !url.is_local());
+    }
+    let issuers: BTreeSet<String> = urls.iter().map(ToString::to_string).collect();
+    (seen.len() > 1 && issuers.len() == 1).then(|| {
+        let summary = "Only one machine has the CA keys. If it is lost, no certificate is renewed.";
+        Finding::new(Severity::Note, "sole-issuer", summary)
+            .evidence(issuers.iter().map(|url| format!("the members know only the issuer {url}")))
+            .remedy(
+                "Make a token there with the NAME of another member, and run `etcd cert join TOKEN` on that one:",
+                "etcd cert token create --role member --name NAME --can-issue",
+            )
+    })
+}

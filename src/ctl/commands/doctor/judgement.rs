@@ -1,0 +1,56 @@
+//! Turns the gathered facts into the report, without I/O and without a clock.
+
+use super::backups::{self, Backup};
+use super::ca_keys::{self, CaKeys};
+use super::report::Report;
+use super::service::{Examination, LocalService};
+use super::survey::{Probe, Survey};
+use super::{addresses, clocks, data, members, security, service_findings, storage};
+
+#[derive(Default)]
+pub(super) struct Facts {
+    pub(super) survey: Survey,
+    /// Set on a member's machine.
+    pub(super) service: Option<(LocalService, Examination)>,
+    pub(super) backups: Vec<Backup>,
+    pub(super) ca_keys: Option<Result<CaKeys, String>>,
+    /// The Unix time on this machine.
+    pub(super) now: f64,
+}
+
+pub(super) fn judge(facts: &Facts) -> Report {
+    let survey = &facts.survey;
+    let mut report = Report::default();
+    if survey.pods.is_none() {
+        service_findings::check(facts.service.as_ref(), survey, &mut report);
+        ca_keys::check(facts.ca_keys.as_ref(), survey, &mut report);
+    }
+    members::check(survey, &mut report);
+    data::check(survey, &mut report);
+    addresses::check(survey, &mut report);
+    storage::check(survey, &mut report);
+    super::peer_port::check(survey, &mut report);
+    security::check(survey, facts.now + clocks::common_lead(survey) as f64, &mut report);
+    clocks::check(survey, &mut report);
+    backups::check(&facts.backups, facts.service.is_some(), &mut report);
+    report
+}
+
+/// Lists `subject` as checked on the members that show it, and names them unless they are all.
+pub(super) fn checked_on(
+    survey: &Survey,
+    subject: &str,
+    shows: impl Fn(&Probe) -> bool,
+    report: &mut Report,
+) {
+    let showing = survey.seen().into_iter().filter(|it| shows(it.probe));
+    let names: Vec<String> = showing.map(|it| it.name).collect();
+    match names.len() {
+        0 => {}
+        count if count == survey.members.len() => report.checked(subject),
+        _ => report.checked(format!("{subject} (only of {})", names.join(" and "))),
+    }
+}
+
+#[cfg(test)]
+mod tests;

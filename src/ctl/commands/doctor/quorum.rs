@@ -1,0 +1,224 @@
+//! Whether there is a quorum, how many members may fail, and what to do without one.
+
+use std::collections::BTreeMap;
+
+use super::data::is_in_doubt;
+use super::members::RESTART;
+use super::probe::is_connected;
+use super::report::{Finding, Report, Severity};
+use super::survey::{Probe, Seen, Survey, name_of};
+use crate::proto::etcdserverpb::Member;
+use crate::types::url::Url;
+
+pub(super) const UNSET_FORCE: &str = "sed -i '/^ETCD_FORCE_NEW_CLUSTER=/d' /etc/etcd/etcd.conf";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Presence {
+    /// It responds, and has a leader.
+    Serving,
+    /// It takes part in Raft, and its client port is out of our reach.
+    Heard,
+    Leaderless,
+    /// Only its peer port responds, as after a start without a quorum.
+    Waiting,
+    Silent,
+}
+
+impl Presence {
+    pub(super) fn has_leader(self) -> bool {
+        matches!(self, Self::Serving | Self::Heard)
+    }
+}
+
+pub(super) struct Tolerance {
+    pub(super) has_quorum: bool,
+    /// How many voters may fail, whichever they are.
+    pub(super) members: usize,
+}
+
+pub(super) fn host(member: &Member) -> String {
+    let url = member.peer_ur_ls.first().and_then(|url| Url::parse(url).ok());
+    match url {
+        Some(url) if url.is_local() => "localhost".to_owned(),
+        Some(url) => url.host().to_owned(),
+        None => name_of(member),
+    }
+}
+
+/// Whether messages of the member `id` arrived between the samples, other than the refusals of one
+/// that waits to start.
+fn has_heard(probe: &Probe, id: u64) -> bool {
+    let rises = |name, label| {
+        let sample = probe.metrics.with(name, label, &format!("{id:x}"));
+        sample.is_some_and(|sample| sample.value > probe.earlier.value_of(sample))
+    };
+    rises("etcd_network_peer_received_bytes_total", "From")
+        && !rises("etcd_network_peer_sent_failures_total", "To")
+}
+
+/// The connection to a member that hangs stays open for a while, so it counts only between
+/// followers, which send each other nothing.
+pub(super) fn presence(survey: &Survey, member: &Member) -> Presence {
+    if let Some(probe) = survey.probe_of(member.id) {
+        return if probe.has_leader { Presence::Serving } else { Presence::Leaderless };
+    }
+    if let Some(standing) = survey.standing_of(member.id) {
+        return if standing.has_quorum { Presence::Heard } else { Presence::Waiting };
+    }
+    let seen = survey.seen();
+    let is_leader_seen = seen.iter().any(|it| it.probe.metrics.is_set("etcd_server_is_leader"));
+    let reaches = |Seen { probe, .. }: &Seen<'_>| {
+        let leader = probe.status.as_ref().map_or(0, |status| status.leader);
+        let is_linked = is_connected(&probe.metrics, member.id);
+        let is_heard = (is_linked || !probe.shows_links()) && has_heard(probe, member.id);
+        probe.has_leader && (is_heard || (is_linked && !is_leader_seen && has_heard(probe, leader)))
+    };
+    if seen.iter().any(reaches) { Presence::Heard } else { Presence::Silent }
+}
+
+/// Why a member that has a leader cannot be relied on for a quorum with the `sound` ones.
+fn weakness(survey: &Survey, member: &Member, sound: &[&Member]) -> Option<&'static str> {
+    let probe = survey.probe_of(member.id)?;
+    let is_parted = |other: &&Member| {
+        let misses = |from: &Probe, to| from.shows_links() && !from.reaches(to);
+        misses(probe, other.id) && survey.probe_of(other.id).is_none_or(|it| misses(it, member.id))
+    };
+    [
+        (probe.metrics.is_set("etcd_rs_disk_space_low"), "has a full disk"),
+        (probe.metrics.is_set("etcd_rs_store_damaged"), "is damaged"),
+        (is_in_doubt(survey, probe), "holds other data"),
+        (sound.iter().any(is_parted), "does not reach all others"),
+    ]
+    .into_iter()
+    .find_map(|(applies, why)| applies.then_some(why))
+}
+
+/// Writes the report's first line, and the finding about a quorum that is missing.
+pub(super) fn check(survey: &Survey, report: &mut Report) -> Tolerance {
+    let total = survey.voters().count();
+    let needed = total / 2 + 1;
+    let led: Vec<_> = survey.voters().filter(|it| presence(survey, it).has_leader()).collect();
+    let is_confirmed = survey.standings.iter().any(|(_, standing)| standing.has_quorum);
+    let has_quorum = led.len() >= needed || is_confirmed;
+    let mut sound = Vec::new();
+    let mut remarks = Vec::new();
+    for member in led {
+        match weakness(survey, member, &sound) {
+            Some(why) => remarks.push(format!("; {} {why}", name_of(member))),
+            None => sound.push(member),
+        }
+    }
+    let count = sound.len();
+    let mut hosts = BTreeMap::<String, usize>::new();
+    for member in &sound {
+        *hosts.entry(host(member)).or_default() += 1;
+    }
+    let spare = count.saturating_sub(needed);
+    let machines = machines_may_fail(hosts.values().copied().collect(), spare);
+    // Only its metrics show whether a member can store.
+    let is_unchecked = |it: &&Member| survey.probe_of(it.id).is_none_or(|it| it.metrics.is_empty());
+    let unchecked: Vec<_> = sound.into_iter().filter(is_unchecked).map(name_of).collect();
+    remarks.extend(unchecked.iter().map(|name| format!("; {name} was not checked")));
+    let is_known = spare == 0 || unchecked.is_empty();
+    let unit = if survey.pods.is_some() { "pod" } else { "machine" };
+    let lead = match machines {
+        _ if !has_quorum && is_forming(survey) => "The cluster has not formed yet".to_owned(),
+        _ if !has_quorum => format!("No {unit} may fail, and the quorum is lost"),
+        0 => format!("No {unit} may fail now"),
+        _ if !is_known => format!("It is not known how many {unit}s may fail"),
+        1 => format!("1 {unit} may fail now"),
+        many => format!("{many} {unit}s may fail now"),
+    };
+    let shared = hosts.iter().filter(|_| machines < spare).max_by_key(|(_, count)| **count);
+    remarks.extend(shared.map(|(host, count)| format!("; {count} share the machine {host}")));
+    report.headline = format!(
+        "{lead} (voting members that work: {count} of {total}; needed: {needed}{}).",
+        remarks.concat()
+    );
+    report.tolerance = is_known.then_some((machines, spare));
+    report.checked("members");
+    if let Some(pods) = survey.pods.as_ref().filter(|_| machines > 0) {
+        report.unchecked(format!("whether pods share a node: `{}` says", pods.list()));
+    }
+    if !has_quorum {
+        report.add(no_quorum(survey, survey.voters().filter_map(|it| absence(survey, it))));
+    }
+    Tolerance { has_quorum, members: spare }
+}
+
+fn absence(survey: &Survey, member: &Member) -> Option<String> {
+    let state = match presence(survey, member) {
+        Presence::Serving | Presence::Heard => return None,
+        Presence::Leaderless => "responds, and has no leader".to_owned(),
+        Presence::Waiting => "runs, and waits for a quorum".to_owned(),
+        Presence::Silent => {
+            format!("does not respond; its peer URL is {}", member.peer_ur_ls.join(","))
+        }
+    };
+    Some(format!("{} {state}", name_of(member)))
+}
+
+/// How many machines may fail in the worst case, given the working voters on each.
+fn machines_may_fail(mut voters: Vec<usize>, spare: usize) -> usize {
+    voters.sort_unstable();
+    let lost = voters.iter().rev().scan(0, |lost, count| {
+        *lost += count;
+        Some(*lost)
+    });
+    lost.take_while(|lost| *lost <= spare).count()
+}
+
+/// Whether no member has served yet. Each publishes its client URLs when it does.
+fn is_forming(survey: &Survey) -> bool {
+    survey.seen().is_empty() && survey.standings.iter().all(|(_, it)| !it.listed().exists())
+}
+
+/// The names of the voters that give no sign of life.
+pub(super) fn silent_voters(survey: &Survey) -> Vec<String> {
+    survey.voters().filter(|it| presence(survey, it) == Presence::Silent).map(name_of).collect()
+}
+
+pub(super) fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>) -> Finding {
+    let summary = "The cluster has no quorum, and takes no writes.";
+    let finding = Finding::new(Severity::Critical, "no-quorum", summary).evidence(evidence);
+    if let Some(pods) = &survey.pods {
+        return pods.recover(finding);
+    }
+    if 2 * silent_voters(survey).len() < survey.voters().count() {
+        return finding.remedy(
+            "Enough members run, but they elect no leader. The log of each says whether it reaches and accepts the others:",
+            "journalctl -u etcd -p warning -n 20",
+        );
+    }
+    let finding = finding.remedy("Start the members that are down, each on its machine:", RESTART);
+    if is_forming(survey) { finding } else { with_recovery(survey, finding) }
+}
+
+/// Adds how to go on when a majority of the machines is lost.
+fn with_recovery(survey: &Survey, finding: Finding) -> Finding {
+    let left = survey.members.iter().filter(|it| presence(survey, it) != Presence::Silent);
+    let survivor = match left.collect::<Vec<_>>().as_slice() {
+        [only] => name_of(only),
+        _ => "the member with the newest data".to_owned(),
+    };
+    finding
+        .remedy(
+            format!("Only if they are lost for good, and not just out of reach, make a new cluster on the machine of {survivor}. Writes that had not reached it are lost:"),
+            format!("echo ETCD_FORCE_NEW_CLUSTER=true >> /etc/etcd/etcd.conf && {RESTART}; {UNSET_FORCE}"),
+        )
+        .advice("Then run `etcd rejoin` on each former member, or `etcd cert join TOKEN` on a new machine.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::machines_may_fail;
+
+    #[test]
+    fn the_machines_with_more_voters_are_taken_to_fail_first() {
+        assert_eq!(machines_may_fail(vec![1, 1, 1], 1), 1);
+        assert_eq!(machines_may_fail(vec![1; 5], 2), 2);
+        assert_eq!(machines_may_fail(vec![1, 2, 2], 2), 1);
+        assert_eq!(machines_may_fail(vec![1, 2], 1), 0);
+        assert_eq!(machines_may_fail(Vec::new(), 0), 0);
+    }
+}

@@ -1,0 +1,103 @@
+//! Members that wait for a quorum, and copies of members.
+
+use std::fs;
+use std::net::TcpListener;
+
+use serde_json::Value;
+
+use super::{Operator, SERVING, assert_has, assert_lacks, finding};
+use crate::support::cluster::{Cluster, Plan};
+
+const STARTING: &str = "ActiveState=activating\nSubState=start\n";
+/// The client port of a member that waits is silent for the whole time.
+const TIMEOUT: &str = "5s";
+
+fn beside_a_waiting_member(cluster: &Cluster) -> (Operator, Value) {
+    let mut operator = Operator::beside(cluster, 0);
+    operator.set("ETCDCTL_COMMAND_TIMEOUT", TIMEOUT);
+    operator.write("state", STARTING);
+    let report = operator.until("the waiting member", |report| {
+        finding(report, "no-quorum", "m0 runs, and waits for a quorum").is_some()
+    });
+    assert_eq!(report["findings"][0]["id"], "no-quorum");
+    let service = finding(&report, "service", "it runs, and waits for").unwrap();
+    for name in ["m1", "m2"] {
+        assert_has(&report["findings"][0], &format!("{name} does not respond"));
+        assert_has(&service["evidence"], name);
+    }
+    for words in ["firewall", "in a moment", "no cause", "m0 is down"] {
+        assert_lacks(&report, words);
+    }
+    (operator, report)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_survivor_has_rebooted() {
+    let plan = Plan::of(3).with_mutual_tls().flags(&["--strict-reconfig-check=false"]);
+    let mut cluster = Cluster::start(plan).await;
+    let mut elsewhere = Operator::of(&cluster, 0);
+    elsewhere.succeed("etcdctl put key value");
+    (0..3).for_each(|member| cluster.kill(member));
+    // A machine that is gone refuses no connection, so the check of the service outlasts the command.
+    let gone =
+        TcpListener::bind(cluster.members[2].peer_url().trim_start_matches("https://")).unwrap();
+    cluster.launch(0);
+    let (operator, report) = beside_a_waiting_member(&cluster);
+    assert_has(&report["summary"], "the quorum is lost");
+    for _ in 0..20 {
+        let ended = operator.run("ETCDCTL_COMMAND_TIMEOUT=200ms etcdctl doctor");
+        assert_eq!((ended.code, ended.err.as_str()), (Some(2), ""));
+    }
+    elsewhere.set("ETCDCTL_COMMAND_TIMEOUT", TIMEOUT);
+    assert_lacks(&elsewhere.finds("no-response", "waits for a quorum"), "firewall");
+    drop(gone);
+
+    assert_has(&report["findings"][0], "on the machine of m0");
+    operator.follow_to_systemd(&report["findings"][0], "FORCE_NEW", "restart etcd");
+    let loaded = fs::read_to_string(operator.path("loaded")).unwrap();
+    assert_eq!(fs::read_to_string(operator.path("etcd.conf")).unwrap(), "");
+    cluster.kill(0);
+    cluster.members[0].by = ["/usr/bin/env", loaded.trim()].map(String::from).into();
+    cluster.restart(0).await;
+    assert_eq!(operator.succeed("etcdctl get key --print-value-only"), "value");
+
+    operator.write("state", SERVING);
+    operator.write("etcd.conf", &loaded);
+    operator.follow(&operator.finds("force-new-cluster", "it is set by"), "sed");
+    Operator::beside(&cluster, 1).succeed("etcd rejoin");
+    cluster.restart(1).await;
+    let report = operator.loses(&["force-new-cluster", "no-quorum", "member-down", "service"]);
+    assert!(finding(&report, "other-history", "m1 has set aside").is_some());
+    fs::remove_dir_all(cluster.members[1].data().join("set-aside")).unwrap();
+    operator.loses(&["other-history"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_of_three_members_waits_for_the_others() {
+    let mut cluster = Cluster::found(Plan::of(3));
+    cluster.launch(0);
+    let (_, report) = beside_a_waiting_member(&cluster);
+    assert_has(&report["summary"], "has not formed yet");
+    assert_lacks(&report, "FORCE_NEW");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clone_beside_its_original_and_in_place_of_it() {
+    let mut cluster = Cluster::start(Plan::of(3).steady()).await;
+    let clone = Operator::beside(&cluster, 2);
+    clone.write("state", "ActiveState=activating\nSubState=auto-restart\n");
+    let report = clone.loses(&["member-down"]);
+    assert_lacks(&report["checked"], "this machine's service");
+    let service = finding(&report, "service", "is another process").unwrap();
+    assert_eq!(service["severity"], "critical");
+    clone.follow_to_systemd(&service, "systemctl", "disable --now etcd");
+
+    let operator = Operator::of(&cluster, 0);
+    let id = cluster.id(2).await;
+    cluster.stop(2);
+    let url = cluster.members[2].move_peer_listener();
+    cluster.restart(2).await;
+    assert_eq!(operator.finds("member-moved", &url)["severity"], "warning");
+    operator.succeed(&format!("etcdctl member update {id:x} --peer-urls={url}"));
+    operator.healthy();
+}
