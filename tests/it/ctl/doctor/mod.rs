@@ -8,6 +8,7 @@ mod own_certificates;
 mod peer_port;
 mod security;
 mod storage;
+mod truth;
 mod worst_day;
 
 use std::ffi::OsStr;

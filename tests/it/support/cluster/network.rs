@@ -112,7 +112,7 @@ impl Network {
     }
 
     /// Records the process ID of a member, by which its connections are identified.
-    pub(super) fn runs_as(&self, member: usize, pid: u32) {
+    pub(crate) fn runs_as(&self, member: usize, pid: u32) {
         self.processes.lock().unwrap().insert(member, pid);
     }
 
