@@ -27,6 +27,9 @@ use crate::types::url::Url;
 
 /// The time between the samples, over which counters are compared.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Counters for each peer, and the label that names it.
+const RECEIVED: (&str, &str) = ("etcd_network_peer_received_bytes_total", "From");
+const FAILED: (&str, &str) = ("etcd_network_peer_sent_failures_total", "To");
 pub(super) const MOVED: &str = "etcd_rs_moved_info";
 pub(super) const LATE: &str = "no response in time";
 
@@ -229,9 +232,22 @@ impl Probe {
         has_link || !(self.metrics.is_empty() || self.is_before_3_4())
     }
 
-    /// Whether either sample shows a connection to the member `id`.
+    /// Whether either sample shows a connection to the member `id`. A proxy may hold one open that
+    /// carries nothing, which the calls of a member without a leader reveal.
     pub(super) fn reaches(&self, id: u64) -> bool {
-        [&self.earlier, &self.metrics].into_iter().any(|metrics| is_connected(metrics, id))
+        let is_mute = !self.has_leader && self.rises(FAILED, id) && !self.rises(RECEIVED, id);
+        !is_mute && [&self.earlier, &self.metrics].into_iter().any(|it| is_connected(it, id))
+    }
+
+    /// Whether messages of the member `id` arrived between the samples, other than the refusals of
+    /// one that waits to start.
+    pub(super) fn has_heard(&self, id: u64) -> bool {
+        self.rises(RECEIVED, id) && !self.rises(FAILED, id)
+    }
+
+    fn rises(&self, (name, label): (&'static str, &str), id: u64) -> bool {
+        let sample = self.metrics.with(name, label, &format!("{id:x}"));
+        sample.is_some_and(|sample| sample.value > self.earlier.value_of(sample))
     }
 }
 

@@ -45,17 +45,6 @@ pub(super) fn host(member: &Member) -> String {
     }
 }
 
-/// Whether messages of the member `id` arrived between the samples, other than the refusals of one
-/// that waits to start.
-fn has_heard(probe: &Probe, id: u64) -> bool {
-    let rises = |name, label| {
-        let sample = probe.metrics.with(name, label, &format!("{id:x}"));
-        sample.is_some_and(|sample| sample.value > probe.earlier.value_of(sample))
-    };
-    rises("etcd_network_peer_received_bytes_total", "From")
-        && !rises("etcd_network_peer_sent_failures_total", "To")
-}
-
 /// The connection to a member that hangs stays open for a while, so it counts only between
 /// followers, which send each other nothing.
 pub(super) fn presence(survey: &Survey, member: &Member) -> Presence {
@@ -70,8 +59,8 @@ pub(super) fn presence(survey: &Survey, member: &Member) -> Presence {
     let reaches = |Seen { probe, .. }: &Seen<'_>| {
         let leader = probe.status.as_ref().map_or(0, |status| status.leader);
         let is_linked = is_connected(&probe.metrics, member.id);
-        let is_heard = (is_linked || !probe.shows_links()) && has_heard(probe, member.id);
-        probe.has_leader && (is_heard || (is_linked && !is_leader_seen && has_heard(probe, leader)))
+        let is_heard = (is_linked || !probe.shows_links()) && probe.has_heard(member.id);
+        probe.has_leader && (is_heard || (is_linked && !is_leader_seen && probe.has_heard(leader)))
     };
     if seen.iter().any(reaches) { Presence::Heard } else { Presence::Silent }
 }

@@ -143,9 +143,9 @@ impl LocalService {
 
     async fn examine_start(&self, deadline: Instant) -> Start {
         let launch = self.launch.clone();
-        let directory = launch.as_ref().ok().zip(self.config.as_ref());
-        let directory = directory.map(|(launch, it)| launch.directory.join(&it.member.data_dir));
-        let contents = blocking(deadline, move || inspect(&directory?, None).ok());
+        let directory = launch.as_ref().ok().map(|launch| launch.directory.clone());
+        let config = self.config.clone();
+        let store = blocking(deadline, move || read_store(&directory?, &config?));
         let unchecked = |why: &str| (Vec::new(), Membership::Unchecked(why.to_owned()));
         let is_wrapped = self.is_wrapped;
         let files = blocking(deadline, move || match launch {
@@ -161,11 +161,25 @@ impl LocalService {
             },
             Err(why) => (vec![why], Membership::Sound),
         });
-        let (files, contents, log) = join!(files, contents, journal("info", 50, deadline));
-        let (refusals, membership) = files.unwrap_or_else(|| unchecked("no result in time"));
-        let has_data = contents.flatten().is_some_and(|contents| contents.holds_data());
+        let (files, store, log) = join!(files, store, journal("info", 50, deadline));
+        let (refusals, mut membership) = files.unwrap_or_else(|| unchecked("no result in time"));
+        let (has_data, has_lost_it) = store.flatten().unwrap_or_default();
+        // A machine that is gone holds up the diagnosis, but this much needs no other member.
+        if has_lost_it && matches!(membership, Membership::Unchecked(_)) {
+            let error = "this machine was a member, and its store is missing or must not be used: mount its disk, or run `etcd rejoin` once the others have a quorum";
+            membership = Membership::Broken(error.to_owned());
+        }
         Start { refusals, membership, last_error: log.as_deref().and_then(last_error), has_data }
     }
+}
+
+/// Whether there is data, and whether a member has lost its own. The service runs in `directory`.
+fn read_store(directory: &Path, Config { member, .. }: &Config) -> Option<(bool, bool)> {
+    let wal_dir = member.wal_dir.as_ref().map(|dir| directory.join(dir));
+    let contents = inspect(&directory.join(&member.data_dir), wal_dir.as_deref()).ok()?;
+    let was_member = member.member_file.as_ref().is_some_and(|file| directory.join(file).exists());
+    let is_missing = was_member && matches!(contents, Contents::Empty(_));
+    Some((contents.holds_data(), is_missing || contents.store().is_some_and(|it| it.is_lost)))
 }
 
 fn unfinished_join(config: &Config) -> Option<PathBuf> {

@@ -293,9 +293,9 @@ async fn play(seed: usize) {
 async fn pairs_of_faults_are_reported_truly_and_mended_as_advised() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<usize>().unwrap());
     let first = number("DOCTOR_FIRST").unwrap_or_default();
-    // By default: full and rebooted, a wrong clock and rebooted, wiped twice, damaged and cut off.
+    // By default: full and rebooted, a wrong clock and rebooted, wiped twice, wiped and cut off.
     let seeds = number("DOCTOR_SEEDS")
-        .map_or(vec![21, 26, 50, 42], |count| (first..first + count).collect());
+        .map_or(vec![21, 26, 50, 41], |count| (first..first + count).collect());
     for seed in seeds {
         play(seed).await;
     }

@@ -33,7 +33,8 @@ fn beside_a_waiting_member(cluster: &Cluster) -> (Operator, Value) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_survivor_has_rebooted() {
-    let plan = Plan::of(3).with_mutual_tls().flags(&["--strict-reconfig-check=false"]);
+    let flags = ["--strict-reconfig-check=false", "--member-file=member.json"];
+    let plan = Plan::of(3).with_mutual_tls().flags(&flags);
     let mut cluster = Cluster::start(plan).await;
     let mut elsewhere = Operator::of(&cluster, 0);
     elsewhere.succeed("etcdctl put key value");
@@ -50,6 +51,12 @@ async fn the_last_survivor_has_rebooted() {
     }
     elsewhere.set("ETCDCTL_COMMAND_TIMEOUT", TIMEOUT);
     assert_lacks(&elsewhere.finds("no-response", "waits for a quorum"), "firewall");
+    let mut wiped = Operator::beside(&cluster, 1);
+    wiped.set("ETCDCTL_COMMAND_TIMEOUT", "3s");
+    let data = cluster.members[1].data();
+    fs::rename(&data, data.with_extension("away")).unwrap();
+    wiped.finds("service", "its store is missing");
+    fs::rename(data.with_extension("away"), &data).unwrap();
     drop(gone);
 
     assert_has(&report["findings"][0], "on the machine of m0");
