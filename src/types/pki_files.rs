@@ -23,3 +23,6 @@ pub const PEER_PORT: PortFiles = PortFiles {
     ca: "peer-ca.crt",
     revocations: "peer.crl",
 };
+
+/// Until a join has finished, a new key is in a file named: final name, this infix, token ID.
+pub const JOINING: &str = ".joining-";

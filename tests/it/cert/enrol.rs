@@ -238,6 +238,8 @@ fn a_join_that_broke_off_goes_on_with_its_keys_and_a_refused_one_changes_nothing
         assert!(refused.stderr.contains(why), "{}", refused.stderr);
     };
     fails(&home, &own, &[], "the cluster did not admit this member");
+    let settings = std::fs::read_to_string(home.join("etcd.conf.yml")).unwrap();
+    assert!(settings.contains("initial-cluster-state: 'existing'"), "{settings}");
     let first = pairs(&home);
     for more in [&["--force"][..], &[]] {
         fails(&home, &own, more, "the cluster did not admit this member");

@@ -19,9 +19,7 @@ use crate::proto::enrol::Applicant;
 use crate::transport::random;
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
-
-/// During a join, a new private key's file is named: final name, this infix, join token ID.
-const JOINING: &str = ".joining-";
+use crate::types::pki_files::JOINING;
 
 /// A redeemed token.
 pub(in crate::cli::cert) struct Enrolment<'a> {

@@ -5,7 +5,7 @@ use super::ca_keys::{self, CaKeys};
 use super::report::Report;
 use super::service::{Examination, LocalService};
 use super::survey::{Probe, Survey};
-use super::{addresses, clocks, data, members, security, service_findings, storage};
+use super::{addresses, clocks, data, members, peer_port, security, service_findings, storage};
 
 #[derive(Default)]
 pub(super) struct Facts {
@@ -29,7 +29,7 @@ pub(super) fn judge(facts: &Facts) -> Report {
     data::check(survey, &mut report);
     addresses::check(survey, &mut report);
     storage::check(survey, &mut report);
-    super::peer_port::check(survey, &mut report);
+    peer_port::check(survey, &mut report);
     security::check(survey, facts.now + clocks::common_lead(survey) as f64, &mut report);
     clocks::check(survey, &mut report);
     backups::check(&facts.backups, facts.service.is_some(), &mut report);

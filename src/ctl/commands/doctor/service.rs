@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::blocking;
 use super::survey::{Probe, Survey};
+use crate::certs::Layout;
 use crate::cli::preflight::start_refusals;
 use crate::cli::rejoin::{self, Contents, Inquiry, Obstacle, RejoinError, Standing, Step};
 use crate::config::{Config, Launch, Loaded, Service};
@@ -19,10 +20,9 @@ use crate::ctl::session::Environment;
 use crate::storage::datadir::inspect;
 use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Metrics};
+use crate::types::pki_files::JOINING;
 use crate::types::url::Url;
 
-/// Beside the peer key, `etcd cert join` keeps a file with this in its name until it has finished.
-const JOINING: &str = ".joining-";
 /// The longest wait for one round of calls to the peer ports.
 const MAX_PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -199,7 +199,7 @@ fn membership_on_this_thread(config: &Config) -> Membership {
 
 fn is_new(config: &Config) -> bool {
     let is_missing = |path: &Path| path.try_exists().is_ok_and(|exists| !exists);
-    config.pki_dir.as_ref().is_some_and(|dir| is_missing(&dir.join("ca.crt")))
+    config.pki_dir.as_ref().is_some_and(|dir| is_missing(&Layout::of(dir).root()))
         && inspect(&config.member.data_dir, None).is_ok_and(|it| it == Contents::EMPTY)
         && config.member.member_file.as_deref().is_none_or(is_missing)
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::enrolment::Enrolment;
 use crate::bootstrap::{self, stored_identity};
-use crate::certs::{CertError, Side, Step, certificates_in};
+use crate::certs::{Action, CertError, Side, Step, certificates_in};
 use crate::cli::cert::command::{Args, NOW, SAN};
 use crate::cli::cert::commands::join::{
     CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT,
@@ -201,6 +201,9 @@ impl<'a> Member<'a> {
         if may_replace || was_here || (store.is_some() && !leaves) {
             self.mend(may_replace)?;
         } else {
+            // Should the join break off, a start must not bootstrap a cluster with these certificates.
+            self.settings.set(INITIAL_STATE, "existing");
+            self.write_settings()?;
             self.register(&token).inspect_err(|_| {
                 eprintln!(
                     "the new keys and certificates stay in {}; delete them if this machine is not to join",
@@ -229,9 +232,13 @@ impl<'a> Member<'a> {
     }
 
     fn write_settings(&mut self) -> Result<(), CommandError> {
-        let steps = self.machine.write(&self.settings, "join", self.args.on(&FORCE))?;
-        self.steps.retain(|known| steps.iter().all(|step| step.path != known.path));
-        self.steps.extend(steps);
+        for step in self.machine.write(&self.settings, "join", self.args.on(&FORCE))? {
+            match self.steps.iter_mut().find(|known| known.path == step.path) {
+                Some(known) if known.action == Action::Kept => *known = step,
+                Some(_) => {}
+                None => self.steps.push(step),
+            }
+        }
         Ok(())
     }
 
