@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::certs::{
-    CertError, Files, Layout, New, Owner, Present, Purpose, Wanted, read, verdict, write_all,
+    CertError, Files, Layout, New, Owner, Present, Purpose, Wanted, check_name, read, verdict,
+    write_all,
 };
 use crate::issuer::{IssuerAddress, IssuerError};
 use crate::renewal::{Outcome, Renewal, Signer, TrustUpdater};
@@ -38,7 +39,9 @@ impl Login {
     }
 
     pub fn read(layout: &Layout) -> Option<Self> {
-        serde_json::from_str(&read(&Self::path(layout)).ok()??).ok()
+        let login: Self = serde_json::from_str(&read(&Self::path(layout)).ok()??).ok()?;
+        // Root reads this from an application's directory, and must stay inside it.
+        check_name(&login.name).is_ok().then_some(login)
     }
 
     pub fn write(&self, layout: &Layout) -> Result<(), CertError> {

@@ -5,7 +5,9 @@ use super::ca_keys::{self, CaKeys};
 use super::report::Report;
 use super::service::{Examination, LocalService};
 use super::survey::{Probe, Survey};
-use super::{addresses, clocks, data, members, peer_port, security, service_findings, storage};
+use super::{
+    addresses, applications, clocks, data, members, peer_port, security, service_findings, storage,
+};
 
 #[derive(Default)]
 pub(super) struct Facts {
@@ -14,6 +16,7 @@ pub(super) struct Facts {
     pub(super) service: Option<(LocalService, Examination)>,
     pub(super) backups: Vec<Backup>,
     pub(super) ca_keys: Option<Result<CaKeys, String>>,
+    pub(super) applications: applications::Certificates,
     /// The Unix time on this machine.
     pub(super) now: f64,
 }
@@ -31,6 +34,7 @@ pub(super) fn judge(facts: &Facts) -> Report {
     storage::check(survey, &mut report);
     peer_port::check(survey, &mut report);
     security::check(survey, facts.now + clocks::common_lead(survey) as f64, &mut report);
+    applications::check(&facts.applications, facts.now as i64, &mut report);
     clocks::check(survey, &mut report);
     backups::check(&facts.backups, facts.service.is_some(), &mut report);
     report

@@ -2,6 +2,7 @@
 //! findings. It makes only calls that commit nothing.
 
 mod addresses;
+mod applications;
 mod backups;
 mod bundle;
 mod ca_keys;
@@ -92,6 +93,7 @@ impl Deadlines {
 
 async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     let format = Session::resolve(&mut parsed.values, environment)?;
+    applications::connect_as_client(&mut parsed.values);
     let values = &parsed.values;
     if !matches!(format, Format::Simple | Format::Json) {
         return Err(Failure::unsupported(values.text(&WRITE_OUT)));
@@ -123,7 +125,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let responder = responder.and_then(|probe| probe.url().cloned());
     let cluster = survey.cluster;
     let wants_log = bundle.is_some() && service.is_some();
-    let ((), backups, examination, log, holdings, ca_keys) = join!(
+    let ((), backups, examination, log, holdings, ca_keys, applications) = join!(
         survey.complete(deadlines),
         backups::read(sources, cluster, deadlines.end),
         async { Some(service.as_ref()?.examine(responder, deadlines.end).await) },
@@ -132,9 +134,12 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         },
         async { Some(former_members::read(layout.clone()?, deadlines.end).await) },
         async { Some(ca_keys::read(layout.clone()?, deadlines.end).await) },
+        blocking(deadlines.end, applications::read),
     );
     let service = service.zip(examination);
-    let facts = Facts { survey, service, backups, ca_keys, now: unix_time().as_secs_f64() };
+    let applications = applications.unwrap_or_default();
+    let facts =
+        Facts { survey, service, backups, ca_keys, applications, now: unix_time().as_secs_f64() };
     let mut report = judge(&facts);
     if let Some(holdings) = holdings {
         former_members::check(holdings, &facts.survey.members, &mut report);

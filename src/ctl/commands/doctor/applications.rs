@@ -1,0 +1,109 @@
+//! A machine with the certificates of clients: how doctor connects from there, and whether those
+//! of its applications are being renewed.
+
+use std::path::Path;
+
+use super::report::{Finding, Report, Severity};
+use crate::args::Values;
+use crate::certs::{Layout, Present, Reason, TrustState, Verdict, Wanted, verdict};
+use crate::cli::application::{self, Application};
+use crate::cli::user_certificate::Login;
+use crate::ctl::global_flags::{CACERT, CERT, DISCOVERY_SRV, ENDPOINTS, KEY};
+use crate::types::pki_files;
+
+fn registered(dir: &Path) -> Vec<Result<Application, String>> {
+    let paths = application::files_in(dir).unwrap_or_default();
+    paths.iter().map(|path| Application::read(path).map_err(|error| error.to_string())).collect()
+}
+
+/// Connects with the certificate of a client that has joined here, unless this machine has a member
+/// or `values` say how to connect.
+pub(super) fn connect_as_client(values: &mut Values) {
+    let own = Layout::of(Path::new(pki_files::DEFAULT_DIR));
+    let is_set = [CACERT.spec, CERT.spec, DISCOVERY_SRV.spec, ENDPOINTS.spec]
+        .iter()
+        .any(|flag| values.is_given(flag) || values.text(flag) != flag.default);
+    if is_set || own.member_file().exists() {
+        return;
+    }
+    let applications = registered(Path::new(application::DEFAULT_DIR));
+    for layout in std::iter::once(own).chain(applications.iter().flatten().map(Application::layout))
+    {
+        let Some(login) = Login::read(&layout) else { continue };
+        let files = login.files(&layout);
+        if crate::files::open(&files.key).is_ok()
+            && values.set(&ENDPOINTS, &login.endpoints.join(",")).is_ok()
+        {
+            for (flag, path) in
+                [(CACERT, layout.root()), (CERT, files.certificate), (KEY, files.key)]
+            {
+                values.put(&flag, path.display().to_string());
+            }
+            return;
+        }
+    }
+}
+
+/// The certificate of each application by its path, or why it cannot be read.
+pub(super) type Certificates = Vec<Result<(String, Present), String>>;
+
+pub(super) fn read() -> Certificates {
+    let read = |application: Result<Application, String>| {
+        let files = application?.files();
+        crate::certs::read(&files.certificate).map_err(|error| error.to_string())?;
+        Ok((files.certificate.display().to_string(), Present::read(&files)))
+    };
+    registered(Path::new(application::DEFAULT_DIR)).into_iter().map(read).collect()
+}
+
+/// `now` is in Unix seconds.
+pub(super) fn check(certificates: &Certificates, now: i64, report: &mut Report) {
+    for certificate in certificates {
+        let (path, present) = match certificate {
+            Ok(found) => found,
+            Err(why) => {
+                report.unchecked(format!("an application's certificate: {why}"));
+                continue;
+            }
+        };
+        report.checked(format!("the dates and the key of {path}"));
+        let is_on_time =
+            present.certificate.as_ref().is_some_and(|info| now < info.schedule().overdue_at());
+        let reason = match verdict(present, &Wanted::default(), &TrustState::default(), now) {
+            Verdict::Replace(reason) if reason != Reason::Due || !is_on_time => reason,
+            _ => continue,
+        };
+        let summary = "An application's certificate is not being renewed.";
+        let finding = Finding::new(
+            Severity::critical_if(reason != Reason::Due),
+            "application-certificate",
+            summary,
+        );
+        report.add(
+            finding
+                .evidence([format!("{path} {reason}")])
+                .remedy("Renew it, or see why that fails:", "etcd cert renew --applications")
+                .remedy("Start its timer:", "systemctl enable --now etcd-applications.timer"),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::certs::CertificateInfo;
+
+    #[test]
+    fn a_certificate_is_reported_once_its_renewal_is_overdue() {
+        const DAY: i64 = 86_400;
+        let info = CertificateInfo { not_after: 90 * DAY, ..CertificateInfo::default() };
+        let present = Present { certificate: Some(info), key: None }.or_key_elsewhere();
+        let certificates = vec![Ok(("app.crt".to_owned(), present))];
+        let codes = [1, 62, 64, 91].map(|day| {
+            let mut report = Report::default();
+            check(&certificates, day * DAY, &mut report);
+            report.findings.first().map(|finding| finding.severity == Severity::Critical)
+        });
+        assert_eq!(codes, [None, None, Some(false), Some(true)]);
+    }
+}
