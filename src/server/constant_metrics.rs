@@ -34,7 +34,7 @@ pub(super) fn register_settings(config: &Config, compacts_near_quota: bool, regi
 }
 
 /// The settings that `etcdctl doctor` compares between members.
-fn shared_settings(config: &Config, compacts_near_quota: bool) -> [(&'static str, String); 8] {
+fn shared_settings(config: &Config, compacts_near_quota: bool) -> [(&'static str, String); 9] {
     let member = &config.member;
     let retention = match config.compaction.retention {
         retention if !retention.is_on() => "0".to_owned(),
