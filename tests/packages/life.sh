@@ -178,10 +178,37 @@ wipe_disk() { # NUMBER OTHER-NUMBERS...
   is_whole "$@"
 }
 
+# On a machine without a member. Patroni's stand-in reads its key at each reload.
+serve_application() { # NUMBER ISSUING-NUMBER
+  cat >"$(host_root "$1")/etc/systemd/system/patroni.service" <<'UNIT'
+[Service]
+User=postgres
+ExecStart=/bin/sleep infinity
+ExecReload=/bin/cp /etc/patroni/etcd/clients/patroni.key /home/postgres/loaded.key
+UNIT
+  run_on "$1" 'useradd --create-home postgres; systemctl daemon-reload; systemctl start patroni'
+  run_on "$2" 'etcdctl user add patroni --no-password; etcdctl user grant-role patroni root'
+  play_on "$2" "$blocks/token-for-patroni"
+  play_on "$1" "$blocks/patroni"
+  check "the application's timer runs, also after a reboot" \
+    on "$1" sh -c 'systemctl is-active etcd-applications.timer && systemctl is-enabled etcd-applications.timer'
+  refused "the daemon's user cannot read its key" on "$1" runuser -u etcd -- cat /etc/patroni/etcd/clients/patroni.key
+  eventually "doctor finds the cluster from there, and nothing critical" on "$1" sh -c \
+    'etcdctl doctor >/root/report; code=$?; cat /root/report; test $code != 2 && grep -q "1 machine may fail" /root/report'
+  run_on "$1" 'etcd cert renew --force --pki-dir /etc/patroni/etcd; systemctl start etcd-applications.service'
+  check "the unit has reloaded it with the new key" on "$1" cmp /etc/patroni/etcd/clients/patroni.key /home/postgres/loaded.key
+  run_on "$1" 'chown root /etc/patroni/etcd /etc/etcd/pki'
+  refused "an unreadable directory fails the unit" on "$1" systemctl start etcd-applications.service
+  refused "and that of the daemon's user" on "$1" systemctl start etcd-renew.service
+  run_on "$1" 'chown etcd /etc/etcd/pki; rm /etc/etcd/applications/patroni.json; systemctl reset-failed'
+}
+
 lose_first_machine() {
-  local block
+  local block number
   new_host 4
   power_on 4
+  serve_application 4 2
+  run_on 3 'etcd cert names add etcd.example.org'
   play_on 2 "$blocks/token-for-db1"
   check "a member that responds is not replaced" fails_with respond on 4 etcd rejoin "$token"
   destroy 1
@@ -191,6 +218,10 @@ lose_first_machine() {
   for block in 3:token-for-db1 4:rejoin-by-token; do play_on "${block%:*}" "$blocks/${block#*:}"; done
   is_whole 2 3 4
   eventually "the lost issuer is forgotten, and the new one known" knows_issuers 2 6 7 8
+  for number in 2 3 4; do
+    eventually "host $number has the load balancer's name" \
+      on "$number" etcd cert verify https://localhost:2379 --server-name etcd.example.org
+  done
 }
 knows_issuers() { # NUMBER LAST-PART-OF-ADDRESS...
   diff <(printf '10.0.0.%s:2382\n' "${@:2}") <(grep -o '10[0-9.]*:2382' "$(host_root "$1")/etc/etcd/pki/issuer.json" | sort)

@@ -56,6 +56,8 @@ read_manual() {
   name_block rejoin-by-token clusters.md packages 'rejoin TOKEN'
   name_block rejoin clusters.md packages 'etcd rejoin'
   name_block token-for-db1 clusters.md packages 'token create'
+  name_block token-for-patroni certificates.md packages 'token create'
+  name_block patroni certificates.md packages 'cert join'
   name_block recover certificates.md packages 'cert recover'
   name_install_line readme-yum 'yum install'
   name_install_line readme-apt 'apt-get install \./'
