@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
-use rustix::process::{getegid, geteuid, getgroups};
+use rustix::process::{getegid, geteuid};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use x509_parser::pem::Pem;
@@ -19,8 +19,6 @@ const PUBLIC: u32 = 0o644;
 const PRIVATE: u32 = 0o600;
 const GROUP_READS: u32 = 0o040;
 const SET_GROUP: u32 = 0o2000;
-/// What a service with `PrivateUsers` sees for every group but its own.
-const UNMAPPED_GROUP: u32 = 65534;
 
 /// The user and group that new files should belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,22 +68,18 @@ impl New {
     }
 
     /// Like [`Self::private`], but a group that may read the present file may read the new one too.
-    /// Only root can keep a group that it is not in.
+    /// The sandboxed units cannot call chown, so only root keeps a group that new files do not get.
     pub fn private_as_before(path: &Path, pem: &str, owner: Option<Owner>) -> Self {
         let new = Self::private(path, pem, owner);
         let old = fs::symlink_metadata(path).ok().filter(|old| old.is_file() && old.nlink() == 1);
         let Some(old) = old.filter(|old| old.mode() & GROUP_READS != 0) else { return new };
         let gid = old.gid();
-        let is_inherited = fs::metadata(parent(path))
-            .is_ok_and(|dir| dir.gid() == gid && dir.mode() & SET_GROUP != 0);
-        let mut groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
-        if is_inherited && owner.is_none() {
-            Self { mode: PRIVATE | GROUP_READS, ..new }
-        } else if geteuid().is_root()
-            || groups.any(|own| own.as_raw() == gid && gid != UNMAPPED_GROUP)
-        {
-            let uid = owner.map_or(geteuid().as_raw(), |owner| owner.uid);
+        let dir = fs::metadata(parent(path)).ok().filter(|dir| dir.mode() & SET_GROUP != 0);
+        if geteuid().is_root() {
+            let uid = owner.map_or(0, |owner| owner.uid);
             Self { mode: PRIVATE | GROUP_READS, owner: Some(Owner { uid, gid }), ..new }
+        } else if gid == dir.map_or(getegid().as_raw(), |dir| dir.gid()) {
+            Self { mode: PRIVATE | GROUP_READS, ..new }
         } else {
             new
         }
