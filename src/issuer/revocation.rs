@@ -171,8 +171,8 @@ impl AllIssuers {
     pub fn warnings(&self) -> Vec<String> {
         let warning = |(url, error): &(Url, String)| {
             format!(
-                "the issuer at {url} was not reached ({error}); what it has signed lately stays \
-                 valid until it is back or the CAs are replaced"
+                "the issuer at {url} was not reached ({error}); what it has signed lately is not \
+                 revoked yet. Check `etcd cert list` when it is back, or replace the CAs if it is gone"
             )
         };
         self.unreached.iter().map(warning).collect()

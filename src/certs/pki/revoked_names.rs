@@ -120,7 +120,18 @@ impl Pki {
             records.push((info, predecessor));
         }
         self.revoke_all(&condemned(new, &records, vouched))?;
-        if self.own_issuer_mark()?.is_some_and(|own| new.iter().any(|name| name.mark == own)) {
+        let own = self.own_issuer_mark()?.unwrap_or_default();
+        // A successor of the same name may hear of its predecessor's dismissal only now.
+        let is_successor = records.iter().any(|(info, _)| {
+            issuer_mark(&info.holder()) == own && vouched.contains(&hex(&info.serial))
+        });
+        // Whoever has stolen the old keys must not stop their replacement.
+        let is_rotating = self.trusted()?.phase != Phase::Settled;
+        if !own.is_empty()
+            && new.iter().any(|name| name.mark == own)
+            && !is_successor
+            && !is_rotating
+        {
             let text =
                 "While this file exists, these CA keys sign nothing. `etcd cert leave` made it.\n";
             write_all(&[New::private(&self.layout.retired(), text, self.ca_owner)])?;

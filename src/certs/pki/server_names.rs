@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Layout, Pki};
+use super::{Layout, Phase, Pki};
 use crate::certs::store::{read_json, write_json};
 use crate::certs::{CertError, Wanted, is_reserved};
 use crate::proto::enrol::ServerName;
@@ -115,8 +115,10 @@ impl Pki {
         write_json(&self.layout.server_names(), &all, self.ca_owner)
     }
 
+    /// None is taken once new CAs sign, since whoever has the old keys can pose as an issuer.
     pub fn merge_server_names(&self, names: &[ServerName]) -> Result<(), CertError> {
-        if names.is_empty() {
+        if names.is_empty() || matches!(self.trusted()?.phase, Phase::Reissuing | Phase::Finishing)
+        {
             return Ok(());
         }
         let mut all = self.server_names()?;

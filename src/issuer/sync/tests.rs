@@ -3,7 +3,9 @@
 
 use super::*;
 use crate::certs::{Key, Leaf, Lifetimes, Request, Validity, read};
-use crate::issuer::{Record, Role, Target, admin_text, dismissal, ensure_own, renewal_text};
+use crate::issuer::{
+    Holder, Record, Role, Target, admin_text, dismissal, ensure_own, renewal_text,
+};
 use crate::proto::enrol::{Credential, Dismissed, EnrolRequest, RenewRequest};
 use crate::transport::verify_chain;
 use crate::types::hex::hex;
@@ -335,4 +337,29 @@ fn a_dismissed_issuer_that_returns_retires_until_it_gets_the_keys_again() {
     world.settle();
     let own = world.issuers[2].layout.issuer_pair(Purpose::Server).load().unwrap().0;
     assert!(world.open(1).valid().unwrap().contains(&(own, Purpose::Server)));
+}
+
+#[test]
+fn the_old_keys_neither_retire_the_issuer_that_replaces_them_nor_give_it_names() {
+    let mut world = World::new();
+    world.open(0).start_rotation(Lifetimes::default().ca).unwrap();
+    world.open(0).sign_with(true).unwrap();
+    world.open(1).change_server_names(&["thief".to_owned()], true).unwrap();
+    let names = Holder::named("issuer0").revocations("issuer0", "");
+    world.call(1, 0, &Revoked { names, ..Revoked::default() });
+    assert!(world.open(0).server_names().unwrap().wanted().hosts.is_empty());
+}
+
+#[test]
+fn a_successor_that_hears_late_of_a_dismissal_of_its_name_goes_on() {
+    let mut world = World::new();
+    world.lose();
+    world.grant(0, "issuer2", Role::Member);
+    world.join(world.grants.len() - 1);
+    // As an earlier release does, it takes the records without the revoked names.
+    let (records, _) = world.open(0).records_unlike(&[0; 256], 0).unwrap();
+    world.open(2).merge_records(&records).unwrap();
+    world.call(2, 0, &Revoked::default());
+    world.deliver();
+    assert!(world.is_informed(2));
 }
