@@ -22,6 +22,8 @@ pub(super) struct Admission<'a> {
     /// Empty if the cluster does not respond; its members may all need new certificates.
     pub(super) members: &'a [Member],
     pub(super) names: &'a ServerNames,
+    /// Looks up a host name that the machine shares with a member.
+    pub(super) resolve: fn(&str) -> Vec<IpAddr>,
 }
 
 /// The hosts of those URLs that name a machine.
@@ -86,8 +88,10 @@ impl Admission<'_> {
         let owner = others.find(|member| {
             let is_peer = covers(&hosts_of(&member.peer_ur_ls), host);
             if is_advertised {
-                // Members may share a host name or a client address, but a peer address only on one machine.
-                is_peer && address.is_some() && !is_near
+                // Members may share a client address, but a peer address only on one machine.
+                is_peer
+                    && !is_near
+                    && !self.source.is_some_and(|source| (self.resolve)(host).contains(&source))
             } else {
                 is_peer || covers(&hosts_of(&member.client_ur_ls), host)
             }
@@ -180,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_certificate_covers_its_urls_keeps_its_names_and_takes_none_of_another_member() {
-        const OTHER: &str = "10.0.0.5";
+        const OTHER: &str = "db1.example.org";
         const OWN: &str = "10.0.0.6";
         for case in 0..256 {
             let [restricts, is_listed, had_lb, had_other, wants_other, poses, has_vip, removed_lb] =
@@ -205,6 +209,7 @@ mod tests {
                 source: OWN.parse().ok(),
                 members: &members,
                 names: &names,
+                resolve: |_| Vec::new(),
             };
             let requested = pick(&[(true, at), (true, "extra"), (wants_other, OTHER)]);
             let kept = pick(&[(had_lb, "lb"), (had_other, OTHER), (true, "0.member.etcd.invalid")]);

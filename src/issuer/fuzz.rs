@@ -39,6 +39,7 @@ pub(crate) fn enrolment(bytes: &[u8]) {
                 applicant: request.applicant.as_ref(),
                 source: None,
                 members: &[],
+                resolve: |_| Vec::new(),
                 names: &ServerNames::default(),
             };
             for (purpose, wanted) in sign::wanted(&request, &record).unwrap_or_default() {

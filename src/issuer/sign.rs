@@ -1,7 +1,7 @@
 //! Authorises requests to the issuer and signs them. Every call opens the CA directory and holds
 //! its lock for one operation, so changes made by `etcd cert` commands take effect at once.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use super::addresses::{OtherIssuers, texts};
@@ -108,6 +108,9 @@ impl CsrSigner {
             source: from.parse::<SocketAddr>().ok().map(|from| from.ip().to_canonical()),
             members,
             names: &pki.server_names()?,
+            resolve: |host| {
+                (host, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect()
+            },
         };
         let listed = admission.listed_member().map_err(Refusal::Request)?;
         let mut leaves = Vec::new();
