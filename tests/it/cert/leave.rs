@@ -82,13 +82,16 @@ fn doctor_names_a_removed_member_until_it_has_left() {
 
 #[test]
 fn an_issuer_leaves_without_its_keys_and_keeps_its_data() {
-    let [first, second, third] = Machine::three(&["--can-issue"]);
+    let [mut first, second, third] = Machine::three(&["--can-issue"]);
     wait_until_known(&first, &[&second, &third]);
     first.etcd("cert issue client app").good();
     let kept = copy(&first);
     assert_refused(&first.etcd("cert leave m1"), "root.key; move it off this machine");
     first.wait_for_voters(3);
     std::fs::remove_file(first.certs.path("ca/root.key")).unwrap();
+    first.issuer.take().unwrap().kill();
+    assert_refused(&first.etcd("cert leave m1"), "must pass on its records");
+    first.start_issuer();
 
     let left = first.etcd("cert leave m1").good();
     assert!(left.stderr.contains("app.crt is not revoked"), "{}", left.stderr);

@@ -6,15 +6,16 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use super::Departure;
-use crate::certs::{ADMIN, CertError, Files, Layout, Purpose, certificates_in};
+use crate::certs::{ADMIN, CertError, Files, Layout, Pki, Purpose, certificates_in};
 use crate::cli::cert::context;
 use crate::cli::cert::machine::Machine;
 use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::config::Config;
 use crate::files::{Resolved, parent, sync_dir};
-use crate::issuer::{EnrolClient, IssuerAddress, OtherIssuers, shared_with};
+use crate::issuer::{EnrolClient, IssuerAddress, OtherIssuers, parse_issuers, shared_with};
 use crate::renewal::TrustUpdater;
+use crate::types::clock::unix_time;
 use crate::types::hex::hex;
 
 impl Departure<'_> {
@@ -36,6 +37,7 @@ impl Departure<'_> {
             report.warn("this machine was revoked before, so it cannot read the member list; check on another \
                  that `etcdctl member list` no longer has it");
         } else {
+            check_records_can_be_fetched(&issuers, layout)?;
             self.remove(self.own_id(config)?, &mut report)?;
             context::block_on(EnrolClient::of(&issuers).leave(&peer))?.map_err(|error| CommandError::Failed(format!("the member is removed, but its certificates are not known to be revoked: {error}; \
                      run this command on another machine that can issue, and then here again")))?;
@@ -96,6 +98,32 @@ fn revoked_at(issuers: &IssuerAddress, layout: &Layout) -> Result<BTreeSet<Vec<u
         return Err(CommandError::Failed(text.to_owned()));
     }
     Ok(poll.revoked_serials()?)
+}
+
+/// Fails unless this machine's issuer responds where the `others` know it. They fetch its records
+/// from there, and a certificate without a record cannot be revoked by its name.
+fn check_records_can_be_fetched(
+    others: &IssuerAddress,
+    layout: &Layout,
+) -> Result<(), CommandError> {
+    if !layout.has_ca() || Pki::open(layout.clone(), unix_time()).is_err() {
+        return Ok(());
+    }
+    let updater = TrustUpdater::anonymous(layout);
+    let poll = context::block_on(updater.poll(others, 0))??;
+    let announced =
+        poll.reached().into_iter().flat_map(|(_, response)| parse_issuers(&response.issuers));
+    let own = IssuerAddress {
+        issuers: announced.filter(|url| !others.issuers.contains(url)).collect(),
+        ..others.clone()
+    };
+    if context::block_on(updater.poll(&own, 0))??.reached().is_empty() {
+        let text = "nothing was changed, because this machine's issuer must pass on its records \
+                    first; start etcd-issuer.service or `etcd cert serve --advertise URL`, and \
+                    repeat the command after ten seconds";
+        return Err(CommandError::Failed(text.to_owned()));
+    }
+    Ok(())
 }
 
 /// Fails if this user cannot see the CA directory, or if it holds keys that no other issuer has.
