@@ -139,7 +139,7 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
             Some("have it renewed: systemctl enable --now etcd-renew.timer".to_owned())
         }
         None => Some(format!(
-            "run daily, or repeat this command with --owner USER for a timer: etcd cert renew{}",
+            "no timer renews it, as one would with --owner; run daily: etcd cert renew{}",
             context::dir_flag(&layout)
         )),
     };

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, geteuid, kill_process_group};
+use rustix::process::{Pid, Signal, getegid, geteuid, kill_process_group};
 use serde_json::json;
 
 use super::systemctl;
@@ -85,6 +85,8 @@ impl Registration {
             ))
         })?;
         let (path, before) = find(&registry, name, dir)?;
+        let given =
+            given.or(before.as_ref().map(|before| Owner { uid: before.uid, gid: before.gid }));
         let on_renew = before.filter(|_| !args.is_given(&ON_RENEW)).map(|before| before.on_renew);
         let on_renew =
             on_renew.unwrap_or_else(|| args.get(&ON_RENEW).unwrap_or_default().to_owned());
@@ -218,20 +220,20 @@ fn find(
     Ok((unused.unwrap_or_default(), None))
 }
 
-/// Makes the directory, and gives it to `owner` if it is empty. Returns its owner.
+/// Makes the directory, and gives it to `owner` if it is empty. The default is this user.
 fn claim(dir: &Path, owner: Option<Owner>) -> Result<Owner, CommandError> {
     make_dir(parent(dir), 0o755, None)?;
     make_dir(dir, 0o700, None)?;
     let to_error = |source| CertError::Write { path: dir.to_owned(), source };
     let resolved = Resolved::new(dir).map_err(to_error)?;
     let found = resolved.path().metadata().map_err(to_error)?;
-    let owner = owner.unwrap_or(Owner { uid: found.uid(), gid: found.gid() });
+    let owner = owner.unwrap_or(Owner { uid: geteuid().as_raw(), gid: getegid().as_raw() });
     if owner.uid == found.uid() {
         return Ok(owner);
     }
     if resolved.path().read_dir().map_err(to_error)?.next().is_some() {
         return Err(CommandError::Failed(format!(
-            "{} has files, and belongs to another user than --owner; name a new directory with --pki-dir",
+            "{} has files, and belongs to another user than --owner; name its owner, or a new directory with --pki-dir",
             dir.display()
         )));
     }
