@@ -136,10 +136,6 @@ fi
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload >/dev/null 2>&1 || :
 fi
-# The removal of the package has disabled the timer, but the applications still need their certificates.
-if [ $1 -eq 1 ] && ls /etc/etcd/applications/*.json >/dev/null 2>&1; then
-  { systemctl enable etcd-applications.timer && systemctl start etcd-applications.timer; } >/dev/null 2>&1 || :
-fi
 for database in /var/lib/etcd/member/snap/db /var/lib/etcd/*/member/snap/db; do
   [ ! -f "$database" ] ||
     echo "etcd: found data of the Go etcd in ${database%%/member/*}; a start with its settings converts it"
