@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::sync::locked;
 use super::{AllIssuers, Holder, Holdings, IssuerError, Target};
-use crate::certs::{CertError, Layout, Pki};
+use crate::certs::{CertError, Layout, Pki, RevokedName};
 use crate::proto::enrol::{DismissResponse, Dismissed};
 use crate::proto::etcdserverpb::Member;
 
@@ -12,6 +12,7 @@ use crate::proto::etcdserverpb::Member;
 pub(super) struct Plan {
     pub(super) target: Target,
     exposure: String,
+    is_repeated: bool,
 }
 
 /// The inner error says why the machine cannot be dismissed while `staying` are members.
@@ -50,7 +51,11 @@ pub(super) fn plan(
     }
     let exposed_ca = if has_keys { pki.shared_ca_name()? } else { String::new() };
     let target = Target { names: holder.revocations(name, &exposed_ca), ..Target::default() };
-    Ok(Ok(Plan { target, exposure: exposure.unwrap_or_default() }))
+    let is_same = |earlier: &RevokedName| {
+        earlier.is_machine && target.names.iter().any(|name| name.mark == earlier.mark)
+    };
+    let is_repeated = pki.revoked_names()?.iter().any(is_same);
+    Ok(Ok(Plan { target, exposure: exposure.unwrap_or_default(), is_repeated }))
 }
 
 /// Why the machine `name` cannot leave while `member` stays.
@@ -73,11 +78,12 @@ pub async fn dismiss(
     let dry_run = dismissed.dry_run;
     members.retain(|member| !dry_run || member.id != dismissed.member_id);
     let planned = locked(layout, move |pki| plan(pki, &dismissed, &members)).await?;
-    let Plan { target, exposure } = planned.map_err(IssuerError::Refused)?;
+    let Plan { target, exposure, is_repeated } = planned.map_err(IssuerError::Refused)?;
     let revoked = if dry_run { Vec::new() } else { issuers.revoke(&target).await?.certificates };
     Ok(DismissResponse {
         certificates: revoked.into_iter().map(|info| info.der.into()).collect(),
         exposure,
+        is_repeated,
         warnings: issuers.warnings(),
         retired: issuers.retired.iter().map(ToString::to_string).collect(),
     })

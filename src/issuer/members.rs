@@ -134,7 +134,7 @@ impl Cluster {
     }
 
     /// Whether this very member responds at once.
-    pub(super) async fn is_running(&self, member: &Member) -> bool {
+    pub async fn is_running(&self, member: &Member) -> bool {
         let one = Self { endpoints: member.client_ur_ls.clone(), ..self.clone() };
         let call = async {
             one.connect()

@@ -120,6 +120,15 @@ fn a_lost_issuer_is_removed_and_revoked_and_needs_new_cas() {
     assert_shut_out(&copy(&third), &second);
     let tokens = first.etcd("cert token list").good().stdout;
     assert_eq!(tokens.matches("revoked").count(), 1, "{tokens}");
+
+    let mut successor = Machine::new("m3");
+    successor.enter("cert join", &second.token("m3", &[])).good();
+    successor.start();
+    successor.wait_for_voters(3);
+    assert_refused(&first.etcd("cert leave m3"), "its successor runs");
+    successor.put("k", "4");
+    first.etcd("cert leave m3 --force");
+    first.wait_for_voters(2);
 }
 
 #[test]

@@ -26,6 +26,7 @@ flags! {
     ENDPOINTS: Vec<String> = "endpoints",
         "Client URLs of the cluster. Default: those that this machine's member knows.", placeholder("URL,…");
     TIMEOUT: String = "timeout", "How long to repeat a request that the cluster cannot serve yet.", placeholder("1m");
+    FORCE: bool = "force", "Remove a running member, although one of its name has left before.";
 }
 
 pub(in crate::cli) static COMMAND: Command = Command {
@@ -66,7 +67,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         endpoints = client_urls(&config, name)?;
     }
     let cluster = Cluster::as_admin(&machine.layout, endpoints);
-    let departure = Departure { name, cluster, timeout };
+    let departure = Departure { name, cluster, timeout, force: args.on(&FORCE) };
     if machine.is_set_up() && config.member.name == *name {
         return departure.of_this_machine(&machine, &config);
     }
@@ -96,6 +97,7 @@ struct Departure<'a> {
     name: &'a str,
     cluster: Cluster,
     timeout: Duration,
+    force: bool,
 }
 
 impl Departure<'_> {
@@ -176,7 +178,8 @@ _ => format!("{state}: {error}"),
     ) -> Result<Report, CommandError> {
         let name = self.name;
         let mut members = self.members_without(None)?;
-        let id = members.iter().find(|member| member.name == name).map(|member| member.id);
+        let leaving = members.iter().find(|member| member.name == name).cloned();
+        let id = leaving.as_ref().map(|member| member.id);
         members.retain(|member| Some(member.id) != id);
         if let Ok(pki) = Pki::open(layout.clone(), context.now) {
             setup::merge_revocations(&pki, Some(config))?;
@@ -186,7 +189,17 @@ _ => format!("{state}: {error}"),
             member_id: id.unwrap_or_default(),
             dry_run,
         };
-        self.dismiss(layout, dismissed(true), &members, context)?;
+        if self.dismiss(layout, dismissed(true), &members, context)?.is_repeated
+            && !self.force
+            && let Some(member) = &leaving
+            && context::block_on(self.cluster.is_running(member))?
+        {
+            return Err(CommandError::Failed(format!(
+                "nothing was changed, because {name:?} has left before, and its successor runs at \
+                 {}; to remove that too, run the command there, or here with --force",
+                member.client_ur_ls.join(",")
+            )));
+        }
         let lists =
             Side::ALL.map(|side| layout.revocations(side)).map(|path| (Stamp::take([&path]), path));
         let mut report = Report::default();
@@ -225,7 +238,7 @@ _ => format!("{state}: {error}"),
                 0,
                 format!(
                     "begin on a machine that can issue: etcd cert rotate-ca status{}",
-                    dir_flag(layout)
+                    if layout.has_ca() { dir_flag(layout) } else { String::new() }
                 ),
             );
         }
