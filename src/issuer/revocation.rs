@@ -78,10 +78,8 @@ pub struct Revocation {
 impl Target {
     /// Revokes at this issuer. Also returns what the others are to be sent.
     pub(super) fn apply(&self, pki: &Pki) -> Result<(Revocation, Revoked), CertError> {
-        let mut certificates = pki.issued()?;
-        certificates.retain(|info| {
-            self.names.iter().any(|name| name.covers(info)) && !self.certificates.contains(info)
-        });
+        let mut certificates = pki.held(|info| self.names.iter().any(|name| name.covers(info)))?;
+        certificates.retain(|info| !self.certificates.contains(info));
         certificates.extend(self.certificates.iter().cloned());
         let steps = pki.revoke_all(&certificates)?;
         let tokens = revoke_names(pki, &self.names, &BTreeSet::new())?;

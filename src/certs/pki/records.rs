@@ -65,6 +65,25 @@ impl Pki {
         Ok(found)
     }
 
+    /// Those of [`Self::issued`] that `covers` selects, and their predecessors from before they were
+    /// tied to a member. The first machine has such certificates.
+    pub fn held(
+        &self,
+        covers: impl Fn(&CertificateInfo) -> bool,
+    ) -> Result<Vec<CertificateInfo>, CertError> {
+        let (mut held, others): (Vec<_>, Vec<_>) = self.issued()?.into_iter().partition(covers);
+        let untied = others.into_iter().filter(|info| info.member_mark().is_none());
+        let mut untied: HashMap<_, _> =
+            untied.map(|info| ((hex(&info.serial), info.common_name.clone()), info)).collect();
+        let mut next = 0;
+        while let Some(info) = held.get(next) {
+            let predecessor = (self.predecessor(info)?, info.common_name.clone());
+            held.extend(untied.remove(&predecessor));
+            next += 1;
+        }
+        Ok(held)
+    }
+
     /// Those of [`Self::issued`] that members accept.
     pub fn valid(&self) -> Result<Vec<(CertificateInfo, Purpose)>, CertError> {
         let revoked = self.revoked_serials()?;

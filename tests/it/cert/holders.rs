@@ -39,3 +39,15 @@ fn a_member_that_already_has_a_false_mark_gets_an_admin_that_its_name_revokes() 
     first.etcd("cert revoke m1").good();
     assert_refused(&first.etcd("cert renew admin"), "was revoked");
 }
+
+#[test]
+fn the_first_members_name_covers_what_it_had_before_it_got_that_name() {
+    let certs = CertDir::ready();
+    certs.run(&["renew", "--force"]).good();
+    certs.run(&["init", "--name=m1", "--config-out=etcd.conf.yml"]).good();
+    certs.run(&["issue", "client", "admin", "--out=laptop"]).good();
+    let count = |words: &[&str]| certs.run(words).good().stdout.lines().count() - 1;
+    assert_eq!([count(&["list"]), count(&["list", "m1"])], [10, 9]);
+    certs.run(&["revoke", "m1"]).good();
+    assert_eq!([count(&["list"]), count(&["list", "admin"])], [1, 1]);
+}

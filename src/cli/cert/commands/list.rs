@@ -39,7 +39,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         holders.get(&info.holder()).map_or(info.name(), String::as_str).to_owned()
     };
     let mut valid = pki.valid()?;
-    valid.retain(|(info, _)| args.rest.iter().all(|name| info.is_held_by(name)));
+    let held = pki.held(|info| args.rest.iter().all(|name| info.is_held_by(name)))?;
+    let held: HashSet<Vec<u8>> = held.into_iter().map(|info| info.serial).collect();
+    valid.retain(|(info, _)| held.contains(&info.serial));
     valid.sort_by_cached_key(|(info, purpose)| {
         (holder(info), role(*purpose), info.name().to_owned())
     });
