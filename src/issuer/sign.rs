@@ -88,7 +88,7 @@ impl CsrSigner {
         let wanted = wanted(request, &record)?;
         for (_, request) in &wanted {
             if pki.has_revoked(request.public())? {
-                let hint = "make another token, and join with --force, which makes another key";
+                let hint = "repeat the command with --force, which makes a new key";
                 return Err(Refusal::Denied(format!(
                     "a certificate for this key was revoked; {hint}"
                 )));

@@ -122,3 +122,15 @@ fn advice_can_be_pasted_whatever_a_client_is_called() {
         }
     }
 }
+
+#[test]
+fn a_revoked_client_joins_again_as_the_refusal_advises() {
+    let certs = CertDir::ready();
+    let issuer = serve(&certs, &[]);
+    let home = certs.dir.path().join("app");
+    join(&home, &token(&certs, &issuer, "client", "app", &[]), &[]).good();
+    certs.run(&["revoke", "app"]).good();
+    let text = token(&certs, &issuer, "client", "app", &[]);
+    assert_refused(&join(&home, &text, &[]), "repeat the command with --force");
+    join(&home, &text, &["--force"]).good();
+}

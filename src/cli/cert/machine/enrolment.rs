@@ -57,6 +57,12 @@ impl<'a> Enrolment<'a> {
             context::make_dir(layout, &layout.clients_dir())?;
         }
         let new_keys = applicant.as_ref().is_some_and(|applicant| applicant.replaces);
+        let keys = wanted.iter().map(|(purpose, _)| layout.pair(*purpose, &token.name).key);
+        let unbound: Vec<PathBuf> = keys
+            .filter(|key| key.exists())
+            .map(|key| pending(&key, token))
+            .filter(|path| !path.exists())
+            .collect();
         let mut requests = Vec::new();
         for (purpose, hosts) in wanted {
             let key = key(token, layout, *purpose, force || new_keys, owner)?;
@@ -79,6 +85,14 @@ impl<'a> Enrolment<'a> {
                     "{error}; check that etcd-issuer.service or `etcd cert serve` runs there and that its \
                      port is open, then repeat the command"
                 )));
+            }
+            // The token is not bound to these keys, so the next attempt may bring others.
+            Err(error @ IssuerError::Refused(_)) => {
+                for path in unbound {
+                    Resolved::remove_file(&path)
+                        .map_err(|source| CertError::Write { path, source })?;
+                }
+                return Err(error.into());
             }
             enrolled => enrolled?,
         };
@@ -199,6 +213,12 @@ fn is_other_root(layout: &Layout) -> CommandError {
     ))
 }
 
+fn pending(key: &Path, token: &Token) -> PathBuf {
+    let mut pending = key.as_os_str().to_owned();
+    pending.push(format!("{JOINING}{}", token.id));
+    pending.into()
+}
+
 /// The private key for a certificate. A new one is stored beside it until the join has finished: the old
 /// key may still be in use, and a repeated join must present the key that the token is bound to.
 fn key(
@@ -209,9 +229,7 @@ fn key(
     owner: Option<Owner>,
 ) -> Result<Key, CommandError> {
     let path = &layout.pair(purpose, &token.name).key;
-    let mut pending = path.as_os_str().to_owned();
-    pending.push(format!("{JOINING}{}", token.id));
-    let pending = PathBuf::from(pending);
+    let pending = pending(path, token);
     if let Some(key) = layout.read_leaf_key(&pending)? {
         return Ok(key);
     }
