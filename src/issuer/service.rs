@@ -9,12 +9,15 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 
+use super::addresses::texts;
 use super::audit::AuditedCall;
 use super::failed_attempts::Attempts;
 use super::members::{Cluster, NotYet, public};
 use super::records::{Membership, Role};
 use super::sign::{CsrSigner, Refusal};
-use super::{AllIssuers, IssuerError, admin_text, dismiss, dismissal_text, leave_text};
+use super::{
+    AllIssuers, IssuerError, OtherIssuers, admin_text, dismiss, dismissal_text, leave_text,
+};
 use crate::audit::AuditLog;
 use crate::certs::CertificateInfo;
 use crate::proto::enrol::departure_server::Departure;
@@ -99,6 +102,12 @@ impl Service {
             }
             Refusal::Expired(text) => Status::permission_denied(text),
             Refusal::Request(text) => Status::invalid_argument(text),
+            Refusal::Broken(error) if error.is_out_of_service() => {
+                let others = texts(&OtherIssuers::read(&self.signer.layout).unwrap_or_default());
+                Status::unavailable(format!(
+                    "one issuer's CA keys are no longer in use, and it refers to {others:?}"
+                ))
+            }
             Refusal::Broken(error) => {
                 tracing::error!(%error, "the issuer cannot work with its directory");
                 // Keep the error's text from the client, since it may contain local file paths.

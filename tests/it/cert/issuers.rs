@@ -383,3 +383,21 @@ fn a_lost_issuers_certificate_is_shown_before_new_cas_sign_and_does_not_survive_
     eventually("the administrator", || first.admits(&first.certs, "admin").then_some(()));
     assert!(!first.admits(&thief, "root"));
 }
+
+#[test]
+fn a_client_finds_new_cas_at_an_issuer_that_it_has_never_known() {
+    let first = Machine::first();
+    let app = client(&first, "app");
+    let mut second = Machine::new("m2");
+    second.enter("cert join", &first.token("m2", CAN_ISSUE)).good();
+    second.start();
+    second.start_issuer();
+    first.wait_for_voters(2);
+    std::fs::rename(first.certs.path("ca/root.key"), second.certs.path("ca/root.key")).unwrap();
+    second
+        .etcd(&format!("cert rotate-ca start --timeout=60s --endpoints={}", url(first.at.0)))
+        .good();
+    let before = app.read("clients/app.crt");
+    app.run(&["renew"]).good();
+    assert_ne!(app.read("clients/app.crt"), before);
+}

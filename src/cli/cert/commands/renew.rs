@@ -12,8 +12,8 @@ use crate::cli::cert::context::{self, Context, short_duration};
 use crate::cli::cert::machine::applications::{self, APPLICATIONS_DIR};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
-use crate::issuer::{IssuerAddress, IssuerError};
-use crate::renewal::{Outcome, Renewal, Signer, TrustUpdater};
+use crate::issuer::{IssuerAddress, IssuerError, parse_issuers};
+use crate::renewal::{Outcome, Poll, Renewal, Signer, TrustUpdater};
 
 flags! { FLAGS + [APPLICATIONS_DIR];
     APPLICATIONS: bool = "applications",
@@ -154,10 +154,7 @@ fn by_issuer(
     context: &Context,
 ) -> Result<Report, CommandError> {
     let mut results = Results::default();
-    // Poll the issuers as if no trusted CAs were known (version 0), so that they send them all: a
-    // client machine has no local file that says which CA currently signs certificates.
-    let poll = context::block_on(TrustUpdater::anonymous(layout).poll(&known, 0))??;
-    let action = if poll.install(layout)? { Action::Replaced } else { Action::Kept };
+    let (poll, action) = update_trust(layout, &known)?;
     let what = "root certificate: what clients trust".to_owned();
     results.steps.push(Step { path: layout.root(), action, what });
     let known = IssuerAddress::read(&layout.issuer())?.unwrap_or(known);
@@ -178,6 +175,27 @@ fn by_issuer(
         }
     }
     Ok(results.finish(layout))
+}
+
+/// Installs the trusted CAs of the issuers. Those that they name are polled as well, since new CAs
+/// are known to one alone.
+fn update_trust(layout: &Layout, known: &IssuerAddress) -> Result<(Poll, Action), CommandError> {
+    // Poll as if no trusted CAs were known (version 0), so that the issuers send them all: a client
+    // machine has no local file that says which CA currently signs certificates.
+    let updater = TrustUpdater::anonymous(layout);
+    let mut poll = context::block_on(updater.poll(known, 0))??;
+    let named: Vec<String> =
+        poll.reached().iter().flat_map(|(_, response)| response.issuers.clone()).collect();
+    let mut others = IssuerAddress { issuers: parse_issuers(&named), ..known.clone() };
+    others.issuers.retain(|url| !known.issuers.contains(url));
+    let more = context::block_on(updater.poll(&others, 0))??.responses;
+    poll.responses.extend(more.into_iter().filter(|(_, response)| response.is_ok()));
+    match poll.install(layout) {
+        Err(error @ IssuerError::Unreachable(_)) => Err(CommandError::Failed(format!(
+            "{error}. Start one, or name another with --issuer URL"
+        ))),
+        installed => Ok((poll, if installed? { Action::Replaced } else { Action::Kept })),
+    }
 }
 
 /// A server's certificate also gets the cluster's names. Only a running member drops a removed one,
