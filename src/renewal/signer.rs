@@ -111,7 +111,7 @@ impl Renewal<'_> {
             }
             (Signer::Remote(_), Reason::Revoked | Reason::OtherKey) => Some(
                 "run `etcd cert token create` on a machine that can issue, and then \
-                 `etcd cert join TOKEN --force` here",
+                 `etcd cert join TOKEN --force` here, with the flags of the first join",
             ),
             _ => None,
         }

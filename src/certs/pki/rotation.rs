@@ -250,7 +250,8 @@ impl Pki {
 
     fn load(&self, certificate: &Path, key: &Path) -> Result<Ca, CertError> {
         let text = read(certificate)?.unwrap_or_default();
-        Ca::load(&certificate.display().to_string(), &text, key_in(key)?)
+        let what = format!("{} with the key {}", certificate.display(), key.display());
+        Ca::load(&what, &text, key_in(key)?)
     }
 
     /// Cross-signs the client or peer CA (`side`) of the hierarchy `of` with the CA `root`.

@@ -49,7 +49,8 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
             issuers.warnings().iter().map(|warning| format!("\n{warning}")).collect();
         return Err(CommandError::Failed(format!(
             "no certificate with the name or serial number {which:?} was signed here; `etcd cert \
-             list` shows all, and a file may be given as well{unreached}"
+             list` shows all, and a file may be given as well. The name is recorded as revoked, for \
+             what other issuers have made until now{unreached}"
         )));
     }
     issuers.warnings().into_iter().for_each(|warning| report.warn(warning));

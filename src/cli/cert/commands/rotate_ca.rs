@@ -218,6 +218,10 @@ impl Rotation {
         report.say(format!("\n{done} (generation {}).", trusted.generation));
         report.set("phase", trusted.phase.as_str().into());
         report.set("generation", trusted.generation.into());
+        if was_replaced {
+            report
+                .say("The root has a new key. A saved copy of the old one is of no use any more.");
+        }
         let mut next = Vec::from_iter(next.or_else(|| root_key_advice(&self.layout)));
         for url in if was_replaced { OtherIssuers::read(&self.layout)? } else { Vec::new() } {
             next.push(format!(

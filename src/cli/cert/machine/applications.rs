@@ -287,9 +287,12 @@ pub(in crate::cli::cert) fn renew_all(
                 // A command that is still owed runs even while no issuer responds.
                 let is_new = registration.renew(force, issuers).and(registration.reload())?;
                 Ok(Step {
-                    path: registration.application.files().certificate,
+                    path: registration.application.pki_dir.clone(),
                     action: if is_new { Action::Replaced } else { Action::Kept },
-                    what: format!("client certificate for {:?}", registration.application.name),
+                    what: format!(
+                        "the certificate and root of {:?}",
+                        registration.application.name
+                    ),
                 })
             });
         match renewed {

@@ -40,8 +40,8 @@ pub(super) fn check(holdings: Result<Holdings, String>, members: &[Member], repo
     report.checked(format!("{SUBJECT} (that have polled this issuer)"));
     for name in &holdings.exposed_to {
         let summary = format!("{name} has left with the CA keys, and can make any certificate.");
-        report.add(Finding::new(Severity::Note, "ca-exposed", summary).remedy(
-            "Unless its keys are known to be destroyed, replace the CAs. Begin with:",
+        report.add(Finding::new(Severity::Warning, "ca-exposed", summary).remedy(
+            "Replace the CAs. This shows what is left to do:",
             "etcd cert rotate-ca status",
         ));
     }

@@ -165,7 +165,7 @@ fn issuers(seen: &[Seen<'_>], report: &mut Report) {
             Finding::new(Severity::Warning, "issuer-down", summary)
                 .evidence(evidence)
                 .remedy(format!("Start it on {host}; the members notice within ten seconds:"), "systemctl restart etcd-issuer")
-                .advice("If that machine was replaced, it lacks the CA keys: make a token for its member with --can-issue, and run `etcd cert join TOKEN` there.")
+                .advice("If that machine has just left, the members forget its issuer within a minute. If it or the CAs were replaced, it lacks the CA keys: make a token for its member with --can-issue, and run `etcd cert join TOKEN` there.")
                 .advice("If it runs, open its port. If every issuer is lost, see `etcd cert recover --help`."),
         );
     }

@@ -136,7 +136,7 @@ fn check_ca_keys_can_go(layout: &Layout) -> Result<(), CommandError> {
     ] {
         if path.exists() {
             return Err(CommandError::Failed(format!(
-                "nothing was changed, because no other issuer has {}; {remedy}, and repeat the command",
+                "nothing was changed, because leaving would delete {}; {remedy}, and repeat the command",
                 path.display()
             )));
         }

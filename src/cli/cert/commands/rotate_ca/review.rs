@@ -25,7 +25,7 @@ fn text(list: &[CertificateInfo]) -> String {
     };
     let lines: String = list.iter().map(line).collect();
     format!(
-        "New CAs renew these {} certificates; revoke any that you do not recognise:{lines}",
+        "New CAs renew these {} certificates; revoke any that you do not recognise (`etcd cert list` names their holders):{lines}",
         list.len()
     )
 }
