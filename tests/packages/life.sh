@@ -178,6 +178,11 @@ wipe_disk() { # NUMBER OTHER-NUMBERS...
   is_whole "$@"
 }
 
+has_no_critical_finding() { # NUMBER
+  local report code=0
+  report=$(on "$1" etcdctl doctor) || code=$?
+  [[ $code != 2 && $report == "1 machine may fail"* ]] || { echo "$report"; return 1; }
+}
 # On a machine without a member. Patroni's stand-in reads its key at each reload.
 serve_application() { # NUMBER ISSUING-NUMBER
   cat >"$(host_root "$1")/etc/systemd/system/patroni.service" <<'UNIT'
@@ -193,8 +198,7 @@ UNIT
   check "the application's timer runs, also after a reboot" \
     on "$1" sh -c 'systemctl is-active etcd-applications.timer && systemctl is-enabled etcd-applications.timer'
   refused "the daemon's user cannot read its key" on "$1" runuser -u etcd -- cat /etc/patroni/etcd/clients/patroni.key
-  eventually "doctor finds the cluster from there, and nothing critical" on "$1" sh -c \
-    'etcdctl doctor >/root/report; code=$?; cat /root/report; test $code != 2 && grep -q "1 machine may fail" /root/report'
+  eventually "doctor finds the cluster from there, and nothing critical" has_no_critical_finding "$1"
   run_on "$1" 'etcd cert renew --force --pki-dir /etc/patroni/etcd; systemctl start etcd-applications.service'
   check "the unit has reloaded it with the new key" on "$1" cmp /etc/patroni/etcd/clients/patroni.key /home/postgres/loaded.key
   run_on "$1" 'chown root /etc/patroni/etcd /etc/etcd/pki'
