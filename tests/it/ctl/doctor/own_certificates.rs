@@ -186,13 +186,13 @@ fn after_a_refused_join_no_start_is_advised() {
         format!("etcd cert join {token} --pki-dir=pki --client-url={client} --peer-url={peer}");
     let refused = operator.run(&format!("{join} --timeout=1s"));
     assert!(refused.err.contains("the new keys and certificates stay"), "{refused:?}");
+    let learner = added.split_whitespace().nth(1).unwrap();
+    first.operator.succeed(&format!("etcdctl member remove {learner}"));
     let report = operator.report();
     assert_eq!(report["findings"][0]["id"], "join-unfinished");
     assert_lacks(&report, "systemctl restart");
     assert_lacks(&report, "start the server");
 
-    let learner = added.split_whitespace().nth(1).unwrap();
-    first.operator.succeed(&format!("etcdctl member remove {learner}"));
     operator.write("etcd.service", &joined);
     let _second = second.enter("cert join", &token);
     operator.loses(&["join-unfinished", "service"]);
