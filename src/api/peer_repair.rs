@@ -146,9 +146,11 @@ fn is_permitted(
         }),
         // An interrupted replacement repeats this step, which then changes nothing.
         Change::PromoteLater(id) => promotions.contains(id),
-        Change::Add { .. } | Change::Remove(_) | Change::Update { .. } | Change::Promote(_) => {
-            false
-        }
+        Change::Add { .. }
+        | Change::Remove(_)
+        | Change::Update { .. }
+        | Change::Promote(_)
+        | Change::Standby(_) => false,
     }
 }
 
@@ -166,7 +168,9 @@ async fn make(backend: &Backend, change: Change) -> Result<u64, Refusal> {
         Err(error) => {
             // A member's ID derives from the current second, so a taken one is free a moment later.
             let transient = [ChangeError::Unhealthy, ChangeError::IdExists];
-            Err(refusal(error, transient.contains(&error)))
+            let waits_for_learner = error == ChangeError::TooManyLearners
+                && !backend.node.changes().promotions().is_empty();
+            Err(refusal(error, transient.contains(&error) || waits_for_learner))
         }
     }
 }

@@ -61,6 +61,7 @@ impl<'a> Inquiry<'a> {
             force_new: config.cluster.force_new,
             auto_rejoin: config.cluster.auto_rejoin,
             rejoins_on_damage: config.cluster.rejoin_on_damage,
+            standby: config.cluster.standby,
             converts: config.member.convert_data_dir,
             proxy: config.proxying.mode != ProxyMode::Off,
         };

@@ -89,7 +89,7 @@ pub async fn repair(
         }
         Repair::Rejoin { contact, entry, .. } => {
             // The store stays where it is until the cluster has agreed.
-            let (id, is_learner) = enter(config, &contact, dialer, entry).await?;
+            let (id, is_promoted) = enter(config, &contact, dialer, entry).await?;
             let mut lines = vec![format!("The cluster expects this machine as member {id}.")];
             let kept = set_aside(config)?;
             lines.extend(kept.map(|kept| {
@@ -98,14 +98,14 @@ pub async fn repair(
                     kept.display()
                 )
             }));
-            lines.extend(is_learner.then(|| promotion(id)));
+            lines.extend(is_promoted.then(|| promotion(id)));
             Ok(lines)
         }
     }
 }
 
 /// Makes the cluster expect a member at this one's peer URLs. Returns its ID, and whether it is a
-/// learner.
+/// learner that will be promoted.
 async fn enter(
     config: &Config,
     contact: &Contact,
@@ -121,12 +121,17 @@ async fn enter(
             let replace = Step::Replace { id: old.0, peer_urls };
             return Ok((change(contact, dialer, replace).await?, true));
         }
-        Entry::ReplaceLearner(old) => {
+        Entry::ReplaceLearner(old) | Entry::Standby(Some(old)) => {
             change(contact, dialer, Step::Remove { id: old.0 }).await?;
             change(contact, dialer, Step::AddLearner { peer_urls }).await?
         }
-        Entry::Add => change(contact, dialer, Step::AddLearner { peer_urls }).await?,
+        Entry::Add | Entry::Standby(None) => {
+            change(contact, dialer, Step::AddLearner { peer_urls }).await?
+        }
     };
+    if config.cluster.standby {
+        return Ok((learner, false));
+    }
     Ok((change(contact, dialer, Step::PromoteLater { id: learner.0 }).await?, true))
 }
 

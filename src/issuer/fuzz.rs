@@ -76,6 +76,7 @@ pub(super) fn some_record(role: Role) -> Record {
         member: None,
         revoked: false,
         can_issue: false,
+        standby: false,
     }
 }
 
@@ -110,6 +111,7 @@ pub(crate) fn some_token() -> String {
         role: Role::Member,
         name: "db2".to_owned(),
         can_issue: false,
+        standby: false,
     }
     .to_text()
 }

@@ -73,12 +73,15 @@ pub struct Record {
     /// Whether the member also gets the keys of the issuing CAs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_issue: bool,
+    /// Whether the member stays a learner.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
 }
 
 impl Record {
     /// Whether the member that joined with the token is a learner that the issuer should promote.
     pub fn waits(&self) -> bool {
-        matches!(self.member, Some((_, Membership::Learner))) && !self.revoked
+        matches!(self.member, Some((_, Membership::Learner))) && !self.revoked && !self.standby
     }
 
     /// Checks a join token's secret. Hashes are compared, so that the comparison's timing reveals
@@ -91,6 +94,7 @@ impl Record {
     pub fn state(&self, now: Duration) -> &'static str {
         match self.member {
             _ if self.revoked => "revoked",
+            Some(_) if self.standby => "standby",
             Some((_, Membership::Learner)) => "learner",
             Some((_, Membership::Voter)) => "voter",
             Some((_, Membership::Removed)) => "removed",

@@ -224,7 +224,8 @@ impl Service {
             "member-id" = format!("{member:x}"),
             "peer-urls" = peer_urls.join(","),
             "remote-addr" = &*from.remote,
-            "registered a member; it votes once it has caught up"
+            "registered a member; {}",
+            if record.standby { "it is a standby" } else { "it votes once it has caught up" }
         );
         Ok(RegisterAnswer { initial_cluster, member_id: member })
     }

@@ -36,6 +36,8 @@ pub struct Token {
     pub name: String,
     /// Whether the joining machine also gets the keys of the issuing CAs.
     pub can_issue: bool,
+    /// Whether the member stays a learner.
+    pub standby: bool,
 }
 
 impl std::fmt::Debug for Token {
@@ -67,6 +69,7 @@ impl Token {
             role: self.role.as_str().to_owned(),
             name: self.name.clone(),
             can_issue: self.can_issue,
+            standby: self.standby,
         };
         Self::armour(&message.encode_to_vec())
     }
@@ -118,6 +121,7 @@ impl Token {
             role,
             name: message.name,
             can_issue: message.can_issue,
+            standby: message.standby,
         })
     }
 }
@@ -135,6 +139,7 @@ mod tests {
             role: Role::Member,
             name: "db2".to_owned(),
             can_issue: true,
+            standby: true,
         }
     }
 

@@ -34,6 +34,8 @@ pub fn automatic_repair(facts: &Facts, survey: &Survey<Standing>) -> Result<Repa
         _ if exclusion == Some(Exclusion::SecondProcess) && facts.pod.is_none() => {
             Ok(Repair::Nothing)
         }
+        // Only an operator takes a vote away.
+        Repair::Rejoin { cause: Cause::Demoted, .. } => Ok(Repair::Nothing),
         // The cluster has agreed to this one already, before an interruption.
         Repair::Rejoin { entry: Entry::Listed { .. }, .. } => Ok(repair),
         Repair::Rejoin { cause: Cause::Damaged, contact, .. } => {

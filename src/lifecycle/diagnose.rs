@@ -38,12 +38,12 @@ pub fn diagnose(facts: &Facts, survey: &Survey<Standing>) -> Result<Repair, Obst
     };
     let here = standing.members.iter().find(|member| member.has_urls(&facts.flags.peer_urls));
     let entry = match here.filter(|member| !has_started(member)) {
-        Some(new) if !facts.contents.has_log() && !standing.is_stranded(new) => {
+        Some(new) if !facts.contents.has_log() && !needs_promotion(facts, standing, new) => {
             let member = MemberId(new.id);
             return Ok(Repair::Expected { member, url: contact.url, cluster: standing.listed() });
         }
         Some(new) => Entry::Listed { id: MemberId(new.id), is_learner: new.is_learner },
-        None => entry(old_self(facts, standing).or(here), &views)?,
+        None => entry(facts, old_self(facts, standing).or(here), &views)?,
     };
     // A member with a damaged store may still run, and be part of that quorum.
     let is_needed = |store: &Store| !is_dispensable(store.identity.member, standing, &views);
@@ -70,9 +70,18 @@ fn of_accepted_store(
             Err(Obstacle::NeededForQuorum { command: moved.command.clone() })
         }
         Some(moved) => Ok(Repair::Move { contact, id, peer_urls: moved.present.clone() }),
-        None if standing.is_stranded(own) => Ok(Repair::Promote { contact, id }),
+        None if facts.flags.standby && !own.is_learner => {
+            let repair =
+                Repair::Rejoin { contact, cause: Cause::Demoted, entry: Entry::Standby(Some(id)) };
+            is_dispensable(id, standing, views).then_some(repair).ok_or(Obstacle::NeededAsVoter)
+        }
+        None if needs_promotion(facts, standing, own) => Ok(Repair::Promote { contact, id }),
         None => Ok(Repair::Nothing),
     }
+}
+
+fn needs_promotion(facts: &Facts, standing: &Standing, own: &ListedMember) -> bool {
+    standing.is_stranded(own) && !facts.flags.standby
 }
 
 /// Whether the other members that respond are a quorum.
@@ -218,11 +227,16 @@ fn old_self<'a>(facts: &Facts, standing: &'a Standing) -> Option<&'a ListedMembe
     facts.former_ids().find_map(|id| standing.get(id)).or(named)
 }
 
-fn entry(old: Option<&ListedMember>, views: &[View<'_>]) -> Result<Entry, Obstacle> {
-    let Some(old) = old else { return Ok(Entry::Add) };
+fn entry(facts: &Facts, old: Option<&ListedMember>, views: &[View<'_>]) -> Result<Entry, Obstacle> {
+    let Some(old) = old else {
+        return Ok(if facts.flags.standby { Entry::Standby(None) } else { Entry::Add });
+    };
     let id = MemberId(old.id);
     if let Some((url, _)) = views.iter().find(|(_, standing)| standing.member == old.id) {
         return Err(Obstacle::StillResponds { id, url: url.to_string() });
+    }
+    if facts.flags.standby {
+        return Ok(Entry::Standby(Some(id)));
     }
     Ok(if old.is_learner { Entry::ReplaceLearner(id) } else { Entry::ReplaceVoter(id) })
 }

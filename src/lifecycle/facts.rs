@@ -48,6 +48,7 @@ pub struct Flags {
     pub force_new: bool,
     pub auto_rejoin: bool,
     pub rejoins_on_damage: bool,
+    pub standby: bool,
     pub converts: bool,
     pub proxy: bool,
 }

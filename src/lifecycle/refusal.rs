@@ -182,6 +182,11 @@ pub enum Obstacle {
     )]
     NeededForQuorum { command: String },
     #[error(
+        "this member is to become a standby, and the other voters have no quorum without it: add \
+         voters first, or start those that are down"
+    )]
+    NeededAsVoter,
+    #[error(
         "the cluster did not make the change ({reason}): check `etcdctl member list` and that the \
          other members are healthy, then try again"
     )]

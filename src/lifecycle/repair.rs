@@ -54,6 +54,8 @@ pub enum Cause {
     Damaged,
     Removed,
     OtherHistory,
+    /// It votes, and is to be a standby.
+    Demoted,
 }
 
 /// How the new member gets into the member list.
@@ -67,6 +69,8 @@ pub enum Entry {
     ReplaceVoter(MemberId),
     ReplaceLearner(MemberId),
     Add,
+    /// It is added as a standby, after this former self is removed.
+    Standby(Option<MemberId>),
 }
 
 impl Repair {
@@ -118,6 +122,7 @@ impl fmt::Display for Cause {
             Self::LostData => "This member has lost data",
             Self::Differs => "This member differs from a majority of the cluster",
             Self::Damaged => "This member has a damaged file",
+            Self::Demoted => "This member votes and has the setting `standby`",
             Self::Removed => "This member was removed from the cluster",
             Self::OtherHistory => "This member has another history than the cluster",
         };
@@ -135,6 +140,7 @@ impl fmt::Display for Entry {
             Self::ReplaceVoter(old) | Self::ReplaceLearner(old) => {
                 write!(out, "replace member {old} {learner}")
             }
+            Self::Standby(_) => write!(out, "be added as a standby"),
             Self::Add => write!(out, "be added {learner}"),
         }
     }

@@ -28,6 +28,9 @@ pub(super) fn register_settings(config: &Config, compacts_near_quota: bool, regi
     for (name, value) in shared_settings(config, compacts_near_quota) {
         settings.with_label_values(&[name, &value]).set(1);
     }
+    if config.cluster.standby {
+        registry.gauge("etcd_rs_standby", "1 on a member with --standby.").set(1);
+    }
     if config.statefulset.is_on() {
         settings.with_label_values(&["statefulset", &config.statefulset.name]).set(1);
     }

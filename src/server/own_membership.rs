@@ -1,10 +1,13 @@
 //! Compares this member's entry in the member list with its configuration, and records it.
 
+use tokio::time::timeout;
+
 use crate::bootstrap::{Identity, keep_member_file, peer_url_mismatch};
 use crate::config::Config;
-use crate::consensus::{Change, Node};
-use crate::tasks::Supervisor;
+use crate::consensus::{Change, ChangeError, Node};
+use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
+use crate::telemetry::rate_limited_log::RateLimitedLog;
 
 /// Brings the member list and the member file up to date, once the cluster has accepted this member.
 pub(super) async fn record_membership(
@@ -15,6 +18,36 @@ pub(super) async fn record_membership(
 ) {
     update_if_alone(config, node).await;
     keep_member_file(config, identity, node, supervisor);
+    if config.cluster.standby {
+        record_standby(config, node.clone(), supervisor);
+    }
+}
+
+/// Has the leader record this learner as a standby, as soon as a leader accepts that.
+fn record_standby(config: &Config, node: Node, supervisor: &Supervisor) {
+    let stop = supervisor.stop_token(Stage::Maintenance);
+    let pause = config.member.election_timeout;
+    supervisor.spawn("standby", Stage::Maintenance, async move {
+        let quiet = RateLimitedLog::default();
+        while !node.changes().is_standby(node.id()) {
+            let changed = tokio::select! {
+                changed = node.changes().change(Change::Standby(node.id())) => changed,
+                () = stop.stopped() => return,
+            };
+            match changed {
+                Ok(_) => break,
+                Err(ChangeError::NotLearner) => {
+                    tracing::warn!("--standby is set, and this member votes; `etcd rejoin` makes it a standby");
+                    break;
+                }
+                Err(error) => quiet.log(|hidden| {
+                    tracing::warn!(%error, hidden, "failed to record this member as a standby; the leader must run 0.11.0 or later");
+                }),
+            }
+            let _ = timeout(pause, stop.stopped()).await;
+        }
+        stop.stopped().await;
+    });
 }
 
 /// Warns, with the remedy, if the member list lacks this member or has other peer URLs for it.

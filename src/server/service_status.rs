@@ -219,7 +219,11 @@ impl Serving {
             None => format!("{}; reads that may be old are served", leaderless(self.node.reach())),
             Some(_) if status.is_leader => format!("serving as leader in term {term}"),
             Some(leader) => {
-                let role = if status.is_learner { " as learner" } else { "" };
+                let role = match status.is_learner {
+                    true if self.node.changes().is_standby(self.node.id()) => " as standby",
+                    true => " as learner",
+                    false => "",
+                };
                 // Raft knows only the name with which a member founded the cluster.
                 let published = self
                     .reader

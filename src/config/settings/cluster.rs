@@ -49,6 +49,8 @@ settings! {
         /// Set a damaged store aside and rejoin the cluster, once a healthy quorum runs without this
         /// member. --auto-rejoin includes this.
         pub rejoin_on_damage: bool = Bool("rejoin-on-damage", "false");
+        /// Stay a learner that is never promoted, as a copy of the cluster in a second site.
+        pub standby: bool = Bool("standby", "false");
         /// Reject membership changes that would cause quorum loss.
         pub strict_reconfig_check: bool = Bool("strict-reconfig-check", "true");
         /// Maximum number of learners in the cluster.

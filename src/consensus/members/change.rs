@@ -21,6 +21,8 @@ pub enum Change {
     Promote(MemberId),
     /// Has the leader promote a learner once it has caught up.
     PromoteLater(MemberId),
+    /// Keeps a learner from being promoted, until [`Self::PromoteLater`].
+    Standby(MemberId),
     /// Adds a learner that replaces the voter `id` once it has caught up.
     Replace {
         id: MemberId,
@@ -49,6 +51,8 @@ pub enum ChangeError {
     /// The learner's log lags too far behind the leader's.
     #[error("can only promote a learner member which is in sync with leader")]
     LearnerNotReady,
+    #[error("the member is a standby")]
+    IsStandby,
     #[error("too many learners")]
     TooManyLearners,
     /// Only a voter can be replaced.
@@ -64,7 +68,7 @@ pub enum ChangeError {
 }
 
 /// Errors in the order of their wire codes, starting at 1; code 0 means success. Append only.
-const ERROR_CODES: [ChangeError; 12] = [
+const ERROR_CODES: [ChangeError; 13] = [
     ChangeError::NotFound,
     ChangeError::IdExists,
     ChangeError::UrlExists,
@@ -77,6 +81,7 @@ const ERROR_CODES: [ChangeError; 12] = [
     ChangeError::Timeout,
     ChangeError::Stopped,
     ChangeError::NotVoter,
+    ChangeError::IsStandby,
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +102,7 @@ impl Change {
             Self::Update { id, peer_urls } => ("update", Some(id), Some(peer_urls)),
             Self::Promote(id) => ("promote", Some(id), None),
             Self::PromoteLater(id) => ("promote_later", Some(id), None),
+            Self::Standby(id) => ("standby", Some(id), None),
             Self::Replace { id, peer_urls } => ("replace", Some(id), Some(peer_urls)),
         };
         let mut entry = Entry::new(Kind::Admin, "peer", method, caller);
@@ -111,26 +117,32 @@ impl Change {
     }
 
     pub(super) fn message(&self) -> peer::ChangeRequest {
-        use change_request::Change::{Add, Promote, PromoteLater, Remove, Replace, Update};
+        use change_request::Change::{
+            Add, Promote, PromoteLater, Remove, Replace, Standby, Update,
+        };
         let change = match self.clone() {
             Self::Add { peer_urls, is_learner } => Add(peer::NewMember { peer_urls, is_learner }),
             Self::Remove(id) => Remove(id.0),
             Self::Update { id, peer_urls } => Update(peer::NewAddresses { id: id.0, peer_urls }),
             Self::Promote(id) => Promote(id.0),
             Self::PromoteLater(id) => PromoteLater(id.0),
+            Self::Standby(id) => Standby(id.0),
             Self::Replace { id, peer_urls } => Replace(peer::NewAddresses { id: id.0, peer_urls }),
         };
         peer::ChangeRequest { change: Some(change) }
     }
 
     pub(crate) fn read(message: peer::ChangeRequest) -> Option<Self> {
-        use change_request::Change::{Add, Promote, PromoteLater, Remove, Replace, Update};
+        use change_request::Change::{
+            Add, Promote, PromoteLater, Remove, Replace, Standby, Update,
+        };
         Some(match message.change? {
             Add(new) => Self::Add { peer_urls: new.peer_urls, is_learner: new.is_learner },
             Remove(id) => Self::Remove(MemberId(id)),
             Update(new) => Self::Update { id: MemberId(new.id), peer_urls: new.peer_urls },
             Promote(id) => Self::Promote(MemberId(id)),
             PromoteLater(id) => Self::PromoteLater(MemberId(id)),
+            Standby(id) => Self::Standby(MemberId(id)),
             Replace(new) => Self::Replace { id: MemberId(new.id), peer_urls: new.peer_urls },
         })
     }
@@ -172,6 +184,7 @@ mod tests {
             Change::Update { id: MemberId(2), peer_urls: peer_urls.clone() },
             Change::Promote(MemberId(3)),
             Change::PromoteLater(MemberId(3)),
+            Change::Standby(MemberId(3)),
             Change::Replace { id: MemberId(4), peer_urls },
         ] {
             assert_eq!(Change::read(change.message()), Some(change));

@@ -36,6 +36,7 @@ impl Inner {
                 decided
             }
             Change::PromoteLater(id) => self.promote_later(&observed, *id).await,
+            Change::Standby(id) => self.make_standby(&observed, *id).await,
             Change::Replace { id, peer_urls } => self.replace(&observed, *id, peer_urls).await,
         }
     }
@@ -74,7 +75,7 @@ impl Inner {
             return Err(ChangeError::IdExists);
         }
         next.check_urls(&new.peer_urls, None)?;
-        if is_learner && next.nodes.len() - next.voters.len() >= self.rules.max_learners {
+        if is_learner && next.counted_learners() >= self.rules.max_learners {
             return Err(ChangeError::TooManyLearners);
         }
         next.nodes.insert(id.0, new);
@@ -178,6 +179,9 @@ impl Inner {
         }
         if next.voters.contains(&id.0) {
             return Err(ChangeError::NotLearner);
+        }
+        if next.is_standby(id.0) {
+            return Err(ChangeError::IsStandby);
         }
         if !is_ready(self.matched(id.0), self.matched(self.id.0)) {
             return Err(ChangeError::LearnerNotReady);

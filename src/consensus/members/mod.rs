@@ -11,6 +11,7 @@ mod leader_changes;
 mod membership_log;
 mod replace;
 mod rules;
+mod standby;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,7 +159,7 @@ impl Inner {
         match change {
             Change::Remove(id) => known.is_removed(*id).then_some(*id),
             Change::Promote(id) => (refusal == ChangeError::NotLearner).then_some(*id),
-            Change::Update { .. } | Change::PromoteLater(_) => None,
+            Change::Update { .. } | Change::PromoteLater(_) | Change::Standby(_) => None,
             Change::Add { peer_urls, .. } | Change::Replace { peer_urls, .. } => {
                 let new = leader_changes::peer(String::new(), peer_urls);
                 let observed = self.observed();

@@ -15,6 +15,7 @@ use openraft::EntryPayload;
 use openraft::raft::Precondition;
 
 use super::leader_changes::{NextMembership, membership, outcome, peer};
+use super::standby::learner;
 use super::{ChangeError, Changed, Changes, Inner};
 use crate::consensus::raft::types::{Peer, StoredMembership};
 use crate::failpoint::{self, Point};
@@ -127,10 +128,7 @@ impl Inner {
         observed: &StoredMembership,
         id: MemberId,
     ) -> Result<Changed, ChangeError> {
-        let known = observed.membership().get_node(&id.0).ok_or(ChangeError::NotFound)?;
-        if observed.voter_ids().any(|voter| voter == id.0) {
-            return Err(ChangeError::NotLearner);
-        }
+        let known = learner(observed, id)?;
         let replaces = replaced(observed, id).unwrap_or(id).0;
         self.set_record(observed, id, Peer { replaces, ..known.clone() }).await
     }

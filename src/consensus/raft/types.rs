@@ -60,7 +60,8 @@ pub(crate) struct Peer {
     pub(crate) name: String,
     #[prost(string, repeated, tag = "2")]
     pub(crate) peer_urls: Vec<String>,
-    /// The ID of the voter that this learner replaces once it has caught up; 0 for none.
+    /// The ID of the voter that this learner replaces once it has caught up; 0 for none. A
+    /// standby has a value of its own.
     #[prost(uint64, tag = "3")]
     pub(crate) replaces: u64,
 }

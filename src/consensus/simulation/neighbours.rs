@@ -90,6 +90,7 @@ impl Neighbours {
                 changes.change(Change::Remove(old)).await?;
                 changes.change(Change::Add { peer_urls, is_learner: true }).await?
             }
+            Entry::Standby(_) => panic!("no simulated member has --standby"),
             Entry::Add => changes.change(Change::Add { peer_urls, is_learner: true }).await?,
         };
         changes.change(Change::PromoteLater(learner)).await

@@ -57,6 +57,7 @@ impl Fixture {
             member: None,
             revoked: false,
             can_issue: false,
+            standby: false,
         };
         self.signer.tokens().write(&self.signer.open().unwrap(), &record).unwrap();
         Credential { id: record.id, secret: b"secret".to_vec().into() }

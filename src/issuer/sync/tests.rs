@@ -118,6 +118,7 @@ impl World {
             member: None,
             revoked: false,
             can_issue: false,
+            standby: false,
         };
         self.issuers[issuer].tokens().write(&self.open(issuer), &record).unwrap();
         let credential = Credential { id: record.id, secret: b"secret".to_vec().into() };

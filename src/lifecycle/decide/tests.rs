@@ -130,6 +130,7 @@ fn all_facts(contents: &Contents, survey: &Survey<Standing>, pod: Option<&PodFac
             rejoins_on_damage,
             converts,
             proxy: false,
+            standby: false,
         };
         Facts {
             member_file: Ok(has_file.then(|| file.clone())),

@@ -30,6 +30,7 @@ flags! { FLAGS;
     CAN_ISSUE: bool = "can-issue",
         "The member also gets the keys of the issuing CAs, so that it renews certificates and admits\n    \
              machines when this one is lost.";
+    STANDBY: bool = "standby", "The member receives all data and never votes, as a copy in a second site.";
 }
 
 pub(in crate::cli) static COMMAND: Command = Command {
@@ -89,8 +90,11 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
         args.warn_of(&[*SAN], "with --role client");
     }
     let can_issue = args.on(&CAN_ISSUE);
-    if can_issue && role != Role::Member {
-        return Err(CommandError::Usage("--can-issue is for --role member".to_owned()));
+    let standby = args.on(&STANDBY);
+    if let Some(flag) =
+        [&CAN_ISSUE, &STANDBY].iter().find(|flag| args.on(flag) && role != Role::Member)
+    {
+        return Err(CommandError::Usage(format!("--{} is for --role member", flag.name)));
     }
     let pki = Pki::open(context::layout(args)?, context.now)?;
     let packaged = Addresses::read(pki.layout())?;
@@ -115,11 +119,12 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
         member: None,
         revoked: false,
         can_issue,
+        standby,
     };
     let tokens = Tokens::beside(&pki.layout().ca_dir());
     tokens.sweep(&pki, context.now)?;
     tokens.write(&pki, &record)?;
-    let token = Token { issuers, root, id, secret, role, name, can_issue };
+    let token = Token { issuers, root, id, secret, role, name, can_issue, standby };
     Ok(describe(&token, &record, pki.layout(), packaged.is_some()))
 }
 
@@ -139,6 +144,7 @@ fn describe(token: &Token, record: &Record, layout: &Layout, is_packaged: bool) 
     report.set("name", record.name.clone().into());
     report.set("uses", uses.into());
     report.set("can_issue", can_issue.into());
+    report.set("standby", record.standby.into());
     report.set("expires", expires.into());
     let urls: Vec<String> = issuers.iter().map(ToString::to_string).collect();
     report.set("issuers", urls.clone().into());
@@ -199,7 +205,9 @@ fn list(args: &Args, context: &Context) -> Result<Report, CommandError> {
         let left = record.expires.cast_signed() - context.seconds();
         lines.push([
             record.id.clone(),
-            record.role.as_str().to_owned() + if record.can_issue { ",issuer" } else { "" },
+            record.role.as_str().to_owned()
+                + if record.can_issue { ",issuer" } else { "" }
+                + if record.standby { ",standby" } else { "" },
             record.name.clone(),
             record.uses_left.to_string(),
             timestamp(record.expires.cast_signed()),
@@ -214,6 +222,7 @@ fn list(args: &Args, context: &Context) -> Result<Report, CommandError> {
             "role": record.role.as_str(),
             "name": record.name,
             "can_issue": record.can_issue,
+            "standby": record.standby,
             "uses_left": record.uses_left,
             "expires": record.expires,
             "state": record.state(context.now),

@@ -18,7 +18,7 @@ use crate::certs::{Action, Layout, Side, Step, read};
 use crate::config::{Config, Launch, Loaded, Service};
 use crate::files::{Access, Replacement, parent, replace};
 use crate::types::shell::shell_path;
-use settings::{DATA_DIR, NEAR_QUOTA, Settings};
+use settings::{DATA_DIR, NEAR_QUOTA, STANDBY, Settings};
 
 pub(super) struct Machine {
     pub(super) layout: Layout,
@@ -167,6 +167,7 @@ impl Machine {
         let config = self.config()?;
         let mut present = Settings::of(&config);
         present.set(NEAR_QUOTA, config.compaction.near_quota.to_string());
+        present.set(STANDBY, config.cluster.standby.to_string());
         let changed = settings.0.iter().filter(|(key, value)| present.get(key) != Some(value));
         Ok(changed.map(|(key, _)| *key).collect())
     }

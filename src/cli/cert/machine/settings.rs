@@ -20,6 +20,7 @@ pub(in crate::cli::cert) const DATA_DIR: &str = "data-dir";
 pub(in crate::cli::cert) const INITIAL_CLUSTER: &str = "initial-cluster";
 pub(in crate::cli::cert) const NEAR_QUOTA: &str = "compact-near-quota";
 pub(in crate::cli::cert) const INITIAL_STATE: &str = "initial-cluster-state";
+pub(in crate::cli::cert) const STANDBY: &str = "standby";
 
 /// Values by the names of their flags.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -200,7 +201,8 @@ impl Settings {
         }
         for (key, value) in &self.0 {
             if changed.contains(key) || file.find(key).is_none() {
-                let value = if *key == NEAR_QUOTA { value.clone() } else { quoted(value) };
+                let value =
+                    if [NEAR_QUOTA, STANDBY].contains(key) { value.clone() } else { quoted(value) };
                 file.set(key, &format!("{key}: {value}"));
             }
         }

@@ -81,7 +81,7 @@ pub(in crate::cli::cert) fn restart_issuer() -> Result<(), CommandError> {
     run("systemctl", &["restart", "etcd-issuer.service"]).map(drop)
 }
 
-/// The member's status line: `Ok` once it serves as a voting member, `Err` if it does not within
+/// The member's status line: `Ok` once it serves as a voter or a standby, `Err` if it does not within
 /// `timeout`. Fails if the member exits.
 pub(in crate::cli::cert) fn wait_until_voter(
     timeout: Duration,

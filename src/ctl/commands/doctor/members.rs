@@ -171,10 +171,15 @@ fn down(survey: &Survey, member: &Member, severity: Severity, has_quorum: bool) 
                 .any(|url| url.host() == host)
         };
         let flag = if seen.iter().any(issues) { " --can-issue" } else { "" };
-        finding.remedy(
+        let finding = finding.remedy(
             "If the machine is lost, make a token on one that issues, and run `etcd rejoin TOKEN` on a new one:",
             format!("etcd cert token create --role member --name {}{flag}", shell_word(&name)),
-        )
+        );
+        if member.is_learner {
+            finding.advice("Add --standby if it is a standby.")
+        } else {
+            finding
+        }
     } else {
         let remove = format!("etcdctl member remove {:x}", member.id);
         finding.remedy("If the machine is lost, remove the member, and then add a new one:", remove)

@@ -21,6 +21,7 @@ mod report;
 mod security;
 mod service;
 mod service_findings;
+mod standbys;
 mod storage;
 mod survey;
 

@@ -85,9 +85,10 @@ impl Member<'_> {
         } else {
             "NAME".to_owned()
         };
+        let standby = if self.present.cluster.standby { " --standby" } else { "" };
         let needs_token = |why: String| {
             CommandError::Failed(format!(
-                "{why}. On a machine that can issue, run `etcd cert token create --role member --name {name}`, \
+                "{why}. On a machine that can issue, run `etcd cert token create --role member --name {name}{standby}`, \
                  and here `etcd rejoin TOKEN`"
             ))
         };

@@ -14,7 +14,7 @@ use crate::cli::cert::commands::join::{
 use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::machine::Machine;
 use crate::cli::cert::machine::settings::{
-    self, INITIAL_CLUSTER, INITIAL_STATE, NAME, NEAR_QUOTA, Settings, is_foreign,
+    self, INITIAL_CLUSTER, INITIAL_STATE, NAME, NEAR_QUOTA, STANDBY, Settings, is_foreign,
 };
 use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
@@ -192,6 +192,11 @@ impl<'a> Member<'a> {
         self.list_members(members, &enrolment.enrolled.issuers, own_urls, leaves);
         if leaves || (store.is_none() && !self.machine.sets(NEAR_QUOTA)?) {
             self.settings.set(NEAR_QUOTA, enrolment.enrolled.compacts_near_quota.to_string());
+        }
+        // A standby that only needs new certificates stays one.
+        let begins_anew = leaves || is_stranger || store.is_none();
+        if token.standby || (begins_anew && self.present.cluster.standby) {
+            self.settings.set(STANDBY, token.standby.to_string());
         }
         if leaves {
             self.leave()?;
@@ -388,6 +393,7 @@ impl<'a> Member<'a> {
     }
 
     fn finish(self) -> Report {
+        let is_standby = self.wanted().is_ok_and(|config| config.cluster.standby);
         let Self { machine, settings, steps, lines, mut report, .. } = self;
         report.steps(&steps);
         if !lines.is_empty() {
@@ -401,7 +407,12 @@ impl<'a> Member<'a> {
         report.set("config", machine.file.display().to_string().into());
         if !(machine.is_managed() && systemctl::is_started()) {
             let start = machine.how_to_start();
-            report.next(&[format!("start the member, unless it runs; it votes by itself once it has caught up:\n{start}")]);
+            let then = if is_standby {
+                "it stays a standby"
+            } else {
+                "it votes by itself once it has caught up"
+            };
+            report.next(&[format!("start the member, unless it runs; {then}:\n{start}")]);
         }
         report
     }
