@@ -18,7 +18,7 @@ use super::http::respond;
 use crate::audit::{OK, Pending};
 use crate::bootstrap::{REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step};
 use crate::consensus::{Change, ChangeError};
-use crate::lifecycle::{ListedMember, Standing, Witness};
+use crate::lifecycle::{ListedMember, Position, Standing, Witness};
 use crate::proto::etcdserverpb::Member;
 use crate::transport::Identity;
 use crate::types::ids::MemberId;
@@ -41,7 +41,11 @@ async fn standing(State(backend): State<Arc<Backend>>) -> Response {
         backend.linear.read_index().await.ok()?;
         backend.members_now().await.ok()
     };
-    let confirmed = timeout(backend.settings.election_timeout, confirmed).await.ok().flatten();
+    let limit = backend.settings.election_timeout;
+    let (confirmed, last) =
+        tokio::join!(timeout(limit, confirmed), timeout(limit, backend.node.last_entry()));
+    let confirmed = confirmed.ok().flatten();
+    let position = |(term, index)| Position { term, index, revision: backend.reader.revision() };
     let listed = |member: Member| ListedMember {
         id: member.id,
         peer_urls: member.peer_ur_ls,
@@ -60,6 +64,7 @@ async fn standing(State(backend): State<Arc<Backend>>) -> Response {
         members: confirmed.unwrap_or_else(|| backend.members()).into_iter().map(listed).collect(),
         removed: backend.reader.members().removed().map(|id| id.0).collect(),
         promotions: backend.node.changes().promotions().into_iter().map(|id| id.0).collect(),
+        position: last.ok().and_then(Result::ok).map(position),
     })
 }
 

@@ -273,7 +273,7 @@ impl<'a> Inquiry<'a> {
     }
 }
 
-fn parse<'a>(urls: impl Iterator<Item = &'a String>) -> Vec<Url> {
+pub(super) fn parse<'a>(urls: impl Iterator<Item = &'a String>) -> Vec<Url> {
     urls.filter_map(|url| Url::parse(url).ok()).collect()
 }
 

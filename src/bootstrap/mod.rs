@@ -16,6 +16,7 @@ mod proxied_cluster;
 mod rejoin;
 mod repair_messages;
 mod resolve;
+mod successor;
 
 pub use crate::types::identity::Identity;
 pub use discovery::DiscoveryError;
@@ -30,3 +31,4 @@ pub use rejoin::{
     RejoinError, diagnose, next_repair, repair, set_aside, standings, stored_identity,
 };
 pub use repair_messages::{REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step};
+pub use successor::{check_not_replaced, watch_for_successor};

@@ -157,7 +157,9 @@ impl Node {
             return;
         }
         let passwords = match self.witness().origin {
-            Some(Origin::Bootstrapped | Origin::Restored { .. }) => Passwords::Compared,
+            Some(Origin::Bootstrapped | Origin::Restored { .. } | Origin::Recovered { .. }) => {
+                Passwords::Compared
+            }
             Some(Origin::Converted { .. }) | None => Passwords::Ignored,
         };
         let proposer = self.proposer();

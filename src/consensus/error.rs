@@ -82,6 +82,12 @@ pub enum ConsensusError {
     LostData(MemberId),
     #[error("member {0} {1}, as an earlier start found. {advice}", advice = .1.advice())]
     Excluded(MemberId, Exclusion),
+    #[error(
+        "`etcd recover` has replaced the history of member {0}, so it serves nothing. Its store is kept, \
+         and may hold writes that the recovered cluster lacks. Run `etcd rejoin`, which sets it aside; if \
+         `etcd recover` was interrupted on this machine, repeat that instead"
+    )]
+    Replaced(MemberId),
     /// The Raft log could not be read, written or decoded.
     #[error("log: {0}")]
     Log(#[source] io::Error),

@@ -196,6 +196,16 @@ impl Node {
         self.removal.removed().await;
     }
 
+    /// Waits until what listens at a peer's URL refuses this member as removed or foreign.
+    pub async fn disowned(&self) {
+        self.history.disowned().notified().await;
+    }
+
+    /// Ends this member for good, because `etcd recover` has replaced its history.
+    pub fn give_way_to(&self, successor: HistoryId) {
+        self.history.give_way_to(successor);
+    }
+
     pub fn id(&self) -> MemberId {
         self.id
     }

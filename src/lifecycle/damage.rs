@@ -125,6 +125,7 @@ mod tests {
             members: (1..=peers.len() as u64 + 1).map(listed).collect(),
             removed: Vec::new(),
             promotions: promotions.to_vec(),
+            position: None,
         };
         let up = (2..).zip(peers).filter(|(_, peer)| **peer != Peer::Down);
         let views = up.map(|(id, peer)| (url(id), standing(id, *peer))).collect();

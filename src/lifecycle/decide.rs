@@ -84,8 +84,8 @@ fn open_store(facts: &Facts) -> Rule<&OpenStore> {
     known(facts.open.as_ref(), Step::OpenStore)
 }
 
-/// The members that serve this store's history without it, if they are a majority. A copy of the
-/// store at another address takes nothing from them, and so has none.
+/// The members that serve this store's history or its successor without it, if they are a majority. A
+/// copy of the store at another address takes nothing from them, and so has none.
 fn majority_without_this(facts: &Facts) -> Rule<Option<Vec<MemberId>>> {
     let store = open_store(facts)?;
     let own = store.identity.member.0;
@@ -102,7 +102,10 @@ fn majority_without_this(facts: &Facts) -> Rule<Option<Vec<MemberId>>> {
             && other.lineage.history != History::Blank
             && facts.contents.store().map_or_else(
                 || other.origin.as_ref().is_none_or(Origin::has_data),
-                |store| !store.party().has_other_data_than(other.party_facing(MemberId(own))),
+                |store| {
+                    other.replaces(store.lineage.history)
+                        || !store.party().has_other_data_than(other.party_facing(MemberId(own)))
+                },
             )
     };
     let fellows: Vec<&Standing> =

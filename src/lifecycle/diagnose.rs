@@ -126,6 +126,8 @@ fn is_of(store: &Store, standing: &Standing) -> bool {
 /// The views of the cluster and the history that this machine is to belong to, the best first.
 fn of_one_history<'a>(facts: &Facts, mut views: Vec<View<'a>>) -> Result<Vec<View<'a>>, Obstacle> {
     let history = |view: &View<'_>| view.1.lineage.history;
+    let all = views.clone();
+    views.retain(|view| !all.iter().any(|(_, other)| other.replaces(history(view))));
     views.sort_by_key(|view| (!view.1.has_quorum, history(view) == History::Blank));
     let Some((url, first)) = views.first().copied() else { return Ok(views) };
     let data = facts.contents.data();
@@ -165,7 +167,7 @@ fn of_one_history<'a>(facts: &Facts, mut views: Vec<View<'a>>) -> Result<Vec<Vie
     let mut holders: Vec<u64> = views.iter().map(|(_, standing)| standing.member).collect();
     holders.sort_unstable();
     holders.dedup();
-    if is_foreign && !has_removed && 2 * holders.len() <= size {
+    if is_foreign && !has_removed && !best.1.replaces(own) && 2 * holders.len() <= size {
         return Err(Obstacle::OtherHistory { url: best.0.to_string() });
     }
     Ok(views)

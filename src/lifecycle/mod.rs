@@ -33,7 +33,7 @@ pub use diagnose::diagnose;
 pub use facts::{Facts, Flags, Initial, Moved, OpenStore, Remembered};
 pub use meeting::{Caller, Conflict, Roster};
 pub use new_cluster::is_new_cluster;
-pub use peers::{Failure, ListedCluster, ListedMember, Standing, Survey};
+pub use peers::{Failure, ListedCluster, ListedMember, Position, Standing, Survey};
 pub use pod::{
     ApiFailure, ClusterRecord, PodFacts, PodWait, Recovery, RestoreProgress, Source, is_surplus,
 };

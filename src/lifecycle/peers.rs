@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::record::Witness;
-use crate::types::history::Lineage;
+use crate::types::history::{History, Lineage};
 use crate::types::ids::{ClusterId, MemberId};
 use crate::types::origin::Origin;
 use crate::types::url::Url;
@@ -87,6 +87,18 @@ pub struct Standing {
     pub removed: Vec<u64>,
     /// The learners that the leader promotes by itself.
     pub promotions: Vec<u64>,
+    /// Releases before 0.11.0 give none.
+    #[serde(default)]
+    pub position: Option<Position>,
+}
+
+/// How far a store or a backup reaches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The term and the index of the last entry of the log.
+    pub term: u64,
+    pub index: u64,
+    pub revision: i64,
 }
 
 impl Standing {
@@ -99,6 +111,11 @@ impl Standing {
         let voters = self.members.iter().filter(|member| !member.is_learner);
         let others = voters.clone().filter(|voter| voter.id != own.0 && counts(voter.id));
         2 * others.count() > voters.count()
+    }
+
+    /// Whether `etcd recover` has put this member's history in the place of `history`.
+    pub(super) fn replaces(&self, history: History) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.replaces(history))
     }
 
     /// Whether the member has published its client URLs in this history.

@@ -25,6 +25,9 @@ pub struct HistoryRecord {
     /// Why `lost` is set, unless for lost data. Earlier releases know only that reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclusion: Option<Exclusion>,
+    /// The history that `etcd recover` has begun in place of this one, if that is why `lost` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_by: Option<HistoryId>,
 }
 
 /// Why a store that has all its data must not take part in Raft again.
@@ -80,6 +83,12 @@ impl Witness {
         [self.lineage.history.id().is_some(), has_data, self.lineage.history != History::Blank]
     }
 
+    /// The ID of this member's history, if that has replaced `history`.
+    pub fn succeeds(&self, history: History) -> Option<HistoryId> {
+        self.origin.as_ref().filter(|origin| origin.replaces(history))?;
+        self.lineage.history.id()
+    }
+
     pub fn headers(&self) -> impl Iterator<Item = (&'static str, String)> {
         let origin = self.origin.as_ref().map(|origin| (Self::ORIGIN, origin.to_string()));
         [(Self::LINEAGE, self.lineage.to_string())].into_iter().chain(origin)
@@ -120,6 +129,7 @@ impl HistoryRecord {
             lost: false,
             origin: None,
             exclusion: None,
+            replaced_by: None,
         }
     }
 
@@ -155,6 +165,7 @@ impl HistoryRecord {
             record.lineage.history = History::Named(beginning.history);
             record.lost = false;
             record.exclusion = None;
+            record.replaced_by = None;
         }
         record
     }
@@ -162,7 +173,14 @@ impl HistoryRecord {
     /// Whether a start takes this store away from other members. An excluded one has some, even if it
     /// lists none.
     pub fn leaves_others(&self, beginning: &Beginning<'_>) -> bool {
-        beginning.is_forced && (beginning.has_others || self.exclusion.is_some())
+        beginning.is_forced
+            && (beginning.has_others || self.exclusion.is_some() || self.replaced_by.is_some())
+    }
+
+    /// Keeps the store from starting again, under any release.
+    pub fn give_way_to(&mut self, successor: HistoryId) {
+        self.lost = true;
+        self.replaced_by = Some(successor);
     }
 
     pub fn witness(&self) -> Witness {

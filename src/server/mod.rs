@@ -9,6 +9,7 @@ mod damage;
 mod embedded;
 mod encryption;
 mod error;
+mod first_comparison;
 mod free_memory;
 mod hardening;
 mod listeners;

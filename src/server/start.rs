@@ -10,6 +10,7 @@ use super::auth_tokens::Authenticators;
 use super::constant_metrics::{register_settings, registry};
 use super::damage::DamageWatch;
 use super::error::ServerError;
+use super::first_comparison::{compare_before_serving, initial_corruption_check, is_filled};
 use super::listeners::Listeners;
 use super::open_stores::{StoreOpener, Stores};
 use super::own_membership::{record_membership, show_if_moved, warn_if_moved};
@@ -18,17 +19,16 @@ use super::steps::{self, Entry, Steps};
 use super::{certificates, conversion, hardening, listeners, master_keys, start_log, watchdog};
 use crate::api::{Backend, Health, RateLimits, Tracer, peer};
 use crate::audit::AuditLog;
-use crate::bootstrap::{Identity, local_address};
+use crate::bootstrap::{Identity, check_not_replaced, local_address, watch_for_successor};
 use crate::config::Config;
 use crate::consensus::{self, Node, PeerIdentity, Settings};
 use crate::lessor::{Lessor, LessorParts};
-use crate::lifecycle::Baseline;
 use crate::maintenance::{
     AutoCompaction, CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts,
     DefragmentParts, Defragmenter, DiskParts, DiskWatch, NearQuota, NearQuotaParts, QuotaWatch,
     publish,
 };
-use crate::state::{Machine, Reader};
+use crate::state::Reader;
 use crate::statefulset::Pod;
 use crate::storage::applied_mark::AppliedMark;
 use crate::storage::damage::DamageRecord;
@@ -172,8 +172,12 @@ async fn enter_cluster(
     }
     let publishing = publish_self(config, node, &backend.reader, supervisor);
     let credentials = bound.peer_credentials();
+    watch_for_successor(config, credentials.cloned(), node.clone(), supervisor);
     conversion::naming_go_peers(publishing, config, credentials, node, &entry.peers, reporter)
         .await?;
+    if !entry.is_new() && !entry.is_converted {
+        check_not_replaced(config, credentials, node).await?;
+    }
     let rejoins = config.cluster.auto_rejoin && !config.cluster.force_new && !entry.needs_operator;
     match pod {
         Some(pod) => pod.check_history(node).await.map_err(ServerError::Failed),
@@ -182,26 +186,6 @@ async fn enter_cluster(
             "the cluster has removed this member's ID, so it starts anew in order to rejoin".into(),
         )),
         None => Ok(()),
-    }
-}
-
-/// Whether a restore or a conversion has filled the store, and nobody has compared it since. A store
-/// that has served under an earlier release has no trail, and is compared in the background.
-fn is_filled(identity: Identity, data_dir: &DataDir, machine: &Machine, reader: &Reader) -> bool {
-    let origin = || HistoryFile::of(data_dir.root()).verified().ok()??.origin;
-    reader.members().get(identity.member).is_none()
-        || reader.content_at(0).baseline == Baseline::Missing
-            && machine.trail().is_ok_and(|trail| trail.is_some())
-            && origin().is_some_and(|origin| origin.has_data())
-}
-
-/// Waits until this member is known to hold the cluster's data, as far as that can be decided.
-async fn compare_before_serving(backend: &Backend, is_filled: bool) {
-    tokio::select! {
-        () = backend.node.compared(&backend.reader, is_filled) => {}
-        // The alarm then decides what it serves.
-        () = backend.corruption_checker.alarmed() => {}
-        () = backend.node.removed() => {}
     }
 }
 
@@ -265,24 +249,6 @@ async fn serve_before_quorum(
     backend.node.leave_content_to_checks(config.comparisons.is_periodic());
     // Health checks report a member that waits for a quorum as live but not ready.
     bound.serve_metrics(backend, supervisor)
-}
-
-/// With `InitialCorruptCheck`, compares this member's hash with the other members' before serving.
-async fn initial_corruption_check(
-    config: &Config,
-    served_before: bool,
-    backend: &Backend,
-) -> Result<(), ServerError> {
-    if !(served_before && config.comparisons.initial) {
-        return Ok(());
-    }
-    tokio::select! {
-        compared = backend.corruption_checker.before_serving(backend.request_timeout()) => {
-            Ok(compared?)
-        }
-        // The member was removed from the cluster, which `wait_for_end` reports.
-        () = backend.node.removed() => Ok(()),
-    }
 }
 
 fn peer_identity(config: &Config, entry: &Entry, credentials: Option<Credentials>) -> PeerIdentity {

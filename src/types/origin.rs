@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::history::{History, HistoryId};
 use super::ids::{ClusterId, MemberId};
 
 /// What a store held before its first entry. A store that joins takes the origin of its cluster.
@@ -15,6 +16,9 @@ pub enum Origin {
     Bootstrapped,
     /// A snapshot or an archive, at this revision.
     Restored { revision: i64 },
+    /// What `etcd recover` has restored in place of these histories, the newest first. Releases
+    /// before 0.11.0 read it as [`Self::Restored`].
+    Recovered { revision: i64, replaced: Vec<HistoryId> },
     /// The data of a cluster of the Go etcd, in which these members had served.
     Converted { cluster: ClusterId, served: BTreeSet<MemberId> },
 }
@@ -26,8 +30,32 @@ impl Origin {
             (Self::Converted { cluster: one, .. }, Self::Converted { cluster, .. }) => {
                 one == cluster
             }
+            (Self::Restored { revision: one }, Self::Recovered { revision, .. })
+            | (Self::Recovered { revision: one, .. }, Self::Restored { revision }) => {
+                one == revision
+            }
             _ => self == other,
         }
+    }
+
+    pub fn restored(revision: i64, replaced: Vec<HistoryId>) -> Self {
+        if replaced.is_empty() {
+            Self::Restored { revision }
+        } else {
+            Self::Recovered { revision, replaced }
+        }
+    }
+
+    /// The histories that an operator has given up for the one with this origin.
+    pub fn replaced(&self) -> &[HistoryId] {
+        match self {
+            Self::Recovered { replaced, .. } => replaced,
+            _ => &[],
+        }
+    }
+
+    pub fn replaces(&self, history: History) -> bool {
+        history.id().is_some_and(|id| self.replaced().contains(&id))
     }
 
     /// Whether there was data before the first entry.
@@ -45,7 +73,10 @@ impl Origin {
         let mut words = text.split(' ');
         match words.next()? {
             "bootstrapped" => Some(Self::Bootstrapped),
-            "restored" => Some(Self::Restored { revision: words.next()?.parse().ok()? }),
+            "restored" => Some(Self::restored(
+                words.next()?.parse().ok()?,
+                words.map_while(HistoryId::parse).collect(),
+            )),
             "converted" => Some(Self::Converted {
                 cluster: ClusterId(hex(words.next()?)?),
                 served: words.map(|word| hex(word).map(MemberId)).collect::<Option<_>>()?,
@@ -60,6 +91,10 @@ impl fmt::Display for Origin {
         match self {
             Self::Bootstrapped => out.write_str("bootstrapped"),
             Self::Restored { revision } => write!(out, "restored {revision}"),
+            Self::Recovered { revision, replaced } => {
+                write!(out, "restored {revision}")?;
+                replaced.iter().try_for_each(|history| write!(out, " {history}"))
+            }
             Self::Converted { cluster, served } => {
                 write!(out, "converted {cluster}")?;
                 served.iter().try_for_each(|member| write!(out, " {member}"))

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
@@ -51,6 +52,7 @@ struct Inner {
     /// Repeats the record's mark, so that streams can check it without the lock.
     is_lost: AtomicBool,
     findings: Findings,
+    disowned: Notify,
     reader: Reader,
     supervisor: Supervisor,
     refusals: IntCounter,
@@ -87,6 +89,7 @@ impl HistoryGuard {
             kept: Mutex::new(Kept { headers: headers(&record), record, is_saved }),
             is_lost: AtomicBool::new(false),
             findings,
+            disowned: Notify::new(),
             reader: parts.reader.clone(),
             supervisor: parts.supervisor.clone(),
             refusals: parts.registry.counter("etcd_rs_peer_history_refusals_total", help),
@@ -148,14 +151,26 @@ impl HistoryGuard {
 
     /// Ends this member's part in Raft at once and for every later start, and stops the process.
     pub(super) fn lose(&self, error: String) {
-        self.end(None, error);
+        self.end(error, |record| record.exclusion = None);
     }
 
     /// Like [`Self::lose`], for a store that has lost nothing.
     pub(crate) fn exclude(&self, exclusion: Exclusion, evidence: &str) {
         let member = self.0.member;
         let advice = exclusion.advice();
-        self.end(Some(exclusion), format!("member {member} {exclusion}: {evidence}. {advice}"));
+        let error = format!("member {member} {exclusion}: {evidence}. {advice}");
+        self.end(error, |record| record.exclusion = Some(exclusion));
+    }
+
+    /// Like [`Self::lose`], for a store whose history `etcd recover` has replaced.
+    pub(crate) fn give_way_to(&self, successor: HistoryId) {
+        let error = ConsensusError::Replaced(self.0.member).to_string();
+        self.end(error, |record| record.give_way_to(successor));
+    }
+
+    /// Notified when a call fails because its receiver does not count this member as a peer.
+    pub(crate) fn disowned(&self) -> &Notify {
+        &self.0.disowned
     }
 
     /// Excludes this store if the error of a call to `by` says that it runs in a second process.
@@ -166,11 +181,11 @@ impl HistoryGuard {
         }
     }
 
-    fn end(&self, exclusion: Option<Exclusion>, error: String) {
+    fn end(&self, error: String, note_reason: impl FnOnce(&mut HistoryRecord)) {
         if !self.0.is_lost.swap(true, Ordering::Relaxed) {
             self.update(&mut self.0.kept.lock(), |record| {
                 record.lost = true;
-                record.exclusion = exclusion;
+                note_reason(record);
             });
             self.0.supervisor.fail("consensus", error);
         }
@@ -358,6 +373,7 @@ fn record_at_start(
     log_if_named(before, &record);
     match (record.lost, record.exclusion) {
         (false, _) => Ok(record),
+        _ if record.replaced_by.is_some() => Err(ConsensusError::Replaced(identity.member)),
         (true, None) => Err(ConsensusError::LostData(identity.member)),
         (true, Some(exclusion)) => Err(ConsensusError::Excluded(identity.member, exclusion)),
     }

@@ -24,7 +24,9 @@ use openraft::{AnyError, OptionalSend};
 use tokio::sync::mpsc;
 use tonic::{Response, Status};
 
-use super::admission::{is_history_error, is_removed_error, lost_data_in, mismatch_reason};
+use super::admission::{
+    is_history_error, is_removed_error, is_wrong_peer, lost_data_in, mismatch_reason,
+};
 use super::connections::{Links, PeerChannel};
 use super::log_reversion::{self, Acknowledged};
 use super::removal::Removal;
@@ -96,6 +98,11 @@ impl Network {
     /// and logs a mismatch of cluster ID, version or history (rate-limited).
     pub(super) fn call_failed(&self, by: MemberId, status: &Status) {
         self.links.metrics().send_failed(by);
+        if let Some(history) = self.links.history()
+            && (is_removed_error(status) || is_wrong_peer(status))
+        {
+            history.disowned().notify_one();
+        }
         if is_removed_error(status) {
             if let Some(history) = self.links.history() {
                 history.was_removed(by, status);

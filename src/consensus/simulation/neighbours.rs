@@ -117,6 +117,7 @@ async fn standing(running: &Running) -> Standing {
         members: listed(running, confirmed.unwrap_or_else(|| node.members())),
         removed: state.removed().map(|id| id.0).collect(),
         promotions: node.changes().promotions().into_iter().map(|id| id.0).collect(),
+        position: None,
     }
 }
 

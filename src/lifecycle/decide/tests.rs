@@ -77,6 +77,7 @@ fn all_surveys() -> Vec<Survey<Standing>> {
                 members: members(lineage != "blank"),
                 removed: Vec::new(),
                 promotions: Vec::new(),
+                position: None,
             };
             let views = (2..=last).map(|id| (url(id), standing(id))).collect();
             all.push(Survey { views, failures: Vec::new() });

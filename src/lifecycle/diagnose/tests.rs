@@ -29,6 +29,7 @@ fn standing(member: u64, lineage: &str) -> Standing {
         members: (1..=3).map(listed).collect(),
         removed: Vec::new(),
         promotions: Vec::new(),
+        position: None,
     }
 }
 

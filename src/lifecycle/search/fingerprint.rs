@@ -196,7 +196,9 @@ impl Writer {
         match origin {
             None => self.bytes.push(0),
             Some(Origin::Bootstrapped) => self.bytes.push(1),
-            Some(Origin::Restored { revision }) => self.bytes.extend([2, *revision as u8]),
+            Some(Origin::Restored { revision } | Origin::Recovered { revision, .. }) => {
+                self.bytes.extend([2, *revision as u8])
+            }
             Some(Origin::Converted { served, .. }) => {
                 self.bytes.push(3);
                 self.members(served.iter().copied(), |_, _| ());

@@ -127,6 +127,7 @@ impl World {
             members: listed(log),
             removed: log.removed.iter().map(|id| id.0).collect(),
             promotions: learners.map(|seat| seat.id.0).collect(),
+            position: None,
         }
     }
 

@@ -152,6 +152,7 @@ impl World {
             members: Vec::new(),
             removed: Vec::new(),
             promotions: Vec::new(),
+            position: None,
         };
         let alive = self.ids().filter(|id| !self.has(*id, &[Dead]));
         let (waiting, serving): (Vec<_>, Vec<_>) = alive.partition(|id| self.has(*id, &[Waits]));
