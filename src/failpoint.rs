@@ -70,7 +70,7 @@ points! {
     ChunkStored "chunk-stored" "A chunk of a snapshot is on its way to disk, and more must follow."
     AdoptBefore "adopt-before" "A received snapshot is durable and about to replace the state."
     AdoptSwitched "adopt-switched" "A received snapshot has replaced the state on disk, but not in memory."
-    Exchange "exchange" "A file has moved in the exchange of a Go etcd's files for ours, or back."
+    Exchange "exchange" "A file has moved in the exchange of a Go etcd's files for ours, or back, or in a recovery."
     CheckpointBegun "checkpoint-begun" "An index checkpoint is due."
     CheckpointPersisted "checkpoint-persisted" "The state that an index checkpoint covers is durable."
     CheckpointWritten "checkpoint-written" "An index checkpoint is written under its temporary name."

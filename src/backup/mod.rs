@@ -18,6 +18,8 @@ pub mod live_copy;
 #[cfg(feature = "tools")]
 pub mod own_data;
 #[cfg(feature = "tools")]
+pub mod recovery;
+#[cfg(feature = "tools")]
 pub mod restore;
 #[cfg(feature = "tools")]
 pub mod snapshot_file;

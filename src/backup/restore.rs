@@ -3,11 +3,10 @@
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use super::contents::Contents;
 use super::encryption::Identities;
 use super::error::BackupError;
 use super::fill::{fill, metadata, open};
-use super::own_data::snapshot::MemberCopy;
+use super::own_data::snapshot::read;
 use super::snapshot_file;
 use crate::consensus::{Founding, RestorePoint};
 use crate::export::schema::TAKEOVER;
@@ -43,11 +42,7 @@ pub fn restore(
 ) -> Result<Built, BackupError> {
     let contents = if StoppedMember::locate(snapshot.path).is_some() {
         let member = StoppedMember::open(snapshot.path, None)?;
-        let folder = new.scratch_folder();
-        let mut file = new.scratch()?;
-        let copy = MemberCopy::new(&member, snapshot.keys, &folder, false)?;
-        copy.export(&mut file, &folder, stop)?;
-        Contents::read(file, snapshot.path, true)?
+        read(&member, snapshot.keys, &new.scratch_folder(), stop)?
     } else {
         snapshot_file::open(snapshot.path, snapshot.identities, snapshot.check_hash)?
     };

@@ -1,5 +1,5 @@
 //! The daemon, and the commands that share its name: `etcd config …`, `etcd cert …`, `etcd rejoin`,
-//! `etcd preflight`, `etcd gateway …`, `etcd grpc-proxy …`, `etcd completion …`.
+//! `etcd recover`, `etcd preflight`, `etcd gateway …`, `etcd grpc-proxy …`, `etcd completion …`.
 
 mod allocator;
 mod entrypoint;
@@ -21,7 +21,7 @@ fn main() -> ExitCode {
     etcd::types::version::set_commit(option_env!("ETCD_GIT_SHA"));
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let environment = tls_environment::operator_variables;
-    let commands = ["cert", "config", "preflight", "rejoin"];
+    let commands = ["cert", "config", "preflight", "recover", "rejoin"];
     if arguments.first().is_some_and(|first| commands.iter().any(|command| first == command)) {
         etcd::files::distrust_other_users();
     }
@@ -34,6 +34,10 @@ fn main() -> ExitCode {
         }
         Some((first, rest)) if first == "cert" => return cli::cert::run(rest, environment()),
         Some((first, rest)) if first == "rejoin" => return cli::cert::rejoin(rest, environment()),
+        #[cfg(feature = "tools")]
+        Some((first, rest)) if first == "recover" => {
+            return cli::cert::recover(rest, environment());
+        }
         Some((first, _)) if first == "completion" => return cli::daemon::completion(&arguments),
         Some((first, rest)) if first == "gateway" => {
             return print_exit(&cli::tcp_gateway::run(rest));

@@ -230,10 +230,32 @@ impl<'a> Inquiry<'a> {
         credentials: Option<&'a Credentials>,
         limit: Duration,
     ) -> Vec<(Url, Standing)> {
+        Self::without_directory(config, credentials).survey_all(limit).await.views
+    }
+
+    /// The facts of a machine with these `contents`, and the standings of all members that run,
+    /// among them those at `more`.
+    pub async fn for_recovery(
+        config: &'a Config,
+        credentials: Option<&'a Credentials>,
+        contents: Contents,
+        more: &[ListedMember],
+    ) -> (Facts, Survey<Standing>) {
         let mut inquiry = Self::without_directory(config, credentials);
-        let mut known = inquiry.sources();
-        known.extend_from_slice(&config.member.initial_advertise_peer_urls);
-        inquiry.survey_from(known, limit).await.views
+        inquiry.facts.contents = contents;
+        let own = &config.member.initial_advertise_peer_urls;
+        let more = parse(more.iter().flat_map(|member| &member.peer_urls)).into_iter();
+        inquiry
+            .recorded
+            .extend(more.filter(|url| own.iter().all(|it| it.authority != url.authority)));
+        let survey = inquiry.survey_all(STANDING_TIMEOUT + config.member.election_timeout).await;
+        (inquiry.facts, survey)
+    }
+
+    async fn survey_all(&mut self, limit: Duration) -> Survey<Standing> {
+        let mut known = self.sources();
+        known.extend_from_slice(&self.config.member.initial_advertise_peer_urls);
+        self.survey_from(known, limit).await
     }
 
     /// Collects the standings of the other known members, and of those that they list.

@@ -21,7 +21,10 @@ use tokio::time::timeout;
 use super::peer_urls::local_address;
 use crate::config::Config;
 use crate::lifecycle::{Failure, ListedCluster, Survey, Witness};
-use crate::transport::{Connection, Credentials, DialError, dial_from, http_client};
+use crate::telemetry::metrics::Registry;
+use crate::transport::{
+    Connection, Credentials, DialError, Metrics, TlsError, dial_from, http_client,
+};
 use crate::types::ids::ClusterId;
 use crate::types::url::Url;
 
@@ -42,6 +45,15 @@ impl<'a> Dialer<'a> {
     pub(super) fn for_member(config: &Config, credentials: Option<&'a Credentials>) -> Self {
         Self { credentials, local_address: local_address(config) }
     }
+}
+
+/// The credentials with which a command calls the peer ports in the member's place.
+pub fn peer_credentials(config: &Config) -> Result<Option<Credentials>, TlsError> {
+    let open = |_| {
+        let metrics = Metrics::new(&Registry::new());
+        Credentials::open_for_peers(config.peer_tls.clone(), config.tls.clone(), metrics)
+    };
+    config.peer_tls.cert_file.as_ref().map(open).transpose()
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -1,6 +1,6 @@
 //! The command tree of `etcd`, from which its shell completion and `etcd-cert(1)` are generated.
 //!
-//! Only `rejoin` and the subcommands of `cert` and `completion` have handlers here. The others parse
+//! Only `recover`, `rejoin` and the subcommands of `cert` and `completion` have handlers here. The others parse
 //! their own command lines, with the syntax and the error messages of the Go etcd or of the server.
 
 use std::ffi::OsString;
@@ -83,6 +83,8 @@ static COMMANDS: &[&Command] = &[
         takes_server_flags: true,
         ..command("preflight", "Checks whether this program can replace a Go etcd")
     },
+    #[cfg(feature = "tools")]
+    &super::cert::recovery::COMMAND,
     &cert::rejoin::COMMAND,
 ];
 

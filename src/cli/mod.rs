@@ -24,6 +24,6 @@ pub use crate::issuer::Holdings;
 /// What `etcdctl doctor` shares with `etcd rejoin`.
 #[cfg(feature = "tools")]
 pub mod rejoin {
-    pub use crate::bootstrap::{Inquiry, RejoinError, diagnose};
+    pub use crate::bootstrap::{Inquiry, RejoinError, diagnose, peer_credentials};
     pub use crate::lifecycle::{Contents, Obstacle, Standing, Step};
 }

@@ -49,6 +49,9 @@ Usage:
   etcd cert COMMAND
     Issue, check, renew and revoke certificates; `etcd cert --help` lists the commands.
 
+  etcd recover [BACKUP]
+    Make this machine the cluster after a lost quorum, from its own data or from a backup.
+
   etcd rejoin [TOKEN]
     Bring this machine's member back after a lost disk, a new address or expired certificates.
 

@@ -5,6 +5,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::raft::types::{Peer, StoredMembership, decode_log_id, decode_membership};
+use crate::lifecycle::ListedMember;
 use crate::types::identity::Identity;
 use crate::types::ids::MemberId;
 
@@ -49,6 +50,12 @@ pub struct Member {
     pub peer_urls: Vec<String>,
     /// Whether the member receives the log without voting.
     pub is_learner: bool,
+}
+
+impl From<Member> for ListedMember {
+    fn from(Member { id, name, peer_urls, is_learner }: Member) -> Self {
+        Self { id: id.0, peer_urls, name, client_urls: Vec::new(), is_learner }
+    }
 }
 
 /// A new cluster as one of its first members sees it.

@@ -18,6 +18,7 @@ mod peers;
 mod pod;
 mod processes;
 mod record;
+mod recovery;
 mod refusal;
 mod repair;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use pod::{
 };
 pub use processes::{Calling, Processes, Route};
 pub use record::{Beginning, Exclusion, HistoryRecord, Witness};
+pub use recovery::{Objection, RecoveryFacts, RecoveryPlan, plan_recovery};
 pub use refusal::{JoinError, MemberFileError, Obstacle, Refusal};
 pub use repair::{Cause, Contact, Entry, Repair};
 pub use step::{Note, Step, Wait};

@@ -119,15 +119,15 @@ pub enum MemberFileError {
     #[error(
         "the data directory {} holds no usable store, and {} records this machine as the only member \
          of a cluster, so nobody else has its data: mount the disk if it is missing, or restore a \
-         backup with `etcdutl snapshot restore` or `etcdctl archive restore`; to begin empty on purpose, \
-         delete {}",
+         backup with `etcd recover FILE`, `etcdutl snapshot restore` or `etcdctl archive restore`; to begin \
+         empty on purpose, delete {}",
         data_dir.display(), path.display(), path.display()
     )]
     OnlyMember { path: PathBuf, data_dir: PathBuf },
     #[error(
         "the data directory {} is empty, {} records this machine as member {member:x} of a cluster, \
          and {reason}: mount the disk if it is missing, or run `etcd rejoin`; if all members have \
-         lost their data, restore a backup, or delete {} to begin empty on purpose",
+         lost their data, restore a backup with `etcd recover FILE`, or delete {} to begin empty on purpose",
         data_dir.display(), path.display(), path.display()
     )]
     NotExpected { path: PathBuf, data_dir: PathBuf, member: u64, reason: String },
@@ -150,8 +150,8 @@ pub enum Obstacle {
     Unreachable { reasons: String },
     #[error(
         "the other members have no quorum, so they cannot take this one back: start those that are \
-         down; if they are lost for good, start a surviving member once with --force-new-cluster, \
-         or restore a backup"
+         down; if they are lost for good, run `etcd recover` on a surviving member, or start it \
+         once with --force-new-cluster"
     )]
     NoQuorum,
     #[error(

@@ -13,7 +13,7 @@ use super::start_log;
 use crate::api::interim;
 use crate::bootstrap::{self, Identity, Inquiry, PlanError, RejoinError, mark_lost};
 use crate::config::Config;
-use crate::consensus::{Bootstrap, Member};
+use crate::consensus::Bootstrap;
 use crate::lifecycle::{
     Contents, ListedMember, Note, Obstacle, OpenStore, Refusal, Repair, Step, Wait, Witness,
     decide, is_new_cluster,
@@ -270,13 +270,6 @@ impl<'a> Steps<'a> {
     }
 
     async fn open_store(&mut self) -> Result<(), ServerError> {
-        let listed = |member: Member| ListedMember {
-            id: member.id.0,
-            peer_urls: member.peer_urls,
-            name: member.name,
-            client_urls: Vec::new(),
-            is_learner: member.is_learner,
-        };
         let compacts_near_quota = self.compacts_near_quota(None);
         let contents = &self.inquiry.facts.contents;
         let (identity, members) = match contents.store() {
@@ -294,7 +287,7 @@ impl<'a> Steps<'a> {
             }
         };
         let is_log_empty = self.log.as_ref().is_some_and(OpenLog::is_empty);
-        let members = members.into_iter().map(listed).collect();
+        let members = members.into_iter().map(ListedMember::from).collect();
         self.inquiry.set_open(OpenStore { identity, is_log_empty, members }).await;
         self.reporter.set_phase(Phase::Waiting(SEARCHING));
         Ok(())

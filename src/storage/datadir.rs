@@ -11,6 +11,7 @@ mod layout;
 mod log_owner;
 mod owner;
 mod read_only;
+mod recovery_dir;
 mod restored_log;
 mod reversion;
 mod set_aside;
@@ -52,6 +53,7 @@ pub(super) use log_owner::has_log_owner;
 use log_owner::{STORE, STORE_UNFINISHED};
 pub use owner::as_owner;
 pub use read_only::{StoppedMember, StoreFiles};
+pub use recovery_dir::RecoveryDir;
 pub use reversion::{Reversion, Reverted, Staging};
 pub use set_aside::{replace_store, set_aside, set_aside_under_other_keys};
 
@@ -61,11 +63,13 @@ pub(super) const MEMBER: &str = "member";
 const REVOCATIONS: &str = "revocations";
 pub(super) const PROXY: &str = "proxy";
 const SET_ASIDE: &str = "set-aside";
+const RECOVERING: &str = "recovering";
 /// Every name that etcd creates in a data directory, plus `lost+found`.
-pub const OWN: [&str; 8] =
-    [LOCK, FORMAT, MEMBER, PROXY, SET_ASIDE, REVOCATIONS, "fixtures", "lost+found"];
+pub const OWN: [&str; 9] =
+    [LOCK, FORMAT, MEMBER, PROXY, SET_ASIDE, RECOVERING, REVOCATIONS, "fixtures", "lost+found"];
 /// Names that do not make a directory non-empty: our files without data in use, and `lost+found`.
-const IGNORED: [&str; 6] = [LOCK, STORE, STORE_UNFINISHED, SET_ASIDE, "format.tmp", "lost+found"];
+const IGNORED: [&str; 7] =
+    [LOCK, STORE, STORE_UNFINISHED, SET_ASIDE, RECOVERING, "format.tmp", "lost+found"];
 /// Mode of the data directory: as in etcd, only the owner has access.
 const MODE: u32 = 0o700;
 /// Interval between attempts to take a lock, as in bbolt.

@@ -63,7 +63,7 @@ pub enum StorageError {
     Unfinished { path: PathBuf },
     /// A tool has begun to fill the data directory, and has not completed it.
     #[error(
-        "{} has no data, because a follow, restore or import into it has failed, was stopped or still runs: let that command complete; to begin with an empty store, or to join a running cluster, remove {}", dir.display(), mark.display()
+        "{} has no data, because a follow, restore, recovery or import into it has failed, was stopped or still runs: let that command complete; to begin with an empty store, or to join a running cluster, remove {}", dir.display(), mark.display()
     )]
     Unfilled { dir: PathBuf, mark: PathBuf },
     #[error(

@@ -25,7 +25,7 @@ use crate::types::origin::Origin;
 
 /// Name of the staging directory: inside the target if that exists, otherwise a suffix of the
 /// target's name.
-const STAGING: &str = ".unfinished";
+pub(super) const STAGING: &str = ".unfinished";
 /// Name of the scratch directory in the staging directory.
 const SCRATCH: &str = "scratch.d";
 /// Marker file in an external WAL directory while it is filled. After a crash it shows that the WAL

@@ -11,6 +11,7 @@ use futures::FutureExt;
 
 use super::{copy_folder, copy_log};
 use crate::backup::BackupError;
+use crate::backup::contents::Contents;
 use crate::backup::encryption::Recipients;
 use crate::consensus::{self, ConsensusError};
 use crate::export::{Blob, Export, ExportError};
@@ -20,6 +21,7 @@ use crate::storage::StorageError;
 use crate::storage::datadir::StoppedMember;
 use crate::storage::encryption::MasterKeys;
 use crate::storage::engine::{self, Engine};
+use crate::storage::scratch::ScratchFile;
 use crate::storage::wal::{Wal, WalOptions};
 use crate::telemetry::metrics::Registry;
 
@@ -96,6 +98,19 @@ impl MemberCopy {
     ) -> Result<(), BackupError> {
         export(&self.reader, file, path, stop)
     }
+}
+
+/// Reads a stopped member as a snapshot. It needs the unused name `folder`, and room beside it.
+pub fn read(
+    member: &StoppedMember,
+    keys: &MasterKeys,
+    folder: &Path,
+    stop: &AtomicBool,
+) -> Result<Contents, BackupError> {
+    let dir = files::parent(folder);
+    let mut file = ScratchFile::create(dir).map_err(StorageError::io("create a file in", dir))?;
+    MemberCopy::new(member, keys, folder, false)?.export(&mut file, folder, stop)?;
+    Contents::read(file, folder, true)
 }
 
 /// Writes a snapshot of a state that nothing changes meanwhile; `path` is used in error messages.

@@ -214,6 +214,20 @@ pub(super) fn pin(layout: &Layout) -> Result<Vec<u8>, CommandError> {
     Ok(sha256(&root.spki))
 }
 
+/// Like [`layout`], for a command that acts as the member.
+pub(super) fn readable_layout(args: &Args) -> Result<Layout, CommandError> {
+    let layout = layout(args)?;
+    if std::fs::read_dir(layout.dir())
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+    {
+        let dir = layout.dir().display();
+        return Err(CommandError::Failed(format!(
+            "this user may not read {dir}; run the command as root"
+        )));
+    }
+    Ok(layout)
+}
+
 /// Runs a future on a temporary tokio runtime.
 pub(super) fn block_on<T>(job: impl Future<Output = T>) -> Result<T, CommandError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

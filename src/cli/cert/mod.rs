@@ -6,6 +6,8 @@ pub(in crate::cli) mod commands;
 mod context;
 mod handshake;
 mod machine;
+#[cfg(feature = "tools")]
+pub(in crate::cli) mod recovery;
 mod report;
 
 use std::ffi::OsString;
@@ -52,6 +54,12 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
 /// Runs `etcd rejoin`, which shares the flags and most steps of `etcd cert join`.
 pub fn rejoin(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> ExitCode {
     finish(execute("etcd rejoin", &commands::rejoin::COMMAND, args, env))
+}
+
+/// Runs `etcd recover`.
+#[cfg(feature = "tools")]
+pub fn recover(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> ExitCode {
+    finish(execute("etcd recover", &recovery::COMMAND, args, env))
 }
 
 fn execute(

@@ -165,6 +165,18 @@ impl From<crate::issuer::IssuerError> for CommandError {
     }
 }
 
+impl From<crate::storage::StorageError> for CommandError {
+    fn from(error: crate::storage::StorageError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<crate::backup::BackupError> for CommandError {
+    fn from(error: crate::backup::BackupError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
 impl From<crate::bootstrap::RejoinError> for CommandError {
     fn from(error: crate::bootstrap::RejoinError) -> Self {
         Self::Failed(error.to_string())

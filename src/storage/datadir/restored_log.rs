@@ -26,6 +26,11 @@ fn mark(layout: &Layout) -> PathBuf {
     layout.indexes().join(UNSTARTED)
 }
 
+/// Whether the WAL is still in `member/wal`, where a tool has made it.
+pub(super) fn awaits_move(layout: &Layout) -> bool {
+    mark(layout).exists() && segments(&layout.default_wal()).is_ok_and(|found| !found.is_empty())
+}
+
 /// Removes the mark durably. Call it before a server opens the WAL.
 pub(super) fn unmark(layout: &Layout) -> Result<(), StorageError> {
     let mark = mark(layout);

@@ -42,22 +42,28 @@ pub fn replace_store(
     new: &Path,
     kept: &Path,
 ) -> Result<(), StorageError> {
-    let rename = |from: &Path, to: &Path| {
-        fs::rename(from, to).map_err(StorageError::io("rename to", to))?;
-        [from, to].into_iter().try_for_each(|path| format::sync_dir(parent(path)))
-    };
     let _lock = lock_if_used(new)?;
     match set_aside(root, wal_dir)? {
         Some(old) if is_within(&old, root) && !kept.exists() => rename(&old, kept)?,
         _ => create_private(kept).and_then(|()| format::sync_dir(parent(kept)))?,
     }
+    move_store(new, root)
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
+    fs::rename(from, to).map_err(StorageError::io("rename to", to))?;
+    [from, to].into_iter().try_for_each(|path| format::sync_dir(parent(path)))
+}
+
+/// Moves the store of the data directory `new` into `root`, which has none, and removes `new`.
+pub(super) fn move_store(new: &Path, root: &Path) -> Result<(), StorageError> {
     create_private(root)?;
     [MEMBER, FORMAT].into_iter().try_for_each(|name| rename(&new.join(name), &root.join(name)))?;
     fs::remove_dir_all(new).map_err(StorageError::io("remove", new))
 }
 
 /// The lock file is not created, because root may run this and the member could not open it.
-fn lock_if_used(root: &Path) -> Result<Option<Lock>, StorageError> {
+pub(super) fn lock_if_used(root: &Path) -> Result<Option<Lock>, StorageError> {
     let lock = root.join(LOCK);
     match Resolved::open(&lock) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -1,7 +1,5 @@
 //! `etcd rejoin`: mends this machine's member.
 
-use std::io::ErrorKind;
-
 use super::join::{FLAGS, token};
 use crate::cli::cert::command::{Args, command, perform_as};
 use crate::cli::cert::context::{self, Context};
@@ -18,6 +16,7 @@ until the member votes.
   lost or refused data   the member is added again, as a learner that is promoted once it has caught up
   a damaged file         its store is set aside, and it is added again
   data that differs      the same
+  after `etcd recover`   the same
   a new address          its settings, its certificates and the member list get the address
   expired certificates   they are renewed, and the member keeps its data
   a new machine          it takes the place of the dead member that the token names
@@ -39,14 +38,6 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
             "the token is for a client; a member needs --role member".to_owned(),
         ));
     }
-    let layout = context::layout(args)?;
-    if std::fs::read_dir(layout.dir())
-        .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
-    {
-        let dir = layout.dir().display();
-        return Err(CommandError::Failed(format!(
-            "this user may not read {dir}; run the command as root"
-        )));
-    }
+    context::readable_layout(args)?;
     Member::plan(token, args, context)?.rejoin()
 }

@@ -188,6 +188,16 @@ impl Machine {
             .collect()
     }
 
+    /// Removes a boolean setting from the configuration file, and makes it false in the service's
+    /// environment files.
+    pub(super) fn switch_off(&self, key: &'static str) -> Result<(), CommandError> {
+        let mut files =
+            self.overriding_files(&Settings(vec![(key, "false".to_owned())]), &[key])?;
+        let text = read(&self.file)?.and_then(|text| settings::without(&text, key));
+        files.extend(text.map(|text| (self.file.clone(), text)));
+        files.iter().try_for_each(|(path, text)| write_keeping_access(path, text).map(drop))
+    }
+
     /// The new text of each file that [`Self::write`] writes.
     pub(super) fn edits(
         &self,

@@ -234,6 +234,16 @@ impl Settings {
     }
 }
 
+/// The configuration file `text` without `key`; `None` if it has no such key.
+pub(in crate::cli::cert) fn without(text: &str, key: &str) -> Option<String> {
+    let mut file = File::of(text);
+    file.find(key)?;
+    while let Some(lines) = file.find(key) {
+        file.lines.drain(lines);
+    }
+    Some(file.lines.join("\n") + "\n")
+}
+
 /// The lines of a YAML file whose top level is a block mapping.
 struct File {
     lines: Vec<String>,

@@ -10,8 +10,6 @@ use super::survey::{Probe, Seen, Survey, name_of};
 use crate::proto::etcdserverpb::Member;
 use crate::types::url::Url;
 
-pub(super) const UNSET_FORCE: &str = "sed -i '/^ETCD_FORCE_NEW_CLUSTER=/d' /etc/etcd/etcd.conf";
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
     /// It responds, and has a leader.
@@ -186,14 +184,23 @@ pub(super) fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>)
 /// Adds how to go on when a majority of the machines is lost.
 fn with_recovery(survey: &Survey, finding: Finding) -> Finding {
     let left = survey.members.iter().filter(|it| presence(survey, it) != Presence::Silent);
-    let survivor = match left.collect::<Vec<_>>().as_slice() {
-        [only] => name_of(only),
-        _ => "the member with the newest data".to_owned(),
+    let reach = |member: &&Member| {
+        let position = survey.standing_of(member.id).and_then(|standing| standing.position);
+        position.map(|position| (position.term, position.index))
     };
+    let left: Vec<_> = left.collect();
+    let is_known = left.len() == 1 || left.iter().all(|member| reach(member).is_some());
+    let newest = left.into_iter().max_by_key(reach).filter(|_| is_known);
+    let survivor = newest.map_or("the member with the newest data".to_owned(), name_of);
+    if survey.seen().iter().any(|it| !it.probe.metrics.is_empty() && !it.probe.is_ours()) {
+        return finding.advice(format!(
+            "Only if they are lost for good, start {survivor} once with --force-new-cluster, and add the others again."
+        ));
+    }
     finding
         .remedy(
-            format!("Only if they are lost for good, and not just out of reach, make a new cluster on the machine of {survivor}. Writes that had not reached it are lost:"),
-            format!("echo ETCD_FORCE_NEW_CLUSTER=true >> /etc/etcd/etcd.conf && {RESTART}; {UNSET_FORCE}"),
+            format!("Only if they are lost for good, and not just out of reach, recover the cluster on the machine of {survivor}. Writes that had not reached it are lost:"),
+            "etcd recover",
         )
         .advice("Then run `etcd rejoin` on each former member, or `etcd cert join TOKEN` on a new machine.")
 }

@@ -14,12 +14,12 @@ use super::blocking;
 use super::survey::{Probe, Survey};
 use crate::certs::Layout;
 use crate::cli::preflight::start_refusals;
-use crate::cli::rejoin::{self, Contents, Inquiry, Obstacle, RejoinError, Standing, Step};
+use crate::cli::rejoin::{
+    self, Contents, Inquiry, Obstacle, RejoinError, Standing, Step, peer_credentials,
+};
 use crate::config::{Config, Launch, Loaded, Service};
 use crate::ctl::session::Environment;
 use crate::storage::datadir::inspect;
-use crate::telemetry::metrics::Registry;
-use crate::transport::{Credentials, Metrics};
 use crate::types::pki_files::JOINING;
 use crate::types::url::Url;
 
@@ -204,18 +204,10 @@ fn is_new(config: &Config) -> bool {
         && config.member.member_file.as_deref().is_none_or(is_missing)
 }
 
-fn peer_credentials(config: &Config) -> Result<Option<Credentials>, String> {
-    let open = |_| {
-        let metrics = Metrics::new(&Registry::new());
-        Credentials::open_for_peers(config.peer_tls.clone(), config.tls.clone(), metrics)
-    };
-    config.peer_tls.cert_file.as_ref().map(open).transpose().map_err(|error| error.to_string())
-}
-
 async fn membership(config: &Config) -> Membership {
     let credentials = match peer_credentials(config) {
         Ok(credentials) => credentials,
-        Err(why) => return Membership::Unchecked(why),
+        Err(why) => return Membership::Unchecked(why.to_string()),
     };
     let mut inquiry = match Inquiry::new(config, credentials.as_ref()) {
         Ok(inquiry) => inquiry,

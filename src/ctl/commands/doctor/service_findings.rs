@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use super::members::RESTART;
-use super::quorum::{UNSET_FORCE, silent_voters};
+use super::quorum::silent_voters;
 use super::report::{Finding, Report, Severity};
 use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
 
+const UNSET_FORCE: &str = "sed -i '/^ETCD_FORCE_NEW_CLUSTER=/d' /etc/etcd/etcd.conf";
 /// How the warnings about a misspelt variable and a misspelt key begin.
 const UNKNOWN_SETTING: [&str; 2] = ["unrecognized environment variable", "unknown key"];
 

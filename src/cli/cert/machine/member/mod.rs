@@ -21,8 +21,6 @@ use crate::cli::cert::report::{CommandError, Report};
 use crate::config::{Config, MemberFile};
 use crate::issuer::{self, EnrolClient, IssuerAddress, IssuerError, Token};
 use crate::proto::enrol::Applicant;
-use crate::telemetry::metrics::Registry;
-use crate::transport::{Credentials, Metrics};
 use crate::types::hash::sha256;
 use crate::types::url::{Scheme, Url};
 
@@ -329,12 +327,7 @@ impl<'a> Member<'a> {
     fn mend(&mut self, start: bool) -> Result<(), CommandError> {
         let wanted = self.wanted()?;
         let is_managed = self.machine.is_managed();
-        let has_tls = wanted.peer_tls.cert_file.is_some();
-        let tls = wanted.peer_tls.clone();
-        let metrics = Metrics::new(&Registry::new());
-        let credentials = has_tls
-            .then(|| Credentials::open_for_peers(tls, wanted.tls.clone(), metrics))
-            .transpose()?;
+        let credentials = bootstrap::peer_credentials(&wanted)?;
         let repair = context::block_on(bootstrap::diagnose(&wanted, credentials.as_ref()))??;
         self.lines.push(repair.to_string());
         let changed = self.machine.changed(&self.settings)?;

@@ -1,0 +1,246 @@
+//! Decides what `etcd recover` does, from the facts of a start and the standings of all members.
+
+use std::collections::BTreeSet;
+
+use super::facts::Facts;
+use super::peers::{ListedMember, Position, Standing, Survey};
+use super::record::HistoryRecord;
+use super::refusal::MemberFileError;
+use crate::types::history::{History, HistoryId};
+use crate::types::identity::Identity;
+use crate::types::ids::MemberId;
+use crate::types::origin::Origin;
+use crate::types::url::Url;
+
+/// How many replaced histories a store remembers. Every peer call carries them.
+const MAX_REPLACED: usize = 16;
+
+pub struct RecoveryFacts {
+    pub start: Facts,
+    /// The standings of all members that run, this machine's among them.
+    pub survey: Survey<Standing>,
+    /// How far this machine's store reaches, and its members, if it was read.
+    pub stored: Option<(Position, Vec<ListedMember>)>,
+    /// `None` to recover from this machine's store.
+    pub backup: Option<Position>,
+    /// Whether an interrupted run with the same source has made this machine's store.
+    pub is_repeated: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoveryPlan {
+    /// What only `--force` overrules.
+    pub objections: Vec<Objection>,
+    /// Whether the store is already what the recovery would make, and only needs to start.
+    pub is_done: bool,
+    /// The IDs that the member keeps; `None` on a machine that has never been one.
+    pub identity: Option<Identity>,
+    pub replaced: Vec<HistoryId>,
+    /// The other members of the replaced histories.
+    pub removed: Vec<ListedMember>,
+    /// The highest term, index and revision that a client is known to have been able to see.
+    pub highest: Position,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Objection {
+    #[error(
+        "the cluster was already recovered, and {0} is a member of it: run `etcd rejoin` instead"
+    )]
+    Recovered(String),
+    #[error("a quorum still serves, and {0} is part of that cluster")]
+    Serves(String),
+    #[error(
+        "a majority of the voters is left, so they can have a quorum: start those that are stopped, \
+         and see `etcdctl doctor`"
+    )]
+    Majority,
+    #[error(
+        "{name} has newer data, up to revision {revision}: `etcd recover` without a backup on its machine keeps it"
+    )]
+    Newer { name: String, revision: i64 },
+    #[error("{0} runs an earlier release or hangs, so its data cannot be compared")]
+    Uncompared(String),
+    #[error("a member may still run, and refuses the call ({0})")]
+    Refuses(String),
+    #[error(
+        "this machine's store was not read, so it cannot be compared: stop its member, if that runs"
+    )]
+    Unread,
+    #[error(
+        "this machine's store was refused or replaced by its cluster, which may have better data"
+    )]
+    Excluded,
+}
+
+impl Standing {
+    /// The name of the member that has responded, or else its ID.
+    pub fn name(&self) -> String {
+        self.get(MemberId(self.member))
+            .map_or_else(|| MemberId(self.member).to_string(), ListedMember::label)
+    }
+}
+
+impl Survey<Standing> {
+    /// The members whose history that of another one has replaced.
+    pub fn replaced(&self) -> impl Iterator<Item = &Standing> {
+        let all = self.views.iter().map(|(_, standing)| standing);
+        all.clone().filter(move |one| all.clone().any(|other| other.replaces(one.lineage.history)))
+    }
+}
+
+impl ListedMember {
+    pub fn label(&self) -> String {
+        if self.name.is_empty() { MemberId(self.id).to_string() } else { self.name.clone() }
+    }
+}
+
+impl RecoveryFacts {
+    fn is_own(&self, url: &Url) -> bool {
+        self.start.flags.peer_urls.contains(url)
+    }
+
+    /// The standing of this machine's member, if that runs.
+    pub fn running(&self) -> Option<&Standing> {
+        self.survey.views.iter().find(|(url, _)| self.is_own(url)).map(|(_, standing)| standing)
+    }
+
+    /// The other members that respond and have data.
+    pub fn others(&self) -> impl Iterator<Item = &Standing> + Clone {
+        let others = self.survey.views.iter().filter(|(url, _)| !self.is_own(url));
+        others.map(|(_, standing)| standing).filter(|it| it.lineage.history != History::Blank)
+    }
+
+    pub fn own_position(&self) -> Option<Position> {
+        self.stored.as_ref().map(|(position, _)| *position).or_else(|| self.running()?.position)
+    }
+
+    fn own_members(&self) -> &[ListedMember] {
+        let stored = self.stored.as_ref().map(|(_, members)| members);
+        stored.or(self.running().map(|standing| &standing.members)).map_or(&[], Vec::as_slice)
+    }
+
+    fn own_history(&self) -> Option<History> {
+        Some(self.start.contents.data()?.lineage.history)
+    }
+
+    /// The histories that this machine has belonged to.
+    fn former_histories(&self) -> impl Iterator<Item = HistoryId> {
+        let stored = self.own_history().and_then(History::id);
+        stored.into_iter().chain(self.start.remembered().and_then(|file| file.history))
+    }
+}
+
+/// Fails if the settings lead past this machine's store.
+pub fn plan_recovery(facts: &RecoveryFacts) -> Result<RecoveryPlan, MemberFileError> {
+    let store = facts.start.contents.data();
+    if store.is_none() {
+        facts.start.checked_member_file()?;
+    }
+    let identity =
+        facts.start.remembered().map(|file| file.identity).or(store.map(|it| it.identity));
+    let fellows =
+        facts.others().filter(|it| identity.is_some_and(|own| own.cluster.0 == it.cluster));
+    let origins = store.iter().map(|it| &it.origin).chain(fellows.clone().map(|it| &it.origin));
+    let mut seen = BTreeSet::new();
+    let replaced = facts
+        .former_histories()
+        .chain(fellows.clone().filter_map(|it| it.lineage.history.id()))
+        .chain(origins.flatten().flat_map(Origin::replaced).copied())
+        .filter(|id| seen.insert(id.0))
+        .take(MAX_REPLACED)
+        .collect();
+    let mut seen: BTreeSet<u64> = facts.start.former_ids().map(|id| id.0).collect();
+    let members = facts.own_members().iter().chain(fellows.flat_map(|it| &it.members));
+    let removed = members.filter(|member| seen.insert(member.id)).cloned().collect();
+    let positions =
+        facts.others().map(|it| it.position).chain([facts.own_position(), facts.backup]);
+    let highest = positions.flatten().fold(Position::default(), |all, one| Position {
+        term: all.term.max(one.term),
+        index: all.index.max(one.index),
+        revision: all.revision.max(one.revision),
+    });
+    let is_alone = facts.start.contents.intact_data().is_some_and(|store| {
+        store.damage.is_none()
+            && matches!(facts.own_members(), [only] if only.id == store.identity.member.0)
+    });
+    let is_done = is_alone && (facts.backup.is_none() || facts.is_repeated);
+    let mut objections = Vec::from_iter(against_cluster(facts, is_done));
+    if !is_done {
+        objections.extend(against_source(facts));
+    }
+    Ok(RecoveryPlan { objections, is_done, identity, replaced, removed, highest })
+}
+
+/// Why the cluster may need no recovery.
+fn against_cluster(facts: &RecoveryFacts, is_done: bool) -> Option<Objection> {
+    let mut former = facts.former_histories().map(History::Named);
+    if let Some(successor) = former.find_map(|own| facts.others().find(|it| it.replaces(own))) {
+        return Some(Objection::Recovered(successor.name()));
+    }
+    let own = facts.running().filter(|_| !is_done);
+    if let Some(serving) = facts.others().chain(own).find(|it| it.has_quorum) {
+        return Some(Objection::Serves(serving.name()));
+    }
+    let intact = facts.start.contents.intact_data();
+    let is_left = |id: u64, history: History| {
+        facts.others().any(|it| it.member == id && it.lineage.history == history)
+            || intact.is_some_and(|it| it.identity.member.0 == id && it.lineage.history == history)
+    };
+    let has_majority = |view: &Standing| {
+        view.has_majority_without(MemberId(0), |id| is_left(id, view.lineage.history))
+    };
+    facts.others().any(has_majority).then_some(Objection::Majority)
+}
+
+/// Why the source may not be the newest data within reach.
+fn against_source(facts: &RecoveryFacts) -> Vec<Objection> {
+    let refusals =
+        facts.survey.failures.iter().filter(|(url, it)| it.is_refusal && !facts.is_own(url));
+    let mut objections: Vec<_> =
+        refusals.map(|(_, it)| Objection::Refuses(it.reason.clone())).collect();
+    let store = facts.start.contents.data();
+    let own = facts.own_position();
+    objections.extend(match (facts.backup, own) {
+        (Some(backup), Some(Position { revision, .. })) if revision > backup.revision => {
+            Some(Objection::Newer { name: facts.start.flags.name.clone(), revision })
+        }
+        (Some(_), None) if store.is_some_and(|it| it.damage.is_none()) => Some(Objection::Unread),
+        (None, _) if store.is_some_and(|it| it.is_lost) => Some(Objection::Excluded),
+        (None, None) if facts.others().next().is_some() => Some(Objection::Unread),
+        _ => None,
+    });
+    let Some(source) = facts.backup.or(own) else { return objections };
+    for other in facts.others() {
+        let Some(theirs) = other.position else {
+            objections.push(Objection::Uncompared(other.name()));
+            continue;
+        };
+        // As in an election: an entry may have been acknowledged before this member has applied it.
+        let is_newer =
+            if facts.backup.is_none() && facts.own_history() == Some(other.lineage.history) {
+                (theirs.term, theirs.index) > (source.term, source.index)
+            } else {
+                theirs.revision > source.revision
+            };
+        objections.extend(
+            is_newer.then(|| Objection::Newer { name: other.name(), revision: theirs.revision }),
+        );
+    }
+    objections.dedup();
+    objections
+}
+
+impl RecoveryPlan {
+    /// The record of the recovered store, which begins `history` at `revision`.
+    pub fn record(&self, identity: Identity, history: HistoryId, revision: i64) -> HistoryRecord {
+        HistoryRecord {
+            previous: self.replaced.first().copied(),
+            origin: Some(Origin::restored(revision, self.replaced.clone())),
+            ..HistoryRecord::new(identity, History::Named(history))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,183 @@
+//! `recovering/` in a data directory, where `etcd recover` builds the store that replaces the present one.
+//!
+//! The present store decides which of the two counts: it does until its history file names the new one
+//! as its successor. From then on it does not start, and the next run completes the exchange.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use super::layout::Layout;
+use super::restored_log::awaits_move;
+use super::set_aside::{lock_if_used, move_store, set_aside};
+use super::{Lock, MEMBER, RECOVERING, StorageError, as_owner, claim, create_private, inspect};
+use crate::failpoint::{self, Point};
+use crate::files::{self, AsOwner, Reading};
+use crate::lifecycle::HistoryRecord;
+use crate::storage::format;
+use crate::storage::history_file::HistoryFile;
+use crate::storage::new_data_dir::STAGING;
+use crate::types::history::{History, HistoryId};
+
+/// Locked for one run. Unless an exchange is unfinished, it is removed when dropped.
+pub struct RecoveryDir {
+    root: PathBuf,
+    wal_dir: Option<PathBuf>,
+    is_root_new: bool,
+    _lock: Lock,
+}
+
+impl RecoveryDir {
+    pub fn claim(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
+        let _owner = as_owner(root, wal_dir, Reading::All)?;
+        let dir = Self {
+            root: root.to_owned(),
+            wal_dir: wal_dir.map(Path::to_owned),
+            is_root_new: !root.exists(),
+            _lock: claim(&root.join(RECOVERING), "data-dir")?,
+        };
+        dir.clear()?;
+        create_private(&dir.scratch())?;
+        Ok(dir)
+    }
+
+    /// What must be held while anything is written here.
+    pub fn as_owner(&self) -> Result<Option<AsOwner>, StorageError> {
+        as_owner(&self.root, self.wal_dir.as_deref(), Reading::All)
+    }
+
+    /// A directory whose contents no later run needs.
+    pub fn scratch(&self) -> PathBuf {
+        self.root.join(RECOVERING).join("scratch")
+    }
+
+    fn staged(&self) -> PathBuf {
+        self.root.join(RECOVERING).join("store")
+    }
+
+    fn request(&self) -> PathBuf {
+        self.root.join(RECOVERING).join("request")
+    }
+
+    /// Whether the new store counts, and has not been moved yet.
+    fn is_exchanging(&self) -> bool {
+        history_in(&self.staged()).is_some_and(|new| {
+            let present = HistoryFile::of(&self.root).verified().ok().flatten();
+            !self.root.join(MEMBER).exists()
+                || present.is_some_and(|it| it.replaced_by == Some(new))
+        })
+    }
+
+    /// The data directory and the WAL directory of the store that counts.
+    pub fn store(&self) -> (PathBuf, Option<&Path>) {
+        if self.is_exchanging() {
+            return (self.staged(), None);
+        }
+        // The first start moves the WAL of a new store to `--wal-dir`.
+        let wal_dir = self.wal_dir.as_deref();
+        (self.root.clone(), wal_dir.filter(|wal| !awaits_move(&Layout::new(&self.root, Some(wal)))))
+    }
+
+    /// Whether an interrupted run has made the store that counts from the same `source`.
+    pub fn is_repeated(&self, source: &str) -> bool {
+        let wanted = history_in(&self.store().0).map(|history| format!("{history} {source}"));
+        wanted.is_some() && files::read_to_string(self.request()).ok() == wanted
+    }
+
+    /// Fails while a member runs on the data directory.
+    pub fn check_is_stopped(&self) -> Result<(), StorageError> {
+        lock_if_used(&self.root).map(drop)
+    }
+
+    /// Keeps a server from beginning an empty store, until [`Self::exchange`] ends.
+    pub fn forbid_empty_start(&self) -> Result<(), StorageError> {
+        let _owner = self.as_owner()?;
+        create_private(&self.root.join(STAGING))?;
+        format::sync_dir(&self.root)
+    }
+
+    /// Replaces the present store by the data directory `new`, which begins `history` with the data of
+    /// `source`. Returns where the present one is kept.
+    pub fn install(
+        &self,
+        new: &Path,
+        history: HistoryId,
+        source: &str,
+    ) -> Result<Option<PathBuf>, StorageError> {
+        let _owner = self.as_owner()?;
+        self.exchange()?;
+        let lock = lock_if_used(&self.root)?;
+        let staged = self.staged();
+        fs::rename(new, &staged).map_err(StorageError::io("rename to", &staged))?;
+        format::write_atomically(&self.request(), format!("{history} {source}").as_bytes())?;
+        format::sync_dir(&self.root)?;
+        failpoint::hit(Point::Exchange);
+        if let Ok(Some(identity)) =
+            inspect(&self.root, self.wal_dir.as_deref()).map(|it| Some(it.store()?.identity))
+        {
+            let file = HistoryFile::of(&self.root);
+            let mut record =
+                file.read()?.unwrap_or_else(|| HistoryRecord::new(identity, History::Unnamed));
+            record.give_way_to(history);
+            file.write(&record)?;
+        }
+        drop(lock);
+        self.move_stores()
+    }
+
+    /// Completes the exchange of an interrupted run, if there is one.
+    pub fn exchange(&self) -> Result<Option<PathBuf>, StorageError> {
+        let _owner = self.as_owner()?;
+        if self.is_exchanging() { self.move_stores() } else { Ok(None) }
+    }
+
+    fn move_stores(&self) -> Result<Option<PathBuf>, StorageError> {
+        failpoint::hit(Point::Exchange);
+        self.forbid_empty_start()?;
+        let kept = set_aside(&self.root, self.wal_dir.as_deref())?;
+        failpoint::hit(Point::Exchange);
+        move_store(&self.staged(), &self.root)?;
+        failpoint::hit(Point::Exchange);
+        remove(&self.root.join(STAGING))?;
+        Ok(kept)
+    }
+
+    /// Ends a recovery, so that the next run is a new one.
+    pub fn finish(&self) -> Result<(), StorageError> {
+        let _owner = self.as_owner()?;
+        remove(&self.root.join(STAGING))?;
+        remove(&self.root.join(RECOVERING))
+    }
+
+    fn clear(&self) -> Result<(), StorageError> {
+        if !self.is_exchanging() {
+            remove(&self.staged())?;
+        }
+        remove(&self.scratch())
+    }
+}
+
+impl Drop for RecoveryDir {
+    fn drop(&mut self) {
+        // The next run removes what stays.
+        let Ok(_owner) = self.as_owner() else { return };
+        let _ = self.clear();
+        if !self.request().exists() && !self.is_exchanging() {
+            let _ = remove(&self.root.join(RECOVERING));
+        }
+        if self.is_root_new {
+            let _ = fs::remove_dir(&self.root);
+        }
+    }
+}
+
+fn history_in(data_dir: &Path) -> Option<HistoryId> {
+    HistoryFile::of(data_dir).verified().ok()??.lineage.history.id()
+}
+
+fn remove(dir: &Path) -> Result<(), StorageError> {
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(StorageError::io("remove", dir)),
+    }
+}
