@@ -63,12 +63,13 @@ fn check_vouched_for(
 
 impl Pki {
     /// Makes issuing CAs below the root of `key`, which is not stored. The CAs of this root among
-    /// `more`, and those that the machine trusts, stay trusted. `generation` is the last one that
-    /// the members know.
+    /// `more`, and those that the machine trusts, stay trusted, and what they have revoked here or in
+    /// `saved_lists` stays revoked. `generation` is the last one that the members know.
     pub fn recover(
         layout: &Layout,
         key: Key,
         more: &[CertificateInfo],
+        saved_lists: &[RevocationList],
         generation: u64,
         now: Duration,
     ) -> Result<(Self, Vec<Step>), CertError> {
@@ -102,9 +103,11 @@ impl Pki {
             let ca = root.subordinate(&issuing_name(side, &key.mark()), validity, key)?;
             let text = read(&own.revocations(side))?.unwrap_or_default();
             let lists = RevocationList::all_from_pem("", text.as_bytes()).unwrap_or_default();
-            let lists =
-                lists.into_iter().filter(|list| former.iter().any(|ca| list.is_signed_by(ca)));
-            let revoked: Vec<_> = lists.flat_map(|list| list.revoked).collect();
+            let lists = lists
+                .iter()
+                .chain(saved_lists)
+                .filter(|list| former.iter().any(|ca| list.is_signed_by(ca)));
+            let revoked: Vec<_> = lists.flat_map(|list| list.revoked.clone()).collect();
             let list =
                 ca.revocations(&revoked, now.as_secs(), now, ca.until().saturating_sub(now))?;
             let trusted = ca.certificate().to_owned() + &to_pem(&former);

@@ -7,9 +7,7 @@ use crate::args::{Spec, flags};
 use crate::certs::{Layout, Purpose, check_name};
 use crate::cli::cert::command::{ADDRESS, Args, NOW, SAN, command, perform};
 use crate::cli::cert::context::{self, Context};
-use crate::cli::cert::machine::applications::{
-    self, APPLICATIONS_DIR, ON_RENEW, OWNER, Registration,
-};
+use crate::cli::cert::machine::applications::{self, Registration};
 use crate::cli::cert::machine::enrolment::Enrolment;
 use crate::cli::cert::machine::member::Member;
 use crate::cli::cert::report::{CommandError, Report};
@@ -35,21 +33,13 @@ flags! { pub(in crate::cli::cert) FLAGS + [ADDRESS, NOW, SAN];
 }
 
 /// Those of `etcd rejoin`, and those for applications.
-const ALL_FLAGS: &[Spec] = &[
-    TOKEN_FILE.spec,
-    CLIENT_URL.spec,
-    PEER_URL.spec,
-    CONFIG_OUT.spec,
-    DATA_DIR.spec,
-    TIMEOUT.spec,
-    FORCE.spec,
-    ADDRESS.spec,
-    NOW.spec,
-    SAN.spec,
-    OWNER.spec,
-    ON_RENEW.spec,
-    APPLICATIONS_DIR.spec,
-];
+const ALL_FLAGS: &[Spec] = &{
+    let mut all = [FORCE.spec; FLAGS.len() + applications::FLAGS.len()];
+    let (shared, further) = all.split_at_mut(FLAGS.len());
+    shared.copy_from_slice(FLAGS);
+    further.copy_from_slice(applications::FLAGS);
+    all
+};
 
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\

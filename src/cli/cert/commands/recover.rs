@@ -1,7 +1,10 @@
 //! `etcd cert recover`: makes this machine an issuer from the saved root key.
 
 use crate::args::flags;
-use crate::certs::{Key, Pki, write_all};
+use crate::certs::{
+    CertError, CertificateInfo, Key, Layout, Pki, Purpose, RevocationList, Side, Step,
+    certificates_in, read, set_cas_aside, write_all,
+};
 use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::commands::{renew, setup};
 use crate::cli::cert::context::{self, Context, dir_flag};
@@ -9,12 +12,16 @@ use crate::cli::cert::machine::Machine;
 use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
+use crate::config::MemberFile;
+use crate::files::{Resolved, parent};
 use crate::issuer::{IssuerAddress, PORT};
 use crate::renewal::TrustUpdater;
 
 flags! { FLAGS;
     TRUST: Vec<String> = "trust",
-        "Files with further issuing CAs of this root, such as a client's certificate.", placeholder("FILE,…");
+        "Files with further issuing CAs of this root, or with their revocation lists: the saved\n    \
+             client-ca.crt and client.crl, or a client's certificate.", placeholder("FILE,…");
+    FORCE: bool = "force", "Set aside the CAs and certificates that a first start has made on this new machine.";
     ISSUER: Vec<String> = "issuer",
         "URLs at which this machine's server reaches the new issuer. Default: this machine.", placeholder("URL,…");
 }
@@ -25,8 +32,8 @@ Use this when every machine with the CA keys is lost. It makes new issuing CAs b
 starts the packaged issuer. The old CAs stay trusted, so clients keep their certificates and ca.crt, and the
 other members find the new issuer by themselves. The root's key is only read.
 
-On a machine that is not a member, pass --trust a client's certificate file, which holds its CA, and
-then run `etcd cert init`. The records of the old CAs are lost: until a certificate has been renewed, it is
+On a machine that is not a member, pass --trust, and then run `etcd cert init` and `etcd recover`. The
+records of the old CAs are lost: until a certificate has been renewed, it is
 revoked by its file and not by its name.",
     example: "cert recover /mnt/safe/root.key",
     flags: FLAGS,
@@ -43,15 +50,14 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let key = Key::read(path.as_ref())?;
     let key = key.ok_or_else(|| CommandError::Failed(format!("{path}: there is no such file")))?;
     let layout = context::layout(args)?;
-    let mut more = Vec::new();
-    for file in args.list(&TRUST) {
-        more.extend(context::certificates(file.as_ref())?);
-    }
+    let (more, lists) = read_trusted(args)?;
     let issuers = context::issuers(args.list(&ISSUER), format!("https://127.0.0.1:{PORT}"))?;
+    let aside = if args.on(&FORCE) { set_own_cas_aside(&layout, context)? } else { None };
     if layout.has_ca() {
         let dir = layout.ca_dir();
         return Err(CommandError::Failed(format!(
-            "{} holds CA keys; if they are outdated or of another CA, move it away and repeat the command",
+            "{} holds CA keys; if they are outdated or of another CA, move it away and repeat the command. On a \
+             new machine, --force sets them aside with their certificates",
             dir.display()
         )));
     }
@@ -66,8 +72,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         }
     }
     let machine = Machine::find(layout.clone(), None, context)?;
+    let is_new_machine = !layout.pair(Purpose::Peer, "").certificate.exists();
     let generation = known.map_or(0, |known| known.generation);
-    let (pki, mut steps) = Pki::recover(&layout, key, &more, generation, context.now)?;
+    let (pki, mut steps) = Pki::recover(&layout, key, &more, &lists, generation, context.now)?;
     let address = IssuerAddress {
         issuers,
         root: context::pin(&layout)?,
@@ -78,9 +85,17 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let mut report = Report::default();
     steps.extend(renew::renew_expired(&pki, &mut report));
     drop(pki);
+    steps.extend(aside);
     report.steps(&steps);
     let mut next = vec![format!("take {path} off this machine again")];
-    if machine.is_managed() && systemctl::is_active() {
+    if is_new_machine {
+        warn_of_gaps(&layout, &lists, &mut report);
+        let dir = dir_flag(&layout);
+        next.push(format!(
+            "make this machine's certificates: etcd cert init --name NAME --address ADDRESS{dir}"
+        ));
+        next.push(format!("restore the data and start: etcd recover BACKUP{dir}"));
+    } else if machine.is_managed() && systemctl::is_active() {
         systemctl::restart_issuer()?;
         report.say("\netcd-issuer.service runs.");
     } else if machine.is_service {
@@ -99,4 +114,58 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     );
     report.next(&next);
     Ok(report)
+}
+
+fn read_trusted(args: &Args) -> Result<(Vec<CertificateInfo>, Vec<RevocationList>), CommandError> {
+    let mut certificates = Vec::new();
+    let mut lists = Vec::new();
+    for file in args.list(&TRUST) {
+        let text = read(file.as_ref())?.unwrap_or_default();
+        match RevocationList::all_from_pem(&file, text.as_bytes()) {
+            Ok(found) => lists.extend(found),
+            Err(_) => certificates.extend(context::certificates(file.as_ref())?),
+        }
+    }
+    Ok((certificates, lists))
+}
+
+/// Says what a machine without the old files cannot know of the old CAs.
+fn warn_of_gaps(layout: &Layout, lists: &[RevocationList], report: &mut Report) {
+    let cas = certificates_in(&layout.ca(Side::Client));
+    if cas.len() < 2 {
+        report.warn(
+            "no former client CA of this root is trusted, so clients need new certificates; for them to \
+             keep theirs, repeat the command with --force and --trust client-ca.crt or a client's certificate",
+        );
+    } else if !lists.iter().any(|list| cas.iter().any(|ca| list.is_signed_by(ca))) {
+        report.warn(
+            "--trust has no client.crl of the former CA, so clients that were revoked are accepted again \
+             until their certificates expire; revoke them by their files",
+        );
+    }
+}
+
+/// Takes the CAs and certificates of a machine out of use that no other member depends on.
+fn set_own_cas_aside(layout: &Layout, context: &Context) -> Result<Option<Step>, CommandError> {
+    let recorded = MemberFile::read(&layout.member_file());
+    if !recorded.is_ok_and(|file| file.is_none_or(|file| file.others().next().is_none())) {
+        return Err(CommandError::Failed(
+            "--force is for a new machine, and this one has other members; leave the flag out"
+                .to_owned(),
+        ));
+    }
+    let step = set_cas_aside(layout, context.now)?;
+    let pairs = [layout.pair(Purpose::Server, ""), layout.pair(Purpose::Peer, ""), layout.admin()];
+    let pairs = pairs.into_iter().flat_map(|pair| [pair.certificate, pair.key]);
+    let cas = Side::ALL.into_iter().flat_map(|side| [layout.ca(side), layout.revocations(side)]);
+    for path in
+        pairs.chain(cas).chain([layout.issuer(), layout.root()]).filter(|path| path.exists())
+    {
+        let mut aside = path.clone().into_os_string();
+        aside.push(format!(".replaced-{}", context.now.as_secs()));
+        Resolved::new(parent(&path))
+            .and_then(|dir| std::fs::rename(dir.entry(&path), dir.entry(aside.as_ref())))
+            .map_err(|source| CertError::Write { path, source })?;
+    }
+    Ok(step)
 }
