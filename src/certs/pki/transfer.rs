@@ -109,7 +109,9 @@ pub fn set_cas_aside(layout: &Layout, now: Duration) -> Result<Option<Step>, Cer
     }
     let from = layout.ca_dir();
     let cas = layout.of_issuer();
-    let to = from.with_file_name(format!("ca.replaced-{}", now.as_secs()));
+    let mut names =
+        (now.as_secs()..).map(|number| from.with_file_name(format!("ca.replaced-{number}")));
+    let to = names.find(|name| !name.exists()).unwrap_or_default();
     let to_error = |source| CertError::Write { path: to.clone(), source };
     fs::rename(&from, &to).and_then(|()| sync_dir(cas.dir())).map_err(to_error)?;
     if layout.is_separated() {

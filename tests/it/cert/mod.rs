@@ -21,6 +21,7 @@ mod openssl_and_java;
 mod output;
 mod planted;
 mod proxy;
+mod recover;
 mod rejoin;
 mod renewal;
 mod revocation;

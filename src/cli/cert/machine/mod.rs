@@ -113,6 +113,14 @@ impl Machine {
         Self::find(machine.layout, given, context)
     }
 
+    /// Without the service, takes the certificates from the file too, and not from the layout.
+    pub(super) fn by_file_alone(mut self) -> Self {
+        if !self.is_service {
+            self.launch.args = vec![format!("--config-file={}", self.file.display()).into()];
+        }
+        self
+    }
+
     pub(super) fn config(&self) -> Result<Config, CommandError> {
         self.config_with([])
     }

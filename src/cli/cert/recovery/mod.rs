@@ -69,7 +69,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         Machine::to_mend(context::readable_layout(args)?, args.get(&CONFIG_FILE), context)?;
     let _inherited = umask(Mode::from_raw_mode(0o077));
 
-    let mut recovery = Recovery::prepare(machine, source, args, context)?;
+    let mut recovery = Recovery::prepare(machine.by_file_alone(), source, args, context)?;
     let (facts, plan) = recovery.examine()?;
     let mut report = Report::default();
     preview::show(&recovery, &facts, &plan, bump, args, &mut report);

@@ -77,10 +77,11 @@ async fn a_majority_that_is_lost_for_good() {
     operator.succeed("etcdctl put key value");
     cluster.kill(1);
     cluster.kill(2);
-    operator.finds("no-quorum", "ETCD_FORCE_NEW_CLUSTER=true");
+    let command =
+        super::advised(&operator.finds("no-quorum", "on the machine of m0"), "etcd recover");
     cluster.kill(0);
-    cluster.launch_with(0, &["--force-new-cluster"]);
-    cluster.wait_ready(0).await;
+    Operator::beside(&cluster, 0).succeed(&format!("{command} --yes"));
+    cluster.restart(0).await;
     operator.loses(&["no-quorum", "member-down"]);
     assert_eq!(operator.succeed("etcdctl get key --print-value-only"), "value");
 }

@@ -7,6 +7,7 @@ mod members;
 mod own_certificates;
 mod peer_port;
 mod security;
+mod standby;
 mod storage;
 mod truth;
 mod worst_day;

@@ -208,7 +208,11 @@ impl Trial {
         let about = |id| finding(report, id, &format!(" m{machine} "));
         match self.faults[machine] {
             None if self.count(&[Wiped, Copied]) == 2 && !self.is_forced => {
-                self.restart(machine, &finding(report, "no-quorum", "FORCE_NEW")?, "FORCE_NEW");
+                let command = advised(&finding(report, "no-quorum", "etcd recover")?, "recover");
+                self.cluster.kill(machine);
+                let mut recover = self.spawn(machine, &format!("{command} --yes"));
+                assert!(recover.wait_end().success(), "{:?}", recover.output());
+                self.cluster.launch(machine);
                 self.is_forced = true;
             }
             None | Some(Rebooted) => return None,

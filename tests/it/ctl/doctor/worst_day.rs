@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use serde_json::Value;
 
-use super::{Operator, SERVING, assert_has, assert_lacks, finding};
+use super::{Operator, SERVING, advised, assert_has, assert_lacks, finding};
 use crate::support::cluster::{Cluster, Plan};
 
 const STARTING: &str = "ActiveState=activating\nSubState=start\n";
@@ -60,22 +60,21 @@ async fn the_last_survivor_has_rebooted() {
     drop(gone);
 
     assert_has(&report["findings"][0], "on the machine of m0");
-    operator.follow_to_systemd(&report["findings"][0], "FORCE_NEW", "restart etcd");
-    let loaded = fs::read_to_string(operator.path("loaded")).unwrap();
-    assert_eq!(fs::read_to_string(operator.path("etcd.conf")).unwrap(), "");
     cluster.kill(0);
-    cluster.members[0].by = ["/usr/bin/env", loaded.trim()].map(String::from).into();
+    operator.write("state", SERVING);
+    operator.succeed(&(advised(&report["findings"][0], "etcd recover") + " --yes"));
     cluster.restart(0).await;
     assert_eq!(operator.succeed("etcdctl get key --print-value-only"), "value");
 
-    operator.write("state", SERVING);
-    operator.write("etcd.conf", &loaded);
+    operator.write("etcd.conf", "ETCD_FORCE_NEW_CLUSTER=true\n");
     operator.follow(&operator.finds("force-new-cluster", "it is set by"), "sed");
     Operator::beside(&cluster, 1).succeed("etcd rejoin");
     cluster.restart(1).await;
     let report = operator.loses(&["force-new-cluster", "no-quorum", "member-down", "service"]);
     assert!(finding(&report, "other-history", "m1 has set aside").is_some());
-    fs::remove_dir_all(cluster.members[1].data().join("set-aside")).unwrap();
+    for member in &cluster.members[..2] {
+        fs::remove_dir_all(member.data().join("set-aside")).unwrap();
+    }
     operator.loses(&["other-history"]);
 }
 
@@ -85,7 +84,7 @@ async fn the_first_of_three_members_waits_for_the_others() {
     cluster.launch(0);
     let (_, report) = beside_a_waiting_member(&cluster);
     assert_has(&report["summary"], "has not formed yet");
-    assert_lacks(&report, "FORCE_NEW");
+    assert_lacks(&report, "etcd recover");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
