@@ -130,6 +130,9 @@ socket-options:
 # --auto-rejoin includes this.
 #rejoin-on-damage: false
 
+# Stay a learner that is never promoted, as a copy of the cluster in a second site.
+#standby: false
+
 # Reject membership changes that would cause quorum loss.
 #strict-reconfig-check: true
 

@@ -77,8 +77,7 @@ async fn a_majority_that_is_lost_for_good() {
     operator.succeed("etcdctl put key value");
     cluster.kill(1);
     cluster.kill(2);
-    let command =
-        super::advised(&operator.finds("no-quorum", "on the machine of m0"), "etcd recover");
+    let command = advised(&operator.finds("no-quorum", "on the machine of m0"), "etcd recover");
     cluster.kill(0);
     Operator::beside(&cluster, 0).succeed(&format!("{command} --yes"));
     cluster.restart(0).await;
