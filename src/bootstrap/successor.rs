@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::time::sleep;
 
 use super::inquiry::parse;
@@ -30,8 +31,11 @@ pub async fn check_not_replaced(
     let others = members.iter().filter(|member| member.id != node.id());
     let urls = parse(others.flat_map(|member| &member.peer_urls));
     let successor = |cluster: &ListedCluster| cluster.witness.as_ref()?.succeeds(own);
-    // A handshake and a request take four round trips.
-    let limit = MAX_TIMEOUT.min(2 * config.member.election_timeout);
+    // A handshake and a request take four round trips. No client waits for a removed member.
+    let limit = match node.removed().now_or_never() {
+        Some(()) => probe::JOIN_TIMEOUT,
+        None => MAX_TIMEOUT.min(2 * config.member.election_timeout),
+    };
     let dialer = Dialer::for_member(config, credentials);
     let lists = probe::clusters(&urls, dialer, limit, |_, it| successor(it).is_some()).await;
     match lists.views.iter().find_map(|(_, cluster)| successor(cluster)) {

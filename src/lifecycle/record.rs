@@ -256,16 +256,18 @@ impl HistoryRecord {
     /// The origin that this store has once it has heard `witness`, if that is another one.
     fn origin_after(&self, witness: &Witness) -> Option<Origin> {
         let own = self.lineage.history;
+        let is_shared = own.id().is_some() && own == witness.lineage.history;
         match (&self.origin, witness.origin.as_ref()?) {
-            (None, theirs) => {
-                let is_shared = own.id().is_some() && own == witness.lineage.history;
-                (own == History::Blank || is_shared).then(|| theirs.clone())
-            }
+            (None, theirs) => (own == History::Blank || is_shared).then(|| theirs.clone()),
             (
                 Some(Origin::Converted { cluster, served }),
                 Origin::Converted { served: more, .. },
             ) if !more.is_subset(served) => {
                 Some(Origin::Converted { cluster: *cluster, served: served | more })
+            }
+            // An earlier release has dropped the replaced histories.
+            (Some(Origin::Restored { .. }), theirs @ Origin::Recovered { .. }) if is_shared => {
+                Some(theirs.clone())
             }
             (Some(_), _) => None,
         }

@@ -29,7 +29,7 @@ pub struct RecoveryFacts {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryPlan {
-    /// What only `--force` overrules.
+    /// Why the recovery should not be made.
     pub objections: Vec<Objection>,
     /// Whether the store is already what the recovery would make, and only needs to start.
     pub is_done: bool,
@@ -45,7 +45,8 @@ pub struct RecoveryPlan {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Objection {
     #[error(
-        "the cluster was already recovered, and {0} is a member of it: run `etcd rejoin` instead"
+        "the cluster was already recovered, and {0} is a member of it: run `etcd rejoin` here, or \
+         recover again there"
     )]
     Recovered(String),
     #[error("a quorum still serves, and {0} is part of that cluster")]
@@ -71,6 +72,25 @@ pub enum Objection {
         "this machine's store was refused or replaced by its cluster, which may have better data"
     )]
     Excluded,
+}
+
+impl Objection {
+    /// A recovered cluster does not list this machine, so it would never notice a successor here.
+    pub fn can_be_forced(&self) -> bool {
+        !matches!(self, Self::Recovered(_))
+    }
+}
+
+impl Position {
+    /// The higher term, index and revision of the two.
+    #[must_use]
+    pub fn highest(self, other: Self) -> Self {
+        Self {
+            term: self.term.max(other.term),
+            index: self.index.max(other.index),
+            revision: self.revision.max(other.revision),
+        }
+    }
 }
 
 impl Standing {
@@ -124,7 +144,13 @@ impl RecoveryFacts {
         Some(self.start.contents.data()?.lineage.history)
     }
 
-    /// The histories that this machine has belonged to.
+    /// Whether this machine's store has taken a write since it was filled.
+    pub fn is_written_since_recovery(&self) -> bool {
+        let origin = self.start.contents.data().and_then(|store| store.origin.as_ref());
+        self.own_position().map(|own| own.revision) > origin.and_then(Origin::revision)
+    }
+
+    /// The histories that this machine has belonged to, the present one first.
     fn former_histories(&self) -> impl Iterator<Item = HistoryId> {
         let stored = self.own_history().and_then(History::id);
         stored.into_iter().chain(self.start.remembered().and_then(|file| file.history))
@@ -146,7 +172,7 @@ pub fn plan_recovery(facts: &RecoveryFacts) -> Result<RecoveryPlan, MemberFileEr
     let replaced = facts
         .former_histories()
         .chain(fellows.clone().filter_map(|it| it.lineage.history.id()))
-        .chain(origins.flatten().flat_map(Origin::replaced).copied())
+        .chain(origins.clone().flatten().flat_map(Origin::replaced).copied())
         .filter(|id| seen.insert(id.0))
         .take(MAX_REPLACED)
         .collect();
@@ -155,11 +181,10 @@ pub fn plan_recovery(facts: &RecoveryFacts) -> Result<RecoveryPlan, MemberFileEr
     let removed = members.filter(|member| seen.insert(member.id)).cloned().collect();
     let positions =
         facts.others().map(|it| it.position).chain([facts.own_position(), facts.backup]);
-    let highest = positions.flatten().fold(Position::default(), |all, one| Position {
-        term: all.term.max(one.term),
-        index: all.index.max(one.index),
-        revision: all.revision.max(one.revision),
-    });
+    // A store that cannot be read still shows the revision at which it began.
+    let revision = origins.flatten().filter_map(Origin::revision).max().unwrap_or_default();
+    let highest =
+        positions.flatten().fold(Position { revision, ..Position::default() }, Position::highest);
     let is_alone = facts.start.contents.intact_data().is_some_and(|store| {
         store.damage.is_none()
             && matches!(facts.own_members(), [only] if only.id == store.identity.member.0)
@@ -174,8 +199,8 @@ pub fn plan_recovery(facts: &RecoveryFacts) -> Result<RecoveryPlan, MemberFileEr
 
 /// Why the cluster may need no recovery.
 fn against_cluster(facts: &RecoveryFacts, is_done: bool) -> Option<Objection> {
-    let mut former = facts.former_histories().map(History::Named);
-    if let Some(successor) = former.find_map(|own| facts.others().find(|it| it.replaces(own))) {
+    let former = facts.former_histories().next().map(History::Named);
+    if let Some(successor) = former.and_then(|own| facts.others().find(|it| it.replaces(own))) {
         return Some(Objection::Recovered(successor.name()));
     }
     let own = facts.running().filter(|_| !is_done);

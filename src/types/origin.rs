@@ -46,6 +46,14 @@ impl Origin {
         }
     }
 
+    /// The revision at which a restored store has begun.
+    pub fn revision(&self) -> Option<i64> {
+        match self {
+            Self::Restored { revision } | Self::Recovered { revision, .. } => Some(*revision),
+            Self::Bootstrapped | Self::Converted { .. } => None,
+        }
+    }
+
     /// The histories that an operator has given up for the one with this origin.
     pub fn replaced(&self) -> &[HistoryId] {
         match self {

@@ -186,7 +186,7 @@ fn every_former_member_gives_way_and_rejoins_and_none_begins_a_second_history() 
             assert_eq!(entry, if id == STANDBY { Entry::Standby(None) } else { Entry::Add });
             let second = plan_recovery(&facts).unwrap();
             assert_eq!(second.objections[0], Objection::Recovered(format!("m{}", day.own)));
-            assert_eq!(second.replaced, [OLD, NEW], "{day:?}");
+            assert!(!second.objections[0].can_be_forced());
 
             let Some((_, members)) = facts.stored else { continue };
             facts.start.flags.force_new = true;
@@ -217,5 +217,16 @@ fn a_repeated_run_acts_once_and_a_later_one_remembers_the_earlier_histories() {
         assert_eq!(later.replaced.len(), MAX_REPLACED.min(round as usize - 99));
         assert_eq!(Lineage::of(History::Named(later.replaced[0])), record.lineage);
         record = later.record(record.identity, HistoryId(round), 1000);
+        facts.start = machine(&record, true);
+        facts.survey.views.clear();
+        assert_eq!(plan_recovery(&facts).unwrap().highest.revision, 1000, "of an unread store");
     }
+}
+
+#[test]
+fn a_member_that_has_joined_under_an_earlier_release_learns_what_was_replaced() {
+    let recovered = Day::all().next().unwrap().recovered();
+    let mut joined = HistoryRecord { origin: Origin::parse("restored 1000"), ..recovered.clone() };
+    joined.learn(&recovered.witness(), |_| true);
+    assert_eq!(joined, recovered);
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::layout::Layout;
 use super::restored_log::awaits_move;
-use super::set_aside::{lock_if_used, move_store, set_aside};
+use super::set_aside::{lock_if_used, move_store, set_aside_as, unused_number};
 use super::{Lock, MEMBER, RECOVERING, StorageError, as_owner, claim, create_private, inspect};
 use crate::failpoint::{self, Point};
 use crate::files::{self, AsOwner, Reading};
@@ -134,7 +134,12 @@ impl RecoveryDir {
     fn move_stores(&self) -> Result<Option<PathBuf>, StorageError> {
         failpoint::hit(Point::Exchange);
         self.forbid_empty_start()?;
-        let kept = set_aside(&self.root, self.wal_dir.as_deref())?;
+        let layout = Layout::new(&self.root, self.wal_dir.as_deref());
+        let file = self.staged().join("set-aside-as");
+        let number = files::read_to_string(&file).ok().and_then(|text| text.parse().ok());
+        let number = number.unwrap_or_else(|| unused_number(&layout));
+        format::write_atomically(&file, number.to_string().as_bytes())?;
+        let kept = set_aside_as(&layout, number)?;
         failpoint::hit(Point::Exchange);
         move_store(&self.staged(), &self.root)?;
         failpoint::hit(Point::Exchange);

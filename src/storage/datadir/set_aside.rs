@@ -20,8 +20,13 @@ use crate::types::clock::unix_time;
 /// process holds the data directory, and completes an interrupted call.
 pub fn set_aside(root: &Path, wal_dir: Option<&Path>) -> Result<Option<PathBuf>, StorageError> {
     let layout = Layout::new(root, wal_dir);
+    set_aside_as(&layout, unused_number(&layout))
+}
+
+/// Like [`set_aside`]. A call that is repeated with the same `number` keeps a store and its WAL together.
+pub(super) fn set_aside_as(layout: &Layout, number: u64) -> Result<Option<PathBuf>, StorageError> {
+    let root = &layout.root;
     let _lock = lock_if_used(root)?;
-    let number = unused_number(&layout);
     let mut log = Vec::new();
     if !is_within(&layout.wal, &layout.member) {
         log = wal::segments(&layout.wal)?;

@@ -99,7 +99,7 @@ fn a_backup_replaces_a_cluster_only_by_force_and_the_former_members_serve_nothin
     for former in [&mut second, &mut third] {
         former.exits_with("has replaced the history");
     }
-    assert_refused(&second.etcd("recover --yes"), "already recovered");
+    assert_refused(&second.etcd(&format!("{forced} --yes")), "already recovered");
     // They remember it when the recovered member is away.
     first.stop_member();
     for former in [&mut second, &mut third] {
@@ -247,9 +247,10 @@ fn after_all_machines_are_lost_clients_keep_their_certificates_and_their_revocat
     let mut new = Machine::new("m1");
     new.member = Some(enrol::found(&new.certs, new.at));
     new.wait_for_voters(1);
-    new.stop_member();
     let recover = format!("cert recover {key} --issuer={}", url(new.issuer_at));
     assert_refused(&new.etcd(&recover), "--force");
+    assert_refused(&new.etcd(&format!("{recover} --force")), "stop it");
+    new.stop_member();
     let warned = new.etcd(&format!("{recover} --force --trust={ca}")).good();
     assert!(warned.stderr.contains("accepted again"), "{}", warned.stderr);
     assert_eq!(new.etcd(&format!("{recover} --force --trust={ca},{crl}")).good().stderr, "");

@@ -16,6 +16,8 @@ use crate::config::MemberFile;
 use crate::files::{Resolved, parent};
 use crate::issuer::{IssuerAddress, PORT};
 use crate::renewal::TrustUpdater;
+use crate::storage::StorageError;
+use crate::storage::datadir::StoppedMember;
 
 flags! { FLAGS;
     TRUST: Vec<String> = "trust",
@@ -153,6 +155,11 @@ fn set_own_cas_aside(layout: &Layout, context: &Context) -> Result<Option<Step>,
             "--force is for a new machine, and this one has other members; leave the flag out"
                 .to_owned(),
         ));
+    }
+    let config = Machine::find(layout.clone(), None, context)?.config()?;
+    if let Err(StorageError::Locked { .. }) = StoppedMember::open(&config.member.data_dir, None) {
+        return Err(CommandError::Failed("this machine's member runs with the CAs that --force sets aside; if no client depends on them, \
+             stop it (systemctl stop etcd), and repeat the command".to_owned()));
     }
     let step = set_cas_aside(layout, context.now)?;
     let pairs = [layout.pair(Purpose::Server, ""), layout.pair(Purpose::Peer, ""), layout.admin()];

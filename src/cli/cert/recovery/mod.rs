@@ -84,5 +84,10 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     }
     let plan = recovery.replace_store(plan, bump, args.on(&FORCE), &mut report)?;
     recovery.start(&plan, timeout, &mut report)?;
+    if plan.is_done && facts.backup.is_some() && facts.is_written_since_recovery() {
+        report.code = 1;
+        report.warn("an interrupted run had already recovered this source, and the writes since then were kept; to give \
+             them up, repeat the command with --force");
+    }
     Ok(report)
 }

@@ -10,7 +10,7 @@ use super::steps::Recovery;
 use crate::cli::cert::command::{Args, OUTPUT};
 use crate::cli::cert::context::{short_duration, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
-use crate::lifecycle::{ListedMember, Position, RecoveryFacts, RecoveryPlan, Standing};
+use crate::lifecycle::{ListedMember, Objection, Position, RecoveryFacts, RecoveryPlan, Standing};
 use crate::types::clock::unix_time;
 
 pub(super) fn show(
@@ -40,8 +40,12 @@ pub(super) fn show(
         ));
         lines.push("Given up:".to_owned());
         lines.extend(losses(recovery, facts, plan).iter().map(|loss| format!("  - {loss}")));
+        lines.push(reservation(facts, plan).to_owned());
     }
-    if args.on(&FORCE) && !plan.objections.is_empty() {
+    if args.on(&FORCE)
+        && plan.objections.iter().all(Objection::can_be_forced)
+        && !plan.objections.is_empty()
+    {
         lines.push("Overruled by --force:".to_owned());
         lines.extend(plan.objections.iter().map(|objection| format!("  - {objection}")));
     }
@@ -55,6 +59,17 @@ pub(super) fn show(
     let revision = position.map(|position| position.revision);
     report.set("source", json!({"name": source, "revision": revision, "time": time}));
     report.set("removed", plan.removed.iter().map(ListedMember::label).collect());
+}
+
+/// What the survey cannot show.
+fn reservation(facts: &RecoveryFacts, plan: &RecoveryPlan) -> &'static str {
+    if plan.removed.is_empty()
+        && facts.start.member_file.iter().flatten().all(|file| file.others == 0)
+    {
+        "This machine has no other members. If the cluster still runs elsewhere, it goes on beside this one."
+    } else {
+        "Members that are only out of reach go on until they reach this one. Then they stop, and their newer writes are given up."
+    }
 }
 
 fn reach(position: Option<Position>) -> String {
@@ -117,7 +132,7 @@ pub(super) fn confirm() -> Result<(), CommandError> {
     if !stdin().is_terminal() {
         return declined("nothing was changed; without a terminal, confirm with --yes");
     }
-    eprint!("Members that are only out of reach would go on as a second cluster. Recover? [y/N] ");
+    eprint!("Recover? [y/N] ");
     let mut line = String::new();
     match stdin().read_line(&mut line) {
         Ok(_) if matches!(line.trim().to_lowercase().as_str(), "y" | "yes") => Ok(()),

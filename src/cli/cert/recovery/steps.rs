@@ -45,6 +45,9 @@ fn failed(error: &impl ToString) -> CommandError {
 }
 
 pub(super) fn check_is_allowed(plan: &RecoveryPlan, force: bool) -> Result<(), CommandError> {
+    if let Some(objection) = plan.objections.iter().find(|it| !it.can_be_forced()) {
+        return Err(failed(objection));
+    }
     if force || plan.objections.is_empty() {
         return Ok(());
     }
@@ -115,6 +118,13 @@ impl Recovery {
                 }
                 claimed => claimed?,
             };
+        // With another master key, the member could not open the new store either.
+        let (root, wal_dir) = dir.store();
+        if let Ok(files) = StoreFiles::read(&root, wal_dir)
+            && args.is_given(&KEY_FILE)
+        {
+            files.cipher(&keys)?;
+        }
         let reader = SourceReader { config: &config, keys: &keys, dir: &dir };
         let backup = reader.backup(&source, args, context)?;
         Ok(Self {
@@ -128,6 +138,13 @@ impl Recovery {
             unreadable: None,
             dir,
         })
+    }
+
+    /// What a repeated run has in common with this one. A file may have been replaced meanwhile.
+    fn request(&self) -> String {
+        let file = self.backup.as_ref().filter(|_| matches!(self.source, Source::Backup(_)));
+        let position = file.map(|data| data.position).unwrap_or_default();
+        format!("{} {} {}", position.index, position.revision, self.source.describe())
     }
 
     pub(super) fn date(&self) -> Option<Date> {
@@ -171,19 +188,18 @@ impl Recovery {
 
     pub(super) fn examine(&mut self) -> Result<(RecoveryFacts, RecoveryPlan), CommandError> {
         let contents = self.read_store()?;
-        // A machine without a store may know the other members only from the backup.
-        let listing =
-            self.stored.as_ref().or(self.backup.as_ref().filter(|_| contents.data().is_none()));
-        let members = listing.map(|data| data.members.as_slice()).unwrap_or_default();
+        // A new machine knows the other members only from the backup.
+        let listings = self.stored.iter().chain(&self.backup);
+        let members: Vec<_> = listings.flat_map(|data| data.members.clone()).collect();
         let inquiry =
-            Inquiry::for_recovery(&self.config, self.credentials.as_ref(), contents, members);
+            Inquiry::for_recovery(&self.config, self.credentials.as_ref(), contents, &members);
         let (start, survey) = context::block_on(inquiry)?;
         let facts = RecoveryFacts {
             start,
             survey,
             stored: self.stored.as_ref().map(|data| (data.position, data.members.clone())),
             backup: self.backup.as_ref().map(|data| data.position),
-            is_repeated: self.dir.is_repeated(&self.source.describe()),
+            is_repeated: self.dir.is_repeated(&self.request()),
         };
         let plan = plan_recovery(&facts).map_err(|error| failed(&error))?;
         let is_empty = facts.start.contents.data().is_none()
@@ -224,7 +240,7 @@ impl Recovery {
         let replaced = if shown.is_done {
             Ok((self.dir.exchange()?, shown))
         } else {
-            self.build(bump, force, report)
+            self.build(&shown, bump, force, report)
         };
         if replaced.is_err() && was_started {
             systemctl::start()?;
@@ -240,6 +256,7 @@ impl Recovery {
 
     fn build(
         &mut self,
+        shown: &RecoveryPlan,
         bump: i64,
         force: bool,
         report: &mut Report,
@@ -250,8 +267,14 @@ impl Recovery {
             ));
         }
         // Members may have returned while the prompt waited.
-        let (_, plan) = self.examine()?;
+        let (_, mut plan) = self.examine()?;
         check_is_allowed(&plan, force)?;
+        plan.highest = plan.highest.highest(shown.highest);
+        let request = self.request();
+        // With this setting, a reboot during the exchange would start the former store.
+        if self.config.cluster.force_new {
+            self.switch_off("force-new-cluster", report);
+        }
         // Taking the store's copy frees its space if a backup is used.
         let stored = self.stored.take();
         let data = self.backup.take().or(stored).ok_or_else(|| self.no_data())?;
@@ -274,7 +297,7 @@ impl Recovery {
         let _owner = self.dir.as_owner()?;
         let new = NewDataDir::begin_with(&target, None, &self.keys)?;
         let revision = recovery::build(&data.contents, &plan, founding, history, bump, new)?;
-        let kept = self.dir.install(&target, history, &self.source.describe())?;
+        let kept = self.dir.install(&target, history, &request)?;
         report.say(format!(
             "Recovered the data of revision {}; the cluster goes on from revision {revision}.",
             data.position.revision
@@ -289,15 +312,8 @@ impl Recovery {
         timeout: Duration,
         report: &mut Report,
     ) -> Result<(), CommandError> {
-        let cluster = &self.config.cluster;
-        for (key, is_set) in [(STANDBY, cluster.standby), ("force-new-cluster", cluster.force_new)]
-        {
-            match is_set.then(|| self.machine.switch_off(key)) {
-                Some(Ok(())) => report.say(format!("The setting {key} is now off.")),
-                Some(Err(_)) => report
-                    .warn(format!("remove the setting {key}; `etcd config show` says where it is")),
-                None => {}
-            }
+        if self.config.cluster.standby {
+            self.switch_off(STANDBY, report);
         }
         let mut next = Vec::new();
         if self.machine.is_managed() {
@@ -319,6 +335,14 @@ impl Recovery {
         next.extend(self.advice(plan));
         report.next(&next);
         Ok(())
+    }
+
+    fn switch_off(&self, key: &'static str, report: &mut Report) {
+        match self.machine.switch_off(key) {
+            Ok(()) => report.say(format!("The setting {key} is now off.")),
+            Err(_) => report
+                .warn(format!("remove the setting {key}; `etcd config show` says where it is")),
+        }
     }
 
     /// Waits until no member of a replaced history responds, and returns those that do.
