@@ -187,7 +187,7 @@ fn a_report_promises_no_more_than_is_true_and_raises_no_false_alarm() {
         assert_eq!(checked("disks"), !world.any(&[Dead, Waits]), "{story}");
         assert!(!checked("hashes") || !world.any(&[Dead, Waits, HashFails]), "{story}");
         let dead = world.ids().filter(|id| world.has(*id, &[Dead])).count();
-        assert!(!text.contains("FORCE_NEW") || 2 * dead >= world.hosts.len(), "{story}");
+        assert!(!text.contains("lost for good") || 2 * dead >= world.hosts.len(), "{story}");
         if world.faults.iter().all(|(_, fault)| [HashFails, WrongClock].contains(fault)) {
             assert_eq!(members, (world.hosts.len() - 1) / 2, "{story}");
         }
@@ -206,6 +206,14 @@ fn a_report_promises_no_more_than_is_true_and_raises_no_false_alarm() {
             assert!(world.takes_writes(failed), "{failed:b} fail; {story}");
         }
     }
+}
+
+#[test]
+fn a_server_that_is_no_longer_listed_is_named() {
+    let mut survey = World { hosts: vec![1, 2, 3, 4], faults: Vec::new(), is_ours: true }.survey();
+    survey.members.pop();
+    let text = judge(&Facts { survey, ..Facts::default() }).text();
+    assert!(text.contains("WARNING not-a-member") && text.contains("as the member 4"), "{text}");
 }
 
 #[test]
