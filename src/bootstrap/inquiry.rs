@@ -7,7 +7,7 @@ use super::founders::{PlanError, founders};
 use super::peer_urls::peer_url_mismatch;
 use super::probe::{self, Dialer};
 use super::repair_messages::STANDING_PATH;
-use super::{join, member_file};
+use super::{awaited_recovery, join, member_file};
 use crate::config::{ClusterState, Config, Discovery, ProxyMode};
 use crate::consensus::Member;
 use crate::lifecycle::{
@@ -96,6 +96,7 @@ impl<'a> Inquiry<'a> {
     }
 
     fn read_member_file(&mut self) {
+        self.facts.awaited_recovery = awaited_recovery::read(self.config);
         let file = member_file::read(self.config);
         let others = file.iter().flatten().flat_map(|file| file.others());
         self.recorded = parse(others.flat_map(|other| &other.peer_urls));

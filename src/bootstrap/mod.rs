@@ -1,6 +1,7 @@
 //! What a start needs from outside the member: it gathers the facts for `lifecycle::decide` from the
 //! files and the other members, and makes the changes of membership that a repair needs.
 
+mod awaited_recovery;
 mod discovery;
 mod founders;
 #[cfg(any(test, fuzzing))]
@@ -19,6 +20,7 @@ mod resolve;
 mod successor;
 
 pub use crate::types::identity::Identity;
+pub use awaited_recovery::awaited_recovery_file;
 pub use discovery::DiscoveryError;
 pub use founders::{PlanError, founders};
 pub use inquiry::Inquiry;

@@ -29,7 +29,8 @@ pub(super) struct Intent {
 
 pub fn decide(facts: &Facts) -> Step {
     let (Break(step) | Continue(step)) = next_step(facts);
-    step
+    let is_own_data = matches!(step, Step::Bootstrap { .. }) || facts.contents.data().is_some();
+    facts.lacks_recovered_data().filter(|_| is_own_data).map_or(step, Step::Refuse)
 }
 
 fn next_step(facts: &Facts) -> Rule<Step> {

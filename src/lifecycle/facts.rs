@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use super::contents::Contents;
 use super::peers::{ListedCluster, ListedMember, Standing, Survey};
 use super::pod::PodFacts;
-use super::refusal::{JoinError, MemberFileError, Obstacle};
-use crate::types::history::HistoryId;
+use super::refusal::{JoinError, MemberFileError, Obstacle, Refusal};
+use crate::types::history::{History, HistoryId};
 use crate::types::identity::Identity;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
@@ -16,6 +16,7 @@ pub struct Facts {
     pub flags: Flags,
     pub contents: Contents,
     pub member_file: Result<Option<Remembered>, MemberFileError>,
+    pub awaited_recovery: Option<AwaitedRecovery>,
     /// Whether the data directory is only a default, and data of a Go etcd lies near it.
     pub hides_go_data: bool,
     /// The stores that differed from the cluster, and that this machine has set aside and still keeps.
@@ -68,6 +69,14 @@ pub struct Remembered {
     pub data_dir: PathBuf,
 }
 
+/// The mark of a machine that has the CAs of a lost cluster, and not yet its data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AwaitedRecovery {
+    pub path: PathBuf,
+    /// The history that a start had bootstrapped here before.
+    pub premature: Option<HistoryId>,
+}
+
 /// What the `--initial-*` flags, or discovery, make of a first start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Initial {
@@ -103,6 +112,7 @@ impl Facts {
             flags,
             contents,
             member_file: Ok(None),
+            awaited_recovery: None,
             hides_go_data: false,
             differing_kept: 0,
             pod: None,
@@ -128,6 +138,15 @@ impl Facts {
             }),
             None => Ok(Some(file)),
         }
+    }
+
+    /// Why this machine must not serve its store, or bootstrap one if it has none.
+    pub fn lacks_recovered_data(&self) -> Option<Refusal> {
+        let awaited = self.awaited_recovery.as_ref()?;
+        let premature = awaited.premature.map(History::Named);
+        let lacks =
+            self.contents.data().is_none_or(|store| Some(store.lineage.history) == premature);
+        lacks.then(|| Refusal::AwaitsRecovery(awaited.path.clone()))
     }
 
     pub(super) fn remembered(&self) -> Option<&Remembered> {

@@ -31,7 +31,7 @@ pub use contents::{Contents, MemberDir, Remains, Store};
 pub use damage::{Damage, automatic_repair};
 pub use decide::decide;
 pub use diagnose::diagnose;
-pub use facts::{Facts, Flags, Initial, Moved, OpenStore, Remembered};
+pub use facts::{AwaitedRecovery, Facts, Flags, Initial, Moved, OpenStore, Remembered};
 pub use meeting::{Caller, Conflict, Roster};
 pub use new_cluster::is_new_cluster;
 pub use peers::{Failure, ListedCluster, ListedMember, Position, Standing, Survey};

@@ -35,6 +35,11 @@ pub enum Refusal {
          --wal-dir"
     )]
     LogWithoutStore,
+    #[error(
+        "`etcd cert recover` has given this machine the CAs of a lost cluster, and it lacks that cluster's \
+         data: run `etcd recover BACKUP`; to go on without the data on purpose, delete {}", .0.display()
+    )]
+    AwaitsRecovery(PathBuf),
     /// The store cannot be opened, with this error.
     #[error("{0}")]
     Damaged(String),

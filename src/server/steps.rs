@@ -340,7 +340,9 @@ impl<'a> Steps<'a> {
             (None, _) => {}
         }
         // The remedy may be a restore, which needs a directory without the remains of earlier starts.
-        if matches!(refusal, Refusal::MemberFile(_)) && self.log.is_none() {
+        if matches!(refusal, Refusal::MemberFile(_) | Refusal::AwaitsRecovery(_))
+            && self.log.is_none()
+        {
             let member = &self.config.member;
             if let Err(error) = datadir::abandon(&member.data_dir, member.wal_dir.as_deref()) {
                 return error.into();

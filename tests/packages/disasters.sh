@@ -103,6 +103,13 @@ lose_all_machines() {
   power_on 1
   check "a new machine asks for the certificates first" fails_with 'etcd cert recover' on 1 etcd recover /root/backup.db --yes
   check "with the installation, the manual has four commands" test "$(wc -l <"$blocks/recover-all")" = 3
+  new_host 2
+  cp "$work/hosts/safe"/* "$(host_root 2)/root/"
+  power_on 2
+  run_on 2 "$(head -n 1 "$blocks/recover-all")"
+  refused "a machine that has only the CAs does not start empty" on 2 systemctl start etcd
+  eventually "doctor names the command" fails_with 'etcd recover BACKUP' on 2 etcdctl doctor
+  destroy 2
   recover_on 1 recover-all
   join_new_host 2 1
   join_new_host 3 1

@@ -255,7 +255,10 @@ fn after_all_machines_are_lost_clients_keep_their_certificates_and_their_revocat
     assert!(warned.stderr.contains("accepted again"), "{}", warned.stderr);
     assert_eq!(new.etcd(&format!("{recover} --force --trust={ca},{crl}")).good().stderr, "");
     assert_refused(&new.etcd(&format!("recover {backup} --yes")), "etcd cert init");
-    new.etcd("cert init --config-out=etcd.conf.yml").good();
+    assert_says(&new.etcd("cert init --config-out=etcd.conf.yml").good(), &["etcd recover BACKUP"]);
+    new.start();
+    new.exits_with("lacks that cluster's data");
+    assert_refused(&new.etcd("recover --yes"), "lacks that cluster's data");
     new.etcd(&format!("recover {backup} --yes")).good();
     new.start();
     new.wait_for_value("k", "1");

@@ -1,8 +1,9 @@
 //! `etcd cert recover`: makes this machine an issuer from the saved root key.
 
 use crate::args::flags;
+use crate::bootstrap::awaited_recovery_file;
 use crate::certs::{
-    CertError, CertificateInfo, Key, Layout, Pki, Purpose, RevocationList, Side, Step,
+    CertError, CertificateInfo, Key, Layout, New, Pki, Purpose, RevocationList, Side, Step,
     certificates_in, read, set_cas_aside, write_all,
 };
 use crate::cli::cert::command::{Args, command, perform};
@@ -18,6 +19,9 @@ use crate::issuer::{IssuerAddress, PORT};
 use crate::renewal::TrustUpdater;
 use crate::storage::StorageError;
 use crate::storage::datadir::StoppedMember;
+use crate::storage::history_file::HistoryFile;
+use crate::types::history::HistoryId;
+use crate::types::origin::Origin;
 
 flags! { FLAGS;
     TRUST: Vec<String> = "trust",
@@ -83,6 +87,15 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         generation: pki.trusted()?.generation,
     };
     write_all(&[address.file(&layout.issuer(), pki.owner())])?;
+    if is_new_machine {
+        let premature = args.on(&FORCE).then(|| bootstrapped_history(&machine)).flatten();
+        let text = premature.map(|history| format!("{history}\n")).unwrap_or_default();
+        write_all(&[New::public(
+            &awaited_recovery_file(&layout.member_file()),
+            &text,
+            pki.owner(),
+        )])?;
+    }
     setup::merge_revocations(&pki, machine.config().ok().as_ref())?;
     let mut report = Report::default();
     steps.extend(renew::renew_expired(&pki, &mut report));
@@ -129,6 +142,12 @@ fn read_trusted(args: &Args) -> Result<(Vec<CertificateInfo>, Vec<RevocationList
         }
     }
     Ok((certificates, lists))
+}
+
+/// The history of this machine's store, if that began empty.
+fn bootstrapped_history(machine: &Machine) -> Option<HistoryId> {
+    let record = HistoryFile::of(&machine.config().ok()?.member.data_dir).verified().ok()??;
+    record.lineage.history.id().filter(|_| record.origin == Some(Origin::Bootstrapped))
 }
 
 /// Says what a machine without the old files cannot know of the old CAs.

@@ -13,6 +13,7 @@ use crate::cli::cert::machine::settings::{STANDBY, is_foreign};
 use crate::cli::cert::machine::{Machine, systemctl};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::config::{Config, KeySource};
+use crate::files::Resolved;
 use crate::key_sources;
 use crate::lifecycle::{Contents, ListedMember, RecoveryFacts, RecoveryPlan, plan_recovery};
 use crate::storage::StorageError;
@@ -202,6 +203,10 @@ impl Recovery {
             is_repeated: self.dir.is_repeated(&self.request()),
         };
         let plan = plan_recovery(&facts).map_err(|error| failed(&error))?;
+        if let Some(refusal) = facts.start.lacks_recovered_data().filter(|_| self.backup.is_none())
+        {
+            return Err(failed(&refusal));
+        }
         let is_empty = facts.start.contents.data().is_none()
             || facts.own_position().is_some_and(|own| own.index == 0);
         if self.backup.is_none() && (is_empty || self.unreadable.is_some()) {
@@ -314,6 +319,11 @@ impl Recovery {
     ) -> Result<(), CommandError> {
         if self.config.cluster.standby {
             self.switch_off(STANDBY, report);
+        }
+        let awaited =
+            self.config.member.member_file.as_deref().map(bootstrap::awaited_recovery_file);
+        if let Some(path) = awaited.filter(|path| path.exists()) {
+            Resolved::remove_file(&path).map_err(StorageError::io("remove", &path))?;
         }
         let mut next = Vec::new();
         if self.machine.is_managed() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::args::{Flag, flags};
+use crate::bootstrap::awaited_recovery_file;
 use crate::certs::{
     ADMIN, Action, Layout, Leaf, Lifetimes, Pki, Purpose, Side, Step, full_name, host_name, no_ca,
     own_names, separate_cas, write_all,
@@ -364,7 +365,12 @@ fn report_next(
     let words: Vec<String> = all.iter().map(quote).collect();
     let start =
         machine.map_or_else(|| format!("etcd {}", words.join(" \\\n  ")), Machine::how_to_start);
-    let mut next = Vec::from_iter((!args.on(&NOW)).then(|| format!("start the server:\n{start}")));
+    let first = if awaited_recovery_file(&layout.member_file()).exists() {
+        format!("restore the data:\netcd recover BACKUP{}", dir_flag(layout))
+    } else {
+        format!("start the server:\n{start}")
+    };
+    let mut next = Vec::from_iter((!args.on(&NOW)).then_some(first));
     if machine.is_some_and(|machine| machine.is_service) {
         next.push(
             "add a member:\netcd cert token create --role member --name NAME --can-issue"
