@@ -23,6 +23,8 @@ pub struct RecoveryFacts {
     pub stored: Option<(Position, Vec<ListedMember>)>,
     /// `None` to recover from this machine's store.
     pub backup: Option<Position>,
+    /// The members that the backup lists; none for an archive.
+    pub backup_members: Vec<u64>,
     /// Whether an interrupted run with the same source has made this machine's store.
     pub is_repeated: bool,
 }
@@ -57,11 +59,16 @@ pub enum Objection {
     )]
     Majority,
     #[error(
-        "{name} has newer data, up to revision {revision}: `etcd recover` without a backup on its machine keeps it"
+        "{name} has newer data, up to revision {revision}; if that is the right data, run `etcd recover` \
+         without a backup on its machine"
     )]
     Newer { name: String, revision: i64 },
     #[error("{0} runs an earlier release or hangs, so its data cannot be compared")]
     Uncompared(String),
+    #[error(
+        "{0} has data and is not among the backup's members, so the backup may be of another cluster"
+    )]
+    Unrelated(String),
     #[error("a member may still run, and refuses the call ({0})")]
     Refuses(String),
     #[error(
@@ -236,11 +243,22 @@ fn against_source(facts: &RecoveryFacts) -> Vec<Objection> {
         _ => None,
     });
     let Some(source) = facts.backup.or(own) else { return objections };
+    // A member that has joined after the backup cannot be behind it.
+    let is_unrelated = |id: u64, position: Position| {
+        (2..source.revision).contains(&position.revision)
+            && !facts.backup_members.is_empty()
+            && !facts.backup_members.contains(&id)
+    };
+    if store.zip(own).is_some_and(|(store, own)| is_unrelated(store.identity.member.0, own)) {
+        objections.push(Objection::Unrelated(facts.start.flags.name.clone()));
+    }
     for other in facts.others() {
         let Some(theirs) = other.position else {
             objections.push(Objection::Uncompared(other.name()));
             continue;
         };
+        objections
+            .extend(is_unrelated(other.member, theirs).then(|| Objection::Unrelated(other.name())));
         // As in an election: an entry may have been acknowledged before this member has applied it.
         let is_newer =
             if facts.backup.is_none() && facts.own_history() == Some(other.lineage.history) {

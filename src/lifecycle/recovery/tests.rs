@@ -139,6 +139,7 @@ impl Day {
                 _ => None,
             },
             backup: self.backup.map(position),
+            backup_members: self.backup.iter().flat_map(|_| 1..=4).collect(),
             is_repeated: false,
         }
     }
@@ -207,6 +208,7 @@ fn a_repeated_run_acts_once_and_a_later_one_remembers_the_earlier_histories() {
             survey: Survey { views: vec![view(&record, vec![listed(1)], 5)], failures: Vec::new() },
             stored: None,
             backup: Some(position(1)),
+            backup_members: vec![1],
             is_repeated: true,
         };
         let repeated = plan_recovery(&facts).unwrap();
@@ -229,4 +231,16 @@ fn a_member_that_has_joined_under_an_earlier_release_learns_what_was_replaced() 
     let mut joined = HistoryRecord { origin: Origin::parse("restored 1000"), ..recovered.clone() };
     joined.learn(&recovered.witness(), |_| true);
     assert_eq!(joined, recovered);
+}
+
+#[test]
+fn a_higher_revision_of_another_cluster_is_not_taken_for_newer_data() {
+    for day in Day::all().filter(|day| day.backup == Some(2)) {
+        let facts = RecoveryFacts { backup_members: vec![11, 12], ..day.facts(day.own) };
+        let objections = plan_recovery(&facts).unwrap().objections;
+        for id in 1..=4 {
+            let objects = objections.contains(&Objection::Unrelated(format!("m{id}")));
+            assert_eq!(objects, day.within_reach(id) == Some(1), "{day:?}");
+        }
+    }
 }

@@ -200,6 +200,12 @@ impl Recovery {
             survey,
             stored: self.stored.as_ref().map(|data| (data.position, data.members.clone())),
             backup: self.backup.as_ref().map(|data| data.position),
+            backup_members: self
+                .backup
+                .iter()
+                .flat_map(|data| &data.members)
+                .map(|it| it.id)
+                .collect(),
             is_repeated: self.dir.is_repeated(&self.request()),
         };
         let plan = plan_recovery(&facts).map_err(|error| failed(&error))?;
