@@ -1,13 +1,20 @@
 //! Compares this member's entry in the member list with its configuration, and records it.
 
-use tokio::time::timeout;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
 
 use crate::bootstrap::{Identity, keep_member_file, peer_url_mismatch};
 use crate::config::Config;
 use crate::consensus::{Change, ChangeError, Node};
+use crate::storage::contact_mark;
+use crate::tasks::blocking::run_blocking;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
 use crate::telemetry::rate_limited_log::RateLimitedLog;
+use crate::types::clock::unix_time;
+
+const CONTACT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Brings the member list and the member file up to date, once the cluster has accepted this member.
 pub(super) async fn record_membership(
@@ -18,9 +25,35 @@ pub(super) async fn record_membership(
 ) {
     update_if_alone(config, node).await;
     keep_member_file(config, identity, node, supervisor);
+    if config.member.member_file.is_some() {
+        keep_contact_mark(config, node, supervisor);
+    }
     if config.cluster.standby {
         record_standby(config, node.clone(), supervisor);
     }
+}
+
+/// Notes when the store was last up to date, from which `etcd recover` shows its age.
+fn keep_contact_mark(config: &Config, node: &Node, supervisor: &Supervisor) {
+    let data_dir = config.member.data_dir.clone();
+    let node = node.clone();
+    let keep = async move {
+        loop {
+            let time = unix_time().as_secs();
+            if node.status().leader.is_some() && node.linear().read_index().await.is_ok() {
+                let data_dir = data_dir.clone();
+                let _ = run_blocking(move || contact_mark::write(&data_dir, time)).await;
+            }
+            sleep(CONTACT_INTERVAL).await;
+        }
+    };
+    let stop = supervisor.stop_token(Stage::Maintenance);
+    supervisor.spawn("contact-mark", Stage::Maintenance, async move {
+        tokio::select! {
+            () = stop.stopped() => {}
+            () = keep => {}
+        }
+    });
 }
 
 /// Has the leader record this learner as a standby, as soon as a leader accepts that.

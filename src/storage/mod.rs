@@ -9,6 +9,7 @@
 pub mod applied_mark;
 pub mod bbolt;
 pub mod bulk_load;
+pub(crate) mod contact_mark;
 pub mod damage;
 pub mod datadir;
 pub mod disk_space;

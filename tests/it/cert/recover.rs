@@ -201,6 +201,7 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
         (standby.etcdctl("get k --consistency=s").stdout == "k\n2\n").then_some(())
     });
 
+    eventually("its mark", || fs::read(standby.file("far.etcd/member/contact")).ok()?.pop());
     standby.stop_member();
     first.put("k", "3");
     second.stop_member();
@@ -210,7 +211,7 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
         (!refused.stderr.contains("quorum")).then_some(())
     });
     first.stop_member();
-    standby.etcd("recover --yes").good();
+    assert_says(&standby.etcd("recover --yes").good(), &["last known to be up to date"]);
     assert!(!standby.settings().contains("standby"));
     standby.start();
     standby.wait_for_value("k", "2");

@@ -55,7 +55,7 @@ pub(super) fn show(
     } else {
         println!("{}\n", lines.join("\n"));
     }
-    let time = date.map(|(Date::Exact(time) | Date::Written(time))| time);
+    let time = date.map(|(Date::Exact(time) | Date::Contact(time) | Date::Written(time))| time);
     let revision = position.map(|position| position.revision);
     report.set("source", json!({"name": source, "revision": revision, "time": time}));
     report.set("removed", plan.removed.iter().map(ListedMember::label).collect());
@@ -81,8 +81,15 @@ fn age(date: Option<Date>) -> String {
     let since = |time| short_duration(unix_time().as_secs().cast_signed() - time);
     match date {
         Some(Date::Exact(time)) => format!("{}; it is of {}", since(time), timestamp(time)),
+        Some(Date::Contact(time)) => {
+            format!("{}; it was last known to be up to date at {}", since(time), timestamp(time))
+        }
         Some(Date::Written(time)) => {
-            format!("at least {}; it was last written at {}", since(time), timestamp(time))
+            format!(
+                "{} or more; only the time of its file is known, {}, which may be that of a copy",
+                since(time),
+                timestamp(time)
+            )
         }
         None => "not known".to_owned(),
     }

@@ -20,9 +20,9 @@ use crate::cli::cert::report::CommandError;
 use crate::config::Config;
 use crate::files::Resolved;
 use crate::lifecycle::{ListedMember, Position};
-use crate::storage::StorageError;
 use crate::storage::datadir::{RecoveryDir, StoppedMember, segments};
 use crate::storage::encryption::MasterKeys;
+use crate::storage::{StorageError, contact_mark};
 
 pub(super) enum Source {
     Store,
@@ -44,6 +44,8 @@ pub(super) struct Data {
 #[derive(Clone, Copy)]
 pub(super) enum Date {
     Exact(i64),
+    /// When the store was last known to be up to date.
+    Contact(i64),
     /// When its file was last written, which may have been later.
     Written(i64),
 }
@@ -138,7 +140,7 @@ impl SourceReader<'_> {
         let member = StoppedMember::open(root, wal_dir)?;
         let folder = self.dir.scratch().join("copy");
         let contents = snapshot::read(&member, self.keys, &folder, &AtomicBool::new(false))?;
-        Data::of(contents, date_of_log(member.wal()?))
+        Data::of(contents, date_of_store(root, member.wal()?))
     }
 
     /// Only `etcdctl` has the code for archives. It restores to a store, since a file would be plaintext.
@@ -202,8 +204,8 @@ fn date_in_name(path: &Path) -> Option<Date> {
     Some(Date::Exact(PrimitiveDateTime::parse(stamp, layout).ok()?.assume_utc().unix_timestamp()))
 }
 
-pub(super) fn date_of_log(wal_dir: &Path) -> Option<Date> {
-    last_write(&segments(wal_dir).ok()?)
+pub(super) fn date_of_store(root: &Path, wal_dir: &Path) -> Option<Date> {
+    contact_mark::read(root).map(Date::Contact).or_else(|| last_write(&segments(wal_dir).ok()?))
 }
 
 fn last_write(files: &[PathBuf]) -> Option<Date> {

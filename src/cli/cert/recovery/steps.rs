@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::KEY_FILE;
-use super::sources::{Data, Date, Source, SourceReader, date_of_log};
+use super::sources::{Data, Date, Source, SourceReader, date_of_store};
 use crate::backup::{Founding, Member, recovery};
 use crate::bootstrap::{self, Identity, Inquiry};
 use crate::cli::cert::command::Args;
@@ -152,7 +152,7 @@ impl Recovery {
         let (root, wal_dir) = self.dir.store();
         match &self.backup {
             Some(backup) => backup.date,
-            None => date_of_log(&StoreFiles::read(&root, wal_dir).ok()?.wal),
+            None => date_of_store(&root, &StoreFiles::read(&root, wal_dir).ok()?.wal),
         }
     }
 
