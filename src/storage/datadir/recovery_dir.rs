@@ -19,6 +19,9 @@ use crate::storage::history_file::HistoryFile;
 use crate::storage::new_data_dir::STAGING;
 use crate::types::history::{History, HistoryId};
 
+/// Empty until a store is built, and then its history and its source.
+const REQUEST: &str = "request";
+
 /// Locked for one run. Unless an exchange is unfinished, it is removed when dropped.
 pub struct RecoveryDir {
     root: PathBuf,
@@ -56,7 +59,7 @@ impl RecoveryDir {
     }
 
     fn request(&self) -> PathBuf {
-        self.root.join(RECOVERING).join("request")
+        self.root.join(RECOVERING).join(REQUEST)
     }
 
     /// Whether the new store counts, and has not been moved yet.
@@ -82,6 +85,21 @@ impl RecoveryDir {
     pub fn is_repeated(&self, source: &str) -> bool {
         let wanted = history_in(&self.store().0).map(|history| format!("{history} {source}"));
         wanted.is_some() && files::read_to_string(self.request()).ok() == wanted
+    }
+
+    /// Whether a confirmed recovery of the data directory `root` has not ended.
+    pub fn is_unfinished(root: &Path) -> bool {
+        root.join(RECOVERING).join(REQUEST).exists()
+    }
+
+    /// Notes that the recovery is confirmed, in case that it is killed.
+    pub fn begin(&self) -> Result<(), StorageError> {
+        let _owner = self.as_owner()?;
+        if self.request().exists() {
+            Ok(())
+        } else {
+            format::write_atomically(&self.request(), b"")
+        }
     }
 
     /// Fails while a member runs on the data directory.
@@ -167,7 +185,7 @@ impl Drop for RecoveryDir {
         // The next run removes what stays.
         let Ok(_owner) = self.as_owner() else { return };
         let _ = self.clear();
-        if !self.request().exists() && !self.is_exchanging() {
+        if files::read(self.request()).unwrap_or_default().is_empty() && !self.is_exchanging() {
             let _ = remove(&self.root.join(RECOVERING));
         }
         if self.is_root_new {

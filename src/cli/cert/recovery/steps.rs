@@ -243,6 +243,10 @@ impl Recovery {
         report: &mut Report,
     ) -> Result<RecoveryPlan, CommandError> {
         let was_started = self.machine.is_managed() && systemctl::is_started();
+        if !shown.is_done {
+            self.dir.begin()?;
+            eprintln!("Recovering. If this is interrupted, repeat the command.");
+        }
         // This also ends the restarts of a service that fails.
         if self.machine.is_managed() && !(shown.is_done && systemctl::is_active()) {
             systemctl::stop()?;

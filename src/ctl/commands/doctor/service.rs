@@ -19,7 +19,7 @@ use crate::cli::rejoin::{
 };
 use crate::config::{Config, Launch, Loaded, Service};
 use crate::ctl::session::Environment;
-use crate::storage::datadir::inspect;
+use crate::storage::datadir::{RecoveryDir, inspect};
 use crate::types::pki_files::JOINING;
 use crate::types::url::Url;
 
@@ -43,6 +43,8 @@ pub(super) struct Examination {
     pub(super) responder: Option<Url>,
     /// The key file of a join that has not finished.
     pub(super) joining: Option<PathBuf>,
+    /// The data directory, if `etcd recover` has not finished there.
+    pub(super) recovering: Option<PathBuf>,
     /// `None` if the service serves.
     pub(super) start: Option<Start>,
 }
@@ -126,7 +128,11 @@ impl LocalService {
         let properties = "--property=ActiveState,SubState,StatusText".to_owned();
         let show = vec!["show".to_owned(), properties, "etcd.service".to_owned()];
         let config = self.config.clone();
-        let (unit, joining, mut start) = join!(
+        let data_dir = self.launch.as_ref().ok().zip(config.as_ref());
+        let data_dir =
+            data_dir.map(|(launch, config)| launch.directory.join(&config.member.data_dir));
+        let (recovering, unit, joining, mut start) = join!(
+            blocking(deadline, move || data_dir.filter(|dir| RecoveryDir::is_unfinished(dir))),
             output("systemctl", show, deadline),
             blocking(deadline, move || unfinished_join(&config?)),
             OptionFuture::from(responder.is_none().then(|| self.examine_start(deadline))),
@@ -138,7 +144,13 @@ impl LocalService {
         if start.is_none() && unit.state().is_some() && !unit.is_active() && !is_by_hand {
             start = Some(self.examine_start(deadline).await);
         }
-        Examination { unit, responder, joining: joining.flatten(), start }
+        Examination {
+            unit,
+            responder,
+            joining: joining.flatten(),
+            recovering: recovering.flatten(),
+            start,
+        }
     }
 
     async fn examine_start(&self, deadline: Instant) -> Start {
@@ -166,7 +178,7 @@ impl LocalService {
         let (has_data, has_lost_it) = store.flatten().unwrap_or_default();
         // A machine that is gone holds up the diagnosis, but this much needs no other member.
         if has_lost_it && matches!(membership, Membership::Unchecked(_)) {
-            let error = "this machine was a member, and its store is missing or must not be used: mount its disk, or run `etcd rejoin` once the others have a quorum";
+            let error = "this machine was a member, and its store is missing or must not be used: mount its disk, or run `etcd rejoin` once the others have a quorum; if no member has data any more, run `etcd recover BACKUP`";
             membership = Membership::Broken(error.to_owned());
         }
         Start { refusals, membership, last_error: log.as_deref().and_then(last_error), has_data }

@@ -21,6 +21,16 @@ pub(super) fn check(
         return report.unchecked("the service and its files: run this on a member's machine");
     };
     settings(service, report);
+    if let Some(data_dir) = &found.recovering {
+        let summary = "`etcd recover` was interrupted on this machine, or still runs.";
+        let finding = Finding::new(
+            Severity::critical_if(found.start.is_some()),
+            "recovery-unfinished",
+            summary,
+        )
+        .evidence([format!("it has left the directory recovering in {}", data_dir.display())]);
+        report.add(finding.advice("Repeat that command. If the member serves the right data, delete that directory instead."));
+    }
     let has_data = found.start.as_ref().is_none_or(|start| start.has_data);
     // A member of a larger cluster may have tried a token only for new certificates.
     if let Some(key) = found.joining.as_ref().filter(|_| !has_data || survey.members.len() < 2) {
@@ -135,9 +145,16 @@ fn advise(
         (Membership::New, _) => finding
             .evidence(["it has never been started".to_owned()])
             .remedy("Start it:", "systemctl enable --now etcd"),
-        (Membership::Mendable(repair), _) => finding
-            .evidence([format!("`etcd rejoin` finds: {repair}")])
-            .remedy("Mount the disk if it is missing. Otherwise run:", "etcd rejoin"),
+        (Membership::Mendable(repair), _) => {
+            finding.evidence([format!("`etcd rejoin` finds: {repair}")]).remedy(
+                if start.has_data {
+                    "Run:"
+                } else {
+                    "Mount the disk if it is missing. Otherwise run:"
+                },
+                "etcd rejoin",
+            )
+        }
         (_, Some(awaited)) => {
             let whom = if awaited.is_empty() { "a leader".to_owned() } else { awaited.join(", ") };
             finding.severity = Severity::Warning;

@@ -79,7 +79,11 @@ async fn a_majority_that_is_lost_for_good() {
     cluster.kill(2);
     let command = advised(&operator.finds("no-quorum", "on the machine of m0"), "etcd recover");
     cluster.kill(0);
-    Operator::beside(&cluster, 0).succeed(&format!("{command} --yes"));
+    let beside = Operator::beside(&cluster, 0);
+    beside.run(&format!("FAIL_POINT=exchange:1 {command} --yes"));
+    beside.finds("recovery-unfinished", "Repeat");
+    beside.succeed(&format!("{command} --yes"));
+    assert!(finding(&beside.report(), "recovery-unfinished", "").is_none());
     cluster.restart(0).await;
     operator.loses(&["no-quorum", "member-down"]);
     assert_eq!(operator.succeed("etcdctl get key --print-value-only"), "value");
