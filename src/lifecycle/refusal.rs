@@ -166,8 +166,8 @@ pub enum Obstacle {
     StillResponds { id: MemberId, url: String },
     #[error(
         "{url} belongs to cluster {found}, and this machine to cluster {own}: correct \
-         --initial-cluster; to leave the old cluster on purpose, delete the member file and move \
-         the store away"
+         --initial-cluster; to leave the old cluster on purpose, run `etcd rejoin TOKEN --force`, or \
+         delete the member file and move the store away"
     )]
     OtherCluster { url: String, found: ClusterId, own: ClusterId },
     #[error(

@@ -7,8 +7,15 @@ use super::kubelet::pod_name;
 use super::set::{StatefulSet, until};
 
 /// Words of advice that is of no use in a pod.
-const FOR_MACHINES: [&str; 7] =
-    ["systemctl", "journalctl", "etcd.conf", "etcd cert", "FORCE_NEW", "member remove", "firewall"];
+const FOR_MACHINES: [&str; 7] = [
+    "systemctl",
+    "journalctl",
+    "etcd.conf",
+    "etcd cert",
+    "etcd recover",
+    "member remove",
+    "firewall",
+];
 
 /// Waits for a report that has all of `texts`. The command runs with the files of the first of
 /// `pods`, and with its variables if `is_inside`. It is given their addresses, since there is no DNS.

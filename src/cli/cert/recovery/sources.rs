@@ -120,14 +120,24 @@ impl SourceReader<'_> {
             }
             Source::Backup(path) if path.is_dir() => {
                 return Err(CommandError::Failed(format!(
-                    "{} is a directory without a store: name a snapshot file, or give an archive with --archive",
+                    "{} is a directory without a store: name a snapshot file or a directory that holds `member`, or \
+                     give an archive with --archive",
                     path.display()
                 )));
             }
             Source::Backup(path) => {
                 let files: Vec<PathBuf> = identities.iter().map(PathBuf::from).collect();
                 let identities = Identities::read(&files).map_err(CommandError::Failed)?;
-                let contents = snapshot_file::open(path, &identities, true)?;
+                let contents = match snapshot_file::open(path, &identities, true) {
+                    Err(BackupError::NoHash) => {
+                        return Err(CommandError::Failed(format!(
+                            "{} is cut off, or has no checksum. If it is the Go etcd's member/snap/db, run `etcdutl snapshot \
+                             restore --skip-hash-check`, and name the directory that it makes",
+                            path.display()
+                        )));
+                    }
+                    opened => opened?,
+                };
                 contents.check_is_etcds(path)?;
                 Data::of(contents, date_in_name(path).or_else(|| last_write(&[path.to_owned()])))?
             }
