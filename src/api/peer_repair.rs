@@ -172,10 +172,10 @@ async fn make(backend: &Backend, change: Change) -> Result<u64, Refusal> {
         }
         Err(error) => {
             // A member's ID derives from the current second, so a taken one is free a moment later.
-            let transient = [ChangeError::Unhealthy, ChangeError::IdExists];
-            let waits_for_learner = error == ChangeError::TooManyLearners
-                && !backend.node.changes().promotions().is_empty();
-            Err(refusal(error, transient.contains(&error) || waits_for_learner))
+            // Another machine may be joining.
+            let transient =
+                [ChangeError::Unhealthy, ChangeError::IdExists, ChangeError::TooManyLearners];
+            Err(refusal(error, transient.contains(&error)))
         }
     }
 }
