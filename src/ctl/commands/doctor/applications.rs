@@ -12,7 +12,10 @@ use crate::ctl::global_flags::{CACERT, CERT, DISCOVERY_SRV, ENDPOINTS, KEY};
 use crate::types::pki_files;
 
 fn registered(dir: &Path) -> Vec<Result<Application, String>> {
-    let paths = application::files_in(dir).unwrap_or_default();
+    let paths = match application::files_in(dir) {
+        Ok(paths) => paths,
+        Err(error) => return vec![Err(error.to_string())],
+    };
     paths.iter().map(|path| Application::read(path).map_err(|error| error.to_string())).collect()
 }
 
@@ -92,6 +95,13 @@ pub(super) fn check(certificates: &Certificates, now: i64, report: &mut Report) 
 mod tests {
     use super::*;
     use crate::certs::CertificateInfo;
+
+    #[test]
+    fn a_directory_that_cannot_be_listed_is_not_taken_for_an_empty_one() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        assert!(matches!(registered(file.path())[..], [Err(_)]));
+        assert!(registered(&file.path().with_extension("missing")).is_empty());
+    }
 
     #[test]
     fn a_certificate_is_reported_once_its_renewal_is_overdue() {

@@ -30,7 +30,7 @@ use crate::types::shell::shell_word;
 const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);
 /// The timer runs daily, up to an hour late, and a snapshot may take another hour.
 const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(26 * 3600);
-const LATE: &str = "it could not be read in time";
+pub(super) const LATE: &str = "it could not be read in time";
 
 enum Location {
     Archive(Store),

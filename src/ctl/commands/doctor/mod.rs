@@ -138,7 +138,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         blocking(deadlines.end, applications::read),
     );
     let service = service.zip(examination);
-    let applications = applications.unwrap_or_default();
+    let applications = applications.unwrap_or_else(|| vec![Err(backups::LATE.to_owned())]);
     let facts =
         Facts { survey, service, backups, ca_keys, applications, now: unix_time().as_secs_f64() };
     let mut report = judge(&facts);
