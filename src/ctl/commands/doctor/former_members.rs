@@ -12,6 +12,7 @@ use crate::ctl::session::Session;
 use crate::proto::etcdserverpb::Member;
 use crate::types::clock::unix_time;
 use crate::types::hex::hex;
+use crate::types::shell::shell_word;
 
 const SUBJECT: &str = "certificates of former members";
 
@@ -57,7 +58,7 @@ pub(super) fn check(holdings: Result<Holdings, String>, members: &[Member], repo
         evidence
             .extend(holdings.evidence_of_ca_keys(&holder).map(|why| format!("the CA keys: {why}")));
         let summary = format!("{name} is no longer a member, but still has valid certificates.");
-        let command = format!("etcd cert leave '{}'", name.replace('\'', r"'\''"));
+        let command = format!("etcd cert leave {}", shell_word(name));
         let finding = Finding::new(Severity::Warning, "former-member", summary).evidence(evidence);
         report.add(finding.remedy("Unless it is to rejoin, revoke them:", command));
     }
