@@ -81,6 +81,7 @@ impl Target {
         let mut certificates = pki.held(|info| self.names.iter().any(|name| name.covers(info)))?;
         certificates.retain(|info| !self.certificates.contains(info));
         certificates.extend(self.certificates.iter().cloned());
+        pki.check_room_for(&self.names, !certificates.is_empty())?;
         let steps = pki.revoke_all(&certificates)?;
         let tokens = revoke_names(pki, &self.names, &BTreeSet::new())?;
         let serials = |side| {

@@ -17,6 +17,11 @@ use crate::certs::{CertError, CertificateInfo, Purpose, issuer_mark, member_mark
 use crate::files::Resolved;
 use crate::types::hex::hex;
 
+/// No revocation can be forgotten: it would come back from another issuer as a new one, and hit what
+/// was signed since. So their number is limited, sooner for names that may only be mistyped.
+const MAX_NAMES: usize = 10_000;
+const MAX_UNMATCHED_NAMES: usize = 1_000;
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokedName {
     /// Distinguishes several revocations of one name.
@@ -106,6 +111,22 @@ impl Pki {
     pub fn unknown_names(&self, names: &[RevokedName]) -> Result<Vec<RevokedName>, CertError> {
         let known: BTreeSet<u64> = self.revoked_names()?.iter().map(|name| name.id).collect();
         Ok(names.iter().filter(|name| !known.contains(&name.id)).cloned().collect())
+    }
+
+    /// Fails if the list has no room for an operator's revocation. A machine can always leave.
+    pub fn check_room_for(&self, names: &[RevokedName], has_match: bool) -> Result<(), CertError> {
+        let count = self.revoked_names()?.len();
+        let limit = if has_match { MAX_NAMES } else { MAX_UNMATCHED_NAMES };
+        let is_leaving = names.iter().any(|name| name.is_machine);
+        if count < limit || is_leaving || self.unknown_names(names)?.is_empty() {
+            return Ok(());
+        }
+        let kind = if has_match { "" } else { " without a known certificate" };
+        let detail = format!(
+            "it has {count} names, and takes no more{kind}; nothing was revoked. Use `etcd cert list` \
+             and `etcd cert revoke SERIAL`, or `etcd cert token revoke ID`"
+        );
+        Err(CertError::Content { what: self.layout.revoked_names().display().to_string(), detail })
     }
 
     /// Applies revocations that are new here. One that is for this machine's issuer retires it.
@@ -218,5 +239,33 @@ impl Pki {
             }
         }
         self.note_revoked_names(&missed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn mistyped_names_leave_room_for_real_ones_and_a_machine_can_always_leave() {
+        let dir = tempfile::tempdir().unwrap();
+        let pki = Pki::create(Layout::of(dir.path()), None, Duration::ZERO).unwrap();
+        let known = RevokedName::new("known");
+        let client = RevokedName::new("app");
+        let machine = RevokedName { is_machine: true, ..RevokedName::new("db1") };
+        for (added, expected) in [
+            (MAX_UNMATCHED_NAMES - 1, [true; 4]),
+            (1, [false, true, true, true]),
+            (MAX_NAMES - MAX_UNMATCHED_NAMES, [false, false, true, true]),
+        ] {
+            pki.note_revoked_names(&vec![known.clone(); added]).unwrap();
+            let cases = [(&client, false), (&client, true), (&machine, false), (&known, false)];
+            let fits = |(name, has_match)| {
+                pki.check_room_for(std::slice::from_ref(name), has_match).is_ok()
+            };
+            assert_eq!(cases.map(fits), expected);
+        }
     }
 }
