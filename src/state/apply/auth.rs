@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::Apply;
 use crate::proto::internal::Authenticate;
 use crate::proto::internal::request::Op;
-use crate::state::auth::Auth;
 use crate::state::error::ApplyError;
 use crate::state::response::{Issued, Response};
 
@@ -24,9 +23,9 @@ pub(in crate::state) enum TokenEvent {
 impl Apply<'_> {
     /// Applies a request that changes users, roles or whether authentication is enabled.
     pub(super) fn change_auth(&mut self, op: &Op) -> Result<Response, ApplyError> {
-        // Change a copy of the auth store, so that a rejected request leaves it unchanged.
-        let mut auth = Auth::clone(&self.tables.auth);
-        let auth_of = &mut auth;
+        // Readers hold the published store, so a batch copies it once. Every change checks all that
+        // can reject it before it writes.
+        let auth_of = Arc::make_mut(&mut self.tables.auth);
         let changes = &mut *self.changes;
         let ended = match op {
             Op::AuthEnable(_) => auth_of.enable(changes).map(|()| None)?,
@@ -52,7 +51,6 @@ impl Apply<'_> {
             }
             _ => return Err(ApplyError::UnknownOperation),
         };
-        self.tables.auth = Arc::new(auth);
         self.tables.token_events.extend(ended);
         Ok(Response::Done)
     }

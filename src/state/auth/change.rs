@@ -167,15 +167,7 @@ impl Auth {
         if !is_range(granted) {
             return Err(ApplyError::InvalidAuthMgmt);
         }
-        let mut role = self.role(&request.name).ok_or(ApplyError::RoleNotFound)?.clone();
-        match role.key_permission.iter_mut().find(|one| same_range(one, granted)) {
-            Some(one) => one.perm_type = granted.perm_type,
-            None => {
-                let position = role.key_permission.partition_point(|one| one.key <= granted.key);
-                role.key_permission.insert(position, granted.clone());
-            }
-        }
-        self.put_role(role, changes)?;
+        self.edit_role(&request.name, changes, |role| Ok(role.grant(granted)))?;
         self.bump_revision(changes);
         Ok(())
     }
@@ -185,14 +177,9 @@ impl Auth {
         request: &AuthRoleRevokePermissionRequest,
         changes: &mut Changes,
     ) -> Changed {
-        let mut role = self.role(&request.role).ok_or(ApplyError::RoleNotFound)?.clone();
-        let before = role.key_permission.len();
-        role.key_permission
-            .retain(|one| one.key != request.key || one.range_end != request.range_end);
-        if role.key_permission.len() == before {
-            return Err(ApplyError::PermissionNotGranted);
-        }
-        self.put_role(role, changes)?;
+        self.edit_role(&request.role, changes, |role| {
+            role.revoke(&request.key, &request.range_end).ok_or(ApplyError::PermissionNotGranted)
+        })?;
         self.bump_revision(changes);
         Ok(())
     }
@@ -212,8 +199,4 @@ fn is_range(granted: &Permission) -> bool {
     let key = &granted.key;
     let end = &granted.range_end;
     !key.is_empty() && (end.is_empty() || end == UNBOUNDED || key < end)
-}
-
-fn same_range(a: &Permission, b: &Permission) -> bool {
-    (&a.key, &a.range_end) == (&b.key, &b.range_end)
 }

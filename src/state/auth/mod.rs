@@ -8,6 +8,7 @@ mod change;
 mod name_map;
 mod range_permissions;
 mod store;
+mod stored_role;
 
 use std::sync::Arc;
 

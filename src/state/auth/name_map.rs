@@ -39,6 +39,19 @@ impl<V: Clone> NameMap<V> {
         }
     }
 
+    pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut V> {
+        match Arc::make_mut(&mut self.0) {
+            Node::Leaf(entries) => {
+                let at = search(entries, name).ok()?;
+                Some(&mut entries[at].1)
+            }
+            Node::Branch(children) => {
+                let at = child(children, name);
+                children[at].1.get_mut(name)
+            }
+        }
+    }
+
     /// All names, ascending.
     pub(super) fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
         match &*self.0 {

@@ -7,6 +7,7 @@ use prost::Message;
 
 use super::name_map::NameMap;
 use super::range_permissions::Intervals;
+use super::stored_role::{Edit, StoredRole};
 use super::{Caller, ROOT};
 use crate::proto::authpb::permission::Type;
 use crate::proto::authpb::{Permission, Role, User};
@@ -37,7 +38,7 @@ pub struct Auth {
     pub(super) enabled: bool,
     revision: u64,
     users: NameMap<Arc<UserEntry>>,
-    roles: NameMap<Arc<Role>>,
+    roles: NameMap<Arc<StoredRole>>,
     /// The users of each role, so that a change to a role does not visit all others.
     holders: NameMap<NameMap<()>>,
     /// Total encoded size of all users and roles.
@@ -110,7 +111,7 @@ impl Auth {
     }
 
     pub fn role(&self, name: &str) -> Option<&Role> {
-        self.roles.get(name).map(AsRef::as_ref)
+        self.roles.get(name).map(|stored| stored.role())
     }
 
     /// The names of all users, ascending.
@@ -174,7 +175,7 @@ impl Auth {
             // Compare raw numbers: prost maps an unknown permission type to the first variant,
             // which would grant read access.
             let wanted = wanted.map(i32::from);
-            let roles = user.roles.iter().filter_map(|name| self.roles.get(name));
+            let roles = user.roles.iter().filter_map(|name| self.role(name));
             let all = roles.flat_map(|role| &role.key_permission);
             let some = all.filter(|one: &&Permission| wanted.contains(&one.perm_type));
             Intervals::union(some.map(|one| (&one.key, &one.range_end)))
@@ -244,15 +245,35 @@ impl Auth {
     pub(super) fn put_role(&mut self, role: Role, changes: &mut Changes) -> Result<(), ApplyError> {
         let name = name(&role.name);
         let key = format!("{ROLE}{name}");
-        let value = role.encode_to_vec();
+        let role = StoredRole::new(role);
+        let value = role.encoded();
         if name.len() > MAX_NAME_BYTES {
             return Err(ApplyError::NameTooLong);
         }
-        let before = self.roles.get(&name).map(|role| key.len() + role.encoded_len());
+        let before = self.roles.get(&name).map(|role| key.len() + role.encoded().len());
         self.reserve_bytes(before, key.len() + value.len())?;
-        changes.put(Space::Auth, key.as_bytes(), &value);
+        changes.put(Space::Auth, key.as_bytes(), value);
         self.roles.insert(&name.as_str().into(), Arc::new(role));
         self.reset_permissions(&name);
+        Ok(())
+    }
+
+    /// Changes the permissions of a role and stages it for storage. A failure changes nothing.
+    pub(super) fn edit_role(
+        &mut self,
+        name: &str,
+        changes: &mut Changes,
+        plan: impl FnOnce(&StoredRole) -> Result<Edit, ApplyError>,
+    ) -> Result<(), ApplyError> {
+        let role = self.roles.get(name).ok_or(ApplyError::RoleNotFound)?;
+        let edit = plan(role)?;
+        let before = role.encoded().len();
+        let after = role.length_after(&edit);
+        self.reserve_bytes(Some(before), after)?;
+        let role = Arc::make_mut(self.roles.get_mut(name).ok_or(ApplyError::RoleNotFound)?);
+        role.apply(edit);
+        changes.put(Space::Auth, format!("{ROLE}{name}").as_bytes(), role.encoded());
+        self.reset_permissions(name);
         Ok(())
     }
 
@@ -261,7 +282,7 @@ impl Auth {
     pub(super) fn remove_role(&mut self, name: &str, changes: &mut Changes) -> bool {
         let Some(role) = self.roles.remove(name) else { return false };
         let key = format!("{ROLE}{name}");
-        self.bytes = self.bytes.saturating_sub(key.len() + role.encoded_len());
+        self.bytes = self.bytes.saturating_sub(key.len() + role.encoded().len());
         changes.delete(Space::Auth, key.as_bytes());
         for mut user in self.users_with(name) {
             user.roles.retain(|role| role != name);
@@ -341,7 +362,7 @@ impl Auth {
         } else if let Some(name) = key.strip_prefix(ROLE) {
             let Ok(role) = Role::decode(value) else { return false };
             let known = role.name == name.as_bytes();
-            self.roles.insert(&name.into(), Arc::new(role));
+            self.roles.insert(&name.into(), Arc::new(StoredRole::new(role)));
             known
         } else {
             false

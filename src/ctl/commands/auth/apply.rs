@@ -1,7 +1,10 @@
 //! `auth apply`: makes users and roles match a file, and enables authentication.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+
+use futures::{StreamExt, stream};
 
 use super::file::{self, AuthFile, MARK, keys};
 use super::{ROOT, enable_with_root, first_root};
@@ -154,20 +157,44 @@ async fn set_permissions(
     let request = AuthRoleGetRequest { role: role.to_owned() };
     let held = session.request(auth.role_get(request)).await?.perm;
     let mut surplus: BTreeMap<_, _> = held.iter().map(|one| (keys(one), one.perm_type)).collect();
-    let mut is_changed = false;
     // A grant replaces the permission for the same keys.
-    for missing in wanted.iter().filter(|one| surplus.remove(&keys(one)) != Some(one.perm_type)) {
-        let perm = Some(missing.clone());
-        let request = AuthRoleGrantPermissionRequest { name: role.to_owned(), perm };
-        session.request(auth.role_grant_permission(request)).await?;
-        is_changed = true;
-    }
-    for (key, range_end) in surplus.into_keys() {
+    let mut missing: BTreeMap<_, _> = wanted.iter().map(|one| (keys(one), one)).collect();
+    missing.retain(|keys, one| surplus.remove(keys) != Some(one.perm_type));
+    let is_changed = !missing.is_empty() || !surplus.is_empty();
+    // The server keeps permissions sorted, and changes at their end cost it least.
+    pipeline(missing.into_values(), async |one| {
+        let request =
+            AuthRoleGrantPermissionRequest { name: role.to_owned(), perm: Some(one.clone()) };
+        session.request(session.client.auth().role_grant_permission(request)).await.map(drop)
+    })
+    .await?;
+    pipeline(surplus.into_keys().rev(), async |(key, range_end)| {
         let request = AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
-        session.request(auth.role_revoke_permission(request)).await?;
-        is_changed = true;
-    }
+        session.request(session.client.auth().role_revoke_permission(request)).await.map(drop)
+    })
+    .await?;
     if is_changed { report(&format!("Role {role} updated")) } else { Ok(()) }
+}
+
+/// Keeps many requests in flight, so that they share log entries and writes of their role.
+/// After a failure it sends the rest one by one, since a rate limit refuses a burst.
+async fn pipeline<T: Clone>(
+    items: impl Iterator<Item = T>,
+    send: impl AsyncFn(T) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    const IN_FLIGHT: usize = 128;
+    let rest = RefCell::new(Vec::new());
+    let attempt = async |item: T| {
+        let has_failed = !rest.borrow().is_empty();
+        if has_failed || send(item.clone()).await.is_err() {
+            rest.borrow_mut().push(item);
+        }
+    };
+    stream::iter(items).for_each_concurrent(IN_FLIGHT, attempt).await;
+    for item in rest.take() {
+        send(item).await?;
+    }
+    Ok(())
 }
 
 /// Grants the mark first, so that an interrupted run leaves no unmarked user with permissions.
@@ -190,4 +217,36 @@ async fn set_roles(
         revoke_role(session, user, role).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn each_request_is_executed_once_however_few_the_server_takes_at_a_time() {
+        for (limit, expected_peak) in [(0, 0), (1, 1), (50, 50), (500, 128)] {
+            let running = Cell::new(0);
+            let peak = Cell::new(0);
+            let done = RefCell::new(Vec::new());
+            let send = async |item: u32| {
+                if running.get() == limit {
+                    return Err(Failure::bad_args("refused"));
+                }
+                running.set(running.get() + 1);
+                peak.set(peak.get().max(running.get()));
+                tokio::task::yield_now().await;
+                running.set(running.get() - 1);
+                done.borrow_mut().push(item);
+                Ok(())
+            };
+            assert_eq!(pipeline(0..300, send).await.is_ok(), limit > 0);
+            let mut done = done.take();
+            done.sort_unstable();
+            assert!(limit == 0 || done.into_iter().eq(0..300));
+            assert_eq!(peak.get(), expected_peak);
+        }
+    }
 }
