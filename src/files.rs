@@ -1,13 +1,16 @@
 //! Durable creation and replacement of small files, and change detection and permission checks for
 //! externally managed ones: certificates, CRLs and keys.
 
+mod control;
 mod privileged;
 mod resolved;
 
+pub use control::check_not_preempted;
+pub(crate) use privileged::check_tree;
 pub use privileged::{
-    AsOwner, Reading, check_path, distrust_other_users, open, read, read_to_string,
+    AsOwner, OwnerIds, Reading, as_root, check_path, check_roots_tree, distrust_other_users,
+    is_roots_command, open, read, read_to_string,
 };
-pub(crate) use privileged::{as_root, check_tree, is_roots_command};
 pub use resolved::Resolved;
 
 use std::fs::{self, File, Permissions};

@@ -10,7 +10,7 @@ use super::history::{Point, Source, Target};
 use super::job::{Job, Step};
 use super::restore::{fill, reopen, temporary_member};
 use crate::backup::own_data::snapshot;
-use crate::files;
+use crate::files::{self, Resolved};
 use crate::storage::StorageError;
 
 /// Writes the new file `path`. Leaves nothing behind on failure.
@@ -29,27 +29,25 @@ pub async fn export(
         let mut part = path.clone().into_os_string();
         part.push(".part");
         let part = Path::new(&part);
-        files::check_path(part).map_err(StorageError::io("create", part))?;
-        let file = File::create_new(part).map_err(StorageError::io("create", part))?;
-        write(job, target, file, part, &path).inspect_err(|_| drop(fs::remove_file(part)))
+        let parent = files::parent(&path);
+        let dir = Resolved::new(parent).map_err(StorageError::io("create", part))?;
+        let entry = dir.entry(part);
+        let file = File::create_new(&entry).map_err(StorageError::io("create", part))?;
+        let written = write(job, target, file, part).and_then(|point| {
+            fs::rename(&entry, dir.entry(&path)).map_err(StorageError::io("rename to", &path))?;
+            files::sync_dir(dir.path()).map_err(StorageError::io("fsync", parent))?;
+            Ok(point)
+        });
+        written.inspect_err(|_| drop(fs::remove_file(&entry)))
     })
     .await
 }
 
-fn write(
-    job: &Job,
-    target: Target,
-    mut file: File,
-    part: &Path,
-    path: &Path,
-) -> Result<Point, ArchiveError> {
-    let (dir, member) = temporary_member(job)?;
+fn write(job: &Job, target: Target, mut file: File, part: &Path) -> Result<Point, ArchiveError> {
+    let (_owner, dir, member) = temporary_member(job)?;
     let point = fill(job, target, &dir, true, vec![member], 0)?.point;
     let (_machine, reader) = reopen(&dir)?;
     snapshot::export(&reader, &mut file, part, job.stop_flag())?;
     file.sync_all().map_err(StorageError::io("fsync", part))?;
-    fs::rename(part, path).map_err(StorageError::io("rename to", path))?;
-    let parent = files::parent(path);
-    files::sync_dir(parent).map_err(StorageError::io("fsync", parent))?;
     Ok(point)
 }

@@ -16,10 +16,12 @@ use super::scratch::scratch_file;
 use crate::backup::contents::Contents;
 use crate::backup::{BackupError, fill as snapshot};
 use crate::backup::{Founding, Member, RestorePoint};
+use crate::files::{AsOwner, Reading};
 use crate::key_sources::ephemeral;
 use crate::proto::etcdserverpb::AlarmType;
 use crate::state::{self, LoadedRecords, Machine, Maintenance, Reader, StateError, StateMetadata};
 use crate::storage::StorageError;
+use crate::storage::datadir::as_owner;
 use crate::storage::engine::{self, Engine};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::telemetry::metrics::Registry;
@@ -135,7 +137,9 @@ pub(super) fn fill(
 
 /// A data directory in the scratch directory, under a key that only this process has. It is never
 /// finished, so it is deleted when dropped.
-pub(super) fn temporary_member(job: &Job) -> Result<(NewDataDir, Member), ArchiveError> {
+pub(super) fn temporary_member(
+    job: &Job,
+) -> Result<(Option<AsOwner>, NewDataDir, Member), ArchiveError> {
     // This names the flag if the scratch directory is unusable.
     scratch_file(&job.source.scratch)?;
     let name = format!("etcd-archive-{:016x}", fastrand::u64(..));
@@ -145,7 +149,9 @@ pub(super) fn temporary_member(job: &Job) -> Result<(NewDataDir, Member), Archiv
     })?;
     let member =
         Member { id: MemberId(1), name: String::new(), peer_urls: Vec::new(), is_learner: false };
-    Ok((NewDataDir::begin_with(&job.source.scratch.join(name), None, &keys)?, member))
+    let path = job.source.scratch.join(name);
+    let owner = as_owner(&path, None, Reading::All)?;
+    Ok((owner, NewDataDir::begin_with(&path, None, &keys)?, member))
 }
 
 /// Writes the MVCC records of a chain up to a limit into an empty engine.

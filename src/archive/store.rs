@@ -1,6 +1,7 @@
 //! The directory or S3 bucket that holds an archive's objects.
 
 mod directory;
+mod owner;
 mod s3;
 #[cfg(test)]
 mod tests;
@@ -8,6 +9,7 @@ mod transfer;
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -259,6 +261,15 @@ impl Store {
         name: &str,
         request: impl Future<Output = Result<T, Cause>>,
     ) -> Result<T, ArchiveError> {
+        let request = pin!(request);
+        let request = async {
+            match &self.backend {
+                Backend::Directory(Directory { owner: Some(owner), .. }) => {
+                    owner.run(request).await
+                }
+                _ => request.await,
+            }
+        };
         let mut why = match tokio::time::timeout(TIMEOUT, request).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(cause)) => describe(cause.as_ref()),

@@ -182,7 +182,7 @@ impl Verifier<'_> {
         limit: Limit,
     ) -> Result<(i64, Vec<i64>), ArchiveError> {
         let job = self.job;
-        let (dir, member) = temporary_member(job)?;
+        let (_owner, dir, member) = temporary_member(job)?;
         let file = scratch_file(&job.source.scratch)?;
         let contents = job.snapshot(chain.timeline.id, chain.base, file)?;
         let engine = snapshot::open(&dir)?;

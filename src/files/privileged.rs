@@ -11,7 +11,6 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustix::io::Errno;
 use rustix::process::{Gid, Uid, getegid, geteuid, getgroups};
 use rustix::thread::{
     CapabilitySet, capabilities, set_capabilities, set_thread_groups, set_thread_res_gid,
@@ -19,6 +18,12 @@ use rustix::thread::{
 };
 
 use super::Resolved;
+use super::control::{NOBODY, check_only_roots, is_trusted};
+
+const MIXED_OWNERS: &str = "Give all directories of the store or archive to that user (chown -R), or \
+                            move them where only root can write";
+const NO_CAPABILITIES: &str = "Run the command as that user, or with CAP_SETUID, CAP_SETGID and \
+                               CAP_DAC_READ_SEARCH";
 
 static IS_ROOTS_COMMAND: AtomicBool = AtomicBool::new(false);
 
@@ -29,13 +34,26 @@ pub fn distrust_other_users() {
 }
 
 /// Also true while it works [`AsOwner`].
-pub(crate) fn is_roots_command() -> bool {
+pub fn is_roots_command() -> bool {
     IS_ROOTS_COMMAND.load(Ordering::Relaxed)
 }
 
 /// Like [`File::open`], for a file that may be in another user's directory.
 pub fn open(path: impl AsRef<Path>) -> io::Result<File> {
-    if is_roots_command() { Resolved::open(path.as_ref()) } else { File::open(path) }
+    if !is_roots_command() {
+        return File::open(path);
+    }
+    match Resolved::open(path.as_ref()) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && !can_read_all() => {
+            as_root(|| Resolved::open(path.as_ref()))
+        }
+        opened => opened,
+    }
+}
+
+/// Docker's default capabilities do not include this one.
+fn can_read_all() -> bool {
+    capabilities(None).is_ok_and(|sets| sets.permitted.contains(CapabilitySet::DAC_READ_SEARCH))
 }
 
 /// Like [`fs::read`], by [`open`].
@@ -58,13 +76,33 @@ pub fn check_path(path: &Path) -> io::Result<()> {
 /// Fails if [`Resolved`] refuses anything that is now at or below `path`, or another user's link
 /// there leads nowhere.
 pub(crate) fn check_tree(path: &Path) -> io::Result<()> {
+    visit_dirs(path, true, |_| Ok(()))
+}
+
+/// Fails if root works with its own IDs, and another user owns a directory at or below `path`.
+pub fn check_roots_tree(path: &Path) -> io::Result<()> {
+    if !geteuid().is_root() {
+        return Ok(());
+    }
+    visit_dirs(path, false, |dir| check_only_roots(dir, MIXED_OWNERS))
+}
+
+fn visit_dirs(
+    path: &Path,
+    checks_files: bool,
+    check: fn(&Path) -> io::Result<()>,
+) -> io::Result<()> {
     let mut pending = vec![path.to_owned()];
     let mut seen = BTreeSet::new();
     while let Some(path) = pending.pop() {
         let Ok(entry) = path.symlink_metadata() else { continue };
+        if entry.is_file() && !checks_files {
+            continue;
+        }
         let is_foreign_link = entry.is_symlink() && entry.uid() != 0;
         match metadata(&path) {
             Ok(found) if found.is_dir() && seen.insert((found.dev(), found.ino())) => {
+                check(&path)?;
                 pending
                     .extend(fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.path()));
             }
@@ -115,34 +153,58 @@ pub struct AsOwner {
 }
 
 impl AsOwner {
-    /// `None` unless root runs a command, and all of `dirs` belong to one other user whose IDs it may
-    /// take. A missing directory counts as the one above it.
+    /// `None` unless root runs a command, and all of `dirs` belong to one other user. A missing
+    /// directory counts as the one above it. Fails if another user can redirect one of them, and
+    /// root cannot become that user.
+    pub fn of(dirs: &[PathBuf], reading: Reading) -> io::Result<Option<Self>> {
+        OwnerIds::of(dirs, reading)?.map(OwnerIds::take).transpose()
+    }
+}
+
+/// What [`AsOwner`] takes, for work that is resumed many times.
+#[derive(Clone, Copy)]
+pub struct OwnerIds {
+    user: Uid,
+    group: Gid,
+    reads_all: bool,
+}
+
+impl OwnerIds {
+    /// See [`AsOwner::of`].
     pub fn of(dirs: &[PathBuf], reading: Reading) -> io::Result<Option<Self>> {
         if !is_roots_command() || !geteuid().is_root() {
             return Ok(None);
         }
+        let stay_root = |obstacle| {
+            dirs.iter().try_for_each(|dir| check_only_roots(dir, obstacle)).map(|()| None)
+        };
         let found = dirs.iter().map(|dir| nearest_dir(dir)).collect::<io::Result<Vec<_>>>()?;
         let owns_all = |one: &&Metadata| found.iter().all(|other| other.uid() == one.uid());
         let Some(owner) = found.first().filter(owns_all).filter(|owner| owner.uid() != 0) else {
-            return Ok(None);
+            return stay_root(MIXED_OWNERS);
         };
-        let reads_all = reading == Reading::All || dirs.iter().any(|dir| is_hidden(dir, owner));
+        // Without the capability, `open` still reaches the input, though nothing lists root's folders.
+        let reads_input = reading == Reading::All && (can_read_all() || is_trusted(owner.uid()));
+        let ids = Self {
+            user: Uid::from_raw(owner.uid()),
+            group: Gid::from_raw(group_of(owner)),
+            reads_all: reads_input || dirs.iter().any(|dir| is_hidden(dir, owner)),
+        };
+        // A container may lack the capabilities, or a mapping for these IDs.
+        if ids.take().is_ok() { Ok(Some(ids)) } else { stay_root(NO_CAPABILITIES) }
+    }
+
+    /// The thread must have root's user ID.
+    pub fn take(self) -> io::Result<AsOwner> {
         let mut sets = capabilities(None)?;
         sets.effective =
-            if reads_all { CapabilitySet::DAC_READ_SEARCH } else { CapabilitySet::empty() };
-        if !sets.permitted.contains(sets.effective) {
-            return Ok(None);
-        }
-        let guard = Self { group: getegid(), groups: getgroups()?, _same_thread: PhantomData };
-        let taken = set_thread_groups(&[])
-            .and_then(|()| set_thread_res_gid(None, Gid::from_raw(owner.gid()), None))
-            .and_then(|()| set_thread_res_uid(None, Uid::from_raw(owner.uid()), None));
-        // A container may lack the capabilities, or a mapping for these IDs.
-        if matches!(taken, Err(Errno::PERM | Errno::INVAL)) {
-            return Ok(None);
-        }
-        taken.and_then(|()| set_capabilities(None, sets))?;
-        Ok(Some(guard))
+            if self.reads_all { CapabilitySet::DAC_READ_SEARCH } else { CapabilitySet::empty() };
+        let guard = AsOwner { group: getegid(), groups: getgroups()?, _same_thread: PhantomData };
+        set_thread_groups(&[])?;
+        set_thread_res_gid(None, self.group, None)?;
+        set_thread_res_uid(None, self.user, None)?;
+        set_capabilities(None, sets)?;
+        Ok(guard)
     }
 }
 
@@ -155,15 +217,23 @@ impl Drop for AsOwner {
     }
 }
 
+/// `chown USER` leaves a directory in root's group, to which its owner does not belong.
+fn group_of(dir: &Metadata) -> u32 {
+    if dir.gid() == 0 { NOBODY } else { dir.gid() }
+}
+
 /// Whether a third party's directory on the way to `dir` keeps its owner out.
 fn is_hidden(dir: &Path, owner: &Metadata) -> bool {
     let paths = [std::path::absolute(dir), fs::canonicalize(dir)];
     let above = paths.iter().flatten().flat_map(|path| path.ancestors().skip(1));
-    above.flat_map(fs::symlink_metadata).any(|it| it.uid() != owner.uid() && it.mode() & 0o001 == 0)
+    let search = |it: &Metadata| if it.gid() == group_of(owner) { 0o010 } else { 0o001 };
+    above
+        .flat_map(fs::symlink_metadata)
+        .any(|it| it.uid() != owner.uid() && it.mode() & search(&it) == 0)
 }
 
 /// Suspends [`AsOwner`], for work outside the owner's directories.
-pub(crate) fn as_root<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+pub fn as_root<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let owner = geteuid();
     if !is_roots_command() || owner.is_root() {
         return work();

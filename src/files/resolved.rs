@@ -30,7 +30,7 @@ impl User {
     }
 
     fn has(self, permission: u32, file: &Metadata) -> bool {
-        let shift = if file.gid() == self.gid { 3 } else { 0 };
+        let shift = if file.gid() == self.gid && self.gid != 0 { 3 } else { 0 };
         file.uid() == self.uid || (file.mode() >> shift) & permission != 0
     }
 
@@ -61,7 +61,7 @@ impl Resolved {
     /// checks suffice, and the path stays as it is.
     pub fn new(path: &Path) -> io::Result<Self> {
         let is_root = rustix::process::geteuid().is_root() || super::is_roots_command();
-        let descriptor = if is_root { walk(path)? } else { None };
+        let descriptor = if is_root { walk(path, &mut Vec::new())? } else { None };
         let fixed = descriptor.as_ref().map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()));
         // A chroot in which an image is built may lack /proc. No service runs there.
         let fixed = fixed.map(PathBuf::from).filter(|fixed| fixed.is_symlink());
@@ -99,13 +99,13 @@ fn reversed(path: &Path) -> Vec<OsString> {
     path.iter().rev().map(OsStr::to_owned).collect()
 }
 
-/// Opens a path one name at a time. `None` if no other user has a say in where it leads.
-fn walk(path: &Path) -> io::Result<Option<File>> {
+/// Opens a path one name at a time. `None` if no other user has a say in where it leads. Adds the
+/// directories on the way to `passed`.
+pub(super) fn walk(path: &Path, passed: &mut Vec<Metadata>) -> io::Result<Option<File>> {
     let mut names = reversed(path);
     let mut current =
         locate(CWD, OsStr::new(if path.has_root() { "/" } else { "." }), OFlags::empty())?;
     let mut walked = PathBuf::new();
-    let mut passed = Vec::new();
     let mut links = Vec::new();
     let mut followed = 0;
     while let Some(name) = names.pop() {
@@ -140,7 +140,7 @@ fn walk(path: &Path) -> io::Result<Option<File>> {
     if links.is_empty() && passed.iter().all(|dir| User::of(dir).is_none()) {
         return Ok(None);
     }
-    check(&links, &passed, &current.metadata()?).map(|()| Some(current))
+    check(&links, passed, &current.metadata()?).map(|()| Some(current))
 }
 
 fn check(links: &[Link], passed: &[Metadata], target: &Metadata) -> io::Result<()> {

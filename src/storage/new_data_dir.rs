@@ -3,9 +3,9 @@
 //! The staging directory also marks the target as unfinished: while it exists, no server begins an
 //! empty store there. Only a run that completes removes a mark that it has found.
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +19,7 @@ use super::error::StorageError;
 use super::format;
 use super::history_file::HistoryFile;
 use super::scratch::ScratchFile;
+use crate::files;
 use crate::lifecycle::HistoryRecord;
 use crate::types::identity::Identity;
 use crate::types::origin::Origin;
@@ -94,6 +95,8 @@ impl NewDataDir {
         let in_place = target.exists() || wal_inside.is_some();
         let staging = if in_place { target.join(STAGING) } else { beside(target) };
         let marks = marks(target);
+        marks.iter().try_for_each(|mark| check_not_preempted(mark))?;
+        check_not_preempted(target)?;
         marks.iter().try_for_each(|mark| clear_killed_run(mark, target, wal))?;
         check_is_vacant(target, wal)?;
         let missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
@@ -118,6 +121,14 @@ impl NewDataDir {
             was_marked: !marks.is_empty(),
             interrupted: Arc::default(),
         };
+        for dir in
+            wal.into_iter().chain([new.staging.as_path()]).filter(|_| files::is_roots_command())
+        {
+            // Opening the directory reports a failure to create it, with its flag.
+            let _ = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+            // Nothing is cleaned up in another user's directory either.
+            check_not_preempted(dir).inspect_err(|_| new.is_finished = true)?;
+        }
         let inner_wal = inner_wal.map(|path| new.staging.join(MEMBER).join(path));
         new.dir = Some(DataDir::open_with(&new.staging, wal.or(inner_wal.as_deref()), masters)?);
         for mark in marks.iter().filter(|mark| **mark != new.staging) {
@@ -197,7 +208,8 @@ impl NewDataDir {
             dir.mark_log_movable()?;
         }
         let exists = self.target.exists();
-        if let Ok(target) = fs::metadata(&self.target) {
+        check_not_preempted(&self.target)?;
+        if exists && let Ok(target) = fs::metadata(&self.target) {
             // The data directory's owner could not read files written by root, so chown them.
             chown_tree(&self.staging, &target)?;
             for made in self.made.iter().filter(|made| is_within(made, &self.target)) {
@@ -260,6 +272,10 @@ impl Drop for NewDataDir {
             let _ = fs::remove_dir(made).or_else(|_| fs::remove_file(made));
         }
     }
+}
+
+fn check_not_preempted(dir: &Path) -> Result<(), StorageError> {
+    files::check_not_preempted(dir).map_err(StorageError::io("use", dir))
 }
 
 /// The staging directory of a target that does not exist.

@@ -16,6 +16,7 @@ use rustix::process::geteuid;
 use tokio::task::spawn_blocking;
 
 use super::Cause;
+use super::owner::Owner;
 use crate::archive::names::{FORMAT, HEARTBEAT, MERGED, TimelineId};
 use crate::files::{self, Access, Replacement};
 use crate::types::byte_size::byte_size;
@@ -30,7 +31,10 @@ const RESERVED_FILES: u64 = 10_000;
 const RESERVE_DIVISOR: u64 = 5;
 
 #[derive(Clone)]
-pub(super) struct Directory(Arc<Path>);
+pub(super) struct Directory {
+    root: Arc<Path>,
+    pub(super) owner: Option<Arc<Owner>>,
+}
 
 impl Directory {
     pub(super) fn open(location: &str) -> Result<Self, String> {
@@ -38,11 +42,13 @@ impl Directory {
         if fs::metadata(&root).is_ok_and(|found| !found.is_dir()) {
             return Err("it is not a directory".to_owned());
         }
-        Ok(Self(root.into()))
+        let owner = Owner::of(&root).map_err(|error| error.to_string())?;
+        Ok(Self { root: root.into(), owner: owner.map(Arc::new) })
     }
 
     pub(super) fn locks_out_owner(&self) -> bool {
-        geteuid().is_root() && fs::metadata(&self.0).is_ok_and(|found| found.uid() != 0)
+        self.owner.as_deref().is_some_and(Owner::is_root)
+            && fs::metadata(&self.root).is_ok_and(|found| found.uid() != 0)
     }
 
     pub(super) async fn exists(&self) -> Result<bool, Cause> {
@@ -67,7 +73,9 @@ impl Directory {
     pub(super) async fn client(&self, name: &str) -> Result<Arc<dyn ObjectStore>, Cause> {
         let name = name.to_owned();
         self.blocking(move |root| {
-            files::check_path(&root.join(&name))?;
+            // Root can follow a link further than the owner, and so say what is wrong with it.
+            files::as_root(|| files::check_path(&root.join(&name)))?;
+            files::check_not_preempted(root)?;
             if name != FORMAT && !root.join(FORMAT).try_exists()? {
                 return Err(
                     "the archive's file `format` is gone: is its file system mounted?".into()
@@ -152,7 +160,7 @@ impl Directory {
         &self,
         work: impl FnOnce(&Path) -> Result<T, Cause> + Send + 'static,
     ) -> Result<T, Cause> {
-        let root = Arc::clone(&self.0);
+        let root = Arc::clone(&self.root);
         spawn_blocking(move || work(&root)).await?
     }
 }

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::{JoinError, spawn_blocking};
 
-use super::{Backend, Cause, Store, TIMEOUT, s3};
+use super::{Backend, Cause, Store, s3};
 use crate::archive::{ArchiveError, seal};
 use crate::backup::encryption::{DecryptError, Identities, Recipients};
 use crate::storage::scratch::ScratchFile;
@@ -99,7 +99,7 @@ impl Store {
     ) -> Result<u64, ArchiveError> {
         let begin =
             async { Ok(self.client(name).await?.put_multipart(&Path::parse(name)?).await?) };
-        let mut unfinished = Unfinished(None);
+        let mut unfinished = Unfinished(None, self);
         let upload = unfinished.0.insert(self.request("write", name, begin).await?);
         let uploading = async {
             let mut size = 0;
@@ -263,13 +263,16 @@ fn lost_thread(error: JoinError) -> ArchiveError {
 }
 
 /// Aborts an upload that failed or was dropped: S3 keeps its parts, and charges for them.
-struct Unfinished(Option<Box<dyn MultipartUpload>>);
+struct Unfinished<'a>(Option<Box<dyn MultipartUpload>>, &'a Store);
 
-impl Drop for Unfinished {
+impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
         if let (Some(mut upload), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             // The abort is not awaited, since the object store may be unreachable.
-            runtime.spawn(async move { tokio::time::timeout(TIMEOUT, upload.abort()).await });
+            let store = self.1.clone();
+            runtime.spawn(async move {
+                store.request("abort", "", async { Ok(upload.abort().await?) }).await
+            });
         }
     }
 }

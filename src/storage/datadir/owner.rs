@@ -19,9 +19,12 @@ pub fn as_owner(
     let mut dirs = vec![root.join(MEMBER)];
     dirs.extend(wal_dir.map(Path::to_path_buf));
     dirs.extend(staging_dirs(root).into_iter().filter(|dir| dir.symlink_metadata().is_ok()));
-    for path in OWN.map(|name| root.join(name)).iter().chain(&dirs) {
-        files::check_tree(path).map_err(StorageError::io("use", root))?;
-    }
+    let trees: Vec<_> = OWN.iter().map(|name| root.join(name)).chain(dirs.clone()).collect();
     dirs.push(root.to_owned());
-    AsOwner::of(&dirs, reading).map_err(StorageError::io("use", root))
+    let take = || {
+        trees.iter().try_for_each(|tree| files::check_tree(tree))?;
+        let owner = AsOwner::of(&dirs, reading)?;
+        trees.iter().try_for_each(|tree| files::check_roots_tree(tree)).map(|()| owner)
+    };
+    take().map_err(StorageError::io("use", root))
 }

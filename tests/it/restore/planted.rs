@@ -128,9 +128,12 @@ fn root_writes_a_store_as_its_owner_also_behind_the_owners_links() {
 }
 
 #[test]
-fn roots_own_store_in_another_users_directory_stays_usable() {
+fn roots_own_store_in_another_users_directory_is_usable_if_that_user_is_trusted() {
     let Some(host) = Host::new() else { return };
-    host.succeed("chown -R 0:0 lib/data/*; etcdutl defrag --data-dir lib/data");
+    host.succeed("chown -R 0:0 lib/data/*");
+    for consent in ["ETCD_TRUSTED_UIDS=7,12345", "SUDO_UID=12345"] {
+        host.succeed(&format!("{consent} etcdutl defrag --data-dir lib/data"));
+    }
     assert_eq!(fs::metadata(host.0.home().join("lib/data/member")).unwrap().uid(), 0);
     host.succeed("rm -r lib/data/member; etcdutl snapshot restore vault/s.db --data-dir lib/data");
     // A mounted Secret is a link to a link.
@@ -139,4 +142,61 @@ fn roots_own_store_in_another_users_directory_stays_usable() {
          ln -s ..data/key mount/key
          etcdutl snapshot restore vault/s.db --data-dir lib/sealed --encryption-key mount/key",
     );
+}
+
+#[test]
+fn root_never_keeps_its_ids_where_another_user_owns_a_directory() {
+    let Some(host) = Host::new() else { return };
+    let dirs = ["lib", "lib/data", "lib/data/member", "lib/data/member/state"];
+    for owned in 0..1 << dirs.len() {
+        let owner = |level: usize| if owned >> level & 1 == 1 { 12345 } else { 0 };
+        for (level, dir) in dirs.iter().enumerate() {
+            host.succeed(&format!("chown -R {0}:{0} {dir}", owner(level)));
+        }
+        let output = host.run("etcdutl defrag --data-dir lib/data");
+        let said = err(&output);
+        let becomes_owner = owner(1) != 0 && owner(2) != 0;
+        assert_eq!(
+            said.contains("can redirect"),
+            owned != 0 && !becomes_owner,
+            "{owned:b}: {said}"
+        );
+        let is_usable = owned == 0 || (becomes_owner && owner(3) != 0);
+        assert_eq!(output.status.success(), is_usable, "{owned:b}: {said}");
+    }
+}
+
+#[test]
+fn root_with_fewer_capabilities_becomes_the_owner_or_refuses() {
+    let Some(host) = Host::new() else { return };
+    let restore = "etcdutl snapshot restore vault/s.db --data-dir lib/new";
+    let said = err(&host.run(&format!("setpriv --bounding-set -setuid {restore}")));
+    assert!(said.contains("CAP_SETUID") && !host.0.home().join("lib/new").exists(), "{said}");
+    host.succeed(&format!("chgrp 0 lib; setpriv --bounding-set -dac_read_search {restore}"));
+    assert_eq!(host.succeed("find lib/new ! -uid 12345 -o -gid 0"), "");
+}
+
+#[test]
+fn root_uses_an_archive_as_its_owner() {
+    let Some(host) = Host::new() else { return };
+    host.succeed(
+        "etcdctl put k v; etcdctl archive run --archive lib/archive >log 2>&1 &
+         until grep -q Restorable log; do kill -0 $!; sleep 0.1; done; kill $!; wait
+         mkdir other; chown 54321:54321 other
+         etcdctl archive restore --archive lib/archive --data-dir other/data
+         etcdctl archive restore --archive lib/archive --data-dir vault/new
+         etcdctl archive export vault/e.db --archive lib/archive --scratch-dir other
+         etcdctl archive export lib/e.db --archive lib/archive; etcdutl snapshot status lib/e.db",
+    );
+    let strays = "find lib/archive ! -uid 12345; find other ! -uid 54321; find vault ! -uid 0";
+    assert_eq!(host.succeed(strays), "");
+    // The kernel checks each access, so no moment is left between a check and its use.
+    let verify = "etcdctl archive verify --archive lib/archive";
+    let said = err(&host.run(&format!("chown 0 lib/archive/format; {verify}")));
+    assert!(said.contains("Permission denied"), "{said}");
+    let said = err(&host.run(&format!("chown -R 0 lib/archive; {verify}")));
+    assert!(said.contains("can redirect"), "{said}");
+    host.succeed(&format!(
+        "ETCD_TRUSTED_UIDS=12345 {verify}; chown -R 12345 lib/archive; {verify}"
+    ));
 }
