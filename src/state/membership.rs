@@ -58,7 +58,36 @@ pub fn history_attributes(id: HistoryId) -> MemberAttributes {
     MemberAttributes { member_id: HISTORY.0, name, client_urls: Vec::new(), level: u32::MAX }
 }
 
+/// The newest backup is stored in the same way.
+const BACKUP: MemberId = MemberId(u64::MAX);
+
+/// The backup that was recorded last. The order of the log decides that, and no clock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LastBackup {
+    /// Unix seconds, by the clock of `member`.
+    pub time: i64,
+    /// The member that has sent the snapshot.
+    pub member: MemberId,
+    pub location: String,
+}
+
+/// The attributes that record a backup, or that there is none.
+pub fn backup_attributes(backup: Option<LastBackup>) -> MemberAttributes {
+    let name =
+        backup.map(|it| format!("{} {} {}", it.time, it.member.0, it.location)).unwrap_or_default();
+    MemberAttributes { member_id: BACKUP.0, name, client_urls: Vec::new(), level: u32::MAX }
+}
+
 impl Members {
+    pub fn last_backup(&self) -> Option<LastBackup> {
+        let mut fields = self.get(BACKUP)?.name.splitn(3, ' ');
+        Some(LastBackup {
+            time: fields.next()?.parse().ok()?,
+            member: MemberId(fields.next()?.parse().ok()?),
+            location: fields.next()?.to_owned(),
+        })
+    }
+
     /// The committed ID of the history. A cluster that has always had one member has none.
     pub fn history(&self) -> Option<HistoryId> {
         HistoryId::parse(&self.get(HISTORY)?.name)
@@ -70,7 +99,10 @@ impl Members {
 
     /// The published attributes of all members, sorted by ID.
     pub fn iter(&self) -> impl Iterator<Item = (MemberId, &Published)> {
-        self.published.iter().map(|(id, one)| (*id, one)).filter(|(id, _)| *id != HISTORY)
+        self.published
+            .iter()
+            .map(|(id, one)| (*id, one))
+            .filter(|(id, _)| ![HISTORY, BACKUP].contains(id))
     }
 
     /// The version the cluster agreed on, such as `3.5.0`.
@@ -183,6 +215,18 @@ fn read(attributes: MemberAttributes) -> Published {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_record_of_a_backup_is_no_member() {
+        let mut members = Members::default();
+        let backup = LastBackup { time: 5, member: MemberId(7), location: "db1:/a b".into() };
+        for backup in [Some(backup), None] {
+            let stored = backup_attributes(backup.clone()).encode_to_vec();
+            assert!(members.restore(&BACKUP.0.to_be_bytes(), &stored));
+            assert_eq!(members.last_backup(), backup);
+            assert_eq!((members.iter().count(), members.first_below(LEVEL)), (0, None));
+        }
+    }
 
     #[test]
     fn records_read_back() {

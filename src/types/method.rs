@@ -259,6 +259,7 @@ methods! {
     LimitDelete:          "load.Load"                 "LimitDelete"           Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
     LimitList:            "load.Load"                 "LimitList"             Unary        Root    Silent Other  Voter   Always    Flat    Nothing Cluster;
     MemberEncryption:     "members.Members"           "Encryption"            Unary        Open    Silent Other  Learner Always    Flat    Nothing Neither;
+    RecordBackup:         "members.Members"           "RecordBackup"          Unary        Root    Logged Other  Learner Always    Flat    Other   Neither;
 }
 
 impl Method {
@@ -269,7 +270,7 @@ impl Method {
     /// The role that may call the method besides root.
     pub const fn role(self) -> Option<&'static str> {
         match self {
-            Self::Snapshot => Some(roles::SNAPSHOT),
+            Self::Snapshot | Self::RecordBackup => Some(roles::SNAPSHOT),
             Self::MemberAdd | Self::MemberPromote => Some(roles::JOIN),
             _ => None,
         }

@@ -16,7 +16,7 @@ use crate::api::peer::HashRequest;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::health::HealthCheckRequest;
 use crate::proto::load;
-use crate::proto::members::{EncryptionRequest, ReplaceRequest};
+use crate::proto::members::{EncryptionRequest, RecordBackupRequest, ReplaceRequest};
 use crate::proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
 use crate::proto::v3lockpb::{LockRequest, UnlockRequest};
 use crate::transport::{Memory, Purpose};
@@ -91,6 +91,7 @@ fn decode(method: Method, message: Bytes) {
         Method::MemberList => plain::<pb::MemberListRequest>(message),
         Method::MemberPromote => plain::<pb::MemberPromoteRequest>(message),
         Method::MemberReplace => plain::<ReplaceRequest>(message),
+        Method::RecordBackup => plain::<RecordBackupRequest>(message),
         Method::MemberEncryption => plain::<EncryptionRequest>(message),
         Method::Alarm => plain::<pb::AlarmRequest>(message),
         Method::Status => plain::<pb::StatusRequest>(message),

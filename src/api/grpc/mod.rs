@@ -273,6 +273,7 @@ fn route(method: Method, call: Call) -> Reply {
         Method::MemberList => call.unary(cluster::list),
         Method::MemberPromote => call.unary(cluster::promote),
         Method::MemberReplace => call.unary(cluster::replace),
+        Method::RecordBackup => call.unary(maintenance::record_backup),
         Method::MemberEncryption => call.unary(maintenance::encryption),
         Method::Alarm => call.unary(maintenance::alarm),
         Method::Status => call.unary(maintenance::status),

@@ -19,11 +19,11 @@ use crate::types::method::Method;
 use crate::types::range::KeyRange;
 
 /// Renewals and health; the login and the member list that both need; what an operator needs to
-/// see and lift a limit; and the master key's ID, for which a tool asks right after a large snapshot.
+/// see and lift a limit; and the master key's ID and the record of a backup, which follow a large snapshot.
 fn is_exempt(method: Method) -> bool {
     use Method as M;
     matches!(method, M::LeaseKeepAlive | M::HealthCheck | M::HealthWatch)
-        || matches!(method, M::Authenticate | M::MemberList | M::MemberEncryption)
+        || matches!(method, M::Authenticate | M::MemberList | M::MemberEncryption | M::RecordBackup)
         || matches!(method, M::Activity | M::LimitSet | M::LimitDelete | M::LimitList)
 }
 

@@ -88,7 +88,7 @@ fn shared(backend: &Arc<Backend>) -> Router {
     let scrape = move |state: State<metrics::Scrapes>, headers: HeaderMap| {
         scraped.refresh_gauges();
         backend.refresh_cluster_version();
-        backend.reader.refresh_quota_metrics();
+        backend.reader.refresh_metrics();
         backend.rates.refresh();
         metrics::metrics(state, headers)
     };

@@ -1,6 +1,7 @@
 //! Metrics of the state machine, under etcd's names.
 
 mod disk;
+mod last_backup;
 mod quotas;
 mod work;
 
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) use disk::DiskMetrics;
+use last_backup::BackupMetric;
 use quotas::QuotaMetrics;
 use work::OperationCounters;
 pub use work::Ranges;
@@ -32,6 +34,7 @@ pub(super) struct Metrics {
 
     alarms: IntGaugeVec,
     pub(super) disk: DiskMetrics,
+    pub(super) last_backup: BackupMetric,
     pub(super) quotas: QuotaMetrics,
     puts: IntCounter,
     put_bytes: IntGauge,
@@ -77,6 +80,7 @@ impl Metrics {
                 &["server_id", "alarm_type"],
             ),
             disk: DiskMetrics::new(registry),
+            last_backup: BackupMetric::new(registry),
             quotas: QuotaMetrics::new(registry),
             puts: counter("etcd_mvcc_put_total", "Keys put by this member."),
             put_bytes: gauge(

@@ -35,8 +35,9 @@ impl Reader {
         self.shared.metrics.quotas.count(exceeded, user);
     }
 
-    /// Updates the metrics of quotas. This is done for each scrape, so that it costs writes nothing.
-    pub fn refresh_quota_metrics(&self) {
+    /// Updates the metrics of quotas and of the last backup, for each scrape: it costs writes nothing.
+    pub fn refresh_metrics(&self) {
+        self.shared.metrics.last_backup.show(self.members().last_backup());
         self.shared.metrics.quotas.refresh(&self.shared.published.load());
     }
 }

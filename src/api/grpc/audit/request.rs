@@ -40,7 +40,7 @@ pub(in crate::api) const fn kind(method: Method) -> Option<Kind> {
         M::Compact | M::Alarm | M::Defragment | M::Snapshot | M::Downgrade => Kind::Admin,
         M::MemberAdd | M::MemberRemove | M::MemberUpdate | M::MemberPromote => Kind::Admin,
         M::MemberReplace | M::MoveLeader | M::LimitSet | M::LimitDelete => Kind::Admin,
-        M::AuthEnable | M::AuthDisable | M::Authenticate => Kind::Admin,
+        M::AuthEnable | M::AuthDisable | M::Authenticate | M::RecordBackup => Kind::Admin,
         M::UserAdd | M::UserDelete | M::UserChangePassword => Kind::Admin,
         M::UserGrantRole | M::UserRevokeRole | M::RoleAdd | M::RoleDelete => Kind::Admin,
         M::RoleGrantPermission | M::RoleRevokePermission => Kind::Admin,

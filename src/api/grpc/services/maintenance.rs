@@ -16,16 +16,22 @@ use crate::proto::etcdserverpb::{
     MoveLeaderResponse, StatusRequest, StatusResponse,
 };
 use crate::proto::internal::request::Op;
-use crate::proto::members::{EncryptionRequest, EncryptionResponse};
+use crate::proto::members::{
+    EncryptionRequest, EncryptionResponse, RecordBackupRequest, RecordBackupResponse,
+};
+use crate::state::membership::{LastBackup, backup_attributes};
 use crate::state::quota::reported_size;
 use crate::state::{Demand, Reader, Response};
 use crate::storage::disk_space::FreeSpace;
+use crate::types::clock::unix_time;
 use crate::types::ids::MemberId;
 use crate::types::version::is_downgrading;
 
 /// The most alarms that can be active. Clients choose the member ID of an alarm, so the number
 /// needs a limit.
 const MAX_ALARMS: usize = 1_024;
+/// Enough for a host name and the longest path.
+const MAX_LOCATION_BYTES: usize = 256 + 4096;
 
 pub(crate) async fn status(
     shared: Arc<Shared>,
@@ -67,6 +73,29 @@ pub(crate) async fn encryption(
         master_key_id: backend.master_key_id.clone().unwrap_or_default(),
         is_proxied: credentials.is_from_gateway,
     })
+}
+
+pub(crate) async fn record_backup(
+    shared: Arc<Shared>,
+    credentials: CallCredentials,
+    RecordBackupRequest { location }: RecordBackupRequest,
+) -> Result<RecordBackupResponse, Status> {
+    if location.len() > MAX_LOCATION_BYTES {
+        return Err(errors::above_max(
+            "the length of the location",
+            location.len(),
+            MAX_LOCATION_BYTES,
+        ));
+    }
+    let backup = (!location.is_empty()).then(|| LastBackup {
+        time: unix_time().as_secs().cast_signed(),
+        member: shared.backend.member,
+        // Doctor prints it on root's terminal.
+        location: location.replace(char::is_control, "?"),
+    });
+    let op = Op::MemberAttributes(backup_attributes(backup));
+    let (revision, _) = decide(&shared, &credentials, op).await?;
+    Ok(RecordBackupResponse { header: header::at(&shared.backend, revision) })
 }
 
 /// The `errors` of a status response, in etcd's wording.

@@ -1,0 +1,34 @@
+//! The metric of the cluster's newest backup, from which doctor reads it.
+
+use parking_lot::Mutex;
+
+use crate::state::membership::LastBackup;
+use crate::telemetry::metrics::{IntGaugeVec, Registry};
+
+pub(in crate::state) struct BackupMetric {
+    time: IntGaugeVec,
+    shown: Mutex<Option<LastBackup>>,
+}
+
+impl BackupMetric {
+    pub(super) fn new(registry: &Registry) -> Self {
+        let time = registry.gauge_vec(
+            "etcd_rs_last_backup_timestamp_seconds",
+            "When the newest backup of the cluster was saved, from which member, and where.",
+            &["member", "location"],
+        );
+        Self { time, shown: Mutex::default() }
+    }
+
+    pub(in crate::state) fn show(&self, backup: Option<LastBackup>) {
+        let mut shown = self.shown.lock();
+        if *shown == backup {
+            return;
+        }
+        self.time.reset();
+        if let Some(LastBackup { time, member, location }) = &backup {
+            self.time.with_label_values(&[member.to_string().as_str(), location]).set(*time);
+        }
+        *shown = backup;
+    }
+}
