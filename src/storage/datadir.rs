@@ -64,6 +64,8 @@ const REVOCATIONS: &str = "revocations";
 pub(super) const PROXY: &str = "proxy";
 const SET_ASIDE: &str = "set-aside";
 const RECOVERING: &str = "recovering";
+/// Where the package's timer saves, if the data directory is `/var/lib/etcd` itself.
+pub(crate) const BACKUPS: &str = "backups";
 /// Every name that etcd creates in a data directory, plus `lost+found`.
 pub const OWN: [&str; 9] =
     [LOCK, FORMAT, MEMBER, PROXY, SET_ASIDE, RECOVERING, REVOCATIONS, "fixtures", "lost+found"];

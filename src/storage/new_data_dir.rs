@@ -309,7 +309,8 @@ fn is_vacant(target: &Path, wal: Option<&Path>) -> bool {
         if path.ends_with(FORMAT) {
             return format::read(path).is_ok();
         }
-        let is_own = OWN.iter().chain(&[STAGING]).any(|name| path.ends_with(name));
+        let is_own =
+            OWN.iter().chain(&[STAGING, datadir::BACKUPS]).any(|name| path.ends_with(name));
         let leads_to_wal = wal.is_some_and(|wal| is_within(wal, path));
         let holds_data = path.ends_with(MEMBER) || path.ends_with(PROXY);
         !holds_data && (is_own || leads_to_wal || datadir::is_ignored(path))

@@ -12,7 +12,7 @@ use rustix::process::geteuid;
 use crate::config::{Config, LooseDirectories};
 use crate::server::error::ServerError;
 use crate::storage::datadir::{
-    DataDir, OWN, holds_files, is_empty, is_ignored, is_same, is_within,
+    BACKUPS, DataDir, OWN, holds_files, is_empty, is_ignored, is_same, is_within,
 };
 use crate::storage::encryption::MasterKeys;
 
@@ -46,7 +46,7 @@ pub(in crate::server) fn open_data_dir(
     let member = &config.member;
     apply_modes(config)?;
     let foreign = entries(&member.data_dir).filter(|path| !is_own(path, member.wal_dir.as_deref()));
-    warn_of_foreign(&member.data_dir, foreign);
+    warn_of_foreign(&member.data_dir, foreign.filter(|path| !path.ends_with(BACKUPS)));
     Ok(DataDir::open_without_log(&member.data_dir, member.wal_dir.as_deref(), keys)?)
 }
 
