@@ -5,7 +5,7 @@ use super::{Command, Environment};
 use crate::args::{Spec, Values};
 
 /// The commands and groups that etcd's tools do not have.
-const OWN: [&str; 19] = [
+const OWN: [&str; 20] = [
     "etcdctl archive",
     "etcdctl auth apply",
     "etcdctl doctor",
@@ -17,6 +17,7 @@ const OWN: [&str; 19] = [
     "etcdctl ls",
     "etcdctl man",
     "etcdctl member replace",
+    "etcdctl snapshot backup",
     "etcdctl top",
     "etcdctl undo",
     "etcdutl audit",
@@ -29,12 +30,13 @@ const OWN: [&str; 19] = [
 
 /// The flags that choose what is restored, or consent to a loss. A variable outlives the command
 /// that it was meant for, so theirs are refused.
-const COMMAND_LINE_ONLY: [&str; 11] = [
+const COMMAND_LINE_ONLY: [&str; 12] = [
     "all-keys",
     "cluster-id",
     "drop-v2",
     "drop-v2-auth",
     "force",
+    "forget",
     "no-encryption",
     "restore-expired",
     "timeline",

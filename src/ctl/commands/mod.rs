@@ -69,6 +69,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &member::REPLACE,
     &snapshot::GROUP,
     &snapshot::save::COMMAND,
+    &snapshot::backup::COMMAND,
     &snapshot::RESTORE,
     &snapshot::STATUS,
     &archive::GROUP,

@@ -50,6 +50,12 @@ async fn a_cluster_of_an_earlier_release_is_upgraded_and_downgraded_under_load()
             if program.is_empty() {
                 assert!(cluster.status(member).await.raft_applied_index >= index);
             }
+            // An earlier release applies the record of a backup, though it cannot make one.
+            let backups = cluster.members[member].home().join("backups");
+            cluster.etcdctl(
+                member,
+                &["--user=root:root-password", "snapshot", "backup", backups.to_str().unwrap()],
+            );
             // Make every member the leader once, so that each release leads the other.
             for next in 0..3 {
                 let target = cluster.id(next).await;

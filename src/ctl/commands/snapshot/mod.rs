@@ -1,5 +1,7 @@
 //! The `snapshot` commands. `restore` and `status` run the code of `etcdutl`.
 
+pub(super) mod backup;
+mod retention;
 pub(super) mod save;
 
 use std::path::Path;

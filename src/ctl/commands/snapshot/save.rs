@@ -61,10 +61,29 @@ async fn snapshot_save(parsed: &mut Parsed, environment: &Environment) -> Result
             "snapshot must be requested to one selected node, not multiple [{all}]"
         )));
     }
+    let version = save_until_signal(&session, &path, &recipients, &mut |_| Ok(())).await?;
+    show(format!("Snapshot saved at {}\n", path.display()).as_bytes())?;
+    if session.output.level == Level::V3_7 && !version.is_empty() {
+        show(format!("Server version {version}\n").as_bytes())?;
+    }
+    Ok(())
+}
+
+/// Is called before each chunk is written, with the bytes that are still to be written. An error ends
+/// the download.
+pub(super) type Admit<'a> = &'a mut dyn FnMut(u64) -> Result<(), String>;
+
+/// As [`save`], but a signal ends it.
+pub(super) async fn save_until_signal(
+    session: &Session,
+    path: &Path,
+    recipients: &Recipients,
+    admit: Admit<'_>,
+) -> Result<String, Failure> {
     let mut signals = Signals::listen_to_stops()
         .map_err(|error| interrupted(format!("cannot listen to signals: {error}")))?;
     // On a signal the snapshot download's future is dropped, which removes the `.part` file.
-    let saving = save(&session, &path, &recipients);
+    let saving = save(session, path, recipients, admit);
     let version = tokio::select! {
         ended = saving => ended?,
         signal = signals.next() => {
@@ -76,11 +95,12 @@ async fn snapshot_save(parsed: &mut Parsed, environment: &Environment) -> Result
     if recipients.is_empty() && is_encrypted_at_rest(&session.client).await {
         log("warn", &[("msg", PLAINTEXT), ("path", &path.display().to_string())]);
     }
-    show(format!("Snapshot saved at {}\n", path.display()).as_bytes())?;
-    if session.output.level == Level::V3_7 && !version.is_empty() {
-        show(format!("Server version {version}\n").as_bytes())?;
-    }
-    Ok(())
+    Ok(version)
+}
+
+/// Removes the `.part` file of a run that was killed. That of a live one stays.
+pub(super) fn remove_abandoned(part: PathBuf) {
+    drop(PartFile::begin(part));
 }
 
 fn interrupted(message: impl Into<String>) -> Failure {
@@ -146,7 +166,12 @@ impl Drop for PartFile {
 }
 
 /// Saves a snapshot to `path`. Returns the server's storage version, which etcd sends from 3.6 on.
-async fn save(session: &Session, path: &Path, recipients: &Recipients) -> Result<String, Failure> {
+async fn save(
+    session: &Session,
+    path: &Path,
+    recipients: &Recipients,
+    admit: Admit<'_>,
+) -> Result<String, Failure> {
     let begun = Instant::now();
     let mut part = path.as_os_str().to_owned();
     part.push(".part");
@@ -157,7 +182,8 @@ async fn save(session: &Session, path: &Path, recipients: &Recipients) -> Result
     let file = File::from_std(partial.file.try_clone().map_err(to_failure)?);
     log("info", &[("msg", "created temporary db file"), ("path", &shown)]);
     let endpoint = session.endpoints().join(",");
-    let (bytes, version) = session.within(fetch(session, file, recipients, &to_failure)).await??;
+    let (bytes, version) =
+        session.within(fetch(session, file, recipients, admit, &to_failure)).await??;
     let took = format!("{:.1?}", Instant::now().duration_since(begun));
     let fetched = size(bytes);
     let fields =
@@ -183,6 +209,7 @@ async fn fetch(
     session: &Session,
     file: File,
     recipients: &Recipients,
+    admit: Admit<'_>,
     to_failure: &impl Fn(std::io::Error) -> Failure,
 ) -> Result<(u64, String), Failure> {
     let broken = |status: &Status| interrupted(as_go_prints(status));
@@ -200,15 +227,18 @@ async fn fetch(
         });
     };
     let mut version = String::new();
-    let stream = stream.inspect_ok(|chunk| {
+    let mut refusal = None;
+    let stream = stream.and_then(|chunk| {
         if version.is_empty() {
             version.clone_from(&chunk.version);
         }
+        refusal = admit(chunk.remaining_bytes.saturating_add(chunk.blob.len() as u64)).err();
+        std::future::ready(if refusal.is_some() { Err(Status::cancelled("")) } else { Ok(chunk) })
     });
     let ended = download(stream, file, recipients, on_progress).await;
     drop(progress);
     let bytes = ended.map_err(|error| match error {
-        DownloadError::Call(status) => broken(&status),
+        DownloadError::Call(status) => refusal.map_or_else(|| broken(&status), interrupted),
         DownloadError::Write(error) => to_failure(error),
         error => interrupted(error.to_string()),
     })?;

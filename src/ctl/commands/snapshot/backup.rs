@@ -1,0 +1,247 @@
+//! `snapshot backup`, which `etcd-backup.service` runs.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::statvfs;
+use tokio::time::timeout;
+use tonic::{Code, Response, Status};
+
+use super::retention::{Disk, plan};
+use super::save::{remove_abandoned, save_until_signal};
+use crate::archive::names::Time;
+use crate::args::{Flag, Parsed, flags};
+use crate::cli::command::Command;
+use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::output::show;
+use crate::cli::utl::encryption::{ENCRYPT_TO, recipients};
+use crate::ctl::commands::command;
+use crate::ctl::global_flags::COMMAND_TIMEOUT;
+use crate::ctl::session::client_log::log;
+use crate::ctl::session::{Environment, Session, block_on};
+use crate::files::{self, Resolved};
+use crate::proto::members::{EncryptionRequest, RecordBackupRequest};
+use crate::types::go_formats::io_error;
+
+/// The free space is measured again after this many bytes, since others write to the disk too.
+const CHECK_BYTES: u64 = 4 << 20;
+/// What age adds to a file, generously: a header, and the size divided by this.
+const HEADER_BYTES: u64 = 4096;
+const OVERHEAD_DIVISOR: u64 = 2048;
+const SETTINGS: &str = "/etc/etcd/backup.conf";
+
+const KEEP: Flag<u64> = Flag::new("keep", "how many backups are kept").default("7");
+const MAX_DISK_PERCENT: Flag<u64> =
+    Flag::new("max-disk-percent", "share of the disk that the backups may take; 0 checks no space")
+        .default("25");
+flags! { FLAGS + [KEEP, MAX_DISK_PERCENT, ENCRYPT_TO];
+    PLAINTEXT: bool = "plaintext", "allow a file in plaintext although the member encrypts its data";
+    FORGET: bool = "forget", "save nothing, and delete the cluster's record of its newest backup";
+}
+
+pub(in crate::ctl) static COMMAND: Command = Command {
+    flags: FLAGS,
+    run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
+    description: "Saves a snapshot of the first endpoint as etcd-TIME.db, removes the oldest files of such names, and\n\
+                  records the new one in the cluster. From then on `etcdctl doctor` expects one every day.",
+    example: "snapshot backup /backup/etcd --keep 14",
+    ..command(
+        "snapshot backup",
+        "<directory> [flags]",
+        "Adds a snapshot to a directory of daily backups",
+    )
+};
+
+async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let values = &mut parsed.values;
+    let dir = match (parsed.arguments.as_slice(), values.get(&FORGET)) {
+        ([dir], false) => std::path::absolute(dir).map_err(|it| unusable(Path::new(dir), &it))?,
+        ([], true) => {
+            let session = Session::open(values, environment).await?;
+            let request = RecordBackupRequest::default();
+            session.request(session.client.members().record_backup(request)).await?;
+            return show(b"The cluster's record of its newest backup is deleted\n");
+        }
+        _ => return Err(Failure::bad_args("snapshot backup needs either a directory or --forget")),
+    };
+    let keep = usize::try_from(values.get(&KEEP)).unwrap_or(usize::MAX);
+    let percent = values.get(&MAX_DISK_PERCENT);
+    if keep == 0 || percent > 100 {
+        return Err(Failure::bad_args(
+            "--keep must be at least 1, and --max-disk-percent at most 100",
+        ));
+    }
+    let recipients = recipients(values)?;
+    let mut session = Session::open_without_timeout(values, environment).await?;
+    if let [first, _, ..] = session.endpoints() {
+        session.client = session.log_in_at(first).await?;
+    }
+    let limit = values.get(&COMMAND_TIMEOUT);
+    // This also fails for a member that is down, for which the download would wait.
+    if is_encrypted(&session, limit).await? && recipients.is_empty() && !values.get(&PLAINTEXT) {
+        return Err(Failure::new(
+            Exit::Error,
+            format!(
+                "nothing was saved, because the member encrypts its data at rest: give --encrypt-to or \
+             --plaintext; for etcd-backup.timer set BACKUP_ENCRYPT_TO or BACKUP_PLAINTEXT=true in {SETTINGS}"
+            ),
+        ));
+    }
+    let path = dir.join(file_name(Time::now(), !recipients.is_empty()));
+    let mut backups = Backups::beside(&path, keep, percent).map_err(|it| unusable(&dir, &it))?;
+    let mut admit = |remaining| {
+        backups.admit(remaining).map_err(|why| format!(
+            "no backup was saved in {}: {why}. Make room, or choose another directory or \
+             --max-disk-percent; for etcd-backup.timer BACKUP_DIR or BACKUP_MAX_DISK_PERCENT in {SETTINGS}",
+            dir.display()
+        ))
+    };
+    save_until_signal(&session, &path, &recipients, &mut admit).await.map_err(advise_login)?;
+    show(format!("Snapshot saved at {}\n", path.display()).as_bytes())?;
+    record(&session, &path, limit).await;
+    backups.remove_after(backups.kept).map_err(|it| unusable(&dir, &it))
+}
+
+fn file_name(time: Time, is_encrypted: bool) -> String {
+    let time = time.to_string();
+    let seconds = time.split('.').next().unwrap_or_default();
+    format!("etcd-{seconds}Z.db{}", if is_encrypted { ".age" } else { "" })
+}
+
+fn unusable(dir: &Path, error: &io::Error) -> Failure {
+    Failure::new(
+        Exit::Error,
+        format!("cannot keep backups in {}: {}", dir.display(), io_error(error)),
+    )
+}
+
+fn advise_login(mut failure: Failure) -> Failure {
+    if let Some(text) = failure.message.as_mut().filter(|text| text.contains("auth: ")) {
+        *text += &format!(
+            "; the user needs the role etcd:snapshot, and etcd-backup.timer logs in as {SETTINGS} says"
+        );
+    }
+    failure
+}
+
+/// Limits the time of a call. A server that lacks the method gives an empty response.
+async fn optional<T: Default>(
+    limit: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<Response<T>, Status> {
+    match timeout(limit, call).await {
+        Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(Response::new(T::default())),
+        Ok(response) => response,
+        Err(_) => Err(Status::deadline_exceeded("context deadline exceeded")),
+    }
+}
+
+async fn is_encrypted(session: &Session, limit: Duration) -> Result<bool, Failure> {
+    let mut members = session.client.members();
+    let response =
+        session.request(optional(limit, members.encryption(EncryptionRequest {}))).await?;
+    Ok(!response.master_key_id.is_empty())
+}
+
+/// A failure is only a warning: a backup is worth all the more when the quorum is lost.
+async fn record(session: &Session, path: &Path, limit: Duration) {
+    let system = rustix::system::uname();
+    let location = format!("{}:{}", system.nodename().to_string_lossy(), path.display());
+    let mut members = session.client.members();
+    let why = match optional(limit, members.record_backup(RecordBackupRequest { location })).await {
+        Ok(response) if response.get_ref().header.is_some() => return,
+        Ok(_) => "this server keeps no such record".to_owned(),
+        Err(status) => describe(&status),
+    };
+    log(
+        "warn",
+        &[("msg", "the backup is saved, but not recorded in the cluster"), ("error", &why)],
+    );
+}
+
+/// A directory of backups while one is added.
+struct Backups {
+    dir: Resolved,
+    /// With their sizes, newest first.
+    old: Vec<(PathBuf, u64)>,
+    /// How many of them stay in the end.
+    kept: usize,
+    percent: u64,
+    /// The size of the new file, once it is known.
+    size: Option<u64>,
+    /// The bytes that remained at the last check of the disk.
+    checked_at: u64,
+}
+
+impl Backups {
+    fn beside(new: &Path, keep: usize, percent: u64) -> io::Result<Self> {
+        let dir = create(files::parent(new))?;
+        let is_backup = |name: &str| {
+            name.starts_with("etcd-") && [".db", ".db.age"].iter().any(|end| name.ends_with(end))
+        };
+        let mut old = Vec::new();
+        for entry in fs::read_dir(dir.path())? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if is_backup(&name) && !new.ends_with(&name) {
+                old.push((entry.path(), entry.metadata()?.len()));
+            } else if percent > 0 && name.strip_suffix(".part").is_some_and(is_backup) {
+                remove_abandoned(entry.path());
+            }
+        }
+        old.sort_by(|one, other| other.cmp(one));
+        Ok(Self { dir, old, kept: keep - 1, percent, size: None, checked_at: 0 })
+    }
+
+    /// Makes room before the first chunk, and fails later if that room is gone.
+    fn admit(&mut self, remaining: u64) -> Result<(), String> {
+        if self.percent == 0
+            || (self.size.is_some() && self.checked_at.abs_diff(remaining) < CHECK_BYTES)
+        {
+            return Ok(());
+        }
+        self.checked_at = remaining;
+        let disk = statvfs(self.dir.path()).map_err(|error| format!("statvfs: {error}"))?;
+        let [free, total] =
+            [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
+        let disk = Disk { free, total };
+        if let Some(size) = self.size {
+            let has_room = free >= disk.reserve(size);
+            return has_room
+                .then_some(())
+                .ok_or_else(|| "the disk has filled meanwhile".to_owned());
+        }
+        let size = *self
+            .size
+            .insert(remaining.saturating_add(remaining / OVERHEAD_DIVISOR + HEADER_BYTES));
+        let sizes: Vec<u64> = self.old.iter().map(|(_, size)| *size).collect();
+        let kept = plan(&sizes, size, disk, self.percent)?;
+        if kept.after < self.kept.min(sizes.len()) {
+            self.kept = kept.after;
+            let count = (kept.after + 1).to_string();
+            log("warn", &[("msg", "fewer backups are kept, for lack of space"), ("kept", &count)]);
+        }
+        self.remove_after(kept.during).map_err(|error| format!("cannot remove an old one: {error}"))
+    }
+
+    fn remove_after(&mut self, count: usize) -> io::Result<()> {
+        let surplus = self.old.drain(count.min(self.old.len())..);
+        surplus.rev().try_for_each(|(path, _)| fs::remove_file(path))
+    }
+}
+
+/// Opens a directory, and makes what is missing of its absolute path.
+fn create(dir: &Path) -> io::Result<Resolved> {
+    if let Some(parent) = dir.parent().filter(|_| !dir.exists()) {
+        let parent = create(parent)?;
+        match DirBuilder::new().mode(0o700).create(parent.entry(dir)) {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+            // Some network file systems refuse this, and do not need it.
+            _ => drop(files::sync_dir(parent.path())),
+        }
+    }
+    Resolved::new(dir)
+}
