@@ -55,6 +55,7 @@ make_tree() { # TREE
   for name in "$source"/systemd/*.{service,timer}; do put 644 "$name" "$tree/usr/lib/systemd/system/$(basename "$name")"; done
   put 755 "$source/systemd/etcd-generator" "$tree/usr/lib/systemd/system-generators/etcd-generator"
   put 755 "$packaging/replace-go-etcd" "$tree/usr/lib/etcd/replace-go-etcd"
+  put 755 "$packaging/prepare-timers" "$tree/usr/lib/etcd/prepare-timers"
   put 644 "$packaging/sysusers.conf" "$tree/usr/lib/sysusers.d/etcd.conf"
   # firewalld's own package has the names etcd-client and etcd-server.
   put 644 "$packaging/firewalld.xml" "$tree/usr/lib/firewalld/services/etcd.xml"

@@ -46,9 +46,11 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %{_unitdir}/etcd-archive.service
 %{_unitdir}/etcd-backup.service
 %{_unitdir}/etcd-backup.timer
+%{_unitdir}/etcd-backup-first.timer
 %{_unitdir}/etcd-discovery.service
 /usr/lib/systemd/system-generators/etcd-generator
 %dir /usr/lib/etcd
+/usr/lib/etcd/prepare-timers
 /usr/lib/etcd/replace-go-etcd
 /usr/lib/sysusers.d/etcd.conf
 /usr/lib/firewalld/services/etcd.xml
@@ -132,6 +134,7 @@ fi
 # The system's presets decide whether the service is enabled; CentOS's leave it disabled.
 if [ $1 -eq 1 ]; then
   systemctl preset etcd.service >/dev/null 2>&1 || :
+  /usr/lib/etcd/prepare-timers new
 fi
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload >/dev/null 2>&1 || :
@@ -143,8 +146,9 @@ done
 
 %preun
 if [ $1 -eq 0 ]; then
-  systemctl --no-reload disable etcd.service etcd-archive.service etcd-backup.timer etcd-discovery.service \
-    etcd-renew.timer etcd-applications.timer >/dev/null 2>&1 || :
+  # The timers of backups and applications stay enabled: after a reinstallation nobody would miss them in time.
+  systemctl --no-reload disable etcd.service etcd-archive.service etcd-discovery.service etcd-renew.timer \
+    >/dev/null 2>&1 || :
   if [ -d /run/systemd/system ]; then
     systemctl stop etcd-archive.service etcd-backup.timer etcd-discovery.service etcd.service \
       etcd-issuer.service etcd-pki.service etcd-renew.timer etcd-applications.timer >/dev/null 2>&1 || :

@@ -17,7 +17,8 @@ check_contents() {
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-discovery.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-renew.timer" "-rw-r--r-- root /usr/lib/sysusers.d/etcd.conf" \
     "-rwxr-xr-x root /usr/lib/systemd/system-generators/etcd-generator" \
-    "-rwxr-xr-x root /usr/lib/etcd/replace-go-etcd" \
+    "-rwxr-xr-x root /usr/lib/etcd/replace-go-etcd" "-rwxr-xr-x root /usr/lib/etcd/prepare-timers" \
+    "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup-first.timer" \
     "-rw-r--r-- root /etc/etcd/etcd.conf" "-rw-r--r-- root /usr/lib/firewalld/services/etcd.xml" \
     "-rw-r--r-- root /usr/share/man/man8/etcd.8.gz" "-rw-r--r-- root /usr/share/man/man1/etcd.1.gz" \
     "-rw-r--r-- root /usr/share/man/man1/etcdctl.1.gz" "-rw-r--r-- root /usr/share/man/man1/etcdutl.1.gz" \

@@ -6,7 +6,7 @@ ended() {
   echo "FAILED after the last line that says ok"
   journalctl --sync
   systemctl status --no-pager --full --lines=0 etcd
-  journalctl --no-pager --lines=25 --output=cat --unit=etcd --unit=etcd-archive
+  journalctl --no-pager --lines=25 --output=cat --unit=etcd --unit=etcd-archive --unit=etcd-backup
   journalctl --no-pager --lines=25 --output=cat --unit=etcd-pki --unit=etcd-issuer --unit=etcd-renew
 }
 trap 'ended $?' EXIT
@@ -51,6 +51,7 @@ restarted_after() { # PID
 starts() {
   refused systemctl is-enabled etcd
   refused systemctl is-active etcd
+  refused systemctl is-active etcd-backup.timer
   ok "installing enabled and started nothing"
   bash -e /guest/blocks/start
   is ActiveState active
@@ -86,10 +87,7 @@ starts() {
   systemctl start etcd-renew.service
   [ "$(systemctl show --value --property Result etcd-renew.service)" = success ]
   ok "certificates are looked at every day, and renewal runs behind its walls"
-  refused systemctl is-active etcd-backup.timer
-  systemctl start etcd-backup.service
-  [ "$(stat --format='%a %U' /var/lib/etcd/backups/etcd-*.db)" = '600 etcd' ]
-  ok "a backup is saved behind its walls"
+  backs_up_by_default
   refused systemctl is-active etcd-discovery
   systemctl start etcd-discovery
   exec 3<>/dev/tcp/localhost/8087
@@ -268,8 +266,9 @@ scriptlets() {
   sh /guest/PREUN 1
   is MainPID "$pid"
   systemctl --quiet is-enabled etcd
-  systemctl --quiet enable etcd-renew.timer
+  systemctl --quiet enable etcd-{renew,backup,applications}.timer
   sh /guest/PREUN 0
+  timers_are enabled
   refused systemctl is-enabled etcd-renew.timer
   is ActiveState inactive
   unit_is etcd-issuer ActiveState inactive
@@ -348,7 +347,7 @@ back() {
 leaves() {
   local pid
   pid=$(shows MainPID)
-  systemctl --quiet enable --now etcd-archive etcd-renew.timer
+  systemctl --quiet enable --now etcd-archive etcd-{renew,backup,applications}.timer
   test -L /etc/systemd/system/timers.target.wants/etcd-renew.timer
   apt-get -qq remove etcd >/dev/null
   refused systemctl is-active etcd-archive
@@ -364,7 +363,9 @@ leaves() {
   grep -q warn /etc/etcd/etcd.conf
   systemctl --quiet is-enabled etcd
   is ActiveState inactive
+  timers_are enabled
   ok "installed again: as it was before, and not started"
+  rm /etc/etcd/backup-defaults.conf
   apt-get -qq purge etcd >/dev/null
   refused test -e /etc/etcd/etcd.conf
   test -d /var/lib/etcd/default.etcd
@@ -378,16 +379,19 @@ leaves() {
   refused systemctl is-enabled etcd
   systemctl start etcd
   holds foo bar
-  ok "installed once more, it serves the data that stayed"
+  timers_are active
+  refused test -e /etc/etcd/backup-defaults.conf
+  ok "installed once more, it serves the data that stayed, with its timers and without new defaults"
 }
 
+. /guest/guest_backups.sh
 . /guest/guest_units.sh
 . /guest/guest_manual.sh
 . /guest/guest_go_etcd.sh
 . /guest/guest_update.sh
 
 case $1 in
-rpm) made_anew; unresolved; starts; archives; survives ;;
+rpm) made_anew; unresolved; starts; archives; survives; backups_follow_their_settings ;;
 rpm-again) back; issuer_runs; serves_without_newer_sandbox; gives_the_member_no_key_for_a_link; tutorial; waits; upgrades_alone; scriptlets ;;
 deb)
   apt_install /srv/etcd

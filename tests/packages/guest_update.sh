@@ -6,6 +6,9 @@ deb_version() { dpkg-query --show --showformat '${Version}' etcd; }
 
 updates_running_service() { # COMMAND-THAT-PRINTS-THE-VERSION COMMAND-THAT-UPDATES...
   local old new own pid files keys commit
+  # As an installation from before the default backups, whatever the previous version is.
+  rm -f /etc/etcd/backup-defaults.conf
+  systemctl daemon-reload
   echo '#edited' >>/etc/etcd/etcd.conf
   bash -e /guest/blocks/start
   etcdctl put before update >/dev/null
@@ -30,6 +33,9 @@ updates_running_service() { # COMMAND-THAT-PRINTS-THE-VERSION COMMAND-THAT-UPDAT
   [ "$keys" = "$(cksum /etc/etcd/pki/ca/*.key)" ]
   keeps_the_ca_from_the_member
   is ProtectSystem strict
+  refused systemctl is-active etcd-backup.timer
+  refused test -e /etc/etcd/backup-defaults.conf
+  ok "the update has not turned backups on"
   own=${new#*+} commit=$(etcd --version | sed -n 's/^Git SHA: //p')
   journalctl --sync
   journalctl --output=cat "_PID=$pid" | grep -F "\"version\":\"${own%-*}\",\"git-sha\":\"$commit\"" >/dev/null

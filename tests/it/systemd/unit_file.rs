@@ -10,7 +10,7 @@ use crate::support::allowed::skip;
 use crate::support::cluster::address;
 use crate::support::server::{Kind, Server};
 
-const UNITS: [&str; 11] = [
+const UNITS: [&str; 12] = [
     "etcd.service",
     "etcd-pki.service",
     "etcd-issuer.service",
@@ -21,6 +21,7 @@ const UNITS: [&str; 11] = [
     "etcd-archive.service",
     "etcd-backup.service",
     "etcd-backup.timer",
+    "etcd-backup-first.timer",
     "etcd-discovery.service",
 ];
 /// The highest acceptable exposure score of `systemd-analyze security`.
@@ -195,6 +196,7 @@ const KNOWN_TO_219: &[&str] = &[
     "Wants",
     "RequiresMountsFor",
     "ConditionPathExists",
+    "ConditionPathExistsGlob",
     "Type",
     "NotifyAccess",
     "User",
@@ -204,6 +206,7 @@ const KNOWN_TO_219: &[&str] = &[
     "EnvironmentFile",
     "ExecStartPre",
     "ExecStart",
+    "ExecStartPost",
     "ExecReload",
     "Restart",
     "RestartSec",
@@ -230,6 +233,9 @@ const KNOWN_TO_219: &[&str] = &[
     "Before",
     "PartOf",
     "OnCalendar",
+    "OnActiveSec",
+    "AccuracySec",
+    "Unit",
     "RandomizedDelaySec",
     "Persistent",
     "WantedBy",
@@ -259,7 +265,7 @@ fn systemd_219_is_given_only_what_it_knows() {
         for (index, (key, value)) in settings.iter().enumerate() {
             assert!(KNOWN_TO_219.contains(key), "{unit}: {key}");
             let is_first = settings[..index].iter().all(|(before, _)| before != key);
-            let is_list = ["Wants", "After", "Environment"].contains(key);
+            let is_list = ["Wants", "After", "Environment", "EnvironmentFile"].contains(key);
             assert!(is_first || is_list, "{unit}: {key}={value} covers the one before");
             // It knows neither the newer prefixes of commands nor `strict`.
             assert!(!key.starts_with("Exec") || value.starts_with('/'), "{unit}: {value}");
