@@ -178,7 +178,7 @@ fn number_error(function: &str, text: &str, error: NumberError) -> String {
 }
 
 /// Go's `strconv.ParseBool`, with its error message.
-pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
+pub fn parse_bool(text: &str) -> Result<bool, String> {
     syntax::boolean(text).ok_or_else(|| number_error("ParseBool", text, NumberError::Syntax))
 }
 

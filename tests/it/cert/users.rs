@@ -236,7 +236,22 @@ fn the_roles_for_backups_and_joins_grant_nothing_else() {
     let refused = back_up(&users);
     assert!(refused.stderr.contains("permission denied"), "{}", refused.stderr);
     users.as_root(&["user grant-role backup etcd:snapshot", "user grant-role joiner etcd:join"]);
-    back_up(&users).good();
+    let saved = back_up(&users);
+    assert!(!saved.stderr.contains("not recorded"), "{}", saved.stderr);
+    saved.good();
+    assert!(refused.stderr.contains("role etcd:snapshot"), "{}", refused.stderr);
+    let mut forget = Command::new(Kind::Ours.program("etcdctl"));
+    forget.env_clear().current_dir(certs.path("clients"));
+    forget.args([
+        "snapshot",
+        "backup",
+        "--forget",
+        "--command-timeout=30s",
+        "--endpoints",
+        &users.url,
+    ]);
+    forget.args(["--cacert=../ca.crt", "--cert=joiner.crt", "--key=joiner.key"]);
+    assert!(CommandOutput::of(&forget.output().unwrap()).stderr.contains("permission denied"));
     assert_eq!(std::fs::read_dir(certs.path("backups")).unwrap().count(), 1);
 
     let add = format!("member add new --peer-urls={}", url(address::reserve()));

@@ -8,6 +8,8 @@ use std::time::{Duration, SystemTime};
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
+use super::judgement::Facts;
+use super::last_backup::LastBackup;
 use super::pods::Pods;
 use super::report::{Finding, Report, Severity};
 use super::{MAX_HASHED_BYTES, blocking};
@@ -19,17 +21,19 @@ use crate::archive::store::Store;
 use crate::backup::BackupError;
 use crate::backup::contents::Contents;
 use crate::cli::command::failure::Failure;
-use crate::config::Service;
+use crate::config::{Launch, Service};
 use crate::ctl::commands::archive::flags::failed;
 use crate::ctl::session::Environment;
 use crate::files;
-use crate::types::go_formats::io_error;
+use crate::types::go_formats::{io_error, parse_bool};
 use crate::types::shell::shell_word;
 
 /// As in the alert `EtcdArchiveStalled`.
 const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);
 /// The timer runs daily, up to an hour late, and a snapshot may take another hour.
-const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(26 * 3600);
+pub(super) const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(26 * 3600);
+/// For how many seconds after a member's start its first backup may be missing.
+const FIRST_BACKUP_SECONDS: f64 = 120.0;
 pub(super) const LATE: &str = "it could not be read in time";
 
 enum Location {
@@ -45,6 +49,28 @@ pub(super) struct Source {
     is_expected: bool,
     /// The command that makes a new backup.
     command: String,
+    timer: Timer,
+}
+
+/// What the settings of `etcd-backup.service` say.
+#[derive(Clone, Copy, Default)]
+struct Timer {
+    /// It runs whenever the member does, without being enabled.
+    is_default: bool,
+    /// It saves nothing of a member that encrypts its data.
+    lacks_key: bool,
+}
+
+impl Timer {
+    fn of(launch: &Launch) -> Self {
+        let is_unset = |name| launch.variable(name).is_none_or(str::is_empty);
+        Self {
+            is_default: launch.variable("BACKUP_BY_DEFAULT") == Some("true"),
+            lacks_key: launch.variable("BACKUP_PLAINTEXT").map(parse_bool) == Some(Ok(false))
+                && is_unset("BACKUP_ENCRYPT_TO")
+                && is_unset("ETCDCTL_ENCRYPT_TO"),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -71,7 +97,7 @@ pub(super) fn given(
     if let Some(archive) = archive {
         let location = Location::Archive(Store::open_with(archive, environment).map_err(failed)?);
         let command = format!("etcdctl archive run --archive {}", shell_word(archive));
-        sources.push(Source { location, is_expected: true, command });
+        sources.push(Source { location, is_expected: true, command, timer: Timer::default() });
     }
     if let Some(directory) = directory {
         let word = shell_word(&directory.to_string_lossy());
@@ -80,6 +106,7 @@ pub(super) fn given(
             location: Location::Snapshots(directory),
             is_expected: true,
             command,
+            timer: Timer::default(),
         });
     }
     Ok(sources)
@@ -109,7 +136,11 @@ pub(super) fn of_units(environment: &Environment) -> Vec<Source> {
     let source = |(unit, trigger, command): (&'static str, &str, &str)| {
         let unit_path = environment.get("SYSTEMD_UNIT_PATH").map(String::as_str);
         let service = Service::find_unit(unit, unit_path)?;
-        let location = service.launch().and_then(|(launch, _)| {
+        let launch = service.launch();
+        let mut timer = launch.as_ref().map(|(launch, _)| Timer::of(launch)).unwrap_or_default();
+        // A masked unit is not found.
+        timer.is_default &= Service::find_unit(trigger, unit_path).is_some();
+        let location = launch.and_then(|(launch, _)| {
             if unit == trigger {
                 let variables = launch.variables.iter().cloned().collect();
                 let archive = launch.variable("ETCDCTL_ARCHIVE").unwrap_or_default();
@@ -125,6 +156,7 @@ pub(super) fn of_units(environment: &Environment) -> Vec<Source> {
             location,
             is_expected: service.is_enabled(trigger),
             command: command.to_owned(),
+            timer,
         })
     };
     units.into_iter().filter_map(source).collect()
@@ -236,10 +268,36 @@ impl Source {
     }
 }
 
-pub(super) fn check(backups: &[Backup], has_service: bool, report: &mut Report) {
+pub(super) fn check(facts: &Facts, report: &mut Report) {
+    let last = LastBackup::of(&facts.survey, facts.now);
+    let has_own = check_own(facts, report);
+    let own = facts.backups.last().filter(|_| facts.service.is_some());
+    let command = own.map(|backup| backup.source.command.as_str());
+    if let Some(last) = last {
+        last.show(report);
+        if has_own != Some(true) {
+            last.judge(command.filter(|_| has_own.is_some()), report);
+        }
+    } else if has_own == Some(false) {
+        report.unchecked("backups that are kept elsewhere: give --archive or --backup-dir");
+        if let Some(command) = command {
+            let finding =
+                Finding::new(Severity::Note, "no-backup", "This machine makes no backups.");
+            report.add(finding.remedy("Unless another does, turn them on:", command));
+        }
+    }
+}
+
+/// Judges the backups that can be read from here. Returns whether there are any, if that is known.
+fn check_own(Facts { backups, survey, now, .. }: &Facts, report: &mut Report) -> Option<bool> {
+    let metrics = survey.probes.iter().find(|it| it.is_here && it.responds()).map(|it| &it.metrics);
+    let is_encrypted = metrics.is_some_and(|it| it.is_set("etcd_rs_encryption_at_rest"));
+    let started = metrics.and_then(|it| it.value("process_start_time_seconds"));
+    let is_first_due = started.is_some_and(|started| now - started > FIRST_BACKUP_SECONDS);
     let is_fresh = |it: &Backup| it.found.as_ref().is_ok_and(|found| it.source.is_fresh(found));
     let has_fresh = backups.iter().any(is_fresh);
     let mut has_any = false;
+    let mut is_unknown = false;
     for Backup { source, found } in backups {
         let name = source.name();
         let found = match found {
@@ -247,25 +305,42 @@ pub(super) fn check(backups: &[Backup], has_service: bool, report: &mut Report) 
             Err(why) => {
                 report.unchecked(format!("the backups of {name}: {why}"));
                 report.is_incomplete |= source.is_expected;
-                has_any = true;
+                is_unknown = true;
                 continue;
             }
         };
         // What a unit has left before it was turned off matters only if there is nothing newer.
         let is_left = found.newest.is_some() && (!has_fresh || source.is_fresh(found));
-        if source.is_expected || is_left {
-            has_any = true;
+        let is_on = source.is_expected || source.timer.is_default;
+        if is_on && is_encrypted && source.timer.lacks_key {
+            report.add(missing_key(&name, found));
+        } else if is_on && !source.is_expected && !is_first_due && found.newest.is_none() {
+            report
+                .unchecked(format!("the backups of {name}: the first follows the member's start"));
+            is_unknown = true;
+            continue;
+        } else if is_on || is_left {
             judge(source, found, report);
+        } else {
+            continue;
         }
+        has_any = true;
     }
-    if has_any {
-        return;
-    }
-    report.unchecked("backups that are kept elsewhere: give --archive or --backup-dir");
-    if let Some(backup) = backups.last().filter(|_| has_service) {
-        let finding = Finding::new(Severity::Note, "no-backup", "This machine makes no backups.");
-        report.add(finding.remedy("Unless another does, turn them on:", &backup.source.command));
-    }
+    (has_any || !is_unknown).then_some(has_any)
+}
+
+fn missing_key(directory: &str, found: &Inventory) -> Finding {
+    let summary = "No backups are made, because the data is encrypted and they have no key.";
+    let plaintext = found.newest.iter().filter(|(_, name)| !name.ends_with(".age"));
+    Finding::new(Severity::Warning, "backup", summary)
+        .evidence(["BACKUP_ENCRYPT_TO is not set, and BACKUP_PLAINTEXT is false".to_owned()])
+        .evidence(plaintext.map(|_| format!("earlier backups in {directory} are in plaintext")))
+        .remedy(
+            "Make a key, and then move backup.identity to another machine; a restore needs it:",
+            "key=$(etcdctl archive keygen backup.identity) && \
+             echo \"BACKUP_ENCRYPT_TO=$key\" >> /etc/etcd/backup.conf && systemctl start etcd-backup",
+        )
+        .advice("Or set BACKUP_ENCRYPT_TO to a key that you have, or BACKUP_PLAINTEXT=true, in that file.")
 }
 
 fn judge(source: &Source, found: &Inventory, report: &mut Report) {

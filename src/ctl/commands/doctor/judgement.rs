@@ -38,7 +38,7 @@ pub(super) fn judge(facts: &Facts) -> Report {
     security::check(survey, facts.now + clocks::common_lead(survey) as f64, &mut report);
     applications::check(&facts.applications, facts.now as i64, &mut report);
     clocks::check(survey, &mut report);
-    backups::check(&facts.backups, facts.service.is_some(), &mut report);
+    backups::check(facts, &mut report);
     report
 }
 

@@ -11,6 +11,7 @@ mod data;
 mod former_members;
 mod hashes;
 mod judgement;
+mod last_backup;
 mod members;
 mod metrics;
 mod peer_port;

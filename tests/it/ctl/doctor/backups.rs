@@ -1,0 +1,116 @@
+//! The daily backups: their space, their key, and what the cluster knows of them.
+
+use super::{Operator, advised, assert_has, finding};
+use crate::support::allowed::own_disk;
+use crate::support::cluster::{Cluster, Plan};
+use crate::support::server::{Kind, Server};
+
+const UNIT: &str = include_str!("../../../../systemd/etcd-backup.service");
+
+impl Operator {
+    /// Installs the backup's units. `settings` are in the file `backup.conf`.
+    fn with_timer(self, settings: &str) -> Self {
+        let dir = self.path("backups");
+        let file = self.write(
+            "backup.conf",
+            &format!("BACKUP_KEEP=7\nBACKUP_DIR={}\n{settings}", dir.display()),
+        );
+        self.write(
+            "etcd-backup.service",
+            &format!("{UNIT}EnvironmentFile=\nEnvironmentFile={}\n", file.display()),
+        );
+        self.write("etcd-backup.timer", "[Timer]\n");
+        self
+    }
+}
+
+/// What `etcd-backup.service` runs.
+fn service() -> String {
+    let command = UNIT.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
+    format!("set -a; . ./backup.conf; {}", command.replace("$$", "$"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_cluster_knows_the_backup_of_a_learner_also_when_that_is_lost() {
+    let mut cluster = Cluster::start(Plan::of(1).steady()).await;
+    let learner = cluster.add(0, true).await;
+    cluster.restart(learner.node).await;
+    let operator = Operator::beside(&cluster, 0).with_timer("");
+    operator.finds("no-backup", "");
+    let other = Operator::of(&cluster, learner.node).with_timer("");
+    let saved = other.succeed(&service());
+    let path = saved.strip_prefix("Snapshot saved at ").unwrap();
+    assert_has(&operator.loses(&["backup", "no-backup"])["checked"], path);
+    assert_eq!(cluster.status(0).await.header.unwrap().revision, 1);
+    assert_eq!(cluster.list(0).await.len(), 2);
+
+    cluster.kill(learner.node);
+    operator.succeed(&format!("etcdctl member remove {:x}", learner.id));
+    cluster.kill(0);
+    cluster.restart(0).await;
+    let lost = operator.finds("backup", path);
+    assert_eq!(lost["severity"], "warning");
+    operator.follow_to_systemd(&lost, "systemctl", "start etcd-backup");
+    operator.succeed(&service());
+    operator.loses(&["backup"]);
+    operator.succeed("rm -r backups; etcdctl snapshot backup --forget");
+    operator.finds("no-backup", "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_encrypted_member_is_not_saved_in_plaintext_by_default() {
+    let mut cluster = Cluster::start(Plan::of(1).steady()).await;
+    let operator = Operator::beside(&cluster, 0)
+        .with_timer("BACKUP_BY_DEFAULT=true\nBACKUP_PLAINTEXT=false\n");
+    assert_has(&operator.loses(&["backup", "no-backup"])["not_checked"], "the first follows");
+    operator.succeed("etcdutl encryption keygen key");
+    cluster.stop(0);
+    cluster.launch_with(0, &[&format!("--encryption-key={}", operator.path("key").display())]);
+    cluster.wait_ready(0).await;
+    let refused = operator.run(&service());
+    assert_has(&refused.err, "BACKUP_ENCRYPT_TO");
+    assert!(refused.code == Some(1) && !operator.path("backups").exists());
+    let advice = advised(&operator.finds("backup", "no key"), "keygen");
+    operator.succeed(&advice.replace("/etc/etcd/", ""));
+    operator.succeed(&service());
+    operator.succeed("etcdutl snapshot status backups/etcd-*Z.db.age --identity backup.identity");
+    assert!(finding(&operator.report(), "backup", "").is_none());
+    // An installation from before these settings goes on as it did.
+    assert_has(&operator.with_timer("").succeed(&service()), "Snapshot saved");
+}
+
+#[test]
+fn backups_keep_their_share_and_never_fill_the_disk() {
+    let server = Server::start(&Kind::Ours);
+    let operator = Operator::new(&server.url(), &[]).with_timer("BACKUP_MAX_DISK_PERCENT=25\n");
+    if !own_disk() {
+        return;
+    }
+    operator.succeed("mkdir backups; head -c 1000000 /dev/zero | etcdctl put large");
+    // Of 20 MiB the backups may take 5, and a new one needs about 6 free.
+    for (others, left) in [
+        (1, "saved etcd-04.db etcd-05.db etcd-06.db"),
+        (11, "saved etcd-05.db etcd-06.db"),
+        (13, "etcd-01.db etcd-02.db etcd-03.db etcd-04.db etcd-05.db etcd-06.db"),
+    ] {
+        let script = format!(
+            "mount -t tmpfs -o size=20m small backups
+             for n in 1 2 3 4 5 6; do fallocate -l 1150k backups/etcd-0$n.db; done
+             fallocate -l {others}m backups/others; echo killed >backups/etcd-07.db.part
+             ({}) >&2 && echo saved; ls backups | grep -e etcd-0 -e part",
+            service()
+        );
+        operator.write("disk.sh", &script);
+        let ended = operator.run("unshare -m sh -e disk.sh | xargs");
+        assert_eq!(ended.out.trim(), left, "{ended:?}");
+    }
+}
+
+#[test]
+fn backups_in_the_data_directory_do_not_keep_a_restore_out() {
+    let server = Server::start(&Kind::Ours);
+    let operator = Operator::new(&server.url(), &[]);
+    operator.succeed("etcdctl snapshot backup data/backups");
+    operator.succeed("etcdutl snapshot restore data/backups/etcd-*.db --data-dir data");
+    operator.succeed("etcdutl snapshot status data/backups/etcd-*.db");
+}
