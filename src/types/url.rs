@@ -77,7 +77,7 @@ impl Url {
             Some(at) => rest.split_at(at),
             None => (rest, ""),
         };
-        if !has_host_and_port(authority) {
+        if !has_host_and_port(authority) || !has_valid_host(authority) {
             return Err(UrlError::Authority(text.to_owned()));
         }
         if !path.is_empty() {
@@ -169,6 +169,15 @@ pub fn mask_logins(text: &str) -> Cow<'_, str> {
     masked.into()
 }
 
+/// Go allows brackets only around the whole host, and no character that would need an escape.
+fn has_valid_host(authority: &str) -> bool {
+    let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
+    let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
+    !host.contains(|character: char| {
+        character.is_ascii_control() || "[] \\^`{|}".contains(character)
+    })
+}
+
 fn has_host_and_port(authority: &str) -> bool {
     let Some((host, port)) = authority.rsplit_once(':') else { return false };
     let bracketed = host.starts_with('[') && host.ends_with(']');
@@ -215,6 +224,12 @@ mod tests {
         assert!(matches!(Url::parse("localhost:2379"), Err(UrlError::Scheme(_))));
         assert!(matches!(Url::parse("http://localhost"), Err(UrlError::Authority(_))));
         assert!(matches!(Url::parse("http://::1:5"), Err(UrlError::Authority(_))));
+        for host in ["[", "]", "[a", "a]", "[[::1]]", "a[b]", "a b", "${IP}"] {
+            assert!(
+                matches!(Url::parse(&format!("http://{host}:1")), Err(UrlError::Authority(_))),
+                "{host}"
+            );
+        }
         assert!(matches!(Url::parse("http://a:1/x"), Err(UrlError::Path(_))));
         assert!(matches!(Url::parse_list(" "), Err(UrlError::Empty)));
     }
