@@ -218,7 +218,8 @@ discovery-config:
 
 # ---- Security ------------------------------------------------------------------------------------
 
-# Origins that browsers may call from (CORS); * allows all.
+# Origins that browsers may call from (CORS); * allows all. If unset, a member that was converted
+# from etcd 3.3 allows none.
 #cors: "*"
 
 # Acceptable host names of plaintext HTTP requests; * or empty allows all.
@@ -336,7 +337,7 @@ PeerTLSInfo:
 # Log a warning if a unary request takes longer.
 #warning-unary-request-duration: 300ms
 
-# Logger; only zap is supported.
+# Logger: zap, or capnslog, which stands for --log-format=console.
 #logger: zap
 
 # Log level: debug, info, warn, error, panic or fatal.
@@ -384,14 +385,29 @@ PeerTLSInfo:
 # precedence.
 #distributed-tracing-sampling-rate: 0
 
+# etcd 3.3's name for --log-level=debug.
+#debug: false
+
+# etcd 3.3's name for --log-outputs.
+#log-output: []
+
+# etcd 3.3's levels, such as etcdserver=WARNING,security=DEBUG; the most verbose one becomes
+# --log-level.
+#log-package-levels: []
+
 # ---- Other ---------------------------------------------------------------------------------------
 
 # The etcd version that the server reports to clients, in metrics and in --version. It does not
 # change what is accepted, stored or sent to other members.
 #emulated-version: "3.7"
 
-# Serve API version 2, for old clients and for discovery.
+# Serve API version 2, for old clients and for discovery. If unset, a member that was converted from
+# etcd 3.3 serves it.
 #enable-v2: false
+
+# The prefix below which the Go etcd has kept the keys of API version 2; the conversion of its data
+# directory copies them from there.
+#experimental-enable-v2v3: ""
 
 # Enable the gRPC gateway, which serves JSON under /v3/.
 #enable-grpc-gateway: true

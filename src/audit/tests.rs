@@ -330,3 +330,13 @@ fn rotated_files_are_ordered_by_their_hashes_if_the_clock_was_wrong() {
     let report = verify_files(&log).unwrap();
     assert_eq!((report.first_seq, report.last_seq, report.new_chains), (1, 5, 0));
 }
+
+#[test]
+fn a_mistyped_prefix_has_a_warning() {
+    for prefixes in
+        ["[\u{201c}/a/\u{201d}]", "[/a/,\u{a0}/b/]", "[/a/\u{ff0c}/b/]", "\n  - /a/\n    /b/"]
+    {
+        let policy = Policy::parse(&format!("rules:\n- record: true\n  prefixes: {prefixes}\n"));
+        assert_eq!(policy.unwrap().warnings.len(), 1, "{prefixes}");
+    }
+}

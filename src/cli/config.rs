@@ -96,6 +96,7 @@ fn check(path: &str, current: &Launch) -> Exit {
     match service(current).map(|service| service.launch()) {
         Some(Ok((launch, _))) if launch.reads(path) => {
             errors.extend(launch.risky_overrides(path));
+            warnings.extend(launch.warnings);
         }
         Some(Err(reason)) => {
             warnings.push(format!("the variables of the service are not checked: {reason}"))

@@ -13,6 +13,7 @@ use crate::types::url::Url;
 /// Adds the derived values to `stack` and returns notes to log. `host` yields the address by which
 /// other machines reach this one.
 pub(super) fn derive(stack: &mut Stack, host: impl Fn() -> Option<IpAddr>) -> Vec<String> {
+    super::settings::former::derive(stack);
     let mut notes = Vec::new();
     for (advertise, listen) in [
         (Member::ADVERTISE_PEER_URLS, Member::LISTEN_PEER_URLS),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::environment_file::{COMMENT, has_comment};
 use super::schema::Setting;
 use super::settings::process::General;
 use super::stack::{Entry, Origin};
@@ -35,6 +36,10 @@ pub(super) fn parse(
             Some(_) if text.is_empty() => {}
             Some((setting, flag)) => {
                 let source = sources.get(&name).map(|source| format!("{name} in {source}"));
+                // For a variable from a unit's file, the reader of that file says so.
+                if source.is_none() && setting.kind != Kind::Secret && has_comment(&text) {
+                    parsed.warnings.push(format!("{name} {COMMENT}"));
+                }
                 let origin = Origin::variable(source.as_ref().unwrap_or(&name));
                 match settings::parse(setting, flag, &text, &origin) {
                     Ok(entries) => parsed.entries.extend(entries),

@@ -24,7 +24,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 pub(super) struct Contents {
     pub(super) entries: Vec<Entry>,
     pub(super) errors: Vec<String>,
-    /// Keys of older versions of etcd, which have no effect.
+    /// Values that were hardly meant as YAML reads them.
     pub(super) warnings: Vec<String>,
     /// Messages about configuration file content that etcd silently ignores. A server warns of
     /// them; `etcd config check` fails.
@@ -86,6 +86,9 @@ pub(super) fn parse(path: &str, text: &str) -> Contents {
     if let Some(line) = rest {
         parser.ignore_rest(&text, line);
     }
+    // The check of the settings finds odd characters, from whichever source.
+    let joined = yaml::typos::joined_items(&text).into_iter();
+    parser.contents.warnings.extend(joined.map(|it| format!("{path}:{}: {}", it.line, it.text)));
     parser.contents
 }
 
@@ -158,8 +161,9 @@ impl Parser<'_> {
                     }
                 }
             } else if let Some(replacement) = obsolete::replacement(&path) {
-                if let Some(reason) = self.former(&path, replacement, *line, node) {
-                    ignore(reason);
+                if !node.is_null() && text_of(Kind::Text, node) != Ok(String::new()) {
+                    let reason = "etcd no longer requires certificates because of it; write";
+                    ignore(format!("{path}: {reason} {replacement} and client-cert-auth: true"));
                 }
             } else {
                 ignore(unknown(section, &path));
@@ -188,29 +192,6 @@ impl Parser<'_> {
                 if setting.kind == Kind::Secret { String::new() } else { format!(" {text:?}") };
             format!("invalid value{displayed}: {reason}")
         })
-    }
-
-    /// Warns of a key of etcd 3.4 or older. For `ca-file`, which affects security, it returns the
-    /// message instead, so that the key is handled as an ignored one.
-    fn former(
-        &mut self,
-        path: &str,
-        replacement: &str,
-        line: usize,
-        node: &Node,
-    ) -> Option<String> {
-        if node.is_null() || text_of(Kind::Text, node).is_ok_and(|text| text.is_empty()) {
-            return None;
-        }
-        if path.to_ascii_lowercase().ends_with(".ca-file") {
-            let reason = "etcd no longer requires certificates because of it; write";
-            return Some(format!("{path}: {reason} {replacement} and client-cert-auth: true"));
-        }
-        let origin = Origin::file(self.path, line);
-        self.contents.warnings.push(format!(
-            "{path} ({origin}) changes nothing: etcd removed it long ago; {replacement} took its place"
-        ));
-        None
     }
 }
 

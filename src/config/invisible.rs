@@ -21,3 +21,20 @@ pub(super) fn find(text: &str) -> Option<String> {
 pub(super) fn hint(text: &str) -> String {
     find(text).map(|name| format!("; it contains {name}: type it again")).unwrap_or_default()
 }
+
+/// Describes the first character in `text` that an editor or an input method has put for a quote or
+/// a separator.
+pub(super) fn punctuation(text: &str) -> Option<String> {
+    text.chars().find_map(|character| {
+        let name = match character {
+            '\u{2018}'..='\u{201f}' | '\u{ab}' | '\u{bb}' | '\u{ff02}' | '\u{ff07}' => {
+                "a curly quote"
+            }
+            '\u{ff0c}' | '\u{3001}' => "a Chinese comma",
+            '\u{ff1a}' | '\u{ff1b}' | '\u{ff0f}' | '\u{ff1d}' => "a full-width sign",
+            '\u{2010}'..='\u{2015}' | '\u{2212}' => "a typographic dash",
+            _ => return None,
+        };
+        Some(format!("{name} (U+{:04X})", u32::from(character)))
+    })
+}

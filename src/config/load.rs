@@ -87,6 +87,8 @@ pub struct Launch {
     pub variables: Vec<(String, String)>,
     /// `PATH:LINE` of each variable that a systemd unit or environment file sets.
     pub(crate) sources: BTreeMap<String, String>,
+    /// Lines of environment files that systemd does not read as they were meant.
+    pub(crate) warnings: Vec<String>,
     /// The server's working directory; empty for that of this process.
     pub directory: PathBuf,
 }
@@ -145,11 +147,19 @@ impl Launch {
         let risky = overrides::find(&of_file, &all, &self.directory);
         let diagnostics = Diagnostics {
             errors: [file.errors, environment.errors].concat(),
-            warnings: [file.ignored, file.warnings, environment.warnings, risky].concat(),
+            warnings: [
+                self.warnings.clone(),
+                file.ignored,
+                file.warnings,
+                environment.warnings,
+                risky,
+            ]
+            .concat(),
         };
         let entries = [file.entries, above].concat();
-        let mut loaded = validate(defaults, &entries, diagnostics, Some(&self.directory))
-            .map_err(|diagnostics| Exit::invalid(&diagnostics.errors))?;
+        let mut loaded = validate(defaults, &entries, diagnostics, Some(&self.directory)).map_err(
+            |diagnostics| Exit::invalid(&[diagnostics.errors, self.warnings.clone()].concat()),
+        )?;
         loaded.notes.splice(0..0, notes);
         loaded.config.member.discovery_only = service.is_some();
         Ok(loaded)
@@ -246,6 +256,7 @@ fn validate(
     notes.extend(derive::derive(&mut stack, derive::default_host));
     let config = Config::extract(&stack, &mut diagnostics.errors);
     check::check(&stack, &config, &mut diagnostics);
+    diagnostics.warnings.extend(settings::former::warnings(&stack, directory));
     diagnostics.errors.extend(check::alias_conflicts(entries));
     if !diagnostics.errors.is_empty() {
         return Err(diagnostics);

@@ -18,6 +18,7 @@ mod default_data_dir;
 mod derive;
 mod discovery_service;
 mod env;
+mod environment_file;
 mod exit;
 mod file;
 mod flags;

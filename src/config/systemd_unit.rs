@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use super::environment_file::{self, is_comment, with_unix_line_ends};
 use super::load::Launch;
 use crate::types::go_formats::io_error;
 
@@ -72,9 +73,15 @@ impl Service {
             }
         }
         for Directive { value, .. } in list("EnvironmentFile") {
-            let path = value.trim_start_matches('-');
-            for (line, assignment) in assignments(&read(Path::new(path), value.starts_with('-'))?) {
-                set(&mut launch, &assignment, &format!("{path}:{line}"));
+            for path in environment_file::matching(value.trim_start_matches('-')) {
+                let file = environment_file::parse(&read(&path, value.starts_with('-'))?);
+                let path = path.display();
+                for (line, assignment) in file.assignments {
+                    set(&mut launch, &assignment, &format!("{path}:{line}"));
+                }
+                launch.warnings.extend(
+                    file.warnings.iter().map(|(line, text)| format!("{path}:{line}: {text}")),
+                );
             }
         }
         let directory = list("WorkingDirectory").pop();
@@ -154,13 +161,10 @@ fn set(launch: &mut Launch, assignment: &str, source: &str) {
     }
 }
 
-fn is_comment(line: &str) -> bool {
-    line.trim_start().starts_with(['#', ';'])
-}
-
 fn directives_of(path: &Path, text: &str) -> Vec<Directive> {
     let mut directives = Vec::new();
     let mut in_service = false;
+    let text = with_unix_line_ends(text.trim_start_matches('\u{feff}'));
     let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !is_comment(line));
     while let Some((number, line)) = lines.next() {
         let mut line = line.trim().to_owned();
@@ -233,51 +237,4 @@ fn expand(word: &str, launch: &Launch) -> Vec<String> {
         rest = tail;
     }
     vec![expanded + rest]
-}
-
-/// `NAME=value` and its line for each variable of an environment file.
-fn assignments(text: &str) -> Vec<(usize, String)> {
-    let mut found = Vec::new();
-    let mut lines = (1..).zip(text.lines());
-    while let Some((number, line)) = lines.next() {
-        let Some((name, first)) = line.split_once('=').filter(|_| !is_comment(line)) else {
-            continue;
-        };
-        let mut written = first.to_owned();
-        let value = loop {
-            if let Some(value) = unquote(&written) {
-                break value;
-            }
-            let Some((_, next)) = lines.next() else { break written };
-            written.extend(["\n", next]);
-        };
-        found.push((number, format!("{}={value}", name.trim())));
-    }
-    found
-}
-
-/// Unquotes a value of an environment file; `None` if it continues on the next line. Quotes count
-/// only at the start and after other quotes, and `#` starts no comment.
-fn unquote(text: &str) -> Option<String> {
-    let mut value = String::new();
-    let mut quote = None;
-    let mut is_bare = false;
-    let mut characters = text.trim_matches([' ', '\t']).chars();
-    while let Some(character) = characters.next() {
-        match (quote, character) {
-            (None | Some('"'), '\\') => match characters.next()? {
-                '\n' => {}
-                escaped if quote.is_none() || "\"\\`$".contains(escaped) => value.push(escaped),
-                other => value.extend(['\\', other]),
-            },
-            (None, '"' | '\'') if !is_bare => quote = Some(character),
-            (None, ' ' | '\t') if !is_bare => {}
-            _ if quote == Some(character) => quote = None,
-            _ => {
-                is_bare |= quote.is_none();
-                value.push(character);
-            }
-        }
-    }
-    quote.is_none().then_some(value)
 }

@@ -1,6 +1,7 @@
 //! Parses a YAML document with saphyr into a tree that records the line of every key and value.
 
 pub(super) mod dialect;
+pub mod typos;
 
 use std::collections::HashMap;
 
@@ -97,14 +98,7 @@ pub fn parse(text: &str) -> Result<Node, YamlError> {
 /// Parses the first document, the only one that etcd reads. Also returns the line at which further
 /// content begins.
 pub(super) fn first_document(text: &str) -> Result<(Node, Option<usize>), YamlError> {
-    let mut text = dialect::normalize(text);
-    for _ in 0..MAX_REPAIRS {
-        let error = Parser::new_from_str(&text).find_map(Result::err);
-        match error.and_then(|error| dialect::repair(&text, &error)) {
-            Some(repaired) => text = repaired,
-            None => break,
-        }
-    }
+    let text = repaired(text);
     let mut reader =
         Reader { parser: Parser::new_from_str(&text), anchors: HashMap::new(), aliased: 0 };
     let document = match reader.next_root()? {
@@ -123,6 +117,19 @@ pub(super) fn first_document(text: &str) -> Result<(Node, Option<usize>), YamlEr
             }
         }
     }
+}
+
+/// The text in a form that saphyr reads, with the same lines.
+fn repaired(text: &str) -> String {
+    let mut text = dialect::normalize(text);
+    for _ in 0..MAX_REPAIRS {
+        let error = Parser::new_from_str(&text).find_map(Result::err);
+        match error.and_then(|error| dialect::repair(&text, &error)) {
+            Some(repaired) => text = repaired,
+            None => break,
+        }
+    }
+    text
 }
 
 struct Reader<'a> {

@@ -21,7 +21,7 @@ pub(super) struct Policy {
     rules: Vec<Rule>,
     /// The SHA-256 of the policy file; `None` without one.
     digest: Option<String>,
-    /// The rules that have no effect, where that loses no line.
+    /// The rules that have no effect, where that loses no line, and likely typos.
     pub(super) warnings: Vec<YamlError>,
 }
 
@@ -71,7 +71,7 @@ impl Policy {
             return Err(error(root.line, "expected the one key `rules`, with a list of rules"));
         }
         let rules = rules.iter().map(Rule::parse).collect::<Result<Vec<_>, _>>()?;
-        let warnings = effect::check(&rules)?;
+        let warnings = [effect::check(&rules)?, yaml::typos::find(text)].concat();
         Ok(Self { rules, digest: Some(hex(&sha256(text.as_bytes()))), warnings })
     }
 

@@ -64,6 +64,12 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     if config.member.enable_v2 && !General::V2_DEPRECATION.has_default(stack) {
         found.error(format!("--enable-v2 and --v2-deprecation={stage} are mutually exclusive"));
     }
+    if !config.member.v2_prefix.is_empty() {
+        found.warn(
+            "experimental-enable-v2v3 counts only when a data directory of the Go etcd is converted; \
+             from then on the keys of API version 2 are below /_etcd/v2/",
+        );
+    }
     found.warnings.extend(auth::cost(Auth::BCRYPT_COST.get(stack)).1);
     tracing(stack, config, found);
     explicit_values(stack, found);
@@ -86,7 +92,7 @@ fn tracing(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     }
 }
 
-/// Warns of settings that have no effect, and of values with invisible characters.
+/// Warns of settings that have no effect, and of values with characters that were hardly meant.
 fn explicit_values(stack: &Stack, found: &mut Diagnostics) {
     for (setting, entry) in settings::effective(stack) {
         let Entry { spelling, origin, .. } = &entry;
@@ -95,7 +101,8 @@ fn explicit_values(stack: &Stack, found: &mut Diagnostics) {
             let name = if is_listed_gate { setting.name } else { spelling };
             found.warn(format!("{name} ({origin}) changes nothing: {reason}"));
         }
-        let character = invisible::find(&settings::display(&entry));
+        let value = settings::display(&entry);
+        let character = invisible::find(&value).or_else(|| invisible::punctuation(&value));
         if let Some(character) = character.filter(|_| origin.layer != Layer::Derived) {
             found.warn(format!("the value of {spelling} ({origin}) contains {character}"));
         }
@@ -140,8 +147,7 @@ pub(super) fn alias_conflicts(entries: &[Entry]) -> Vec<String> {
 
 fn logs(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     match config.log.logger.as_str() {
-        "zap" => {}
-        "capnslog" => found.error("--logger=capnslog is removed in v3.5"),
+        "zap" | "capnslog" => {}
         other => found.error(format!("unknown logger option {other:?}")),
     }
     let outputs = &config.log.outputs;

@@ -83,19 +83,10 @@ fn an_empty_text_keeps_the_default_where_etcd_keeps_it() {
 }
 
 #[test]
-fn keys_of_older_versions_are_ignored_with_a_warning() {
+fn keys_of_older_versions_count() {
     let old = "debug: false\nlog-package-levels:\nlog-output: stderr\n\
                client-transport-security:\n  ca-file: ''\n";
-    let read = parse("f", old);
-    assert_eq!((read.errors, read.entries.len()), (Vec::new(), 0));
-    let why = "changes nothing: etcd removed it long ago;";
-    assert_eq!(
-        read.warnings,
-        [
-            format!("debug (file f:1) {why} log-level took its place"),
-            format!("log-output (file f:3) {why} log-outputs took its place"),
-        ]
-    );
+    assert_eq!(values(old), [("debug", "false".to_owned()), ("log-output", "stderr".to_owned())]);
     let secured = errors("client-transport-security:\n  ca-file: /c");
     assert!(secured[0].contains("trusted-ca-file and client-cert-auth: true"), "{secured:?}");
 }

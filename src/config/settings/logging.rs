@@ -46,10 +46,10 @@ impl LogLevel {
 settings! {
     /// The level, format and outputs of the log.
     pub struct Log in Logging {
-        /// Logger; only zap is supported.
-        pub logger: String = Text("logger", "zap");
+        /// Logger: zap, or capnslog, which stands for --log-format=console.
+        pub logger: String = Text("logger", "zap") as LOGGER;
         /// Log level: debug, info, warn, error, panic or fatal.
-        pub level: LogLevel = Text("log-level", "info")
+        pub level: LogLevel = Text("log-level", "info") as LEVEL
             => |level| match level.to_ascii_lowercase().as_str() {
                 "debug" => Ok(LogLevel::Debug),
                 "info" | "" => Ok(LogLevel::Info),
@@ -59,7 +59,7 @@ settings! {
                 _ => Err(format!("unrecognized level: {level:?}")),
             };
         /// Log format: json, or console for people.
-        pub format: LogFormat = Text("log-format", "json") => |name| match name.as_str() {
+        pub format: LogFormat = Text("log-format", "json") as FORMAT => |name| match name.as_str() {
             "json" | "" => Ok(LogFormat::Json),
             "console" => Ok(LogFormat::Console),
             _ => Err(format!("unknown log format: {name}, supported values json, console")),

@@ -111,16 +111,21 @@ settings! {
         pub emulated_version: Level = Text("emulated-version", "3.7")
             .one_of(&["3.5", "3.7"]).under(Topic::Other)
             => |minor| Ok(Level::parse(&minor).unwrap_or_default());
-        /// Serve API version 2, for old clients and for discovery.
-        pub enable_v2: bool = Bool("enable-v2", "false").under(Topic::Other);
+        /// Serve API version 2, for old clients and for discovery. If unset, a member that was
+        /// converted from etcd 3.3 serves it.
+        pub enable_v2: bool = Bool("enable-v2", "false").under(Topic::Other) as ENABLE_V2;
+        /// The prefix below which the Go etcd has kept the keys of API version 2; the conversion of
+        /// its data directory copies them from there.
+        pub v2_prefix: String = Text("experimental-enable-v2v3", "").under(Topic::Other);
         /// Enable the gRPC gateway, which serves JSON under /v3/.
         pub enable_grpc_gateway: bool = Bool("enable-grpc-gateway", "true").under(Topic::Other);
         /// Interval of progress notifications to an idle watch.
         pub watch_progress_notify_interval: Duration =
             PositiveTime("watch-progress-notify-interval", "10m0s")
             .aliases(&["experimental-watch-progress-notify-interval"]).under(Topic::Other);
-        /// Origins that browsers may call from (CORS); * allows all.
-        pub cors: Vec<String> = Origins("cors", "*").under(Topic::Security);
+        /// Origins that browsers may call from (CORS); * allows all. If unset, a member that was
+        /// converted from etcd 3.3 allows none.
+        pub cors: Vec<String> = Origins("cors", "*").under(Topic::Security) as CORS;
         /// Acceptable host names of plaintext HTTP requests; * or empty allows all.
         pub host_whitelist: Vec<String> =
             List("host-whitelist", "*").under(Topic::Security) as HOST_WHITELIST;
@@ -147,5 +152,21 @@ settings! {
         pub data_dir_follows: bool,
         /// Whether this is `etcd discovery serve`, which serves only the discovery protocol.
         pub discovery_only: bool,
+        /// Whether a setting turns API version 2 on or off.
+        pub enable_v2_is_set: bool,
+        /// Whether `cors` was configured.
+        pub cors_is_set: bool,
+    }
+}
+
+impl Member {
+    /// These settings for a member that came from the Go etcd, whose release 3.3 has other defaults.
+    pub(crate) fn after_conversion(&self, is_of_3_3: bool) -> Self {
+        let mut member = self.clone();
+        member.enable_v2 |= is_of_3_3 && !self.enable_v2_is_set;
+        if is_of_3_3 && !self.cors_is_set {
+            member.cors.clear();
+        }
+        member
     }
 }

@@ -11,6 +11,7 @@ pub(super) mod compaction;
 pub(super) mod discovery;
 pub(super) mod encryption;
 pub(super) mod features;
+pub(super) mod former;
 pub(super) mod initial_cluster;
 pub(super) mod log_outputs;
 pub(super) mod logging;
@@ -104,6 +105,7 @@ const SECTIONS: &[&[Setting]] = &[
     AutoCompaction::SETTINGS,
     Features::SETTINGS,
     CorruptionChecks::SETTINGS,
+    former::Former::SETTINGS,
     obsolete::SETTINGS,
 ];
 
@@ -112,6 +114,9 @@ impl Config {
     pub(super) fn extract(stack: &Stack, errors: &mut Vec<String>) -> Self {
         let mut member = Member::extract(stack, errors);
         member.data_dir_follows = Member::DATA_DIR.is_derived(stack);
+        member.enable_v2_is_set =
+            Member::ENABLE_V2.is_set(stack) || !General::V2_DEPRECATION.has_default(stack);
+        member.cors_is_set = Member::CORS.is_set(stack);
         let discovery = DiscoveryFlags::extract(stack, errors);
         let proxying = Proxying::extract(stack, errors).with_fallback_for(&discovery, stack);
         let has_data = || {

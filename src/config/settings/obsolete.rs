@@ -17,12 +17,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         .no_effect("a single member leads at once"),
     Setting::new("max-snapshots", UINT, "5").no_effect(OWN_SPACE),
     Setting::new("max-wals", UINT, "5").no_effect(OWN_SPACE),
-    Setting::new("backend-bbolt-freelist-type", Kind::Text, "").no_effect(OWN_SPACE),
+    Setting::new("backend-bbolt-freelist-type", Kind::Text, "")
+        .aliases(&["experimental-backend-bbolt-freelist-type"])
+        .no_effect(OWN_SPACE),
     Setting::new("backend-batch-interval", Kind::Duration, "0s").no_effect(OWN_SPACE),
     Setting::new("backend-batch-limit", Kind::Int, "0").no_effect(OWN_SPACE),
     Setting::new("raft-read-timeout", Kind::Duration, "5s").file_keys(&[]).no_effect(PINGS),
     Setting::new("raft-write-timeout", Kind::Duration, "5s").file_keys(&[]).no_effect(PINGS),
-    Setting::new("experimental-enable-v2v3", Kind::Text, "").no_effect(V2_IN_V3),
     Setting::new("proxy-failure-wait", UINT, "5000").no_effect(NO_PROXY_TIMEOUTS),
     Setting::new("proxy-write-timeout", UINT, "5000").no_effect(NO_PROXY_TIMEOUTS),
     Setting::new("proxy-read-timeout", UINT, "0").no_effect(NO_PROXY_TIMEOUTS),
@@ -65,17 +66,13 @@ const fn removed(name: &'static str) -> Setting {
         .no_effect("etcd removed it long ago and it means nothing any more")
 }
 
-/// Keys in the configuration files of etcd 3.4 and older, each with its replacement.
+/// Keys in the configuration files of etcd 3.3 that guard access, each with its replacement.
 const FORMER_KEYS: &[(&str, &str)] = &[
-    ("debug", "log-level"),
-    ("log-package-levels", "log-level"),
-    ("log-output", "log-outputs"),
     ("client-transport-security.ca-file", "client-transport-security.trusted-ca-file"),
     ("peer-transport-security.ca-file", "peer-transport-security.trusted-ca-file"),
-    ("experimental-backend-bbolt-freelist-type", "backend-bbolt-freelist-type"),
 ];
 
-/// The key that replaced `path`, if `path` is a key of etcd 3.4 or older. Ignores case.
+/// The key that replaced `path`, if `path` is such a key. Ignores case.
 pub(in crate::config) fn replacement(path: &str) -> Option<&'static str> {
     FORMER_KEYS.iter().find(|(key, _)| key.eq_ignore_ascii_case(path)).map(|(_, new)| *new)
 }

@@ -10,7 +10,6 @@ const ETCD_ERRORS: &[(&[&str], i32, &str)] = &[
     (&["--version", "bogus"], 1, "'bogus' is not a valid flag"),
     (&["--snapshot", "5"], 1, "'5' is not a valid flag"),
     (&["-"], 1, "'-' is not a valid flag"),
-    (&["--logger", "capnslog"], 1, "--logger=capnslog is removed in v3.5"),
     (&["--logger", "foo"], 1, "unknown logger option \"foo\""),
     (&["--log-level", "bogus"], 2, "unrecognized level: \"bogus\""),
     (

@@ -3,6 +3,7 @@
 mod charts;
 mod command_lines;
 mod files;
+mod old_releases;
 mod service;
 
 use std::process::Command;

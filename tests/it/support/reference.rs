@@ -72,6 +72,11 @@ pub(crate) fn newest() -> PathBuf {
     required("ETCD_NEWEST_REFERENCE_DIR", "etcd")
 }
 
+/// The directory of etcd 3.3.11, the release of CentOS 7.
+pub(crate) fn oldest() -> PathBuf {
+    required("ETCD_OLDEST_REFERENCE_DIR", "etcd")
+}
+
 /// [`folder`], if there is one. Otherwise the comparison is reported as skipped.
 pub(crate) fn optional() -> Option<PathBuf> {
     compared("real etcd", "ETCD_REFERENCE_DIR")

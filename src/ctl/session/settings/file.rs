@@ -1,7 +1,10 @@
 //! Settings files: YAML maps whose keys are the names of the global flags.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
 
 use crate::args::Kind;
 use crate::args::suggest::nearest;
@@ -33,7 +36,10 @@ pub(in crate::ctl) fn read_all(
     let paths = [Some(root.join(MACHINE)), user_file(environment)];
     for path in paths.into_iter().flatten() {
         match read(&path) {
-            Ok(text) => parse(&path, &text, &mut settings, &mut errors),
+            Ok(text) => {
+                warn_of_typos(&path, &text);
+                parse(&path, &text, &mut settings, &mut errors);
+            }
             // Skip a settings file that this user may not read: every user may run `etcdctl`.
             Err(ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied) => {}
             Err(kind) => {
@@ -42,6 +48,16 @@ pub(in crate::ctl) fn read_all(
         }
     }
     (settings, errors)
+}
+
+/// A command reads the files several times, and warns once.
+fn warn_of_typos(path: &Path, text: &str) {
+    static CHECKED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    if CHECKED.lock().insert(path.to_owned()) {
+        for typo in yaml::typos::find(text) {
+            eprintln!("Warning: {}:{}: {}", path.display(), typo.line, typo.text);
+        }
+    }
 }
 
 fn user_file(environment: &Environment) -> Option<PathBuf> {

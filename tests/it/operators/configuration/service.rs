@@ -74,3 +74,27 @@ fn plaintext_under_the_unit_names_the_variable_that_allows_it() {
         "http://localhost:2380"
     );
 }
+
+#[test]
+fn environment_files_are_found_and_read_as_systemd_does() {
+    let (host, folder) =
+        installed("\u{feff}ETCD_NAME=a\rexport ETCD_NAME=b\rETCD_WAL_DIR=/w # fast\r");
+    let unit = format!("[Service]\nEnvironmentFile=-{folder}/c?nf.d/[0-9]*.conf\n");
+    host.write("etcd.service.d/more.conf", unit);
+    for name in ["1.conf", "20.conf", "3.conf.bak", "x.conf"] {
+        host.write(&format!("conf.d/{name}"), format!("ETCD_DATA_DIR=/{name}\n"));
+    }
+    let shown = host.etcd(&["config", "show"], &[]);
+    shown.assert(
+        0,
+        &[
+            "byte order mark",
+            "etcd.conf:2: systemd ignores",
+            "etcd.conf:3: ETCD_WAL_DIR has a comment",
+        ],
+    );
+    assert_eq!([shown.value("name"), shown.value("data-dir")], ["default", "/20.conf"]);
+    host.etcd(&["config", "show"], &[("ETCD_NAME", "a # b")]).assert(0, &["has a comment"]);
+    host.show("name: \u{201c}a\u{201d}\nhost-whitelist:\n- a\n  b\n", &[])
+        .assert(0, &["a curly quote", "etcd.yml:3: several items"]);
+}

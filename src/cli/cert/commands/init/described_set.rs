@@ -36,6 +36,9 @@ impl Set {
 
     pub(in crate::cli::cert) fn parse(text: &str) -> Result<Self, (usize, String)> {
         let document = yaml::parse(text).map_err(|error| (error.line, error.text))?;
+        if let Some(typo) = yaml::typos::find(text).into_iter().next() {
+            return Err((typo.line, typo.text));
+        }
         let mut set = Self::default();
         for (key, line, node) in entries(&document)? {
             let life = || {
