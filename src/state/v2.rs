@@ -9,6 +9,8 @@ use crate::types::ids::LeaseId;
 
 /// The key of the [`Numbering`] of v2 indexes. It is outside the key range of the v2 nodes.
 pub const NUMBERING_KEY: &str = "/_etcd/v2.index";
+/// The metadata by which a response to `Range` says that the member serves API version 2.
+pub const SERVED_HEADER: &str = "x-etcd-rs-v2";
 /// Upper 32 bits of the IDs of the leases that imported v2 nodes are attached to.
 const IMPORTED_LEASES: i64 = i32::from_be_bytes(*b"v2tl") as i64;
 /// A Unix time in 2001. An imported lease stores a later one, its expiry time, in its TTL field.

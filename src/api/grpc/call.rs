@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{Stream, TryStreamExt};
-use http::Response;
+use http::{HeaderValue, Response};
 use prost::Message;
 use tokio::sync::watch as channel;
 use tonic::{Code, Status};
@@ -26,6 +26,7 @@ use super::rate_limit::StreamPace;
 use crate::api::errors;
 use crate::api::rate_limit::Limited;
 use crate::state::Demand;
+use crate::state::v2::SERVED_HEADER;
 use crate::transport::{Account, Charge};
 use crate::types::method::{Guard, Method, Source};
 
@@ -257,8 +258,14 @@ impl CallContext {
                     limited.charge(length);
                 }
                 self.meter.sent(length);
+                let serves_v2 =
+                    self.shared.backend.settings.enable_v2 && self.meter.method == Method::Range;
                 self.meter.finish(Code::Ok);
-                respond(body)
+                let mut response = respond(body);
+                if serves_v2 {
+                    response.headers_mut().insert(SERVED_HEADER, HeaderValue::from_static("true"));
+                }
+                response
             }
             Err(status) => {
                 self.meter.finish(status.code());

@@ -15,7 +15,7 @@ use crate::audit::{AuditLog, Entry, Kind, OK, Pending};
 /// The first path segments of health checks and metrics, which must work without the audit log.
 const EXEMPT: [&str; 5] = ["health", "livez", "readyz", "metrics", "version"];
 /// The first segments of the paths that are recorded. Any other may be a discovery token.
-const PUBLIC: [&str; 6] = ["v2", "v3", "v3beta", "debug", "new", "size"];
+const PUBLIC: [&str; 7] = ["v2", "v3", "v3alpha", "v3beta", "debug", "new", "size"];
 
 /// Marks the response to a request that the JSON gateway has recorded itself.
 #[derive(Clone, Copy)]

@@ -84,7 +84,8 @@ impl Gateway {
     }
 
     pub fn router(self) -> Router {
-        let paths = ["/v3/", "/v3/{*method}", "/v3beta/", "/v3beta/{*method}"];
+        let paths =
+            ["/v3/", "/v3/{*method}", "/v3beta/", "/v3beta/{*method}", "/v3alpha/{*method}"];
         let route = |router: Router<Self>, path| router.route(path, any(serve));
         paths.into_iter().fold(Router::new(), route).with_state(self)
     }

@@ -66,9 +66,9 @@ pub(super) fn may_last(method: &Method) -> bool {
     method.gives_many || BLOCKING.contains(&method.path)
 }
 
-/// The method at a path. Clients of etcd 3.3 use the prefix `/v3beta/`.
+/// The method at a path. Clients of etcd 3.3 use the prefix `/v3beta/` or `/v3alpha/`.
 pub(super) fn method(path: &str) -> Option<&'static Method> {
-    let rest = path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))?;
+    let rest = ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|it| path.strip_prefix(it))?;
     let (_, rpc) = PATHS.iter().find(|(offered, _)| *offered == rest)?;
     METHODS.iter().find(|method| method.path == *rpc)
 }
@@ -88,6 +88,6 @@ mod tests {
             assert_eq!(found, Some(*rpc));
         }
         assert!(method("/v3beta/kv/put").is_some());
-        assert!(method("/v3alpha/kv/put").is_none() && method("/v3/kv").is_none());
+        assert!(method("/v3alpha/kv/put").is_some() && method("/v3/kv").is_none());
     }
 }

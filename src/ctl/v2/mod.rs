@@ -16,6 +16,7 @@ use std::fmt::Display;
 
 use crate::args::HELP;
 use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::find::{Found, find};
 use crate::cli::command::output::{show, show_help};
 use crate::cli::command::{Command, Environment, Tool};
 use crate::types::version::Level;
@@ -90,6 +91,28 @@ pub(super) fn run(arguments: &[OsString], environment: &Environment) -> Result<(
         Some(run) => run(command, &mut parsed, environment),
         None => show_help(&help::render(command)),
     }
+}
+
+/// Whether a command line is valid in API version 2, and has a flag that it lacks in version 3.
+pub(super) fn has_own_flag(arguments: &[OsString]) -> bool {
+    if let Found::Command(command, words) = find(&super::ETCDCTL, arguments)
+        && crate::args::parse(&words, &command.all_flags()).is_ok()
+    {
+        return false;
+    }
+    let mut line = args::Line::new(arguments);
+    let mut command = &ROOT;
+    while command.run.is_none() {
+        let Ok(Some(word)) = line.next_command(command) else {
+            return line.values.get(&args::VERSION);
+        };
+        let Some(next) = command.subcommands().into_iter().find(|it| it.name() == word) else {
+            return false;
+        };
+        command = next;
+    }
+    let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
+    line.finish(command).is_ok_and(|parsed| !parsed.arguments.iter().any(is_flag))
 }
 
 fn subcommand(group: &Command, word: &str) -> Result<&'static Command, Failure> {

@@ -14,7 +14,9 @@ use crate::ctl::commands::kv::key_range::{FROM_KEY, PREFIX, check_one_range, ran
 use crate::ctl::session::{Environment, Session, block_on};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse};
+use crate::state::v2::SERVED_HEADER;
 use crate::types::go_formats;
+use crate::types::range::V2_PREFIX;
 
 flags! { FLAGS + [CONSISTENCY, FROM_KEY, PREFIX, STREAM];
     COUNT_ONLY: bool = "count-only", "get only the count";
@@ -61,7 +63,14 @@ async fn get(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         Ok(Output { value_only, ..session.output })
     };
     let response = if !parsed.values.get(&STREAM) {
-        session.request(session.client.kv().range(request)).await?
+        let is_plain = request.range_end.is_empty() && !environment.contains_key("ETCDCTL_API");
+        let key = request.key.clone();
+        let call = async { session.client.kv().range(request).await.map(Response::new) };
+        let (metadata, response, _) = session.request(call).await?.into_parts();
+        if is_plain && response.count == 0 && metadata.contains_key(SERVED_HEADER) {
+            hint_at_v2(&session, &key).await;
+        }
+        response
     } else if session.output.format == Format::Simple {
         let print = |chunk: RangeResponse| show(&render(output()?, &KvResponse::Get(&chunk))?);
         return stream(&session, request, print).await;
@@ -79,6 +88,17 @@ async fn get(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         whole
     };
     show(&render(output()?, &KvResponse::Get(&response))?)
+}
+
+/// The same command line reads a key of API version 2 in etcd 3.3.
+async fn hint_at_v2(session: &Session, key: &[u8]) {
+    let key = [V2_PREFIX, key.strip_prefix(b"/").unwrap_or(key)].concat().into();
+    let request =
+        RangeRequest { key, count_only: true, serializable: true, ..RangeRequest::default() };
+    let call = async { Ok(Response::new(session.client.kv().range(request).await)) };
+    if matches!(session.request(call).await, Ok(Ok(found)) if found.get_ref().count > 0) {
+        eprintln!("hint: API version 2 has this key; set ETCDCTL_API=2 to read it");
+    }
 }
 
 /// Calls `RangeStream` and passes each chunk to `take` as it arrives.
