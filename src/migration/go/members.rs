@@ -68,7 +68,8 @@ pub(in crate::migration) struct GoMembers {
 
 impl GoMembers {
     /// Applies the WAL's membership changes to the `.snap` file. `rows` and `removed` come from the
-    /// database.
+    /// database, and count only if there is nothing else: a restore by etcd 3.3 or 3.4 leaves those of
+    /// the old cluster there, whose IDs the new one may use again.
     pub(in crate::migration) fn replay(
         snapshot: Option<&GoSnapshot>,
         log: &GoLog,
@@ -81,7 +82,7 @@ impl GoMembers {
                 members_in(tree).map_err(|why| BackupError::File { path: path.clone(), why })?
             }
             // No `.snap` file is needed: the WAL has every membership change since entry 1.
-            None if log.entries.get(&1).is_some_and(Entry::is_change_of_members) => Self::default(),
+            None if log.complete_from <= 1 => Self::default(),
             None => Self {
                 present: rows.iter().map(|row| (row.id.0, row.clone())).collect(),
                 removed: removed.clone(),
@@ -109,8 +110,7 @@ impl GoMembers {
                 member.name = row.name;
             }
         }
-        members.present.retain(|id, _| !removed.contains(id));
-        members.removed.extend(removed);
+
         Ok(members)
     }
 
@@ -212,4 +212,38 @@ pub(in crate::migration) fn members_in(tree: &Value) -> Result<GoMembers, String
         members.removed.insert(id(text)?);
     }
     Ok(members)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whatever_the_database_lists_the_members_are_those_of_the_log() {
+        for seed in 0..200 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut log = GoLog::default();
+            let mut present = BTreeSet::new();
+            let mut removed = BTreeSet::new();
+            for index in 1..12 {
+                let node = random.u64(1..7);
+                let kind = if random.u8(..3) == 0 { REMOVE } else { ADD };
+                if kind == REMOVE {
+                    removed.extend(present.take(&MemberId(node)));
+                } else if !removed.contains(&MemberId(node)) {
+                    present.insert(MemberId(node));
+                }
+                let context = format!(r#"{{"peerURLs":["http://a:{node}"]}}"#).into();
+                let data = Change { kind, node, context }.encode_to_vec().into();
+                log.entries.insert(index, Entry { kind: 1, term: 1, index, data });
+            }
+            let mut some = || Vec::from_iter((1..9).filter(|_| random.bool()).map(MemberId));
+            let row =
+                |id| Member { id, name: String::new(), peer_urls: Vec::new(), is_learner: false };
+            let rows = some().into_iter().map(row).collect();
+            let members = GoMembers::replay(None, &log, rows, &some()).unwrap();
+            assert!(members.present().iter().map(|it| it.id).eq(present), "seed {seed}");
+            assert!(members.removed().into_iter().eq(removed), "seed {seed}");
+        }
+    }
 }
