@@ -121,10 +121,18 @@ use_other_references() {
   export ETCD_OTHER_REFERENCE_DIRS=${ETCD_OTHER_REFERENCE_DIRS:-$cache/reference-distribution/usr/bin}
 }
 
+# The release of CentOS 7.
+get_oldest_reference() {
+  [[ -n ${ETCD_OLDEST_REFERENCE_DIR:-} ]] || cached "$cache/reference-oldest" from_conda --no-deps etcd=3.3.11
+}
+use_oldest_reference() {
+  need oldest_reference "etcd 3.3.11 cannot be had; install micromamba, or set ETCD_OLDEST_REFERENCE_DIR" || return 1
+  export ETCD_OLDEST_REFERENCE_DIR=${ETCD_OLDEST_REFERENCE_DIR:-$cache/reference-oldest/bin}
+}
+
 # The releases whose data directories only the release tier imports.
 get_import_references() {
   [[ -z ${ETCD_IMPORT_REFERENCE_DIRS:-} ]] || return 0
-  cached "$cache/reference-oldest" from_conda --no-deps etcd=3.3.11 || return 1
   twice tests/get-reference-etcd "$cache/reference-3.6" 3.6.17 || return 1
   have newest_reference
 }

@@ -71,6 +71,7 @@ points! {
     AdoptBefore "adopt-before" "A received snapshot is durable and about to replace the state."
     AdoptSwitched "adopt-switched" "A received snapshot has replaced the state on disk, but not in memory."
     Exchange "exchange" "A file has moved in the exchange of a Go etcd's files for ours, or back, or in a recovery."
+    V2Nodes "v2-nodes" "A converted member has committed some of the Go etcd's v2 nodes."
     CheckpointBegun "checkpoint-begun" "An index checkpoint is due."
     CheckpointPersisted "checkpoint-persisted" "The state that an index checkpoint covers is durable."
     CheckpointWritten "checkpoint-written" "An index checkpoint is written under its temporary name."
@@ -82,7 +83,11 @@ impl Point {
     pub const fn needs_others(self) -> bool {
         matches!(
             self,
-            Self::MembersJoint | Self::ChunkStored | Self::AdoptBefore | Self::AdoptSwitched
+            Self::MembersJoint
+                | Self::ChunkStored
+                | Self::AdoptBefore
+                | Self::AdoptSwitched
+                | Self::V2Nodes
         )
     }
 

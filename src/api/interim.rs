@@ -9,7 +9,7 @@ use axum::routing::{any, post};
 use tokio::sync::{mpsc, watch};
 
 use super::http::respond;
-use crate::bootstrap::{PREPARED_PATH, Prepared};
+use crate::bootstrap::{GO_LOG_PATH, GoLogEnd, PREPARED_PATH, Prepared};
 
 const CONVERTING: &str =
     "this member converts its data directory, or waits for the others to do so\n";
@@ -45,6 +45,12 @@ pub fn peer_router(
         std::future::ready(response)
     };
     converting().route(PREPARED_PATH, post(exchange))
+}
+
+/// What a converted member adds to its peer port, until it has served once and starts again.
+pub fn go_log(end: Option<GoLogEnd>) -> Router {
+    let Some(end) = end else { return Router::new() };
+    Router::new().route(GO_LOG_PATH, any(move || std::future::ready(respond::json_line(&end))))
 }
 
 /// The gRPC status UNAVAILABLE makes a member's streaming call fail at once, instead of at its first

@@ -6,6 +6,7 @@ mod discovery;
 mod founders;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod go_peers;
 mod inquiry;
 mod join;
 mod lost_data;
@@ -23,6 +24,7 @@ pub use crate::types::identity::Identity;
 pub use awaited_recovery::awaited_recovery_file;
 pub use discovery::DiscoveryError;
 pub use founders::{PlanError, founders};
+pub use go_peers::{GO_LOG_PATH, GoLogEnd, go_log_ends, reach};
 pub use inquiry::Inquiry;
 pub use lost_data::mark_lost;
 pub use member_file::keep_member_file;

@@ -128,7 +128,7 @@ pub(super) fn log_failure(url: &Url, failure: &Failure) {
     tracing::warn!(address = %url, error = failure.reason, "failed to get cluster response");
 }
 
-async fn members_within(
+pub(super) async fn members_within(
     url: &Url,
     dialer: Dialer<'_>,
     limit: Duration,

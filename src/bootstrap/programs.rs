@@ -23,7 +23,7 @@ use crate::types::url::Url;
 
 /// `POST` takes the caller's [`Prepared`] and yields the receiver's, while that one waits.
 pub const PREPARED_PATH: &str = "/members/prepared";
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two requests to a member doubles from the first value to the second.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
 
@@ -194,7 +194,7 @@ pub(super) async fn is_go_etcd(url: &Url, dialer: Dialer<'_>) -> bool {
     probe::status(url, "/raft", dialer, TIMEOUT).await == Some(StatusCode::METHOD_NOT_ALLOWED)
 }
 
-fn urls(member: &Member) -> Vec<Url> {
+pub(super) fn urls(member: &Member) -> Vec<Url> {
     member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect()
 }
 

@@ -6,17 +6,23 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::carried::Carried;
-use super::go::v2::{V2Content, V2Counts};
-use super::import::{Extent, Filled, build, state_of, translate};
-use super::replay::{may_fail, rehearse};
+use super::go::log::GoLog;
+use super::go::members::GoMembers;
+use super::go::snapshot::GoSnapshot;
+use super::go::v2::{V2Auth, V2Content, V2Counts};
+use super::go::{v2_in_v3, v2_writes};
+use super::import::{Extent, Filled, build};
 pub use super::source::Progress;
 use super::source::Source;
+use super::v2_pending::{V2Pending, request_bytes};
 use crate::backup::BackupError;
+use crate::config;
 use crate::consensus::Member;
-use crate::storage::datadir::{GoDataDir, Kept, check_is_exchangeable};
+use crate::storage::datadir::{DEFAULTS_3_3, GoDataDir, Kept, V2_PENDING, check_is_exchangeable};
 use crate::storage::disk_space::Space;
 use crate::storage::encryption::MasterKeys;
-use crate::types::clock::unix_time;
+use crate::storage::new_data_dir::NewDataDir;
+use crate::storage::scratch::ScratchFile;
 use crate::types::identity::Identity;
 
 /// Room for the first WAL segments and the index checkpoint.
@@ -32,7 +38,19 @@ pub struct Inspection {
     pub auth_enabled: bool,
     /// Whether the alarm of `etcdctl freeze` is on; a conversion keeps it.
     pub is_frozen: bool,
-    pub v2: V2Counts,
+    pub v2: V2Summary,
+    /// Whether the store was built, too.
+    pub is_rehearsed: bool,
+}
+
+/// What becomes of API version 2.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct V2Summary {
+    pub counts: V2Counts,
+    /// The users and roles that are left behind, which guard nothing.
+    pub dropped: V2Auth,
+    /// Whether the defaults of etcd 3.3 go on to apply.
+    pub is_of_3_3: bool,
 }
 
 /// Our store, complete, beside the files of the Go etcd. Dropping it leaves only those.
@@ -44,6 +62,7 @@ pub struct Converted {
     pub revision: i64,
     pub carried: Carried,
     pub is_frozen: bool,
+    pub dropped: V2Auth,
     dir: GoDataDir,
     /// Keeps the Go etcd from starting until the files are exchanged.
     _source: Source,
@@ -61,27 +80,51 @@ pub fn needed_bytes(in_use: u64) -> u64 {
     in_use + in_use / 8 + FIXED_BYTES
 }
 
-/// Fails as the conversion of a stopped member would, but changes nothing in its directories.
-pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Inspection, BackupError> {
-    let source = Source::read(data_dir, wal_dir, &Arc::default())?;
-    let (identity, extent) = plan(&source, data_dir, false)?;
-    let (state, _) = state_of(&source, &extent)?;
-    let later = translate(&source)?;
-    if may_fail(&state, &later, &later) {
-        let name = format!("etcd-rehearsal-{}-{}", std::process::id(), unix_time().as_nanos());
-        let scratch = std::env::temp_dir().join(name);
-        let stop = AtomicBool::new(false);
-        rehearse(&source.contents, &state, source.origin(), &later, &scratch, None, &stop)?;
+/// Converts a member into the directory `scratch`, if that has room, and discards the result. It
+/// changes nothing in the member's directories. `copy` is the database of a member that runs.
+pub fn rehearse(
+    settings: &config::Member,
+    is_alone: bool,
+    copy: Option<ScratchFile>,
+    scratch: Option<&Path>,
+    stop: &AtomicBool,
+) -> Result<Inspection, BackupError> {
+    let data_dir = &settings.data_dir;
+    let wal_dir = settings.wal_dir.as_deref();
+    let source = match copy {
+        None => Source::read(data_dir, wal_dir, &Arc::default())?,
+        Some(copy) => {
+            let mut source = Source::with_database(copy, data_dir, wal_dir)?;
+            // It writes its commit index with the next entry, or when it stops.
+            source.log.state.commit = source.log.last.1;
+            source
+        }
+    };
+    let mut plan = Plan::of(&source, settings, is_alone)?;
+    let needed_bytes = needed_bytes(record_bytes(&source)?);
+    let scratch = scratch.filter(|scratch| space(scratch).takes(needed_bytes));
+    if let Some(scratch) = scratch {
+        plan.build(&source, &NewDataDir::begin(&scratch.join("store"), None)?, stop)?;
     }
     Ok(Inspection {
-        identity,
+        identity: plan.identity,
         members: source.members.present(),
-        needed_bytes: needed_bytes(record_bytes(&source)?),
+        needed_bytes,
         free_bytes: space(data_dir).free(),
-        auth_enabled: state.auth_enabled,
+        auth_enabled: source.contents.auth_state()?.0,
         is_frozen: source.is_frozen()?,
-        v2: source.v2()?.counts(),
+        v2: check_v2(&plan.v2)?,
+        is_rehearsed: scratch.is_some(),
     })
+}
+
+/// Like [`members`], without the database, so that the member may run.
+pub fn logged_members(settings: &config::Member) -> Result<(Identity, Vec<Member>), BackupError> {
+    let member = settings.data_dir.join("member");
+    let log = GoLog::read(settings.wal_dir.as_ref().unwrap_or(&member.join("wal")), u64::MAX)?;
+    let snapshot = GoSnapshot::newest(&member.join("snap"), &log)?;
+    let members = GoMembers::replay(snapshot.as_ref(), &log, Vec::new(), &[])?;
+    Ok((Identity { member: log.member, cluster: log.cluster }, members.present()))
 }
 
 /// The identity of a stopped member, and the members that it knows.
@@ -97,16 +140,29 @@ pub fn members(
 /// `--force-new-cluster`.
 pub fn convert(
     dir: GoDataDir,
+    settings: &config::Member,
     keys: &MasterKeys,
     is_alone: bool,
     progress: &Arc<Progress>,
     stop: &AtomicBool,
 ) -> Result<Converted, BackupError> {
     let source = Source::read(dir.root(), Some(dir.wal()), progress)?;
-    let (identity, extent) = plan(&source, dir.root(), is_alone)?;
+    let mut plan = Plan::of(&source, settings, is_alone)?;
+    let identity = plan.identity;
     let new = dir.begin(keys)?;
-    let Filled { origin, revision, carried, .. } = build(&source, &new, identity, &extent, stop)?;
+    let Filled { origin, revision, carried, .. } = plan.build(&source, &new, stop)?;
     new.finish_from(source.converted_origin()?, identity)?;
+    let carried = Carried { v2: plan.v2.counts(), ..carried };
+    let dropped = plan.v2.auth;
+    if plan.v2.is_of_3_3 {
+        dir.add(DEFAULTS_3_3, &[])?;
+    }
+    if plan.proposes_v2() {
+        dir.add(
+            V2_PENDING,
+            &V2Pending::new(source.log.last, revision, plan.v2, plan.v2_prefix).to_file(),
+        )?;
+    }
     let members = origin.members;
     let committed = source.committed();
     let is_frozen = source.is_frozen()?;
@@ -117,34 +173,82 @@ pub fn convert(
         revision,
         carried,
         is_frozen,
+        dropped,
         dir,
         _source: source,
     })
 }
 
-/// Decides how much of the log is applied, and refuses what cannot be converted safely.
-fn plan(
-    source: &Source,
-    data_dir: &Path,
-    is_alone: bool,
-) -> Result<(Identity, Extent), BackupError> {
-    let identity = source.identity(None)?;
-    let v2 = v2_of(source)?;
-    check_is_exchangeable(data_dir)?;
-    check_space(source, data_dir)?;
-    let members = if is_alone { 1 } else { source.members.present().len() };
-    check_v2(&v2, members)?;
-    if members == 1 {
-        return Ok((identity, Extent::Whole { v2, thaw: false }));
+/// How a member is converted.
+struct Plan {
+    identity: Identity,
+    is_sole: bool,
+    v2: V2Content,
+    /// Where among the v3 keys the Go etcd keeps the v2 store that it serves, if it does so.
+    v2_prefix: Option<String>,
+    max_request_bytes: usize,
+}
+
+impl Plan {
+    /// Refuses what cannot be converted safely.
+    fn of(source: &Source, settings: &config::Member, is_alone: bool) -> Result<Self, BackupError> {
+        let identity = source.identity(None)?;
+        let v2 = v2_of(source)?;
+        check_is_exchangeable(&settings.data_dir)?;
+        check_space(source, &settings.data_dir)?;
+        check_v2(&v2)?;
+        if !is_alone && source.is_changing_members() {
+            return Err(BackupError::NotConvertible(
+                "the log has a change of members that may not be committed: start the Go etcd on this \
+                 directory once more, wait until it is healthy, stop it with SIGTERM, and try again"
+                    .to_owned(),
+            ));
+        }
+        let is_sole = is_alone || source.members.present().len() == 1;
+        if is_sole && !is_alone {
+            source.check_has_no_others()?;
+        }
+        let is_served = settings.after_conversion(v2.is_of_3_3).enable_v2;
+        let v2_prefix = Some(settings.v2_prefix.clone()).filter(|it| is_served && !it.is_empty());
+        Ok(Self { identity, is_sole, v2, v2_prefix, max_request_bytes: settings.max_request_bytes })
     }
-    if source.is_changing_members() {
-        return Err(BackupError::NotConvertible(
-            "the log has a change of members that may not be committed: start the Go etcd on this \
-             directory once more, wait until it is healthy, stop it with SIGTERM, and try again"
-                .to_owned(),
-        ));
+
+    /// Whether the v2 nodes go through the log, as [`V2Pending`] describes.
+    fn proposes_v2(&self) -> bool {
+        !self.is_sole || self.v2_prefix.is_some()
     }
-    Ok((identity, Extent::Committed))
+
+    fn build(
+        &mut self,
+        source: &Source,
+        new: &NewDataDir,
+        stop: &AtomicBool,
+    ) -> Result<Filled, BackupError> {
+        let v2 = if self.proposes_v2() { V2Content::default() } else { self.v2.clone() };
+        let extent =
+            if self.is_sole { Extent::Whole { v2, thaw: false } } else { Extent::Committed };
+        build(source, new, self.identity, &extent, stop, |reader| {
+            if let Some(prefix) = &self.v2_prefix {
+                let V2Content { is_reverted, is_of_3_3, .. } = self.v2;
+                self.v2 = V2Content { is_reverted, is_of_3_3, ..v2_in_v3::read(reader, prefix)? };
+                check_v2(&self.v2)?;
+            }
+            v2_writes::check_no_conflict(&self.v2, reader).map_err(|it| refer_to_import(&it))?;
+            self.check_node_sizes()
+        })
+    }
+
+    fn check_node_sizes(&self) -> Result<(), BackupError> {
+        let largest =
+            self.v2.nodes.iter().map(|(path, node)| (request_bytes(path, node), path)).max();
+        match largest.filter(|(bytes, _)| self.proposes_v2() && *bytes > self.max_request_bytes) {
+            None => Ok(()),
+            Some((bytes, path)) => Err(BackupError::NotConvertible(format!(
+                "the key {path} of API version 2 does not fit in a request: set \
+                 --max-request-bytes={bytes} or more on every member"
+            ))),
+        }
+    }
 }
 
 fn v2_of(source: &Source) -> Result<V2Content, BackupError> {
@@ -154,19 +258,16 @@ fn v2_of(source: &Source) -> Result<V2Content, BackupError> {
     })
 }
 
-/// Refuses the v2 data that a member of a cluster of that size cannot bring along.
-pub fn check_v2(v2: &V2Content, members: usize) -> Result<(), BackupError> {
-    if !v2.auth.is_empty() {
-        return Err(refer_to_import(&BackupError::V2Auth(v2.auth.to_string())));
-    }
-    if members > 1 && !v2.is_empty() {
+/// Refuses v2 nodes that users guard.
+pub fn check_v2(v2: &V2Content) -> Result<V2Summary, BackupError> {
+    if v2.auth.enabled {
         return Err(BackupError::NotConvertible(format!(
-            "the cluster has data of API version 2 ({}), which only a sole member converts: delete \
-             it, or stop all members and move them with `etcdutl import`",
-            v2.counts()
+            "API version 2 has no authentication here ({}), so every client could read and write its \
+             keys: to accept that, run `ETCDCTL_API=2 etcdctl auth disable` on the Go etcd",
+            v2.auth
         )));
     }
-    Ok(())
+    Ok(V2Summary { counts: v2.counts(), dropped: v2.auth, is_of_3_3: v2.is_of_3_3 })
 }
 
 /// The daemon has no flags that accept a loss, so it refers to those of the tool.

@@ -14,7 +14,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::carried::Carried;
 use super::go::v2::V2Content;
 use super::go::v2_writes;
-use super::replay::{Translated, may_fail, open_machine, rehearse, replay};
+use super::replay::{
+    Translated, check_grants, may_fail, open_machine, rehearse, replay, skip_applied,
+};
 use super::source::Source;
 use crate::backup::BackupError;
 use crate::backup::appender::Appender;
@@ -26,7 +28,7 @@ use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use crate::proto::internal::request::Op;
 use crate::proto::load::Limit;
-use crate::state::{Reader, StateMetadata};
+use crate::state::{Reader, StateError, StateMetadata};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::types::history::{History, HistoryId, Lineage};
 use crate::types::identity::Identity;
@@ -95,6 +97,9 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     if old.member.is_none() && is_cluster {
         return Err(BackupError::NameRequired { members: source.names() });
     }
+    if !is_cluster {
+        source.check_has_no_others()?;
+    }
     let needs_same_log =
         is_cluster && (v2.is_used || source.is_changing_members() || source.is_frozen()?);
     let mut record = HistoryRecord::filled(identity, source.converted_origin()?);
@@ -105,7 +110,7 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     let is_whole = needs_same_log || !is_cluster;
     let extent = if is_whole { Extent::Whole { v2, thaw: true } } else { Extent::Committed };
     let Filled { origin, unapplied, revision, carried } =
-        build(&source, &new, identity, &extent, stop)?;
+        build(&source, &new, identity, &extent, stop, |_| Ok(()))?;
     new.finish(identity.to_text().as_bytes())?;
     let newest = (origin.term, origin.position);
     let source = source.log.member;
@@ -122,31 +127,39 @@ pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Import
     })
 }
 
-/// Writes the state and the log of a member.
+/// Writes the state and the log of a member. `check` is given the state after the Go etcd's entries.
 pub(super) fn build(
     source: &Source,
     new: &NewDataDir,
     identity: Identity,
     extent: &Extent,
     stop: &AtomicBool,
+    check: impl FnOnce(&Reader) -> Result<(), BackupError>,
 ) -> Result<Filled, BackupError> {
     let mut origin = source.origin();
     let contents = &source.contents;
     let (metadata, limits) = state_of(source, extent)?;
-    let later = translate(source)?;
-    let (applied, tail) = later.split_at(match extent {
-        Extent::Committed => later.partition_point(|entry| entry.index <= source.committed()),
-        Extent::Whole { .. } => later.len(),
-    });
+    let later = source.later().into_iter().map(Translated::of);
+    let mut later = later.collect::<Result<Vec<_>, _>>()?;
+    let last = match extent {
+        Extent::Committed => source.committed(),
+        Extent::Whole { .. } => u64::MAX,
+    };
+    if source.is_before_3_5()? {
+        skip_applied(&mut later, &metadata, last);
+    }
+    let (applied, tail) = later.split_at(later.partition_point(|entry| entry.index <= last));
     if may_fail(&metadata, &later, tail) {
         let scratch = new.scratch_folder();
         let cipher = new.cipher();
         rehearse(contents, &metadata, source.origin(), &later, &scratch, cipher.as_ref(), stop)?;
     }
-    fill(&open(new)?, contents, &metadata, stop)?;
+    fill(&open(new)?, contents, &metadata, stop).map_err(with_advice)?;
     // Opening the state builds its index, and closing it saves that for the first start.
     let (mut machine, reader) = open_machine(open(new)?, new.checkpoint())?;
     replay(&mut machine, &reader, applied, &mut origin)?;
+    check_grants(&reader, tail)?;
+    check(&reader)?;
     let mut carried = Carried::read(&reader);
     if let Extent::Whole { v2, thaw } = extent {
         carried.v2 = v2.counts();
@@ -166,17 +179,18 @@ pub(super) fn build(
     Ok(Filled { origin, unapplied: tail.len(), revision, carried })
 }
 
-/// The entries that the database does not reflect.
-pub(super) fn translate(source: &Source) -> Result<Vec<Translated>, BackupError> {
-    source.later().into_iter().map(Translated::of).collect()
+/// `etcdctl migrate` leaves gaps between revisions, and so does damage.
+fn with_advice(error: BackupError) -> BackupError {
+    let BackupError::State(StateError::Incomplete(why)) = error else { return error };
+    BackupError::NotConvertible(format!(
+        "{why}: if `etcdctl migrate` has written this database, run `etcdctl compaction REVISION` \
+         with the current revision on the Go etcd, and try again; otherwise it is damaged"
+    ))
 }
 
 /// The state that the database holds, and the limits that are set only after the replay: the Go
 /// etcd keeps those of a restored snapshot, but does not enforce them.
-pub(super) fn state_of(
-    source: &Source,
-    extent: &Extent,
-) -> Result<(StateMetadata, Vec<Limit>), BackupError> {
+fn state_of(source: &Source, extent: &Extent) -> Result<(StateMetadata, Vec<Limit>), BackupError> {
     let removed = source.members.removed();
     let mut state = StateMetadata { removed, ..metadata(&source.contents, &source.origin())? };
     let limits = match extent {
@@ -235,7 +249,7 @@ fn append_own_entries(
     appender.append(limits.into_iter().map(Op::LimitSet).collect())
 }
 
-fn alarm_ops(alarms: &[AlarmMember], action: AlarmAction) -> Vec<Op> {
+pub(super) fn alarm_ops(alarms: &[AlarmMember], action: AlarmAction) -> Vec<Op> {
     let request = |&AlarmMember { member_id, alarm }: &AlarmMember| AlarmRequest {
         action: action.into(),
         member_id,

@@ -13,3 +13,4 @@ mod replay;
 #[cfg(feature = "tools")]
 pub(crate) mod revert;
 mod source;
+pub(crate) mod v2_pending;

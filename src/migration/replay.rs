@@ -3,18 +3,21 @@
 //! That WAL also holds the requests that were refused, and does not say which. Where our rules may
 //! decide otherwise than the release that wrote it, the replay fails instead of guessing.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::go::entry::request;
+use super::go::auth::{self, Change, GoAuth};
+use super::go::entry::{plain_password, request};
 use super::go::log::Entry;
 use crate::backup::BackupError;
 use crate::backup::contents::Contents;
 use crate::backup::fill::{fill, open_at};
 use crate::consensus::RestorePoint;
+use crate::proto::authpb::{Permission, Role};
 use crate::proto::etcdserverpb::TxnRequest;
 use crate::proto::etcdserverpb::request_op::Request as TxnOp;
 use crate::proto::internal::request::Op;
@@ -33,6 +36,8 @@ pub(super) struct Translated {
     pub(super) term: u64,
     pub(super) index: u64,
     request: Option<Request>,
+    /// The password that it sets, if the WAL has that in plain text.
+    password: String,
 }
 
 impl Translated {
@@ -40,7 +45,9 @@ impl Translated {
         let request = request(entry).map_err(|why| BackupError::Unknown {
             what: format!("entry {} of the log cannot be read ({why})", entry.index),
         })?;
-        Ok(Self { term: entry.term, index: entry.index, request })
+        let change = request.as_ref().filter(|request| auth::is_change(request));
+        let password = change.and_then(|_| plain_password(entry)).unwrap_or_default();
+        Ok(Self { term: entry.term, index: entry.index, request, password })
     }
 
     /// The request as a batch of our log; `None` for a blank entry.
@@ -67,9 +74,59 @@ impl Translated {
         (checked != *txn).then(|| (Caller::of(request), txn, checked))
     }
 
+    /// The role and the permission, if this grants one.
+    fn grant(&self) -> Option<(&str, &Permission)> {
+        let Some(Op::RoleGrantPermission(grant)) = &self.request.as_ref()?.op else { return None };
+        Some((&grant.name, grant.perm.as_ref()?))
+    }
+
+    /// The role after a grant with which the Go etcd lists a range twice, where we would replace it.
+    fn role_with_repeated_range(&self, reader: &Reader) -> Option<Role> {
+        let (name, granted) = self.grant()?;
+        reader.authorize(&Caller::of(self.request.as_ref()?), Demand::Administer).ok()?;
+        let mut role = reader.auth().role(name)?.clone();
+        auth::grant(&mut role.key_permission, granted).then_some(role)
+    }
+
     fn enables_auth(&self) -> bool {
         matches!(self.request, Some(Request { op: Some(Op::AuthEnable(_)), .. }))
     }
+}
+
+/// Blanks the entries up to `committed` that a release before 3.5 has applied to its database `state`
+/// without storing their index. Those of leases and compactions do no harm if they are repeated.
+pub(super) fn skip_applied(entries: &mut [Translated], state: &StateMetadata, committed: u64) {
+    let requests = entries.iter().filter_map(|entry| Some((entry, entry.request.as_ref()?)));
+    // A request with the stored revision was made after the last stored change.
+    let earlier = requests.take_while(|(_, it)| it.auth_revision < state.auth_revision.max(1));
+    let logged: Vec<_> = earlier.filter(|(_, request)| auth::is_change(request)).collect();
+    let changes =
+        logged.iter().map(|(entry, request)| Change::new(request, &entry.password, state));
+    let applied = &logged[..GoAuth::of(state).count_applied(&changes.collect::<Vec<_>>())];
+    let last = applied.last().map_or(0, |(entry, _)| entry.index).min(committed);
+    // Writes before this one were refused, or the index would be newer. Now they would be allowed.
+    let disabling = applied
+        .iter()
+        .rfind(|(_, it)| matches!(it.op, Some(Op::AuthDisable(_))) && !it.user.is_empty());
+    let disabled = disabling.filter(|_| !state.auth_enabled).map_or(0, |(entry, _)| entry.index);
+    for entry in entries.iter_mut().take_while(|entry| entry.index <= last) {
+        entry.request.take_if(|request| entry.index < disabled || auth::is_change(request));
+    }
+}
+
+/// Fails if an entry that stays in the log, where our rules apply, would repeat a range of a role.
+pub(super) fn check_grants(reader: &Reader, tail: &[Translated]) -> Result<(), BackupError> {
+    let stored = reader.auth();
+    let mut roles = BTreeMap::new();
+    for entry in tail {
+        let Some((name, granted)) = entry.grant() else { continue };
+        let before = || stored.role(name).map(|it| it.key_permission.clone()).unwrap_or_default();
+        if auth::grant(roles.entry(name).or_insert_with(before), granted) {
+            let why = "it grants a role the same keys again, and may not be committed";
+            return Err(BackupError::Undecided { index: entry.index, why });
+        }
+    }
+    Ok(())
 }
 
 /// Opens a state for a replay. The quota is off: the WAL's own alarms say which writes it refused.
@@ -88,8 +145,8 @@ pub(super) fn replay(
     entries: &[Translated],
     origin: &mut RestorePoint,
 ) -> Result<(), BackupError> {
-    // An entry that needs the permission check begins a batch, so that the state is current for it.
-    let runs = entries.chunk_by(|_, next| next.lenient_check().is_none());
+    // An entry that needs a check begins a batch, so that the state is current for it.
+    let runs = entries.chunk_by(|_, next| next.lenient_check().is_none() && next.grant().is_none());
     for batch in runs.flat_map(|run| run.chunks(BATCH_ENTRIES)) {
         if let Some(first) = batch.first()
             && let Some((caller, whole, checked)) = first.lenient_check()
@@ -99,10 +156,13 @@ pub(super) fn replay(
             let why = "its user has the permissions for it only up to etcd 3.5.27";
             return Err(BackupError::Undecided { index: first.index, why });
         }
+        let role = batch.first().and_then(|first| first.role_with_repeated_range(reader));
+        let is_stored = role.map(|role| machine.import_role(role)).transpose()?.is_some();
         let ours = batch.iter().map(|entry| {
             origin.term = entry.term;
             origin.position = entry.index;
-            let payload = entry.batch().map(Arc::new).map_or(Payload::Blank, Payload::Batch);
+            let requests = entry.batch().filter(|_| !(is_stored && entry.grant().is_some()));
+            let payload = requests.map(Arc::new).map_or(Payload::Blank, Payload::Batch);
             state::Entry { log_id: origin.log_id(), index: entry.index, payload }
         });
         for (entry, outcomes) in batch.iter().zip(machine.apply(ours.collect())?) {

@@ -66,32 +66,73 @@ impl Source {
         wal_dir: Option<&Path>,
         progress: &Arc<Progress>,
     ) -> Result<Self, BackupError> {
+        let file = Counted(lock(&database(data_dir))?, Arc::clone(progress));
+        let source = Self::with_database(file, data_dir, wal_dir)?;
+        progress.total.store(source.contents.bolt().bytes(), Ordering::Relaxed);
+        Ok(source)
+    }
+
+    /// Reads a member whose database is `file`, which may be a copy.
+    pub(super) fn with_database(
+        file: impl ReadAt,
+        data_dir: &Path,
+        wal_dir: Option<&Path>,
+    ) -> Result<Self, BackupError> {
         let path = database(data_dir);
-        let contents = Contents::read(Counted(lock(&path)?, Arc::clone(progress)), &path, false)?;
-        progress.total.store(contents.bolt().bytes(), Ordering::Relaxed);
-        contents.check_is_etcds(&path)?;
+        let contents = Contents::read(file, &path, false)?;
+        contents.check_is_etcds(&path).map_err(|error| of_backup(&error))?;
         known_schema::check(&contents)?;
         let (term, applied) = contents.applied()?;
         let member_dir = data_dir.join("member");
         let mut log = GoLog::read(wal_dir.unwrap_or(&member_dir.join("wal")), applied)?;
         // Entry 1 adds the first member without changing the database, so it counts as applied.
         let first_term = log.entries.get(&1).map_or(0, |first| first.term);
-        let applied_id = (term.max(log.applied_term).max(first_term), applied.max(1));
+        let mut applied_id = (term.max(log.applied_term).max(first_term), applied.max(1));
         // What is left of a log that a snapshot from the leader has replaced has lower terms.
         log.entries.retain(|index, entry| *index <= applied || entry.term >= applied_id.0);
         let later = log.entries.range(applied_id.1 + 1..).count() as u64;
         let newest = log.entries.keys().next_back().map_or(0, |index| *index).max(applied_id.1);
-        let has_gap = newest != applied_id.1 + later || log.last.1 < applied;
-        if has_gap || log.marks.iter().any(|(_, index)| *index > applied) {
-            let data_dir = data_dir.to_path_buf();
-            let last = log.last.1;
-            return Err(BackupError::LogGap { data_dir, applied, last });
+        let gap =
+            BackupError::LogGap { data_dir: data_dir.to_path_buf(), applied, last: log.last.1 };
+        if newest != applied_id.1 + later || log.marks.iter().any(|(_, index)| *index > applied) {
+            return Err(gap);
         }
         let snapshot = GoSnapshot::newest(&member_dir.join("snap"), &log)?;
         let rows = contents.members()?;
         let removed = contents.removed_members()?;
-        let members = GoMembers::replay(snapshot.as_ref(), &log, rows, &removed)?;
+        let members = GoMembers::replay(snapshot.as_ref(), &log, rows.clone(), &removed)?;
+        if log.last.1 < applied {
+            // The Go etcd's `backup` leaves entries out. Nobody sends a sole member a snapshot.
+            if rows.iter().chain(&members.present()).any(|member| member.id != log.member) {
+                return Err(gap);
+            }
+            applied_id.0 = applied_id.0.max(log.last.0);
+        }
         Ok(Self { contents, log, members, snapshot, applied: applied_id })
+    }
+
+    /// Whether the database is of a release before 3.5, which stores no term.
+    pub(super) fn is_before_3_5(&self) -> Result<bool, BackupError> {
+        Ok(self.contents.applied()?.0 == 0)
+    }
+
+    /// Refuses to count this member as the only one while another source that the Go etcd trusts
+    /// lists more: Raft's own voters, and from 3.6 on the database.
+    pub(super) fn check_has_no_others(&self) -> Result<(), BackupError> {
+        let voters = self.snapshot.iter().flat_map(|snapshot| &snapshot.voters);
+        let mut listed: Vec<MemberId> = voters.copied().map(MemberId).collect();
+        if self.contents.storage_version()?.is_some() {
+            listed.extend(self.contents.members()?.iter().map(|row| row.id));
+        }
+        let removed = self.members.removed();
+        match listed.iter().find(|id| **id != self.log.member && !removed.contains(id)) {
+            None => Ok(()),
+            Some(other) => Err(BackupError::NotConvertible(format!(
+                "its files disagree on whether {other} is a member: if this member is the only one, \
+                 start it once with --force-new-cluster; otherwise remove it from its cluster, and \
+                 add it again with an empty data directory"
+            ))),
+        }
     }
 
     pub(super) fn v2(&self) -> Result<V2Content, BackupError> {
@@ -143,8 +184,9 @@ impl Source {
             None => member.id == self.log.member,
         };
         let Some(member) = self.members.present().into_iter().find(is_wanted) else {
-            let wanted = wanted.map_or_else(|| self.log.member.to_string(), str::to_owned);
-            return Err(BackupError::UnknownMember { wanted, members: self.names() });
+            let name = wanted.map_or_else(|| self.log.member.to_string(), str::to_owned);
+            let error = BackupError::UnknownMember { wanted: name, members: self.names() };
+            return Err(if wanted.is_none() { of_backup(&error) } else { error });
         };
         Ok(Identity { member: member.id, cluster: self.log.cluster })
     }
@@ -154,4 +196,12 @@ impl Source {
         let name = |member: Member| format!("{} ({})", member.name, member.id);
         self.members.present().into_iter().map(name).collect::<Vec<_>>().join(", ")
     }
+}
+
+/// A copy by the Go etcd's `backup` lacks its member, and may lack buckets, until its first start.
+fn of_backup(error: &BackupError) -> BackupError {
+    BackupError::NotConvertible(format!(
+        "{error}; if `etcdctl backup` or `etcdutl backup` has made this directory, start the Go etcd \
+         on it once with --force-new-cluster, stop it, and try again"
+    ))
 }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::error::ServerError;
 use super::listeners::Listeners;
 use super::service_status::{Phase, StatusReporter};
-use crate::api::interim;
+use crate::api::{Backend, interim};
 use crate::backup::blocking;
 use crate::backup::contents::database;
 use crate::bootstrap::{Identity, Missing, Prepared, go_members, wait_for_majority};
@@ -24,10 +24,12 @@ use crate::config::Config;
 use crate::consensus::{Member, Node};
 use crate::migration::conversion::{self, Converted, Progress, convert};
 use crate::migration::go::directory::lock;
-use crate::storage::datadir::{GoDataDir, Kept};
+use crate::migration::v2_pending::V2Pending;
+use crate::storage::datadir::{DEFAULTS_3_3, GoDataDir, Kept};
 use crate::storage::encryption::MasterKeys;
 use crate::transport::Credentials;
 use crate::types::ids::MemberId;
+use crate::types::range::{KeyRange, V2_PREFIX};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between repeated warnings about members that run the Go etcd.
@@ -102,10 +104,11 @@ async fn build(
     let interrupt = Interrupt::default();
     let progress = Arc::default();
     let keys = keys.clone();
+    let settings = config.member.clone();
     let stop = Arc::clone(&interrupt.0);
     let counter = Arc::clone(&progress);
     let converted = tokio::select! {
-        built = blocking(move || convert(dir, &keys, is_alone, &counter, &stop)) => built,
+        built = blocking(move || convert(dir, &settings, &keys, is_alone, &counter, &stop)) => built,
         never = report_progress(&progress, reporter) => match never {},
     };
     let converted = converted.map_err(|error| refusal(config, error))?;
@@ -117,7 +120,47 @@ async fn build(
         took = ?began.elapsed(),
         "built a store from that of the Go etcd"
     );
+    if !converted.dropped.is_empty() {
+        tracing::warn!(dropped = %converted.dropped, "left the users of API version 2 behind");
+    }
     Ok(converted)
+}
+
+/// The settings of a member whose store is open, with the defaults of the release that it came from.
+pub(super) fn settings(config: &Config) -> Config {
+    let is_of_3_3 = config.member.data_dir.join("member").join(DEFAULTS_3_3).exists();
+    Config { member: config.member.after_conversion(is_of_3_3), ..config.clone() }
+}
+
+pub(super) fn pending_v2(config: &Config) -> Result<Option<V2Pending>, ServerError> {
+    V2Pending::read(&config.member.data_dir).map_err(v2_failure)
+}
+
+/// Waits until the store has the Go etcd's v2 nodes, and warns if they are not served.
+pub(super) async fn settle_v2(
+    pending: Option<V2Pending>,
+    config: &Config,
+    credentials: Option<&Credentials>,
+    backend: &Backend,
+) -> Result<(), ServerError> {
+    let Backend { node, reader, .. } = backend;
+    if let Some(pending) = pending {
+        let identity = Identity { member: backend.member, cluster: backend.cluster };
+        let settling = Box::pin(pending.settle(config, credentials, identity, node, reader));
+        tokio::select! {
+            settled = settling => settled.map_err(v2_failure)?,
+            () = node.removed() => {}
+        }
+    }
+    let nodes = reader.count(&KeyRange::prefix(V2_PREFIX.into()));
+    if nodes > 0 && !config.member.enable_v2 && !config.member.discovery_only {
+        tracing::warn!(nodes, "the store has keys of API version 2, which only --enable-v2 serves");
+    }
+    Ok(())
+}
+
+fn v2_failure(error: impl Display) -> ServerError {
+    ServerError::Failed(format!("cannot carry over the keys of API version 2: {error}"))
 }
 
 async fn report_progress(progress: &Progress, reporter: &StatusReporter) -> Infallible {

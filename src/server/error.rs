@@ -9,6 +9,7 @@ use crate::consensus::{ConsensusError, ProposeError};
 use crate::maintenance::HashMismatch;
 use crate::proxy::ProxyError;
 use crate::state::StateError;
+use crate::storage::damage::DamageRecord;
 use crate::storage::go_etcd_data::KEEP_KEYS;
 use crate::storage::wal::WalError;
 use crate::storage::{StorageError, encryption};
@@ -116,4 +117,12 @@ impl ServerError {
             _ => false,
         }
     }
+}
+
+/// Records an error that shows damage, so that the next start can repair it.
+pub(super) fn recorded(error: ServerError, damage: &DamageRecord) -> ServerError {
+    if error.is_damage() {
+        damage.report(&error);
+    }
+    error
 }

@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, watch};
 use super::auth_tokens::Authenticators;
 use super::constant_metrics::{register_settings, registry};
 use super::damage::DamageWatch;
-use super::error::ServerError;
+use super::error::{ServerError, recorded};
 use super::first_comparison::{compare_before_serving, initial_corruption_check, is_filled};
 use super::listeners::Listeners;
 use super::open_stores::{StoreOpener, Stores};
@@ -17,9 +17,11 @@ use super::own_membership::{record_membership, show_if_moved, warn_if_moved};
 use super::service_status::{Phase, Serving, StatusReporter};
 use super::steps::{self, Entry, Steps};
 use super::{certificates, conversion, hardening, listeners, master_keys, start_log, watchdog};
-use crate::api::{Backend, Health, RateLimits, Tracer, peer};
+use crate::api::{Backend, Health, RateLimits, Tracer, interim, peer};
 use crate::audit::AuditLog;
-use crate::bootstrap::{Identity, check_not_replaced, local_address, watch_for_successor};
+use crate::bootstrap::{
+    GoLogEnd, Identity, check_not_replaced, local_address, watch_for_successor,
+};
 use crate::config::Config;
 use crate::consensus::{self, Node, PeerIdentity, Settings};
 use crate::lessor::{Lessor, LessorParts};
@@ -31,7 +33,6 @@ use crate::maintenance::{
 use crate::state::Reader;
 use crate::statefulset::Pod;
 use crate::storage::applied_mark::AppliedMark;
-use crate::storage::damage::DamageRecord;
 use crate::storage::datadir::{self, DataDir};
 use crate::storage::disk_space::Space;
 use crate::storage::history_file::HistoryFile;
@@ -75,6 +76,8 @@ pub(super) async fn start(
     let Opened { stores, mut bound, entry, pod, access, audit } = opened;
     let Stores { mut data_dir, space, wal, recovered, machine, reader, compacts_near_quota } =
         stores;
+    let config = &conversion::settings(config);
+    let pending = conversion::pending_v2(config)?;
     register_settings(config, compacts_near_quota, &registry);
     let identity = entry.identity;
     let served_before = !entry.is_new();
@@ -114,9 +117,11 @@ pub(super) async fn start(
     // Start the certificate tasks before waiting for a quorum, because the cluster's CAs may have
     // changed while this member was down.
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
-    serve_before_quorum(&mut bound, config, served_before, &backend, supervisor).await?;
+    let go_log = pending.as_ref().map(|pending| pending.log_end(identity));
+    serve_before_quorum(&mut bound, config, served_before, go_log, &backend, supervisor).await?;
     enter_cluster(config, &backend, &entry, pod.as_ref(), &bound, &reporter, supervisor).await?;
     compare_before_serving(&backend, is_filled).await;
+    conversion::settle_v2(pending, config, bound.peer_credentials(), &backend).await?;
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();
     confirm(&mut data_dir)?;
@@ -141,14 +146,6 @@ pub(super) async fn start(
         reporter,
         pod,
     })
-}
-
-/// Records an error that shows damage, so that the next start can repair it.
-fn recorded(error: ServerError, damage: &DamageRecord) -> ServerError {
-    if error.is_damage() {
-        damage.report(&error);
-    }
-    error
 }
 
 /// Waits until there is a leader, and the cluster has accepted this member.
@@ -237,10 +234,11 @@ async fn serve_before_quorum(
     bound: &mut Listeners,
     config: &Config,
     served_before: bool,
+    go_log: Option<GoLogEnd>,
     backend: &Arc<Backend>,
     supervisor: &Supervisor,
 ) -> Result<(), ServerError> {
-    bound.serve_peers(&peer::router(backend), supervisor)?;
+    bound.serve_peers(&peer::router(backend).merge(interim::go_log(go_log)), supervisor)?;
     backend.node.peers().serve_tunnels(peer::services(backend));
     if served_before {
         warn_if_moved(config, &backend.node).await;

@@ -43,7 +43,7 @@ pub use damaged::{
     verify_small_files,
 };
 pub(super) use first_start::discard as discard_first_start;
-pub use go_data_dir::{GoDataDir, Kept, check_is_exchangeable};
+pub use go_data_dir::{DEFAULTS_3_3, GoDataDir, Kept, V2_PENDING, check_is_exchangeable};
 pub use inspect::{check_takes_a_store, inspect, inspect_damaged, may_hold_data};
 pub use key_change::KeyChangeError;
 use keys::{Key, Keys};

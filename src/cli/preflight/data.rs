@@ -2,15 +2,20 @@
 
 use std::fs;
 use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::atomic::Ordering;
 
+use tokio::runtime::Runtime;
+
+use super::peers;
 use super::report::Report;
 use super::running::{self, Access};
+use super::scratch::Scratch;
 use crate::backup::BackupError;
 use crate::backup::contents::database;
 use crate::bootstrap::Inquiry;
 use crate::config::Config;
-use crate::lifecycle::{Contents, Step, decide};
-use crate::migration::conversion::{self, Inspection};
+use crate::migration::conversion::{self, Inspection, V2Summary};
 use crate::migration::go::v2::V2Counts;
 use crate::types::byte_size::byte_size;
 
@@ -23,14 +28,20 @@ pub(super) struct Findings {
     pub(super) members: Option<usize>,
     pub(super) auth_enabled: Option<bool>,
     pub(super) is_frozen: bool,
-    pub(super) v2: V2Counts,
+    pub(super) v2: V2Summary,
     /// The bytes that the conversion reads.
     pub(super) data_bytes: u64,
     pub(super) needed_bytes: u64,
     pub(super) free_bytes: u64,
 }
 
-pub(super) fn check(config: &Config, access: &Access, report: &mut Report) {
+pub(super) fn check(
+    config: &Config,
+    access: &Access,
+    temporary: &Path,
+    runtime: &Runtime,
+    report: &mut Report,
+) {
     let member = &config.member;
     let directory =
         std::path::absolute(&member.data_dir).unwrap_or_else(|_| member.data_dir.clone());
@@ -49,25 +60,59 @@ pub(super) fn check(config: &Config, access: &Access, report: &mut Report) {
         }
     };
     report.fact("Data", directory.display());
-    let inquiry = Inquiry::new(config, None);
-    if let Ok(Inquiry { facts, .. }) = &inquiry {
-        match (decide(facts), &facts.contents) {
-            (Step::Refuse(refusal), _) => report.refused(refusal),
-            (_, Contents::GoEtcd | Contents::Converting) => {}
-            (step, _) => report.refused(format!("a start would convert nothing: {step}")),
+    let is_alone = runtime.block_on(peers::check(config, report));
+    let scratch = Scratch::create(temporary).ok();
+    let stop = scratch.as_ref().map(|scratch| scratch.stop.clone()).unwrap_or_default();
+    let rehearse = |copy| {
+        conversion::rehearse(
+            member,
+            is_alone,
+            copy,
+            scratch.as_ref().map(|it| it.path.as_path()),
+            &stop,
+        )
+    };
+    let mut findings = Findings { data_bytes: file_bytes, ..Findings::default() };
+    let inspected = match rehearse(None) {
+        Err(BackupError::Running { .. }) => {
+            let client =
+                runtime.block_on(running::read_status(config, access, &mut findings, report));
+            let bytes = file_bytes + conversion::needed_bytes(findings.data_bytes);
+            match scratch.as_ref().filter(|scratch| conversion::space(&scratch.path).takes(bytes)) {
+                Some(scratch) => {
+                    let copy = || runtime.block_on(running::copy(config, client.as_ref(), scratch));
+                    running::rehearse(
+                        || copy().map(|copy| rehearse(Some(copy))).transpose(),
+                        report,
+                    )
+                }
+                None => {
+                    lacks_room(temporary, bytes, report);
+                    Ok(None)
+                }
+            }
         }
-    }
-    let findings = match conversion::inspect(&directory, member.wal_dir.as_deref()) {
-        Ok(inspection) => of_stopped(&inspection, file_bytes, report),
-        Err(BackupError::Running { .. }) => running::check(config, access, file_bytes, report),
+        stopped => stopped.inspect(|inspection| note_stopped(inspection, report)).map(Some),
+    };
+    match inspected {
+        _ if stop.load(Ordering::Relaxed) => return report.refused("the check was interrupted"),
+        Ok(Some(inspection)) => {
+            if inspection.is_rehearsed {
+                report.fact("Trial", "a copy of the data was converted");
+            } else {
+                lacks_room(temporary, inspection.needed_bytes, report);
+            }
+            findings = findings_of(&inspection, file_bytes);
+        }
+        Ok(None) => running::check_files(config, &mut findings, report),
         Err(error) => {
             report.refused(error);
             return report
                 .unchecked("the rest of the data, space and time: run this again afterwards");
         }
-    };
+    }
     // What the conversion finds wrong with the files says more, and has ended the check.
-    if let Err(error) = inquiry {
+    if let Err(error) = Inquiry::new(config, None) {
         report.refused(error);
     }
     cost(&findings, report);
@@ -78,14 +123,25 @@ pub(super) fn check(config: &Config, access: &Access, report: &mut Report) {
     report.unchecked("whether the server's user may read its keys and write to its directories");
 }
 
-fn of_stopped(inspection: &Inspection, file_bytes: u64, report: &mut Report) -> Findings {
+fn lacks_room(temporary: &Path, bytes: u64, report: &mut Report) {
+    report.unchecked(format!(
+        "the conversion of the database, which needs {} in {}: set TMPDIR to a directory with room",
+        byte_size(bytes),
+        temporary.display()
+    ));
+}
+
+fn note_stopped(inspection: &Inspection, report: &mut Report) {
     let identity = inspection.identity;
     let members = inspection.members.len();
     let member = identity.member;
     let cluster = identity.cluster;
     report.fact("Member", format!("{member} of cluster {cluster} is stopped; members: {members}"));
+}
+
+fn findings_of(inspection: &Inspection, file_bytes: u64) -> Findings {
     Findings {
-        members: Some(members),
+        members: Some(inspection.members.len()),
         auth_enabled: Some(inspection.auth_enabled),
         is_frozen: inspection.is_frozen,
         v2: inspection.v2,
@@ -123,13 +179,7 @@ fn differences(config: &Config, findings: &Findings, report: &mut Report) {
         }
         report.unchecked("whether clients rely on the looser permissions of older releases");
     }
-    if findings.v2 != V2Counts::default() && !config.member.enable_v2 {
-        report.differs(format!(
-            "API version 2 has data ({}), and is served only with --enable-v2, which was the \
-             default up to etcd 3.3; the packages set it when they replace such a release",
-            findings.v2
-        ));
-    }
+    old_clients(config, findings.v2, report);
     if findings.is_frozen {
         report.differs("the cluster is frozen, and refuses writes until `etcdctl alarm disarm`");
     }
@@ -137,4 +187,38 @@ fn differences(config: &Config, findings: &Findings, report: &mut Report) {
         "there will be no member/snap/db: a script that copies it fails, and a sidecar that needs \
          it may delete the data directory",
     );
+}
+
+fn old_clients(config: &Config, v2: V2Summary, report: &mut Report) {
+    let V2Summary { counts, dropped, is_of_3_3 } = v2;
+    let member = config.member.after_conversion(is_of_3_3);
+    if counts != V2Counts::default() {
+        report.differs(if member.enable_v2 {
+            format!(
+                "API version 2 keeps its data ({counts}) but not its past events: a watch from an \
+                 earlier index gets error 401, and its client must read again"
+            )
+        } else {
+            format!("API version 2 has data ({counts}), and is served only with --enable-v2")
+        });
+    }
+    if !dropped.is_empty() {
+        report.differs(format!("the users of API version 2 are left behind ({dropped})"));
+    }
+    if !is_of_3_3 {
+        return;
+    }
+    report.differs(
+        "etcdctl uses API version 3 by default: set ETCDCTL_API=2 for scripts that use `get`, `set`, \
+         `mk`, `ls`, `watch`, `cluster-health`, `member` or --ca-file as in etcd 3.3",
+    );
+    report.differs("the log has other lines, in JSON unless --log-format=console is set");
+    let tls = &config.client_tls;
+    let is_tls = member.listen_client_urls.iter().any(|url| url.scheme.is_tls());
+    if is_tls && tls.trusted_ca_file.is_some() && !tls.client_cert_auth {
+        report.differs(
+            "clients without a certificate are refused, which etcd 3.3 served unless it had --ca-file \
+             or --client-cert-auth: if there are such clients, remove --trusted-ca-file",
+        );
+    }
 }

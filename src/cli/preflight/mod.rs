@@ -2,8 +2,10 @@
 //! changes nothing.
 
 mod data;
+mod peers;
 mod report;
 mod running;
+mod scratch;
 mod settings;
 mod source;
 
@@ -26,7 +28,9 @@ Usage:
   etcd preflight --pid PID
 
 Checks whether this program can replace a Go etcd. It reports what it would refuse, what would behave
-differently, and how much space and time the conversion takes. It changes nothing. Run it as root on each machine.
+differently, and how much space and time the conversion takes. It changes nothing.
+Run it as root on each machine. It converts a copy of the data in TMPDIR, by default /var/tmp, and
+connects to the other members with this member's certificates.
 
 The settings are the given flags and ETCD_* variables, or those of the process PID. Without any, they
 are those of etcd.service or, if there is none or it runs a script, of the one process named etcd.
@@ -49,7 +53,7 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
         Ok(None) => Source::find(&current),
         Err(reason) => return failure(2, format!("{reason}\n{USAGE}")),
     };
-    match source.and_then(|source| check(&source, &Access::of(&current))) {
+    match source.and_then(|source| check(&source, &current)) {
         Ok(report) => report.into_exit(),
         Err(reason) => failure(1, format!("nothing was checked: {reason}\n")),
     }
@@ -85,14 +89,19 @@ fn process_id(args: &[OsString]) -> Result<Option<u32>, String> {
     }
 }
 
-fn check(source: &Source, access: &Access) -> Result<Report, String> {
+fn check(source: &Source, current: &Launch) -> Result<Report, String> {
+    let access = Access::of(current);
+    let temporary = current.variable("TMPDIR").and_then(|dir| std::path::absolute(dir).ok());
+    let temporary = temporary.unwrap_or_else(|| "/var/tmp".into());
     source.enter()?;
     let mut report = Report::default();
     report.fact("Settings", &source.description);
     match settings::check(&source.launch, &mut report) {
         Some(config) => {
             source.check_same_directory(&config.member.data_dir)?;
-            data::check(&config, access, &mut report);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let runtime = runtime.map_err(|error| error.to_string())?;
+            data::check(&config, &access, &temporary, &runtime, &mut report);
         }
         None => report.unchecked("certificates and data, which need valid settings"),
     }

@@ -1,5 +1,4 @@
-//! Checks a member that runs. Its database cannot be read then, so the facts come from its API, by
-//! requests that add nothing to its log, and from the files of its v2 store.
+//! Checks a member that runs: by a copy of its database, and by requests that add nothing to its log.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -9,18 +8,23 @@ use tonic::{Response, Status};
 
 use super::data::Findings;
 use super::report::Report;
+use super::scratch::Scratch;
+use crate::backup::BackupError;
+use crate::backup::contents::database;
 use crate::client::{Client, Options};
 use crate::config::{Config, Launch, Tls};
 use crate::export::schema::TAKEOVER;
-use crate::migration::conversion;
-use crate::migration::go::v2::{V2Content, V2Counts};
+use crate::migration::conversion::{self, Inspection};
+use crate::migration::go::v2::V2Content;
 use crate::proto::etcdserverpb::{
-    AuthenticateRequest, MemberListRequest, StatusRequest, StatusResponse,
+    AuthenticateRequest, MemberListRequest, SnapshotRequest, StatusRequest, StatusResponse,
 };
 use crate::storage::datadir::check_is_exchangeable;
+use crate::storage::scratch::ScratchFile;
 use crate::types::url::Url;
 use crate::types::version::Minor;
 
+const ATTEMPTS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(15);
 const HOW_TO_REACH: &str =
     "if the member demands them, set ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_CACERT and ETCDCTL_USER";
@@ -78,23 +82,61 @@ fn endpoint(listen: &Url) -> String {
     }
 }
 
-/// `file_bytes` is the size of the database, which counts if the member does not say what it uses.
-pub(super) fn check(
+/// Reads what only the API says, and returns the client if it got through.
+pub(super) async fn read_status(
     config: &Config,
     access: &Access,
-    file_bytes: u64,
+    findings: &mut Findings,
     report: &mut Report,
-) -> Findings {
-    let mut findings = Findings { data_bytes: file_bytes, ..Findings::default() };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let read = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
-        runtime.block_on(read_cluster(&access.options(config), &mut findings, report))
-    });
-    if let Err(reason) = read {
+) -> Option<Client> {
+    let read = read_cluster(&access.options(config), findings, report).await;
+    if let Err(reason) = &read {
         report.fact("Member", "runs");
-        report.unchecked(format!("its release, alarms and size in use: {reason}; {HOW_TO_REACH}"));
+        report.unchecked(format!("its release and alarms: {reason}; {HOW_TO_REACH}"));
     }
-    check_v2(config, &mut findings, report);
+    read.ok()
+}
+
+/// A copy of the database: from its file, or if that changes too fast, from the member.
+pub(super) async fn copy(
+    config: &Config,
+    client: Option<&Client>,
+    scratch: &Scratch,
+) -> Option<ScratchFile> {
+    let path = database(&config.member.data_dir);
+    if let Some(copy) = (0..ATTEMPTS).find_map(|_| scratch.copy(&path).ok().flatten()) {
+        return Some(copy);
+    }
+    let copy = ScratchFile::create(&scratch.path).ok()?;
+    let mut stream = response(client?.maintenance().snapshot(SnapshotRequest {})).await.ok()?;
+    while let Some(chunk) = tokio::time::timeout(TIMEOUT, stream.message()).await.ok()?.ok()? {
+        copy.append(&chunk.blob).ok()?;
+    }
+    Some(copy)
+}
+
+/// Repeats `attempt` while it fails in a way that the member's writes explain.
+pub(super) fn rehearse(
+    attempt: impl Fn() -> Result<Option<Inspection>, BackupError>,
+    report: &mut Report,
+) -> Result<Option<Inspection>, BackupError> {
+    for left in (0..ATTEMPTS).rev() {
+        match attempt() {
+            Ok(None) | Err(BackupError::LogGap { .. } | BackupError::Undecided { .. }) => {}
+            Err(BackupError::Log { .. } | BackupError::Open { .. }) if left > 0 => {}
+            outcome => return outcome,
+        }
+    }
+    report.unchecked(format!(
+        "the conversion of the database, which changes too fast to be copied: stop the member and \
+         run this again, or {HOW_TO_REACH}"
+    ));
+    Ok(None)
+}
+
+/// What can be checked without the database.
+pub(super) fn check_files(config: &Config, findings: &mut Findings, report: &mut Report) {
+    check_v2(config, findings, report);
     findings.needed_bytes = conversion::needed_bytes(findings.data_bytes);
     let data_dir = &config.member.data_dir;
     findings.free_bytes = conversion::space(data_dir).free();
@@ -104,18 +146,13 @@ pub(super) fn check(
     if let Err(error) = check_is_exchangeable(data_dir) {
         report.refused(error);
     }
-    report.unchecked(
-        "the database and the last entries of the log, which change while the member runs: stop it \
-         and run this again to have them checked",
-    );
-    findings
 }
 
 async fn read_cluster(
     options: &Options,
     findings: &mut Findings,
     report: &mut Report,
-) -> Result<(), String> {
+) -> Result<Client, String> {
     let client = tokio::time::timeout(TIMEOUT, Client::connect(options)).await;
     let client = client.map_err(|_| "no response")?.map_err(|error| error.to_string())?;
     // Every release rejects this login before it reaches the log; `AuthStatus` is an entry of it.
@@ -129,7 +166,7 @@ async fn read_cluster(
     findings.members = list.ok().map(|list| list.members.len());
     let status = response(client.maintenance().status(StatusRequest {})).await?;
     note_status(&status, findings, report);
-    Ok(())
+    Ok(client)
 }
 
 async fn response<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, String> {
@@ -170,13 +207,8 @@ fn check_v2(config: &Config, findings: &mut Findings, report: &mut Report) {
         Ok(content) => content,
         Err(error) => return report.unchecked(format!("keys and users of API version 2: {error}")),
     };
-    findings.v2 = content.counts();
-    match conversion::check_v2(&content, findings.members.unwrap_or(1)) {
+    match conversion::check_v2(&content) {
+        Ok(summary) => findings.v2 = summary,
         Err(error) => report.refused(error),
-        Ok(()) if findings.members.is_none() && findings.v2 != V2Counts::default() => report
-            .unchecked(
-                "whether there are other members: a cluster with keys of API version 2 is refused",
-            ),
-        Ok(()) => {}
     }
 }

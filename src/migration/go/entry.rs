@@ -115,7 +115,7 @@ pub(in crate::migration) struct V2Request {
     #[prost(bool, optional, tag = "8")]
     pub(in crate::migration) prev_exist: Option<bool>,
     #[prost(int64, tag = "9")]
-    expiration: i64,
+    pub(in crate::migration) expiration: i64,
     #[prost(bool, tag = "12")]
     pub(in crate::migration) recursive: bool,
     /// The leader's time, in a `SYNC` request.
@@ -220,6 +220,12 @@ pub(in crate::migration) fn request(entry: &Entry) -> Result<Option<Request>, St
         hash_password(&mut change.password, &mut change.hashed_password, salt)?;
     }
     Ok(op(go_request).map(|op| Request { op: Some(op), user, auth_revision, internal: false }))
+}
+
+/// The password that an entry sets, as logged by etcd before 3.5.
+pub(in crate::migration) fn plain_password(entry: &Entry) -> Option<String> {
+    let request = V3Request::decode(entry.data.clone()).ok()?;
+    request.user_add.map(|it| it.password).or(request.user_change_password.map(|it| it.password))
 }
 
 /// Hashes a plain-text password, as logged by etcd before 3.5. The salt derives from the entry, so

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -18,6 +18,9 @@ const SECTOR: usize = 512;
 /// The most that a torn last write can leave. If a record overruns its segment with more bytes than
 /// this remaining, the segment is damaged.
 const LONGEST_REST: u64 = 16 << 20;
+
+const HOLE: &str = "a record has a sector of zeros, and entries follow it; after a power cut, start \
+                    the Go etcd once, which drops those entries, stop it, and try again";
 
 /// `walpb.Record`.
 #[derive(Clone, PartialEq, Message)]
@@ -135,15 +138,16 @@ impl GoLog {
                     Frame::Cut => return Err(damaged("a record is cut off")),
                     Frame::Whole(record) => record,
                 };
-                // Only the last record of the last segment can be torn.
-                let torn = number == newest
-                    && is_torn(&record, at)
-                    && frames.is_at_end().map_err(failed)?;
+                // Only the last entry of the last segment can be torn.
+                let has_hole = number == newest && is_torn(&record, at);
+                let mut end_at = |why: &str| match has_hole {
+                    true if frames.has_no_more_entries().map_err(failed)? => Ok(()),
+                    true => Err(damaged(HOLE)),
+                    false => Err(damaged(why)),
+                };
                 let Ok(record) = Record::decode(record) else {
-                    if torn {
-                        break;
-                    }
-                    return Err(damaged("a record cannot be read"));
+                    end_at("a record cannot be read")?;
+                    break;
                 };
                 let data = record.data.unwrap_or_default();
                 if record.kind == CRC {
@@ -155,10 +159,8 @@ impl GoLog {
                 }
                 crc = crc32c::crc32c_append(crc, &data);
                 if crc != record.crc {
-                    if torn {
-                        break;
-                    }
-                    return Err(damaged("the checksum of a record is wrong"));
+                    end_at("the checksum of a record is wrong")?;
+                    break;
                 }
                 log.take(record.kind, data, applied).map_err(|why| damaged(&why))?;
             }
@@ -246,9 +248,14 @@ struct Frames {
 }
 
 impl Frames {
-    fn is_at_end(&mut self) -> std::io::Result<bool> {
-        let next = self.file.fill_buf()?;
-        Ok(next.iter().take(8).all(|byte| *byte == 0))
+    /// Skips the records of the vote and the commit index, which share a write with an entry.
+    fn has_no_more_entries(&mut self) -> std::io::Result<bool> {
+        while let Frame::Whole(record) = self.next()? {
+            if !Record::decode(record).is_ok_and(|record| record.kind == STATE) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn next(&mut self) -> std::io::Result<Frame> {

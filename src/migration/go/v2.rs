@@ -6,9 +6,11 @@ use std::fmt;
 use std::path::Path;
 
 use bytes::Bytes;
+use prost::Message;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use super::entry::v2_request;
 use super::log::GoLog;
 use super::members::GoMembers;
 use super::snapshot::GoSnapshot;
@@ -16,13 +18,17 @@ use super::v2_tree::V2Tree;
 use crate::backup::BackupError;
 
 /// A key or a directory of the v2 store.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub(in crate::migration) struct V2Node {
     /// The key's value; `None` for a directory.
+    #[prost(bytes = "bytes", optional, tag = "1")]
     pub(in crate::migration) value: Option<Bytes>,
+    #[prost(int64, tag = "2")]
     pub(in crate::migration) created: i64,
+    #[prost(int64, tag = "3")]
     pub(in crate::migration) modified: i64,
     /// Expiry in nanoseconds since 1970; zero for never.
+    #[prost(uint64, tag = "4")]
     pub(in crate::migration) expires: u64,
 }
 
@@ -84,6 +90,10 @@ pub struct V2Content {
     /// Whether clients are known to have written v2 keys, even if all are gone by now.
     pub(in crate::migration) is_used: bool,
     pub(in crate::migration) auth: V2Auth,
+    /// Whether `etcdutl revert` began this store, so that the nodes among the v3 keys are old copies.
+    pub(in crate::migration) is_reverted: bool,
+    /// Whether the cluster runs etcd 3.3, which has other defaults than later releases.
+    pub(in crate::migration) is_of_3_3: bool,
 }
 
 impl V2Content {
@@ -112,6 +122,8 @@ impl V2Content {
             }
             None => V2Tree::new(),
         };
+        let mut requests = log.entries.range(first..).filter_map(|(_, entry)| v2_request(entry));
+        tree.last_version = requests.rfind(|it| it.path == "/0/version").map(|it| it.value);
         for (index, entry) in log.entries.range(first..) {
             match members.accepted.get(index) {
                 Some(change) => tree.change_members(*change),
@@ -119,6 +131,16 @@ impl V2Content {
             }
         }
         Ok(tree.into_content())
+    }
+
+    /// Adds a node unless its directory is missing, as it is once that has expired.
+    pub(in crate::migration) fn add_if_reachable(&mut self, path: String, node: V2Node) {
+        let Some((above, name)) = path.rsplit_once('/') else { return };
+        let is_directory =
+            above.is_empty() || self.nodes.get(above).is_some_and(|it| it.value.is_none());
+        if is_directory && !name.is_empty() {
+            self.nodes.insert(path, node);
+        }
     }
 
     /// Whether the v2 store has no keys, users or roles.

@@ -17,6 +17,8 @@ use super::v2::{V2Auth, V2Content, V2Node, parse_expiry};
 const CLUSTER: &str = "/0";
 const KEYS: &str = "/1";
 const AUTH: &str = "/2";
+/// A key by which `etcdutl revert` marks the store. No client sees it.
+pub(in crate::migration) const REVERTED: &str = "/0/reverted";
 
 /// A v2 store node as saved in a Go etcd's `.snap` file.
 #[derive(Deserialize)]
@@ -36,12 +38,23 @@ pub(in crate::migration) struct V2Tree {
     expiries: BTreeSet<(u64, String)>,
     index: i64,
     is_used: bool,
+    /// The last cluster version in the WAL. Each start replays all of it by the rules of its release.
+    pub(in crate::migration) last_version: Option<Bytes>,
 }
 
 impl V2Tree {
     pub(in crate::migration) fn new() -> Self {
         let nodes = ["", CLUSTER, KEYS].map(|path| (path.to_owned(), V2Node::default())).into();
-        Self { nodes, expiries: BTreeSet::new(), index: 0, is_used: false }
+        Self { nodes, expiries: BTreeSet::new(), index: 0, is_used: false, last_version: None }
+    }
+
+    pub(in crate::migration) fn of(content: &V2Content) -> Self {
+        let mut tree = Self { index: content.index, ..Self::new() };
+        content
+            .nodes
+            .iter()
+            .for_each(|(path, node)| tree.insert(format!("{KEYS}{path}"), node.clone()));
+        tree
     }
 
     /// Reads the v2 store's JSON tree from a `.snap` file.
@@ -72,13 +85,22 @@ impl V2Tree {
     /// Extracts the keys, users and roles that clients have stored.
     pub(in crate::migration) fn into_content(self) -> V2Content {
         let enabled = self.value("/2/enabled").is_some_and(|value| value == b"true");
+        let is_reverted = self.value(REVERTED).is_some();
+        let is_of_3_3 = self.value("/0/version").is_some_and(|it| it.starts_with(b"3.3."));
         let users = self.below("/2/users").count();
         let roles = self.below("/2/roles").count();
         let nodes = self.nodes.into_iter().filter(|(path, _)| is_key(path));
         let nodes: BTreeMap<_, _> =
             nodes.map(|(mut path, node)| (path.split_off(KEYS.len()), node)).collect();
-        let is_used = self.is_used || !nodes.is_empty();
-        V2Content { nodes, index: self.index, is_used, auth: V2Auth { users, roles, enabled } }
+        let is_used = self.is_used || is_reverted || !nodes.is_empty();
+        V2Content {
+            nodes,
+            index: self.index,
+            is_used,
+            auth: V2Auth { users, roles, enabled },
+            is_reverted,
+            is_of_3_3,
+        }
     }
 
     /// Applies an accepted membership change.
@@ -98,7 +120,13 @@ impl V2Tree {
 
     /// Applies an entry's v2 request, if it has one.
     pub(in crate::migration) fn apply(&mut self, entry: &Entry) {
-        let Some(request) = v2_request(entry) else { return };
+        if let Some(request) = v2_request(entry) {
+            self.execute(&request);
+        }
+    }
+
+    /// Returns whether the request has changed anything.
+    pub(in crate::migration) fn execute(&mut self, request: &V2Request) -> bool {
         let path = clean(&request.path);
         let is_read_only = ["", CLUSTER, KEYS].contains(&&*path);
         let index = self.index;
@@ -110,12 +138,13 @@ impl V2Tree {
                     self.create(path, request.new_value(), request.expires());
                 }
             }
-            "PUT" if !is_read_only => self.put(path, &request),
-            "DELETE" if !is_read_only => self.delete(&path, &request),
+            "PUT" if !is_read_only => self.put(path, request),
+            "DELETE" if !is_read_only => self.delete(&path, request),
             "SYNC" => self.expire(request.time),
             _ => {}
         }
         self.is_used |= is_of_keys && self.index != index;
+        self.index != index
     }
 
     fn put(&mut self, path: String, request: &V2Request) {
@@ -156,7 +185,7 @@ impl V2Tree {
 
     /// From 3.5 on the Go etcd refuses a new TTL for a directory.
     fn can_update_directories(&self) -> bool {
-        let version = self.value("/0/version").unwrap_or_default();
+        let version = self.last_version.as_deref().or(self.value("/0/version")).unwrap_or_default();
         [&b"2."[..], b"3.0.", b"3.1.", b"3.2.", b"3.3.", b"3.4."]
             .iter()
             .any(|old| version.starts_with(old))

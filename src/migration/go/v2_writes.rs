@@ -1,20 +1,24 @@
 //! Writes a Go etcd's v2 nodes into a new state, in the form that our v2 API stores them.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
 
-use super::v2::V2Content;
+use super::v2::{V2Content, V2Node};
 use crate::backup::BackupError;
 use crate::backup::appender::Appender;
 use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RequestOp, TxnRequest};
+use crate::proto::etcdserverpb::{
+    DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use crate::proto::internal::request::Op;
+use crate::proto::mvccpb::KeyValue;
 use crate::state::Reader;
 use crate::state::lease::Lease;
 use crate::state::v2::{NUMBERING_KEY, Numbering, Record, imported_lease};
-use crate::types::range::{KeyRange, V2_PREFIX};
+use crate::types::range::{KeyRange, V2_PREFIX, prefix_end};
 
 const NODES_PER_REVISION: usize = 1000;
 
@@ -24,7 +28,9 @@ pub(in crate::migration) fn check_no_conflict(
     reader: &Reader,
 ) -> Result<(), BackupError> {
     match reader.count(&KeyRange::prefix(V2_PREFIX.into())) {
-        count if count > 0 && content.is_used => Err(BackupError::V2Conflict { count }),
+        count if count > 0 && content.is_used && !content.is_reverted => {
+            Err(BackupError::V2Conflict { count })
+        }
         _ => Ok(()),
     }
 }
@@ -41,42 +47,82 @@ pub(in crate::migration) fn write(
     if !content.is_used {
         return Ok(leases);
     }
+    if content.is_reverted {
+        appender.append(vec![Op::DeleteRange(all_nodes())])?;
+    }
     let mut numbers = 0..u32::MAX;
     for nodes in content.nodes.iter().collect::<Vec<_>>().chunks(NODES_PER_REVISION) {
-        let mut ops = Vec::new();
-        let mut success = Vec::new();
-        for (path, node) in nodes {
-            // Each expiring node gets its own lease, which the v2 API revokes when the node is
-            // replaced.
-            let lease = (node.expires != 0).then(|| {
-                let expires = Duration::from_nanos(node.expires);
-                let mut candidates = numbers.by_ref().map(|number| imported_lease(number, expires));
-                candidates.find(|lease| reader.lease(lease.id).is_none())
-            });
-            let lease = lease.flatten();
-            let grant = |it: Lease| Op::LeaseGrant(LeaseGrantRequest { id: it.id.0, ttl: it.ttl });
-            ops.extend(lease.map(grant));
-            leases.extend(lease);
-            let record = Record {
-                // With an empty v2 action, an imported node causes no event for v2 watchers.
-                action: String::new(),
-                dir: node.value.is_none(),
-                value: to_text(node.value.as_deref().unwrap_or_default()),
-                created: node.created,
-                expires: node.expires,
-                modified: node.modified,
-            };
-            let key = [V2_PREFIX, path.trim_start_matches('/').as_bytes()].concat();
-            let put = put(key.into(), &record, lease);
-            success.push(RequestOp { request: Some(Request::RequestPut(put)) });
-        }
-        ops.push(Op::Txn(TxnRequest { success, ..TxnRequest::default() }));
-        appender.append(ops)?;
+        let (granted, success) = writes(nodes, reader, &mut numbers);
+        let txn = Op::Txn(TxnRequest { success, ..TxnRequest::default() });
+        appender.append(granted.iter().map(grant).chain([txn]).collect())?;
+        leases.extend(granted);
     }
-    let numbering =
-        Numbering { imported_index: content.index, imported_revision: reader.revision() + 1 };
-    appender.append(vec![Op::Put(put(NUMBERING_KEY.into(), &numbering, None))])?;
+    appender.append(vec![Op::Put(numbering(content.index, reader))])?;
     Ok(leases)
+}
+
+/// The leases to grant, whose IDs come from `numbers`, and then the puts that store `nodes`.
+pub(in crate::migration) fn writes(
+    nodes: &[(&String, &V2Node)],
+    reader: &Reader,
+    numbers: &mut Range<u32>,
+) -> (Vec<Lease>, Vec<RequestOp>) {
+    let mut leases = Vec::new();
+    let mut puts = Vec::new();
+    for (path, node) in nodes {
+        // Each expiring node gets its own lease, which the v2 API revokes when the node is replaced.
+        let lease = (node.expires != 0).then(|| {
+            let expires = Duration::from_nanos(node.expires);
+            let mut candidates = numbers.by_ref().map(|number| imported_lease(number, expires));
+            candidates.find(|lease| reader.lease(lease.id).is_none())
+        });
+        let lease = lease.flatten();
+        leases.extend(lease);
+        let record = Record {
+            // With an empty v2 action, an imported node causes no event for v2 watchers.
+            action: String::new(),
+            dir: node.value.is_none(),
+            value: to_text(node.value.as_deref().unwrap_or_default()),
+            created: node.created,
+            expires: node.expires,
+            modified: node.modified,
+        };
+        let key = [V2_PREFIX, path.trim_start_matches('/').as_bytes()].concat();
+        puts.push(RequestOp {
+            request: Some(Request::RequestPut(put(key.into(), &record, lease))),
+        });
+    }
+    (leases, puts)
+}
+
+pub(in crate::migration) fn grant(lease: &Lease) -> Op {
+    Op::LeaseGrant(LeaseGrantRequest { id: lease.id.0, ttl: lease.ttl })
+}
+
+/// The last write of an import, from which the v2 index goes on after `index`.
+pub(in crate::migration) fn numbering(index: i64, reader: &Reader) -> PutRequest {
+    let numbering = Numbering { imported_index: index, imported_revision: reader.revision() + 1 };
+    put(NUMBERING_KEY.into(), &numbering, None)
+}
+
+pub(in crate::migration) fn all_nodes() -> DeleteRangeRequest {
+    let RangeRequest { key, range_end, .. } = below(V2_PREFIX);
+    DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() }
+}
+
+pub(in crate::migration) fn below(prefix: &[u8]) -> RangeRequest {
+    let range_end = prefix_end(prefix).unwrap_or_default();
+    RangeRequest { key: Bytes::copy_from_slice(prefix), range_end, ..RangeRequest::default() }
+}
+
+/// A key as it is now; its revisions are zero if it does not exist.
+pub(in crate::migration) fn current(
+    reader: &Reader,
+    key: &'static str,
+) -> Result<KeyValue, BackupError> {
+    let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
+    let missing = || KeyValue { key: key.into(), ..KeyValue::default() };
+    Ok(reader.range(&request)?.kvs.pop().unwrap_or_else(missing))
 }
 
 fn put(key: Bytes, value: &impl Message, lease: Option<Lease>) -> PutRequest {

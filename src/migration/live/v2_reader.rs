@@ -144,7 +144,7 @@ impl<'a> V2Reader<'a> {
             list(api, path, &mut nodes).await?;
         }
         self.is_used |= !nodes.is_empty();
-        Ok(V2Content { nodes, index, is_used: self.is_used, auth })
+        Ok(V2Content { nodes, index, is_used: self.is_used, auth, ..V2Content::default() })
     }
 
     /// Collects hidden nodes from past events, which unlike listings and live events include them.

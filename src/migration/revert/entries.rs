@@ -6,6 +6,7 @@ use prost::encoding::message;
 
 use super::RevertError;
 use super::store_copy::StoreCopy;
+use super::v2::GoV2;
 use crate::consensus::epoch_start;
 use crate::proto::etcdserverpb::RangeRequest;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
@@ -39,19 +40,31 @@ pub(super) fn go_index(index: u64, revision: i64) -> Option<u64> {
 /// Applies an entry to the copy, and returns the requests that have the same effect in the Go etcd.
 ///
 /// Requests that we refuse are left out, since the Go etcd has no limits and other permission checks.
-pub(super) fn apply(copy: &mut StoreCopy, entry: Entry) -> Result<Vec<Bytes>, RevertError> {
+pub(super) fn apply(
+    copy: &mut StoreCopy,
+    v2: &mut GoV2,
+    entry: Entry,
+) -> Result<Vec<Bytes>, RevertError> {
     let requests = match &entry.payload {
         Payload::Blank => Vec::new(),
         Payload::Membership { .. } => return Err(RevertError::Unsettled("a change of members")),
         Payload::Batch(batch) => batch.requests.clone(),
     };
+    let mut revision = copy.reader.revision();
     let trimmed = copy.reader.v2_trimmed();
     let outcomes = copy.machine.apply(vec![entry])?.into_iter().flatten().flatten();
     if copy.reader.v2_trimmed() != trimmed {
         return Err(RevertError::Unsettled("a trim of the history of API version 2"));
     }
-    let accepted = requests.into_iter().zip(outcomes).filter(|(_, outcome)| outcome.result.is_ok());
-    Ok(accepted.filter_map(|(request, _)| encode(request.op?)).collect())
+    let mut encoded = Vec::new();
+    for (request, outcome) in requests.into_iter().zip(outcomes) {
+        let Some((op, response)) = request.op.zip(outcome.result.ok()) else { continue };
+        if std::mem::replace(&mut revision, outcome.revision) < outcome.revision {
+            encoded.extend(v2.follow(&op, &response));
+        }
+        encoded.extend(encode(op));
+    }
+    Ok(encoded)
 }
 
 /// A request without effect, for the indexes that a batch leaves unused. An empty entry would make
@@ -71,7 +84,8 @@ fn encode(op: Op) -> Option<Bytes> {
         Op::LeaseRevoke(it) => request(9, &it),
         Op::Alarm(it) if it.action == AlarmAction::Get as i32 => return None,
         Op::Alarm(it) => request(10, &it),
-        Op::LeaseCheckpoint(it) => request(11, &it),
+        // etcd 3.3 panics on it. Without it, a lease only lasts longer.
+        Op::LeaseCheckpoint(_) => return None,
         Op::AuthEnable(it) => request(1000, &it),
         Op::AuthDisable(it) => request(1011, &it),
         // etcd 3.4 reads only `password`, and would let the user in with an empty one.

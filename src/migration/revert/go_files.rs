@@ -1,19 +1,25 @@
 //! Writes the Go etcd's WAL segment and `.snap` file.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::iter;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
 use serde_json::{Map, Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use super::{RevertError, entries};
 use crate::backup::BackupError;
 use crate::consensus::{CastVote, Configuration, Member};
 use crate::migration::go::log::{CRC, ENTRY, Entry, HardState, METADATA, Metadata, Record};
 use crate::migration::go::snapshot::Checked;
+use crate::migration::go::v2::V2Content;
+use crate::migration::go::v2_tree::REVERTED;
 use crate::state::membership::Members;
 use crate::types::identity::Identity;
 
@@ -151,8 +157,9 @@ pub(super) fn write_snapshot(
     Position { term, index }: Position,
     configuration: &Configuration,
     members: &Members,
+    v2: &V2Content,
 ) -> Result<(), RevertError> {
-    let data = v2_store(configuration, members).to_string().into_bytes();
+    let data = v2_store(configuration, members, v2).to_string().into_bytes();
     let metadata = SnapshotMetadata { members: ConfState::of(configuration), index, term };
     let data = Snapshot { data, metadata }.encode_to_vec();
     let file = Checked { crc: crc32c::crc32c(&data), data: data.into() }.encode_to_vec();
@@ -160,13 +167,36 @@ pub(super) fn write_snapshot(
     Ok(fs::write(&path, file).map_err(BackupError::io("write", &path))?)
 }
 
-/// A v2 store that holds nothing but the present and the removed members.
-fn v2_store(configuration: &Configuration, members: &Members) -> Value {
+/// A v2 store with the present and the removed members, and the nodes of `v2`.
+fn v2_store(configuration: &Configuration, members: &Members, v2: &V2Content) -> Value {
     let present = configuration.members.iter().map(|member| member_node(member, members));
     let removed = members.removed().map(|id| key(&format!("/0/removed_members/{:x}", id.0), ""));
     let lists = [directory("/0/members", present), directory("/0/removed_members", removed)];
-    let (_, root) = directory("/", [directory("/0", lists), directory("/1", [])]);
-    json!({ "Root": root, "CurrentIndex": 0, "CurrentVersion": 2 })
+    let lists = lists.into_iter().chain(v2.is_used.then(|| key(REVERTED, "")));
+    let (_, root) = directory("/", [directory("/0", lists), directory("/1", client_nodes(v2))]);
+    json!({ "Root": root, "CurrentIndex": v2.index, "CurrentVersion": 2 })
+}
+
+/// The nodes at the top of the clients' tree.
+fn client_nodes(v2: &V2Content) -> Map<String, Value> {
+    let mut children: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
+    // A directory sorts before all that is in it.
+    for (path, stored) in v2.nodes.iter().rev() {
+        let whole = format!("/1{path}");
+        let (name, mut node) = match &stored.value {
+            Some(value) => key(&whole, &String::from_utf8_lossy(value)),
+            None => directory(&whole, children.remove(path.as_str()).unwrap_or_default()),
+        };
+        node["CreatedIndex"] = stored.created.into();
+        node["ModifiedIndex"] = stored.modified.into();
+        let expires = OffsetDateTime::UNIX_EPOCH + Duration::from_nanos(stored.expires);
+        if let Some(time) = expires.format(&Rfc3339).ok().filter(|_| stored.expires != 0) {
+            node["ExpireTime"] = time.into();
+        }
+        let above = path.rsplit_once('/').map_or("", |(above, _)| above);
+        children.entry(above).or_default().insert(name, node);
+    }
+    children.remove("").unwrap_or_default()
 }
 
 fn member_node(member: &Member, members: &Members) -> Node {

@@ -8,6 +8,7 @@ mod entries;
 mod error;
 mod go_files;
 mod store_copy;
+mod v2;
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -19,6 +20,9 @@ use futures::FutureExt;
 pub use self::error::RevertError;
 use self::go_files::{GoWal, Position};
 use self::store_copy::{StoreCopy, require_space};
+use self::v2::GoV2;
+use super::go::v2::V2Content;
+use super::v2_pending::V2Pending;
 use crate::backup::BackupError;
 use crate::consensus::Configuration;
 use crate::export::schema::TAKEOVER;
@@ -33,11 +37,12 @@ use crate::types::identity::Identity;
 use crate::types::range::{KeyRange, V2_PREFIX};
 
 /// Reverts a data directory, or completes an interrupted call. Returns `None` if the directory
-/// already was the Go etcd's.
+/// already was the Go etcd's. With `drop_v2` its v2 store gets no keys.
 pub fn revert(
     root: &Path,
     wal_dir: Option<&Path>,
     keys: &MasterKeys,
+    drop_v2: bool,
     stop: &AtomicBool,
 ) -> Result<Option<Reverted>, RevertError> {
     let _owner = as_owner(root, wal_dir, Reading::Own)?;
@@ -48,7 +53,7 @@ pub fn revert(
             return Err(RevertError::NoLog { wal: store.wal });
         }
         let staging = reversion.stage()?;
-        let report = write(&store, keys, &staging, stop)?;
+        let report = write(&store, V2Pending::read(root)?.as_ref(), drop_v2, keys, &staging, stop)?;
         check_stop(stop)?;
         staging.commit(&report.join("\n"))?;
     }
@@ -58,6 +63,8 @@ pub fn revert(
 /// Writes all files of the Go etcd. Returns the lines of the report.
 fn write(
     store: &StoreFiles,
+    pending: Option<&V2Pending>,
+    drop_v2: bool,
     keys: &MasterKeys,
     staging: &Staging<'_>,
     stop: &AtomicBool,
@@ -68,18 +75,26 @@ fn write(
     let configuration = copy.configuration()?;
     let base = copy.position()?;
     check_members(identity, &configuration, &copy.reader)?;
+    if pending.map_or(Ok(false), |pending| pending.is_needed(&copy.reader))? {
+        return Err(RevertError::NeverServed);
+    }
+    let v2_of =
+        |reader: &Reader| if drop_v2 { Ok(V2Content::default()) } else { v2::content(reader) };
+    let v2 = v2_of(&copy.reader)?;
+    let mut go_v2 = GoV2::new(&v2);
     let bytes = write_database(&copy.reader, base, &staging.snap(), stop)?;
-    go_files::write_snapshot(&staging.snap(), base, &configuration, &copy.reader.members())?;
+    go_files::write_snapshot(&staging.snap(), base, &configuration, &copy.reader.members(), &v2)?;
     let revision = copy.reader.revision();
 
     let mut wal = GoWal::create(&staging.segment(), identity, base, &configuration)?;
     let mut uncommitted = 0;
     while let Some(entry) = copy.next_entry()? {
         check_stop(stop)?;
-        let requests = entries::apply(&mut copy, entry)?;
+        let requests = entries::apply(&mut copy, &mut go_v2, entry)?;
         uncommitted += requests.len();
         wal.append(requests, copy.position()?)?;
     }
+    go_v2.check(&v2_of(&copy.reader)?)?;
     wal.finish(copy.vote)?;
 
     let Identity { member, cluster } = identity;
@@ -97,7 +112,7 @@ fn write(
             .master_key_id()
             .map(|_| "the store was encrypted; the files of the Go etcd are plaintext".to_owned()),
     );
-    report.extend(warnings(&copy.reader, &configuration));
+    report.extend(warnings(&copy.reader, &configuration, &v2));
     Ok(report)
 }
 
@@ -151,13 +166,21 @@ fn write_database(
 }
 
 /// What the Go etcd will treat differently, or needs from the operator.
-fn warnings(reader: &Reader, configuration: &Configuration) -> Vec<String> {
+fn warnings(reader: &Reader, configuration: &Configuration, v2: &V2Content) -> Vec<String> {
     let nodes = reader.count(&KeyRange::prefix(V2_PREFIX.into()));
     let limits = reader.limits().iter().count();
     let learners = configuration.members.len().saturating_sub(configuration.voters.len());
     let is_frozen = reader.alarms().is_raised(TAKEOVER, AlarmType::Corrupt);
     let warnings = [
-        (nodes > 0).then(|| {
+        v2.is_used.then(|| {
+            format!(
+                "API version 2 goes back ({}): etcd 3.4 and 3.5 serve it with --enable-v2, and none \
+                 with --experimental-enable-v2v3; for etcd 3.6 or later, start this program again, \
+                 and revert with --drop-v2",
+                v2.counts()
+            )
+        }),
+(nodes > 0 && !v2.is_used).then(|| {
             format!(
                 "keys and directories of API version 2 do not go back ({nodes}): the Go etcd has \
                  them as keys of version 3 below /_etcd/v2/"

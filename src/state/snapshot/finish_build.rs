@@ -1,9 +1,10 @@
-//! Completes an imported state whose newest records were applied one by one during a live
-//! migration.
+//! Completes an imported state whose newest records were applied one by one during a migration.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::build::{LOST_LEASE_TTL, StateMetadata, stage_metadata};
+use crate::proto::authpb::Role;
 use crate::state::error::StateError;
 use crate::state::hash::rolling::RollingHash;
 use crate::state::lease::Lease;
@@ -12,6 +13,20 @@ use crate::state::persistence::changes::Changes;
 use crate::types::ids::LeaseId;
 
 impl Machine {
+    /// Stores a role as the Go etcd has changed it. Readers see it after the next entry.
+    pub fn import_role(&mut self, role: Role) -> Result<(), StateError> {
+        let mut changes = Changes::new(self.engine.batch(), RollingHash::default());
+        let auth = Arc::make_mut(&mut self.tables.auth);
+        let stored =
+            auth.import(&[], &[role], auth.is_enabled(), auth.revision() + 1, &mut changes);
+        stored.map_err(|error| StateError::Damaged {
+            what: "a role".into(),
+            why: error.to_string(),
+        })?;
+        self.write_behind.submit(changes.into_parts().0)?;
+        Ok(())
+    }
+
     /// Stores the leases, users, members and alarms of `metadata`, then syncs and closes the state.
     /// It must have had no users, members or alarms before.
     pub fn finalize(mut self, metadata: &StateMetadata) -> Result<(), StateError> {

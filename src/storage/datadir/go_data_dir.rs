@@ -27,6 +27,12 @@ const BUILT: [&str; 2] = [".go-conversion", ".go-conversion.unfinished"];
 /// The marker in `member/`. It holds the number under which the Go etcd's files are set aside, and
 /// on a second line the WAL directory if that is not `member/wal`.
 const MARKER: &str = "exchanging";
+/// A file in `member/` with the v2 nodes that the cluster may not have yet.
+pub const V2_PENDING: &str = "v2-pending";
+/// An empty file in `member/`: the member was one of etcd 3.3, whose defaults go on to apply.
+pub const DEFAULTS_3_3: &str = "defaults-3.3";
+/// What only some stores have. These move first.
+const OPTIONAL_PARTS: [&str; 2] = [V2_PENDING, DEFAULTS_3_3];
 /// What our store has in `member/` beside its WAL, in the order in which it moves there.
 const STORE_PARTS: [&str; 4] = ["state", "index", "history", FORMAT];
 
@@ -79,6 +85,11 @@ impl GoDataDir {
         NewDataDir::begin_with(&self.root().join(BUILT[0]), None, masters)
     }
 
+    /// Adds [`V2_PENDING`] or [`DEFAULTS_3_3`] to the finished store.
+    pub fn add(&self, name: &str, contents: &[u8]) -> Result<(), StorageError> {
+        format::write_atomically(&self.root().join(BUILT[0]).join(MEMBER).join(name), contents)
+    }
+
     /// Sets the Go etcd's files aside unchanged, and moves the new store in. Undone on failure.
     pub fn exchange(self) -> Result<Kept, StorageError> {
         let number = unused_number(&self.layout);
@@ -109,6 +120,7 @@ impl GoDataDir {
         // The oldest segment leaves first: the Go etcd would start on a log that lacks its end.
         move_all(go_log_files(wal)?, &kept.wal())?;
         move_all(go_snap_files(&member.join("snap"))?, &kept.snap())?;
+        move_all(files(&built.member, |name| OPTIONAL_PARTS.contains(&name))?, member)?;
         move_all(STORE_PARTS.map(|name| built.member.join(name)), member)
     }
 
@@ -156,7 +168,8 @@ impl GoDataDir {
 
     /// Removes our store from `member/`, where a failed first start may have left one too.
     fn remove_store(&self) -> Result<(), StorageError> {
-        STORE_PARTS.iter().try_for_each(|name| remove(&self.layout.member.join(name)))?;
+        let mut parts = OPTIONAL_PARTS.iter().chain(&STORE_PARTS);
+        parts.try_for_each(|name| remove(&self.layout.member.join(name)))?;
         format::sync_dir(&self.layout.member)
     }
 

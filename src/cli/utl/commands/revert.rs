@@ -3,7 +3,7 @@
 mod revocations;
 
 use self::revocations::{CLIENT_CRL_FILE, PEER_CRL_FILE};
-use crate::args::Parsed;
+use crate::args::{Flag, Parsed};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::commands::command;
@@ -13,10 +13,14 @@ use crate::cli::utl::offline::{backup_failure, interrupt_flag, with_private_umas
 use crate::migration::revert::{self, RevertError};
 use crate::storage::StorageError;
 
+const DROP_V2: Flag<bool> =
+    Flag::new("drop-v2", "leave keys of API version 2 behind, as etcd 3.6 and later demand");
+
 pub(in crate::cli::utl) static COMMAND: Command = Command {
     flags: &[
         DATA_DIR.spec,
         WAL_DIR.spec,
+        DROP_V2.spec,
         KEY.spec,
         OLD_KEYS.spec,
         CLIENT_CRL_FILE.spec,
@@ -25,7 +29,7 @@ pub(in crate::cli::utl) static COMMAND: Command = Command {
     required: &[DATA_DIR.spec],
     arguments: Arguments::None,
     run: Some(|_, parsed, _| with_private_umask(run, parsed)),
-    description: "Turns the data directory of a stopped member into one of the Go etcd, 3.5 to 3.7, which starts on it\n\
+    description: "Turns the data directory of a stopped member into one of the Go etcd, 3.3 to 3.7, which starts on it\n\
                   with the same flags: with the same history, leases, users, members and IDs. Its files are plaintext.\n\
                   The store of this program is kept in the folder set-aside. Revocation lists are converted too.\n\n\
                   Stop all members of a cluster, run this on each, and start them in any order.\n\
@@ -38,7 +42,8 @@ fn run(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let keys = master_keys(&parsed.values)?;
     let stop = interrupt_flag()?;
-    let reverted = revert::revert(&data_dir, wal_dir.as_deref(), &keys, &stop);
+    let reverted =
+        revert::revert(&data_dir, wal_dir.as_deref(), &keys, parsed.values.get(&DROP_V2), &stop);
     let reverted = reverted.map_err(|error| match error {
         RevertError::Backup(error) => backup_failure(error),
         RevertError::Storage(StorageError::Locked { .. }) => {

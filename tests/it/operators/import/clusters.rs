@@ -178,7 +178,7 @@ async fn an_imported_member_among_go_peers_says_so_and_a_foreign_log_draws_a_war
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs real etcd"]
-async fn v2_keys_in_a_cluster_are_refused_at_start_and_imported_only_from_the_same_log() {
+async fn v2_keys_in_a_cluster_are_imported_only_from_the_same_log() {
     let mut cluster = go_cluster(&reference::patched(), plan().flags(&["--enable-v2"])).await;
     let address = cluster.members[0].client_address();
     eventually("a v2 write", || {
@@ -187,8 +187,6 @@ async fn v2_keys_in_a_cluster_are_refused_at_start_and_imported_only_from_the_sa
     write(&mut cluster.retrying_client(0), "k").await;
     cluster.same_everywhere().await;
     let [shortest, middle, longest] = stop_with_three_lengths(&mut cluster).await;
-    cluster.launch(middle);
-    assert_says(&refusal(&mut cluster.members[middle]), "data of API version 2 (v2 keys 1,");
     let old = [shortest, middle, longest].map(|member| set_aside(&cluster, member));
     for (member, from) in [(shortest, &old[0]), (middle, &old[2]), (longest, &old[2])] {
         assert_says(

@@ -7,11 +7,15 @@ pub(crate) mod exchange;
 mod follow;
 pub(crate) mod go_etcd;
 mod lost_disks;
+mod odd_directories;
 mod one_member;
+mod oracle;
+mod past;
 mod preflight;
 mod revert;
 mod round_trip;
 mod v2;
+mod v2_clusters;
 
 use std::path::Path;
 use std::process::Command;

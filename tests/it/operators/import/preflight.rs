@@ -9,8 +9,10 @@ use std::process::Command;
 use etcd::certs::Purpose;
 use tempfile::TempDir;
 
+use super::exchange::go_cluster;
 use super::go_etcd::{GoEtcd, releases};
 use super::{assert_says, run};
+use crate::support::cluster::Plan;
 use crate::support::cluster::address::{host, reserve};
 use crate::support::http::send_form;
 use crate::support::pki::{Pki, valid};
@@ -22,8 +24,8 @@ use crate::support::wait::eventually;
 const PASSED: &str = "Nothing that was checked would be refused.";
 const COMPACTION: &str = "as authentication is enabled, only the role root may compact";
 
-struct Outcome {
-    code: Option<i32>,
+pub(super) struct Outcome {
+    pub(super) code: Option<i32>,
     said: String,
 }
 
@@ -35,20 +37,20 @@ impl Outcome {
     }
 
     #[track_caller]
-    fn passes(&self, parts: &[&str]) {
+    pub(super) fn passes(&self, parts: &[&str]) {
         assert_eq!((self.code, self.section("Refused:")), (Some(0), ""), "{}", self.said);
         parts.iter().chain(&[PASSED]).for_each(|part| assert_says(&self.said, part));
     }
 
     #[track_caller]
-    fn refuses(&self, reason: &str) {
+    pub(super) fn refuses(&self, reason: &str) {
         assert!(self.code == Some(1) && !self.said.contains(PASSED), "{}", self.said);
         assert!(self.section("Refused:").contains(reason), "no {reason:?} in: {}", self.said);
     }
 }
 
 /// Every call has flags, `--pid` or a unit, so that none finds the server of another test.
-fn preflight<S: AsRef<str>>(words: &[S], variables: &[(&str, &str)]) -> Outcome {
+pub(super) fn preflight<S: AsRef<str>>(words: &[S], variables: &[(&str, &str)]) -> Outcome {
     let mut command = Command::new(Kind::Ours.program("etcd"));
     command.env_clear().envs(variables.iter().copied());
     let output = command.arg("preflight").args(words.iter().map(S::as_ref)).output().unwrap();
@@ -85,12 +87,17 @@ fn a_member_of_each_release_passes_running_and_stopped_and_stays_as_it_is() {
         running.passes(&[&data, &id, "runs etcd 3.", "members: 1", "Space:", "an estimate"]);
         assert_says(running.section("Different:"), "max-wals (flag --max-wals) changes nothing");
         assert_says(running.section("Different:"), "member/snap/db");
-        assert_says(running.section("Not checked:"), "the database");
+        assert_says(&running.said, "a copy of the data was converted");
+        let cramped = of_process(&old.process, &[("TMPDIR", "/nowhere")]);
+        assert_says(cramped.section("Not checked:"), "the conversion of the database");
         assert!(!running.said.contains("authentication"), "{}", running.said);
 
         old.process.kill();
         let before = listing(&old.data());
-        let stopped = of_directory(&old.data(), &[]);
+        let scratch = TempDir::new().unwrap();
+        let stopped =
+            preflight(&["--data-dir", &data], &[("TMPDIR", scratch.path().to_str().unwrap())]);
+        assert_eq!(listing(scratch.path()).len(), 1);
         stopped.passes(&[&id, "is stopped; members: 1", "Space:", "an estimate"]);
         assert!(!stopped.section("Not checked:").contains("the database"), "{}", stopped.said);
         assert_eq!(listing(&old.data()), before);
@@ -165,12 +172,12 @@ fn write_v2(address: &str, path: &str, form: &str) {
 
 #[test]
 #[ignore = "needs real etcd"]
-fn keys_of_api_version_2_are_refused_in_a_cluster_and_its_users_everywhere() {
+fn keys_of_api_version_2_pass_unless_users_guard_them() {
     let mut cluster = GoEtcd::cluster(&reference::folder(), 2, &["--enable-v2"]);
     write_v2(&cluster[0].address, "/v2/keys/a", "value=b");
-    of_process(&cluster[0].process, &[]).refuses("API version 2");
+    of_process(&cluster[0].process, &[]).passes(&["v2 keys 1"]);
     cluster[0].process.kill();
-    of_directory(&cluster[0].data(), &[]).refuses("API version 2");
+    of_directory(&cluster[0].data(), &[]).passes(&["v2 keys 1"]);
 
     let mut sole = GoEtcd::start(&reference::folder(), &["--enable-v2"]);
     write_v2(&sole.address, "/v2/keys/a", "value=b");
@@ -182,9 +189,11 @@ fn keys_of_api_version_2_are_refused_in_a_cluster_and_its_users_everywhere() {
     let endpoint = format!("--endpoints=http://{}", sole.address);
     add.env_clear().env("ETCDCTL_API", "2").args([&*endpoint, "--total-timeout=60s"]);
     assert!(add.args(["user", "add", "alice:secret"]).output().unwrap().status.success());
-    of_process(&sole.process, &[]).refuses("v2 users 1");
+    of_process(&sole.process, &[]).passes(&["left behind (v2 users 1"]);
+    super::v2::guard(&sole.address);
+    of_process(&sole.process, &[]).refuses("v2 users 2");
     sole.process.kill();
-    of_directory(&sole.data(), &[]).refuses("v2 users 1");
+    of_directory(&sole.data(), &[]).refuses("v2 users 2");
 }
 
 /// Three members with mutual TLS, each with its client address.
@@ -230,7 +239,7 @@ fn a_cluster_with_mutual_tls_and_users_gets_the_list_of_stricter_rules() {
                 (is_done || said.contains("already exists")).then_some(())
             });
         }
-        let unreached = of_process(&members[0].0, &[]);
+        let unreached = of_process(&members[0].0, &[("TMPDIR", "/nowhere")]);
         unreached.passes(&["if authentication is enabled", "Space:"]);
         assert_says(unreached.section("Not checked:"), "set ETCDCTL_CERT");
 
@@ -252,8 +261,27 @@ fn a_cluster_with_mutual_tls_and_users_gets_the_list_of_stricter_rules() {
 
         members[0].0.signal("TERM");
         members[0].0.wait_end();
-        of_directory(&home.path().join("m0.etcd"), &[]).passes(&["members: 3", COMPACTION]);
+        let data = home.path().join("m0.etcd");
+        let flags = pki.peer_flags();
+        let flags = Vec::from_iter(flags.iter().map(String::as_str));
+        of_directory(&data, &flags).passes(&["members: 3", COMPACTION]);
+        of_directory(&data, &flags[2..]).refuses("cannot connect to member");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
+async fn certificates_that_only_etcd_3_3_accepts_are_named() {
+    let plan = Plan::of(2).paced(100, 1_000).with_mutual_tls().flags(&["--client-cert-auth=false"]);
+    let cluster = go_cluster(&reference::oldest(), plan).await;
+    let check = || of_process(cluster.members[0].process.as_ref().unwrap(), &[]);
+    let outcome = eventually("the cluster version", || {
+        Some(check()).filter(|it| it.said.contains("ETCDCTL_API=2"))
+    });
+    outcome.passes(&["clients without a certificate are refused"]);
+    assert!(!outcome.section("Not checked:").contains("connection to"), "{}", outcome.said);
+    cluster.pki().issue("peer", Purpose::Peer, &[], valid());
+    check().refuses("names no host or address (SAN), so the other members would refuse it");
 }
 
 #[test]

@@ -42,10 +42,10 @@ fn launch_go(cluster: &mut Cluster, member: usize, release: &Path) {
 }
 
 /// The log of a stopped member, to give it entries that a crash leaves only by chance.
-struct Log(Wal);
+pub(super) struct Log(Wal);
 
 impl Log {
-    fn open(member: &Member) -> Self {
+    pub(super) fn open(member: &Member) -> Self {
         let options = WalOptions { must_exist: true, ..WalOptions::default() };
         Self(Wal::open(&member.data().join("member/wal"), options).unwrap().0)
     }
@@ -60,8 +60,19 @@ impl Log {
         let last = self.0.positions().last.unwrap();
         let index = last.index + 1;
         let id = [&last.id[..8], &index.to_be_bytes()].concat().into();
+        self.extend(vec![Frame { index, id, payload: payload.into() }]);
+    }
+
+    pub(super) fn frames(&self) -> Vec<Frame> {
+        let positions = self.0.positions();
+        self.0.read(positions.first..positions.last.unwrap().index + 1).unwrap()
+    }
+
+    /// Appends those of `frames` that follow the last entry.
+    pub(super) fn extend(&self, mut frames: Vec<Frame>) {
+        let last = self.0.positions().last.unwrap().index;
+        frames.retain(|frame| frame.index > last);
         let (done, written) = mpsc::channel();
-        let frames = vec![Frame { index, id, payload: payload.into() }];
         self.0.append(frames, move |result| done.send(result).unwrap());
         written.recv().unwrap().unwrap();
     }
