@@ -79,6 +79,29 @@ if [ -d /run/systemd/system ]; then
 fi
 # Every Go program has a section of this name.
 is_go() { grep -qsF .gopclntab "$@"; }
+# No file of this package is installed yet, but the process that installs it has the package open.
+unpack_program() {
+  for file in /proc/$PPID/fd/*; do
+    [ -f "$file" ] || continue
+    rpm2cpio "$file" 2>/dev/null | cpio --quiet -i --to-stdout ./usr/bin/etcd >"$program" 2>/dev/null
+    [ "$(sha256sum <"$program")" = "%(sha256sum <%{tree}/usr/bin/etcd)" ] && chmod 700 "$program" && return
+  done
+  echo "etcd: cannot unpack the new program in order to check this machine; that needs rpm2cpio and cpio"
+  return 1
+}
+passes_preflight() (
+  # /tmp may forbid programs.
+  program=$(mktemp /usr/bin/.etcd-preflight.XXXXXX) || exit
+  trap 'rm -f "$program"' EXIT
+  unpack_program || exit
+  # With a setting of its own, it would not check the service.
+  for name in $(env | sed -n 's/^\(ETCD_[A-Z0-9_]*\)=.*/\1/p'); do unset "$name"; done
+  # As for the Go etcd, nothing will count beside a configuration file.
+  settings=$("$program" config show 2>&1)
+  file=$(echo "$settings" | sed -n 's/^note: loaded server configuration from //p')
+  [ -z "$file" ] || cd "$(echo "$settings" | sed -n 's/^note: .*; relative paths begin at //p')" || exit
+  "$program" preflight ${file:+"--config-file=$file"}
+)
 unit=/etc/systemd/system/etcd.service
 old=
 if is_go "/proc/$pid/exe" && [ "$(readlink "/proc/$pid/exe" | sed 's/ (deleted)$//')" != /usr/bin/etcd ]; then
@@ -89,13 +112,20 @@ docs/moving-in.md has the steps.
 TEXT
   exit 1
 elif is_go /usr/bin/etcd "/proc/$pid/exe"; then
-  if [ "${REPLACE_GO_ETCD:-}" != yes ]; then
+  if [ "${REPLACE_GO_ETCD:-}" != yes ] && [ "${REPLACE_GO_ETCD:-}" != unchecked ]; then
     cat >&2 <<'TEXT'
 etcd: not installed, because this machine has the Go etcd, which stays as it is.
 This package is another program, and a cluster runs only one of the two. To move to it, with the same settings and data:
   REPLACE_GO_ETCD=yes yum update etcd
 First read docs/moving-in.md, "Replace the distribution's package".
 To keep the Go etcd and update everything else: yum update --exclude=etcd
+TEXT
+    exit 1
+  fi
+  if [ "$REPLACE_GO_ETCD" = yes ] && ! passes_preflight >&2; then
+    cat >&2 <<'TEXT'
+etcd: not installed, because this machine has the Go etcd, which stays as it is, and `etcd preflight` has not passed.
+Resolve what it refuses: see docs/moving-in.md. On a machine without a member, REPLACE_GO_ETCD=unchecked skips the check.
 TEXT
     exit 1
   fi

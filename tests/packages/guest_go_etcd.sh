@@ -97,6 +97,10 @@ replaces_centos_etcd() {
   # It would come back at the next boot, and find its program gone.
   changes_nothing yum update
   systemctl start etcd
+  v2 --total-timeout=60s user add root:pw >/dev/null
+  v2 --total-timeout=60s auth enable >/dev/null
+  changes_nothing env REPLACE_GO_ETCD=yes yum update etcd
+  v2 --total-timeout=60s --timeout=60s --username root:pw auth disable >/dev/null
   before=$(old_settings)
   play /guest/blocks/yum-replace
   serves_the_same
@@ -123,6 +127,7 @@ goes_back_to_centos() {
   systemctl --quiet is-enabled etcd
   [ "$(at_old_url get --print-value-only of-new)" = ours ]
   diff <(echo "$old_member") <(at_old_url member list | cut -d, -f1-5)
+  [ "$(v2 get /flannel)" = network ]
   ok "after the manual's way back the Go etcd serves what ours has written, as the same member"
 }
 
@@ -267,6 +272,14 @@ first_member_waits_and_goes_back() {
     "advertise-client-urls: $old_url" >/etc/etcd/old.yml
   cp /etc/default/etcd /guest/default-etcd
   printf 'ETCD_CONFIG_FILE=/etc/etcd/old.yml\nETCD_DATA_DIR=/var/lib/etcd/ignored\n' >>/etc/default/etcd
+  echo 'convert-data-dir: false' >>/etc/etcd/old.yml
+  refused play /guest/blocks/apt-replace
+  is MainPID 0
+  grep -q 'NOT STARTED, and the data is unchanged' /guest/blocks/apt-replace.{out,err}
+  ok "the package starts nothing that preflight refuses"
+  sed -i '$d' /etc/etcd/old.yml
+  rm /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d/zz-go-etcd.conf
+  goes_back_to_debian
   systemctl disable --quiet etcd
   play /guest/blocks/apt-replace
   eventually tells etcd '*Active: activating (start)*Status: *second*'
