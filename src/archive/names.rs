@@ -235,6 +235,9 @@ pub struct End {
     pub reason: String,
 }
 
+/// The obstacle of an agent that has just begun, and has not read the archive yet.
+pub const UNCHECKED: &str = "no snapshot is known yet that leads to the present";
+
 /// What the active agent writes every few seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::archive::ArchiveError;
 use crate::archive::moment::display_length;
-use crate::archive::names::{Heartbeat, Time};
+use crate::archive::names::{Heartbeat, Time, UNCHECKED};
 use crate::telemetry::metrics::{IntCounter, IntCounterVec, IntGauge, Registry};
 
 /// The interval at which a persistent failure is reported again.
@@ -18,7 +18,6 @@ const MIN_INTERVAL: Duration = Duration::from_secs(2);
 /// The agent ends once a refusal has lasted this long, and has come this often.
 const MAX_REFUSAL: Duration = Duration::from_secs(10);
 const MIN_REFUSALS: u32 = 3;
-const UNCHECKED: &str = "no snapshot is known yet that leads to the present";
 
 /// A log message or progress report of an agent.
 #[derive(Clone, Copy, Debug)]

@@ -16,7 +16,7 @@ use super::{MAX_HASHED_BYTES, blocking};
 use crate::archive::ArchiveError;
 use crate::archive::catalog::Catalog;
 use crate::archive::moment::display_length;
-use crate::archive::names::Time;
+use crate::archive::names::{Time, UNCHECKED};
 use crate::archive::store::Store;
 use crate::backup::BackupError;
 use crate::backup::contents::Contents;
@@ -195,7 +195,7 @@ async fn archive(store: &Store, cluster: Option<u64>) -> Result<Inventory, Strin
         own.flat_map(|timeline| timeline.spans()).map(|span| span.to).max_by_key(|to| to.time);
     let mut damage = catalog.damage;
     let obstacle = catalog.heartbeat.map(|heartbeat| heartbeat.obstacle);
-    damage.extend(obstacle.filter(|obstacle| !obstacle.is_empty()));
+    damage.extend(obstacle.filter(|obstacle| !obstacle.is_empty() && obstacle != UNCHECKED));
     Ok(Inventory {
         newest: last.map(|to| (Time::now().since(to.time), format!("revision {}", to.revision))),
         damage,
