@@ -17,7 +17,7 @@ use crate::files::Resolved;
 use crate::key_sources;
 use crate::lifecycle::{Contents, ListedMember, RecoveryFacts, RecoveryPlan, plan_recovery};
 use crate::storage::StorageError;
-use crate::storage::datadir::{RecoveryDir, StoreFiles, inspect};
+use crate::storage::datadir::{RecoveryDir, StoreFiles, V2_PENDING, inspect};
 use crate::storage::encryption::MasterKeys;
 use crate::storage::new_data_dir::NewDataDir;
 use crate::transport::{Credentials, random};
@@ -161,6 +161,12 @@ impl Recovery {
         let (root, wal_dir) = self.dir.store();
         self.stored = None;
         self.unreadable = None;
+        if self.backup.is_none() && root.join("member").join(V2_PENDING).exists() {
+            return Err(failed(
+                &"this member's conversion from the Go etcd has keys of API version 2 left to store; start it \
+                  once with --force-new-cluster instead",
+            ));
+        }
         let contents = match inspect(&root, wal_dir) {
             Ok(Contents::GoEtcd | Contents::Converting | Contents::Proxy) => {
                 return Err(CommandError::Failed(format!(
