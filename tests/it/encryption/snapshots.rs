@@ -95,7 +95,12 @@ fn the_backup_timer_encrypts_and_counts_both_kinds_of_files() {
     let home = Home::new();
     let member = home.start("").fill();
     fs::create_dir(home.path("backups")).unwrap();
-    for name in ["etcd-1.db", "etcd-10.db.age", "etcd-11.db", "etcd-12.db.age.part"] {
+    for name in [
+        "etcd-20010109T000000Z.db",
+        "etcd-20010110T000000Z.db.age",
+        "etcd-20010111T000000Z.db",
+        "etcd-20010112T000000Z.db.age.part",
+    ] {
         fs::write(home.path("backups").join(name), "older").unwrap();
     }
     let unit = include_str!("../../../systemd/etcd-backup.service");
@@ -119,7 +124,7 @@ fn the_backup_timer_encrypts_and_counts_both_kinds_of_files() {
     let mut names: Vec<_> =
         entries.map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
-    assert_eq!(names[..2], ["etcd-11.db", "etcd-12.db.age.part"]);
+    assert_eq!(names[..2], ["etcd-20010111T000000Z.db", "etcd-20010112T000000Z.db.age.part"]);
     assert!(names.len() == 3 && names[2].ends_with("Z.db.age"), "{names:?}");
     assert!(!home.exposes("backups"));
     home.ok(&format!("etcdutl snapshot status backups/{} --identity=identity", names[2]));

@@ -111,6 +111,14 @@ fn file_name(time: Time, is_encrypted: bool) -> String {
     format!("etcd-{seconds}Z.db{}", if is_encrypted { ".age" } else { "" })
 }
 
+/// The time in a name that [`file_name`] could have made.
+fn timestamp(name: &str) -> Option<&str> {
+    let name = name.strip_suffix(".age").unwrap_or(name);
+    let time = name.strip_prefix("etcd-")?.strip_suffix("Z.db")?;
+    let shape = time.chars().map(|it| if it.is_ascii_digit() { '0' } else { it });
+    shape.eq("00000000T000000".chars()).then_some(time)
+}
+
 fn unusable(dir: &Path, error: &io::Error) -> Failure {
     Failure::new(
         Exit::Error,
@@ -179,9 +187,9 @@ struct Backups {
 impl Backups {
     fn beside(new: &Path, keep: usize, percent: u64) -> io::Result<Self> {
         let dir = create(files::parent(new))?;
-        let is_backup = |name: &str| {
-            name.starts_with("etcd-") && [".db", ".db.age"].iter().any(|end| name.ends_with(end))
-        };
+        let now = new.file_name().and_then(|name| timestamp(name.to_str()?));
+        // With a date in the future either clock may be wrong, so the file is not counted or removed.
+        let is_backup = |name: &str| timestamp(name).is_some_and(|time| Some(time) <= now);
         let mut old = Vec::new();
         for entry in fs::read_dir(dir.path())? {
             let entry = entry?;

@@ -95,9 +95,10 @@ fn backups_keep_their_share_and_never_fill_the_disk() {
     ] {
         let script = format!(
             "mount -t tmpfs -o size=20m small backups
-             for n in 1 2 3 4 5 6; do fallocate -l 1150k backups/etcd-0$n.db; done
-             fallocate -l {others}m backups/others; echo killed >backups/etcd-07.db.part
-             ({}) >&2 && echo saved; ls backups | grep -e etcd-0 -e part",
+             for n in 1 2 3 4 5 6; do fallocate -l 1150k backups/etcd-2001010${{n}}T000000Z.db; done
+             fallocate -l {others}m backups/others; echo killed >backups/etcd-20010107T000000Z.db.part
+             ({}) >&2 && echo saved; ls backups | grep -e etcd-2001 -e part |
+             sed 's/200101//; s/T000000Z//'",
             service()
         );
         operator.write("disk.sh", &script);
@@ -113,4 +114,15 @@ fn backups_in_the_data_directory_do_not_keep_a_restore_out() {
     operator.succeed("etcdctl snapshot backup data/backups");
     operator.succeed("etcdutl snapshot restore data/backups/etcd-*.db --data-dir data");
     operator.succeed("etcdutl snapshot status data/backups/etcd-*.db");
+}
+
+#[test]
+fn files_with_other_names_or_future_dates_are_neither_counted_nor_removed() {
+    let server = Server::start(&Kind::Ours);
+    let operator = Operator::new(&server.url(), &[]);
+    let kept = "etcd-1.db etcd-before-upgrade.db etcd-29990101T000000Z.db etcd-20020101T000000Z.db";
+    let oldest = "etcd-20010101T000000Z.db";
+    operator.succeed(&format!("mkdir backups && cd backups && touch {kept} {oldest}"));
+    operator.succeed("etcdctl snapshot backup backups --keep 2 --max-disk-percent 0");
+    operator.succeed(&format!("cd backups && ls {kept} && test ! -e {oldest}"));
 }
