@@ -28,6 +28,7 @@ backups_follow_their_settings() {
   ok "backups can be turned off"
   systemctl --quiet enable --now etcd-backup.timer
   eventually has_backup /var/lib/etcd/other
+  rm /var/lib/etcd/backups/elsewhere
   reload_and_restart
   unit_is etcd-backup-first.timer ActiveState inactive
   ok "enabling the timer saves one at once, and only once, also in another directory"
