@@ -50,6 +50,8 @@ pub fn copy(
     keys: &MasterKeys,
 ) -> Result<(), CopyError> {
     let _owner = as_owner(target.root, target.wal, Reading::All)?;
+    files::check_listable(&source.root.join(MEMBER))
+        .map_err(StorageError::io("list", source.root))?;
     let member = target.root.join(MEMBER);
     if member.exists() || is_empty(target.root)? {
         return copy_to_empty(source, target, keys);

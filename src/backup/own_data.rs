@@ -56,6 +56,7 @@ pub fn copy(
     let dir = DataDir::open_existing_with(source.root, source.wal, keys)?;
     drop(owner);
     let _owner = as_owner(target.root, target.wal, Reading::All)?;
+    files::check_listable(&dir.state()).map_err(StorageError::io("list", source.root))?;
     let mut new = NewDataDir::begin(target.root, target.wal)?;
     new.share_key_of(&StoreFiles::read(source.root, source.wal)?, keys)?;
     new.share_history_of(source.root)?;

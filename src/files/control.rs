@@ -10,7 +10,7 @@ use rustix::process::geteuid;
 use super::is_roots_command;
 use super::resolved::walk;
 
-const TRUSTED: &str = "ETCD_TRUSTED_UIDS";
+pub(super) const TRUSTED: &str = "ETCD_TRUSTED_UIDS";
 /// The user and the group that own nothing. A user namespace shows it for IDs that it does not map.
 pub(super) const NOBODY: u32 = 65534;
 

@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
 use std::marker::PhantomData;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rustix::fs::{Dir, Mode, OFlags, openat};
 use rustix::process::{Gid, Uid, getegid, geteuid, getgroups};
 use rustix::thread::{
     CapabilitySet, capabilities, set_capabilities, set_thread_groups, set_thread_res_gid,
@@ -18,7 +19,7 @@ use rustix::thread::{
 };
 
 use super::Resolved;
-use super::control::{NOBODY, check_only_roots, is_trusted};
+use super::control::{NOBODY, TRUSTED, check_only_roots, is_trusted};
 
 const MIXED_OWNERS: &str = "Give all directories of the store or archive to that user (chown -R), or \
                             move them where only root can write";
@@ -133,6 +134,39 @@ fn nearest_dir(path: &Path) -> io::Result<Metadata> {
     Err(ErrorKind::NotFound.into())
 }
 
+/// Gives root's empty directory to the user who owns its parent, and so could replace it anyway.
+/// Root needs no such step in the directory of a trusted user.
+pub(crate) fn chown_empty_dir(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let Some((parent, name)) = path.parent().zip(path.file_name()) else { return Ok(()) };
+    let parent = Resolved::open(parent)?;
+    let owner = parent.metadata()?;
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let dir = File::from(openat(&parent, name, flags, Mode::empty())?);
+    if is_trusted(owner.uid()) || dir.metadata()?.uid() != 0 {
+        return Ok(());
+    }
+    for entry in Dir::read_from(&dir)? {
+        if !matches!(entry?.file_name().to_bytes(), b"." | b".." | b"lost+found") {
+            return Ok(());
+        }
+    }
+    fchown(&dir, Some(owner.uid()), Some(owner.gid()))
+}
+
+/// Fails if root cannot list an input because it works [`AsOwner`] of the output.
+pub(crate) fn check_listable(dir: &Path) -> io::Result<()> {
+    let uid = geteuid().as_raw();
+    let is_limited = is_roots_command() && uid != 0 && !can_read_all();
+    if is_limited && fs::read_dir(dir).is_err_and(|it| it.kind() == ErrorKind::PermissionDenied) {
+        return Err(io::Error::other(format!(
+            "root writes the target as its owner, the user with ID {uid}, who cannot read this. Run \
+             the command with CAP_DAC_READ_SEARCH; or stop that user's processes and set {TRUSTED}={uid}"
+        )));
+    }
+    Ok(())
+}
+
 /// What root can read while it works [`AsOwner`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
@@ -217,9 +251,9 @@ impl Drop for AsOwner {
     }
 }
 
-/// `chown USER` leaves a directory in root's group, to which its owner does not belong.
+/// `chown USER` leaves a directory in root's group, to which its owner may not belong.
 fn group_of(dir: &Metadata) -> u32 {
-    if dir.gid() == 0 { NOBODY } else { dir.gid() }
+    if dir.gid() == 0 && !is_trusted(dir.uid()) { NOBODY } else { dir.gid() }
 }
 
 /// Whether a third party's directory on the way to `dir` keeps its owner out.

@@ -16,6 +16,12 @@ pub fn as_owner(
     if !files::is_roots_command() {
         return Ok(None);
     }
+    if reading == Reading::All {
+        for target in std::iter::once(root).chain(wal_dir) {
+            // If it exists and stays root's, the checks below refuse it and say what to do.
+            let _ = files::chown_empty_dir(target);
+        }
+    }
     let mut dirs = vec![root.join(MEMBER)];
     dirs.extend(wal_dir.map(Path::to_path_buf));
     dirs.extend(staging_dirs(root).into_iter().filter(|dir| dir.symlink_metadata().is_ok()));

@@ -200,3 +200,33 @@ fn root_uses_an_archive_as_its_owner() {
         "ETCD_TRUSTED_UIDS=12345 {verify}; chown -R 12345 lib/archive; {verify}"
     ));
 }
+
+#[test]
+fn roots_empty_target_goes_to_the_owner_of_its_parent() {
+    let Some(host) = Host::new() else { return };
+    let restore = "etcdutl snapshot restore vault/s.db --data-dir";
+    host.succeed(&format!(
+        "mkdir -p lib/new lib/disk/lost+found; {restore} lib/new; {restore} lib/disk/"
+    ));
+    assert_eq!(host.succeed("find lib ! -uid 12345"), "lib/disk/lost+found\n");
+    host.succeed("mkdir -p vault/empty lib/full/deep; ln -s ../vault/empty lib/link");
+    for target in ["link", "link/", "full", "full/deep"] {
+        assert!(!host.run(&format!("{restore} lib/{target}")).status.success(), "{target}");
+        assert_eq!(host.succeed("find vault lib/full ! -uid 0"), "", "{target}");
+    }
+}
+
+#[test]
+fn trusting_the_owner_keeps_roots_group_and_roots_input() {
+    let Some(host) = Host::new() else { return };
+    let trust = "ETCD_TRUSTED_UIDS=12345";
+    host.succeed(&format!(
+        "chgrp 0 lib; {trust} etcdutl snapshot restore vault/s.db --data-dir lib/new"
+    ));
+    assert_eq!(host.succeed("find lib/new ! -gid 0"), "");
+    let backup = "setpriv --bounding-set -dac_read_search \
+                  etcdutl backup --data-dir vault/data --backup-dir lib/copy";
+    let said = err(&host.run(backup));
+    assert!(said.contains(trust), "{said}");
+    host.succeed(&format!("{trust} {backup}"));
+}
