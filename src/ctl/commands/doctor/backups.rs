@@ -311,7 +311,8 @@ fn check_own(Facts { backups, survey, now, .. }: &Facts, report: &mut Report) ->
         };
         // What a unit has left before it was turned off matters only if there is nothing newer.
         let is_left = found.newest.is_some() && (!has_fresh || source.is_fresh(found));
-        let is_on = source.is_expected || source.timer.is_default;
+        let has_fresh_other = backups.iter().any(|it| is_fresh(it) && it.source.name() != name);
+        let is_on = source.is_expected || (source.timer.is_default && !has_fresh_other);
         if is_on && is_encrypted && source.timer.lacks_key {
             report.add(missing_key(&name, found));
         } else if is_on && !source.is_expected && !is_first_due && found.newest.is_none() {
