@@ -259,7 +259,7 @@ methods! {
     LimitDelete:          "load.Load"                 "LimitDelete"           Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
     LimitList:            "load.Load"                 "LimitList"             Unary        Root    Silent Other  Voter   Always    Flat    Nothing Cluster;
     MemberEncryption:     "members.Members"           "Encryption"            Unary        Open    Silent Other  Learner Always    Flat    Nothing Neither;
-    RecordBackup:         "members.Members"           "RecordBackup"          Unary        Root    Logged Other  Learner Always    Flat    Other   Neither;
+    RecordBackup:         "members.Members"           "RecordBackup"          Unary        Root    Logged Other  Learner Always    Flat    Other   Cluster;
 }
 
 impl Method {
