@@ -193,7 +193,7 @@ impl Plan {
     /// Refuses what cannot be converted safely.
     fn of(source: &Source, settings: &config::Member, is_alone: bool) -> Result<Self, BackupError> {
         let identity = source.identity(None)?;
-        let v2 = v2_of(source)?;
+        let v2 = V2Content { is_converted: true, ..v2_of(source)? };
         check_is_exchangeable(&settings.data_dir)?;
         check_space(source, &settings.data_dir)?;
         check_v2(&v2)?;
@@ -210,6 +210,13 @@ impl Plan {
         }
         let is_served = settings.after_conversion(v2.is_of_3_3).enable_v2;
         let v2_prefix = Some(settings.v2_prefix.clone()).filter(|it| is_served && !it.is_empty());
+        if let Some(prefix) = v2_prefix.as_ref().filter(|_| v2.is_reverted) {
+            return Err(BackupError::NotConvertible(format!(
+                "`etcdutl revert` has put the keys of API version 2 into the Go etcd's own v2 store, \
+                 and those below {prefix} would replace them: remove --experimental-enable-v2v3; \
+                 what is below {prefix} stays as keys of version 3"
+            )));
+        }
         Ok(Self { identity, is_sole, v2, v2_prefix, max_request_bytes: settings.max_request_bytes })
     }
 
@@ -229,8 +236,8 @@ impl Plan {
             if self.is_sole { Extent::Whole { v2, thaw: false } } else { Extent::Committed };
         build(source, new, self.identity, &extent, stop, |reader| {
             if let Some(prefix) = &self.v2_prefix {
-                let V2Content { is_reverted, is_of_3_3, .. } = self.v2;
-                self.v2 = V2Content { is_reverted, is_of_3_3, ..v2_in_v3::read(reader, prefix)? };
+                let V2Content { is_of_3_3, .. } = self.v2;
+                self.v2 = V2Content { is_of_3_3, ..v2_in_v3::read(reader, prefix)? };
                 check_v2(&self.v2)?;
             }
             v2_writes::check_no_conflict(&self.v2, reader).map_err(|it| refer_to_import(&it))?;

@@ -92,6 +92,8 @@ pub struct V2Content {
     pub(in crate::migration) auth: V2Auth,
     /// Whether `etcdutl revert` began this store, so that the nodes among the v3 keys are old copies.
     pub(in crate::migration) is_reverted: bool,
+    /// Whether a conversion in place carries it in, and not an import.
+    pub(in crate::migration) is_converted: bool,
     /// Whether the cluster runs etcd 3.3, which has other defaults than later releases.
     pub(in crate::migration) is_of_3_3: bool,
 }

@@ -99,6 +99,7 @@ impl V2Tree {
             is_used,
             auth: V2Auth { users, roles, enabled },
             is_reverted,
+            is_converted: false,
             is_of_3_3,
         }
     }

@@ -57,7 +57,7 @@ pub(in crate::migration) fn write(
         appender.append(granted.iter().map(grant).chain([txn]).collect())?;
         leases.extend(granted);
     }
-    appender.append(vec![Op::Put(numbering(content.index, reader))])?;
+    appender.append(vec![Op::Put(numbering(content.index, content.is_converted, reader))])?;
     Ok(leases)
 }
 
@@ -100,8 +100,13 @@ pub(in crate::migration) fn grant(lease: &Lease) -> Op {
 }
 
 /// The last write of an import, from which the v2 index goes on after `index`.
-pub(in crate::migration) fn numbering(index: i64, reader: &Reader) -> PutRequest {
-    let numbering = Numbering { imported_index: index, imported_revision: reader.revision() + 1 };
+pub(in crate::migration) fn numbering(
+    index: i64,
+    is_converted: bool,
+    reader: &Reader,
+) -> PutRequest {
+    let numbering =
+        Numbering { imported_index: index, imported_revision: reader.revision() + 1, is_converted };
     put(NUMBERING_KEY.into(), &numbering, None)
 }
 

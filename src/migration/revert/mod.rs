@@ -37,12 +37,13 @@ use crate::types::identity::Identity;
 use crate::types::range::{KeyRange, V2_PREFIX};
 
 /// Reverts a data directory, or completes an interrupted call. Returns `None` if the directory
-/// already was the Go etcd's. With `drop_v2` its v2 store gets no keys.
+/// already was the Go etcd's. `keep_v2` says whether its v2 store gets the keys; by default it does
+/// if a conversion has carried that store in.
 pub fn revert(
     root: &Path,
     wal_dir: Option<&Path>,
     keys: &MasterKeys,
-    drop_v2: bool,
+    keep_v2: Option<bool>,
     stop: &AtomicBool,
 ) -> Result<Option<Reverted>, RevertError> {
     let _owner = as_owner(root, wal_dir, Reading::Own)?;
@@ -53,7 +54,7 @@ pub fn revert(
             return Err(RevertError::NoLog { wal: store.wal });
         }
         let staging = reversion.stage()?;
-        let report = write(&store, V2Pending::read(root)?.as_ref(), drop_v2, keys, &staging, stop)?;
+        let report = write(&store, V2Pending::read(root)?.as_ref(), keep_v2, keys, &staging, stop)?;
         check_stop(stop)?;
         staging.commit(&report.join("\n"))?;
     }
@@ -64,7 +65,7 @@ pub fn revert(
 fn write(
     store: &StoreFiles,
     pending: Option<&V2Pending>,
-    drop_v2: bool,
+    keep_v2: Option<bool>,
     keys: &MasterKeys,
     staging: &Staging<'_>,
     stop: &AtomicBool,
@@ -78,8 +79,10 @@ fn write(
     if pending.map_or(Ok(false), |pending| pending.is_needed(&copy.reader))? {
         return Err(RevertError::NeverServed);
     }
-    let v2_of =
-        |reader: &Reader| if drop_v2 { Ok(V2Content::default()) } else { v2::content(reader) };
+    let v2_of = |reader: &Reader| -> Result<V2Content, BackupError> {
+        let is_kept = keep_v2.unwrap_or(v2::is_converted(reader)?);
+        if is_kept { v2::content(reader) } else { Ok(V2Content::default()) }
+    };
     let v2 = v2_of(&copy.reader)?;
     let mut go_v2 = GoV2::new(&v2);
     let bytes = write_database(&copy.reader, base, &staging.snap(), stop)?;
@@ -180,10 +183,11 @@ fn warnings(reader: &Reader, configuration: &Configuration, v2: &V2Content) -> V
                 v2.counts()
             )
         }),
-(nodes > 0 && !v2.is_used).then(|| {
+        (nodes > 0 && !v2.is_used).then(|| {
             format!(
                 "keys and directories of API version 2 do not go back ({nodes}): the Go etcd has \
-                 them as keys of version 3 below /_etcd/v2/"
+                 them as keys of version 3 below /_etcd/v2/; for it to serve them, start this \
+                 program again, and revert every member with --keep-v2"
             )
         }),
         (limits > 0).then(|| format!("limits do not go back ({limits}): the Go etcd has none")),

@@ -19,6 +19,12 @@ use crate::state::v2::{NUMBERING_KEY, Numbering, Record};
 use crate::state::{Reader, Response};
 use crate::types::range::V2_PREFIX;
 
+/// Whether the nodes go back unless a flag decides. Releases before 0.11.0 give none back, and all
+/// members must do the same.
+pub(super) fn is_converted(reader: &Reader) -> Result<bool, BackupError> {
+    Ok(Numbering::decode(current(reader, NUMBERING_KEY)?.value).is_ok_and(|it| it.is_converted))
+}
+
 /// The nodes that our v2 API shows. A store that has none, and has imported none, has the index zero.
 pub(super) fn content(reader: &Reader) -> Result<V2Content, BackupError> {
     let stored = current(reader, NUMBERING_KEY)?;

@@ -66,7 +66,7 @@ impl<'a> Writer<'a> {
             failpoint::hit(Point::V2Nodes);
         }
         let claim = DeleteRangeRequest { key: CLAIM_KEY.into(), ..DeleteRangeRequest::default() };
-        let last = Request::RequestPut(v2_writes::numbering(pending.index, self.reader));
+        let last = Request::RequestPut(v2_writes::numbering(pending.index, true, self.reader));
         self.commit(numbering, &[], vec![op(Request::RequestDeleteRange(claim)), op(last)]).await?;
         Ok(current(self.reader, CLAIM_KEY)?.mod_revision == 0)
     }

@@ -15,12 +15,15 @@ use crate::storage::StorageError;
 
 const DROP_V2: Flag<bool> =
     Flag::new("drop-v2", "leave keys of API version 2 behind, as etcd 3.6 and later demand");
+const KEEP_V2: Flag<bool> =
+    Flag::new("keep-v2", "give keys of API version 2 back, even if no conversion brought them");
 
 pub(in crate::cli::utl) static COMMAND: Command = Command {
     flags: &[
         DATA_DIR.spec,
         WAL_DIR.spec,
         DROP_V2.spec,
+        KEEP_V2.spec,
         KEY.spec,
         OLD_KEYS.spec,
         CLIENT_CRL_FILE.spec,
@@ -39,11 +42,15 @@ pub(in crate::cli::utl) static COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Result<(), Failure> {
+    let keep_v2 = match (parsed.values.get(&KEEP_V2), parsed.values.get(&DROP_V2)) {
+        (true, true) => return Err(Failure::bad_args("give only one of --keep-v2 and --drop-v2")),
+        (false, false) => None,
+        (is_kept, _) => Some(is_kept),
+    };
     let (data_dir, wal_dir) = directory(parsed);
     let keys = master_keys(&parsed.values)?;
     let stop = interrupt_flag()?;
-    let reverted =
-        revert::revert(&data_dir, wal_dir.as_deref(), &keys, parsed.values.get(&DROP_V2), &stop);
+    let reverted = revert::revert(&data_dir, wal_dir.as_deref(), &keys, keep_v2, &stop);
     let reverted = reverted.map_err(|error| match error {
         RevertError::Backup(error) => backup_failure(error),
         RevertError::Storage(StorageError::Locked { .. }) => {

@@ -177,6 +177,13 @@ async fn a_store_converts_once_its_v2_authentication_is_off_wherever_it_is_kept(
             assert_says(&try_etcdctl(&address, line).1, "ETCDCTL_API=2");
         }
         assert_eq!(old.ctl(0, "get /a/other"), "");
+
+        old.cluster.stop(0);
+        assert_says(&revert(&old, 0).1, "API version 2 goes back");
+        if !flags.is_empty() {
+            old.cluster.launch(0);
+            assert_says(&refusal(&mut old.cluster.members[0]), "remove --experimental-enable-v2v3");
+        }
     }
 }
 

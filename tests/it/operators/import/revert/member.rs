@@ -186,7 +186,7 @@ async fn the_output_names_what_the_go_etcd_treats_differently() {
     let (is_done, said) = run(&mut command(&cluster.members[0], &[]));
     assert!(!is_done && said.contains("is encrypted, and no key is given"), "{said}");
 
-    let said = revert(&cluster.members[0], &["--encryption-key", &key, "--drop-v2"]);
+    let said = revert(&cluster.members[0], &["--encryption-key", &key]);
     for note in ["are plaintext", "version 2 do not go back (1)", "limits do not go back", "frozen"]
     {
         assert_says(&said, note);
