@@ -84,8 +84,9 @@ fn encode(op: Op) -> Option<Bytes> {
         Op::LeaseRevoke(it) => request(9, &it),
         Op::Alarm(it) if it.action == AlarmAction::Get as i32 => return None,
         Op::Alarm(it) => request(10, &it),
-        // etcd 3.3 panics on it. Without it, a lease only lasts longer.
-        Op::LeaseCheckpoint(_) => return None,
+        // etcd 3.3 panics on it. Without it, a lease only lasts longer. The filler keeps the other
+        // requests at the indexes that releases before 0.11.0 give them.
+        Op::LeaseCheckpoint(_) => filler(),
         Op::AuthEnable(it) => request(1000, &it),
         Op::AuthDisable(it) => request(1011, &it),
         // etcd 3.4 reads only `password`, and would let the user in with an empty one.
