@@ -27,7 +27,14 @@ pub struct GoLogEnd {
     pub has_v2: bool,
 }
 
-/// The ends of as many other voters as make a majority with `own`; `None` if too few respond.
+impl GoLogEnd {
+    /// Whether this stands for a member that works, and has nothing to bring along.
+    pub fn is_blank(&self) -> bool {
+        self.position == (0, 0)
+    }
+}
+
+/// The ends of enough other voters to make a majority with `own`; `None` if too few respond.
 pub async fn go_log_ends(
     config: &Config,
     credentials: Option<&Credentials>,
@@ -41,9 +48,15 @@ pub async fn go_log_ends(
         calls.push(log_end(member, Identity { member: member.id, ..own }, dialer));
     }
     let counted = voters - calls.len();
-    let mut ends = Vec::new();
+    let mut ends: Vec<GoLogEnd> = Vec::new();
     while 2 * (counted + ends.len()) <= voters {
         ends.extend(calls.next().await?);
+    }
+    // A blank end does not show whether `own` is behind.
+    if ends.iter().any(GoLogEnd::is_blank) {
+        while let Some(end) = calls.next().await {
+            ends.extend(end);
+        }
     }
     Some(ends)
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
-use self::rule::{Claim, Duty, duty};
+use self::rule::{Claim, Duty, duty, is_settled};
 pub(super) use self::writer::request_bytes;
 use self::writer::{CLAIM_KEY, Writer};
 use super::go::snapshot::Checked;
@@ -138,7 +138,12 @@ impl V2Pending {
                 }
                 _ => Claim::Stalled,
             };
-            let others = go_log_ends(config, credentials, identity, &node.members()).await;
+            let members = node.members();
+            let voters = members.iter().filter(|member| !member.is_learner).count();
+            let others = go_log_ends(config, credentials, identity, &members).await;
+            if claim == Claim::None && others.as_ref().is_some_and(|it| is_settled(it, voters)) {
+                break;
+            }
             match others.map_or(Duty::Wait, |others| duty(&own, &others, claim)) {
                 Duty::Serve => break,
                 Duty::Write if writer.write(&self, claimed, &numbering).await? => {

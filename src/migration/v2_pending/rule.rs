@@ -19,6 +19,12 @@ pub(super) enum Duty {
     Serve,
 }
 
+/// Whether a majority has gone on without nodes. Fewer prove nothing: they may have joined with
+/// empty stores, or have lagged when an earlier release converted them.
+pub(super) fn is_settled(others: &[GoLogEnd], voters: usize) -> bool {
+    2 * others.iter().filter(|end| end.is_blank()).count() > voters
+}
+
 /// `own` and `others` include a majority of the voters.
 pub(super) fn duty(own: &GoLogEnd, others: &[GoLogEnd], claim: Claim) -> Duty {
     let newest =
@@ -36,6 +42,16 @@ mod tests {
     use super::*;
     use crate::types::identity::Identity;
     use crate::types::ids::{ClusterId, MemberId};
+
+    #[test]
+    fn only_a_majority_without_nodes_overrules_a_late_member() {
+        let identity = Identity { member: MemberId(1), cluster: ClusterId(1) };
+        let blank = GoLogEnd { identity, position: (0, 0), has_v2: false };
+        let lagging = GoLogEnd { position: (1, 1), ..blank };
+        assert!(is_settled(&[blank, blank], 3));
+        assert!(!is_settled(&[blank, lagging], 3));
+        assert!(!is_settled(&[blank, blank], 4));
+    }
 
     #[test]
     fn in_any_majority_one_goes_on_and_none_without_an_acknowledged_write() {
