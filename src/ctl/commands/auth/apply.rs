@@ -96,8 +96,12 @@ fn read(path: &Path) -> Result<AuthFile, Failure> {
     let name = path.display();
     let text = std::fs::read_to_string(path)
         .map_err(|error| Failure::bad_args(format!("open {name}: {}", io_error(&error))))?;
-    file::parse(&text)
-        .map_err(|error| Failure::bad_args(format!("{name}:{}: {}", error.line, error.text)))
+    let file = file::parse(&text)
+        .map_err(|error| Failure::bad_args(format!("{name}:{}: {}", error.line, error.text)))?;
+    for warning in &file.warnings {
+        eprintln!("Warning: {name}:{}: {}", warning.line, warning.text);
+    }
+    Ok(file)
 }
 
 fn report(line: &str) -> Result<(), Failure> {

@@ -17,26 +17,25 @@ pub(super) const MARK: &str = "etcd:applied";
 pub(super) struct AuthFile {
     pub(super) roles: BTreeMap<String, Vec<Permission>>,
     pub(super) users: BTreeMap<String, BTreeSet<String>>,
+    /// What is valid, and probably mistyped.
+    pub(super) warnings: Vec<YamlError>,
 }
 
 type Entry = (String, usize, Node);
 
 pub(super) fn parse(text: &str) -> Result<AuthFile, YamlError> {
     let document = yaml::parse(text)?;
-    if let Some(typo) = yaml::typos::find(text).into_iter().next() {
-        return Err(typo);
-    }
     let source = text.replace("\r\n", "\n");
     let lines: Vec<&str> = source.split(['\n', '\r']).collect();
     let [roles, users] = fields(&document, ["roles", "users"])?;
     // An empty file is more likely a mistake than the wish to delete all users.
     let users = users.ok_or_else(|| at(1, "`users` is missing; write `users: {}` for none"))?;
-    let mut file = AuthFile::default();
+    let mut file = AuthFile { warnings: yaml::typos::find(text), ..AuthFile::default() };
     for (name, line, node) in roles.map(entries).transpose()?.unwrap_or_default() {
         if [ROOT, MARK].contains(&name.as_str()) {
             return Err(at(*line, format!("the role {name} is built in; remove it from `roles`")));
         }
-        file.roles.insert(name.clone(), permissions(node, &lines)?);
+        file.roles.insert(name.clone(), permissions(node, &lines, &mut file.warnings)?);
     }
     for (name, line, node) in entries(users)? {
         if name == ROOT {
@@ -57,11 +56,15 @@ pub(super) fn keys(permission: &Permission) -> (Bytes, Bytes) {
     (permission.key.clone(), permission.range_end.clone())
 }
 
-fn permissions(node: &Node, lines: &[&str]) -> Result<Vec<Permission>, YamlError> {
+fn permissions(
+    node: &Node,
+    lines: &[&str],
+    warnings: &mut Vec<YamlError>,
+) -> Result<Vec<Permission>, YamlError> {
     let mut all: Vec<Permission> = Vec::new();
     let mut seen = BTreeSet::new();
     for item in list(node)? {
-        let next = permission(item, lines)?;
+        let next = permission(item, lines, warnings)?;
         if !seen.insert(keys(&next)) {
             return Err(at(item.line, "the role names these keys twice; keep one permission"));
         }
@@ -70,7 +73,11 @@ fn permissions(node: &Node, lines: &[&str]) -> Result<Vec<Permission>, YamlError
     Ok(all)
 }
 
-fn permission(node: &Node, lines: &[&str]) -> Result<Permission, YamlError> {
+fn permission(
+    node: &Node,
+    lines: &[&str],
+    warnings: &mut Vec<YamlError>,
+) -> Result<Permission, YamlError> {
     let [access, key, prefix] = fields(node, ["access", "key", "prefix"])?;
     let kind = match access.map(scalar).transpose()? {
         Some("read") => Type::Read,
@@ -84,7 +91,7 @@ fn permission(node: &Node, lines: &[&str]) -> Result<Permission, YamlError> {
     {
         let text =
             "* is no wildcard: give what precedes it as `prefix`, or write a star as \"\\x2a\"";
-        return Err(at(node.line, text));
+        warnings.push(at(node.line, text));
     }
     let open = Bytes::from_static(UNBOUNDED);
     let (key, range_end) = match (key.map(scalar).transpose()?, prefix.map(scalar).transpose()?) {
@@ -151,19 +158,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistyped_prefix_is_refused_and_can_be_written_on_purpose() {
+    fn a_mistyped_prefix_gets_a_warning_and_can_be_written_on_purpose() {
         let file = |prefix| {
             parse(&format!("users: {{}}\nroles:\n  r:\n  - access: read\n    prefix: {prefix}\n"))
         };
         for prefix in
             ["app/*", "'app/*'", "\u{201c}a\u{201d}", "a\u{a0}", "a\u{ff0c}b", "a\n      b"]
         {
-            assert_eq!(file(prefix).err().map(|error| error.line), Some(5), "{prefix}");
+            assert_eq!(file(prefix).unwrap().warnings[0].line, 5, "{prefix}");
         }
         for (prefix, key) in
             [(r#""a\x2a""#, "a*"), (r#""\u00a0""#, "\u{a0}"), ("'\u{ff0c}'", "\u{ff0c}")]
         {
             assert_eq!(file(prefix).unwrap().roles["r"][0].key, key);
+            assert!(file(prefix).unwrap().warnings.is_empty(), "{prefix}");
         }
     }
 }

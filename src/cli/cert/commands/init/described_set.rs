@@ -30,15 +30,15 @@ impl Set {
         let Some(path) = args.get(&super::SET) else { return Ok(Self::default()) };
         let text = std::fs::read_to_string(context::absolute(path)?)
             .map_err(|error| CommandError::Failed(format!("cannot read {path}: {error}")))?;
+        for typo in yaml::typos::find(&text) {
+            eprintln!("warning: {path}:{}: {}", typo.line, typo.text);
+        }
         Self::parse(&text)
             .map_err(|(line, why)| CommandError::Failed(format!("{path}:{line}: {why}")))
     }
 
     pub(in crate::cli::cert) fn parse(text: &str) -> Result<Self, (usize, String)> {
         let document = yaml::parse(text).map_err(|error| (error.line, error.text))?;
-        if let Some(typo) = yaml::typos::find(text).into_iter().next() {
-            return Err((typo.line, typo.text));
-        }
         let mut set = Self::default();
         for (key, line, node) in entries(&document)? {
             let life = || {
