@@ -86,7 +86,7 @@ unpack_program() {
     rpm2cpio "$file" 2>/dev/null | cpio --quiet -i --to-stdout ./usr/bin/etcd >"$program" 2>/dev/null
     [ "$(sha256sum <"$program")" = "%(sha256sum <%{tree}/usr/bin/etcd)" ] && chmod 700 "$program" && return
   done
-  echo "etcd: cannot unpack the new program in order to check this machine; that needs rpm2cpio and cpio"
+  echo "etcd: cannot unpack the new program in order to check this machine; that needs rpm2cpio and cpio: yum install cpio"
   return 1
 }
 passes_preflight() (
@@ -100,7 +100,12 @@ passes_preflight() (
   settings=$("$program" config show 2>&1)
   file=$(echo "$settings" | sed -n 's/^note: loaded server configuration from //p')
   [ -z "$file" ] || cd "$(echo "$settings" | sed -n 's/^note: .*; relative paths begin at //p')" || exit
-  "$program" preflight ${file:+"--config-file=$file"}
+  report=$("$program" preflight ${file:+"--config-file=$file"})
+  status=$?
+  # Without data there is nothing to convert, and the package starts nothing.
+  case $report in *"holds no data of the Go etcd"*) exit 0 ;; esac
+  echo "$report"
+  exit "$status"
 )
 unit=/etc/systemd/system/etcd.service
 old=
@@ -125,7 +130,7 @@ TEXT
   if [ "$REPLACE_GO_ETCD" = yes ] && ! passes_preflight >&2; then
     cat >&2 <<'TEXT'
 etcd: not installed, because this machine has the Go etcd, which stays as it is, and `etcd preflight` has not passed.
-Resolve what it refuses: see docs/moving-in.md. On a machine without a member, REPLACE_GO_ETCD=unchecked skips the check.
+Resolve what it refuses: see docs/moving-in.md. REPLACE_GO_ETCD=unchecked skips the check.
 TEXT
     exit 1
   fi
