@@ -77,6 +77,8 @@ async fn connect(
     members: &[Member],
     report: &mut Report,
 ) {
+    let tls = &config.peer_tls;
+    let has_tls = tls.auto || tls.cert_file.is_some() || tls.trusted_ca_file.is_some();
     let ids: BTreeSet<u64> = members.iter().map(|member| member.id.0).collect();
     for (member, reached) in members.iter().zip(reach(config, credentials, members).await) {
         let name = format!("member {} at {}", member.id, member.peer_urls.join(","));
@@ -91,6 +93,10 @@ async fn connect(
                 ));
             }
             Ok(_) => {}
+            Err(failure) if failure.is_refusal && !has_tls => report.unchecked(format!(
+                "the connection to {name}: {}; give the server's peer TLS flags",
+                failure.reason
+            )),
             Err(failure) if failure.is_refusal => report.refused(format!(
                 "this program cannot connect to {name}: {}; correct the peer certificates",
                 failure.reason

@@ -115,14 +115,22 @@ pub(super) async fn copy(
     Some(copy)
 }
 
-/// Repeats `attempt` while it fails in a way that the member's writes explain.
+/// Repeats `attempt` while it fails in a way that the member's writes explain. They do not explain
+/// an error that is the same each time.
 pub(super) fn rehearse(
     attempt: impl Fn() -> Result<Option<Inspection>, BackupError>,
     report: &mut Report,
 ) -> Result<Option<Inspection>, BackupError> {
+    let mut errors: Vec<String> = Vec::new();
     for left in (0..ATTEMPTS).rev() {
         match attempt() {
-            Ok(None) | Err(BackupError::LogGap { .. } | BackupError::Undecided { .. }) => {}
+            Ok(None) => {}
+            Err(error @ (BackupError::LogGap { .. } | BackupError::Undecided { .. })) => {
+                errors.push(error.to_string());
+                if errors.len() == ATTEMPTS && errors.iter().all(|it| Some(it) == errors.first()) {
+                    return Err(error);
+                }
+            }
             Err(BackupError::Log { .. } | BackupError::Open { .. }) if left > 0 => {}
             outcome => return outcome,
         }

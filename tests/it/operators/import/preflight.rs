@@ -262,6 +262,9 @@ fn a_cluster_with_mutual_tls_and_users_gets_the_list_of_stricter_rules() {
         members[0].0.signal("TERM");
         members[0].0.wait_end();
         let data = home.path().join("m0.etcd");
+        let bare = of_directory(&data, &[]);
+        bare.passes(&["members: 3", COMPACTION]);
+        assert_says(bare.section("Not checked:"), "the connection to member");
         let flags = pki.peer_flags();
         let flags = Vec::from_iter(flags.iter().map(String::as_str));
         of_directory(&data, &flags).passes(&["members: 3", COMPACTION]);
