@@ -25,7 +25,7 @@ use crate::consensus::{Member, Node};
 use crate::migration::conversion::{self, Converted, Progress, convert};
 use crate::migration::go::directory::lock;
 use crate::migration::v2_pending::V2Pending;
-use crate::storage::datadir::{DEFAULTS_3_3, GoDataDir, Kept};
+use crate::storage::datadir::{GoDataDir, Kept, inherit_defaults_3_3};
 use crate::storage::encryption::MasterKeys;
 use crate::transport::Credentials;
 use crate::types::ids::MemberId;
@@ -128,7 +128,7 @@ async fn build(
 
 /// The settings of a member whose store is open, with the defaults of the release that it came from.
 pub(super) fn settings(config: &Config) -> Config {
-    let is_of_3_3 = config.member.data_dir.join("member").join(DEFAULTS_3_3).exists();
+    let is_of_3_3 = inherit_defaults_3_3(&config.member.data_dir);
     Config { member: config.member.after_conversion(is_of_3_3), ..config.clone() }
 }
 

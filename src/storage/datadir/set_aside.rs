@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use super::layout::{Layout, is_within};
 use super::log_owner::STORE;
 use super::{
-    FORMAT, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private, list,
-    lock_file,
+    DEFAULTS_3_3, FORMAT, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private,
+    list, lock_file,
 };
 use crate::files::{Resolved, parent};
 use crate::storage::{format, wal};
@@ -104,6 +104,21 @@ pub fn set_aside_under_other_keys(
     Ok(stores)
 }
 
+/// Whether the open store in `root` has [`DEFAULTS_3_3`], which it takes over from the store that
+/// was set aside last. After a conversion that is the Go etcd's, which has none.
+pub fn inherit_defaults_3_3(root: &Path) -> bool {
+    let marker = |store: &Path| store.join(MEMBER).join(DEFAULTS_3_3);
+    if marker(root).exists() {
+        return true;
+    }
+    let last = list(&root.join(SET_ASIDE)).unwrap_or_default().into_iter().max();
+    let is_inherited = last.is_some_and(|store| marker(&store).exists());
+    if is_inherited && let Err(error) = format::write_atomically(&marker(root), b"") {
+        tracing::warn!(%error, "cannot record the defaults of etcd 3.3; the next start tries again");
+    }
+    is_inherited
+}
+
 /// Moves those of `paths` that exist from `dir` into `target`, which gets the owner of `dir`.
 fn move_into(
     dir: &Path,
@@ -145,6 +160,20 @@ mod tests {
     use super::*;
     use crate::storage::datadir::DataDir;
     use crate::storage::wal::{Wal, WalOptions};
+
+    #[test]
+    fn the_defaults_of_etcd_3_3_outlast_a_store() {
+        let home = tempfile::tempdir().unwrap();
+        let root = home.path();
+        fs::create_dir(root.join(MEMBER)).unwrap();
+        assert!(!inherit_defaults_3_3(root));
+        fs::write(root.join(MEMBER).join(DEFAULTS_3_3), b"").unwrap();
+        let kept = set_aside(root, None).unwrap().unwrap();
+        fs::create_dir(root.join(MEMBER)).unwrap();
+        assert!(inherit_defaults_3_3(root));
+        fs::remove_dir_all(kept).unwrap();
+        assert!(inherit_defaults_3_3(root));
+    }
 
     #[test]
     fn a_store_and_its_log_are_set_aside_whole_unless_they_are_in_use() {
