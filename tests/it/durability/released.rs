@@ -42,6 +42,9 @@ const WITH_ORIGINS: &str = "format-1-origin/three.tgz";
 /// Three members with content hashes, trails and applied marks. The last has stopped for differing.
 const COMPARED: &str = "format-1-comparison/three.tgz";
 
+/// A recovered member with the record of a backup, a member that it has replaced, and its standby.
+const RECOVERED: &str = "format-1-recovery/three.tgz";
+
 const ONE: &str = "revision 166 compacted at 60, 102 keys with hash 56839531; leases \
                    [\"619fa29f2bd04201 of 86400 s with 1 keys\", \"619fa29f2bd04202 of 864000000 s with 0 keys\"]; \
                    users [\"ann\", \"root\"], roles [\"reader\"], enabled: true";
@@ -213,6 +216,18 @@ fn released_members_are_compared_as_they_were() {
     }
     let same = (Finding::Same(0), None);
     assert_eq!(found, [same, same, (Finding::Differs(0), Some(Exclusion::Differs))]);
+}
+
+#[test]
+fn a_released_recovery_still_replaces_the_former_history() {
+    let unpacked = unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(STORES).join(RECOVERED));
+    let record = |name| HistoryFile::of(&unpacked.path().join(name)).verified().unwrap().unwrap();
+    let replaced = record("replaced");
+    assert!(replaced.lost && replaced.replaced_by.is_some());
+    for name in ["recovered", "standby"] {
+        assert_eq!(record(name).witness().succeeds(replaced.lineage.history), replaced.replaced_by);
+        assert!(held(&unpacked.path().join(name)).starts_with("revision 1000000003 "));
+    }
 }
 
 /// Asserts that `etcdutl wal` accepts the WAL of a store, and dumps it up to its last entry.
