@@ -6,11 +6,11 @@ mod privileged;
 mod resolved;
 
 pub use control::check_not_preempted;
-pub(crate) use privileged::{check_listable, check_tree, chown_empty_dir};
 pub use privileged::{
     AsOwner, OwnerIds, Reading, as_root, check_path, check_roots_tree, distrust_other_users,
     is_roots_command, open, read, read_to_string,
 };
+pub(crate) use privileged::{check_listable, check_tree, chown_empty_dir};
 pub use resolved::Resolved;
 
 use std::fs::{self, File, Permissions};
