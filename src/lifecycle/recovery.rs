@@ -69,6 +69,8 @@ pub enum Objection {
         "{0} has data and is not among the backup's members, so the backup may be of another cluster"
     )]
     Unrelated(String),
+    #[error("the backup is of a cluster to which no key had been written yet")]
+    Empty,
     #[error("a member may still run, and refuses the call ({0})")]
     Refuses(String),
     #[error(
@@ -233,6 +235,7 @@ fn against_source(facts: &RecoveryFacts) -> Vec<Objection> {
         refusals.map(|(_, it)| Objection::Refuses(it.reason.clone())).collect();
     let store = facts.start.contents.data();
     let own = facts.own_position();
+    objections.extend(facts.backup.filter(|it| it.revision <= 1).map(|_| Objection::Empty));
     objections.extend(match (facts.backup, own) {
         (Some(backup), Some(Position { revision, .. })) if revision > backup.revision => {
             Some(Objection::Newer { name: facts.start.flags.name.clone(), revision })

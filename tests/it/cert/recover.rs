@@ -248,6 +248,7 @@ fn after_all_machines_are_lost_clients_keep_their_certificates_and_their_revocat
     let mut new = Machine::new("m1");
     new.member = Some(enrol::found(&new.certs, new.at));
     new.wait_for_voters(1);
+    let empty = new.back_up();
     let recover = format!("cert recover {key} --issuer={}", url(new.issuer_at));
     assert_refused(&new.etcd(&recover), "--force");
     assert_refused(&new.etcd(&format!("{recover} --force")), "stop it");
@@ -260,7 +261,11 @@ fn after_all_machines_are_lost_clients_keep_their_certificates_and_their_revocat
     new.start();
     new.exits_with("lacks that cluster's data");
     assert_refused(&new.etcd("recover --yes"), "lacks that cluster's data");
-    new.etcd(&format!("recover {backup} --yes")).good();
+    assert_refused(&new.etcd(&format!("recover {empty} --yes")), "no key had been written");
+    assert_says(
+        &new.etcd(&format!("recover {backup} --yes")).good(),
+        &["1; authentication is off"],
+    );
     new.start();
     new.wait_for_value("k", "1");
     eventually("the old client", || new.admits(&lost.certs, "app").then_some(()));

@@ -33,6 +33,10 @@ pub(super) fn show(
         ));
     } else {
         lines.push(format!("Source:   {source}, {}", reach(position)));
+        if let Some((keys, is_auth_enabled)) = recovery.summary() {
+            let state = if is_auth_enabled { "on" } else { "off" };
+            lines.push(format!("Keys:     {keys}; authentication is {state}"));
+        }
         lines.push(format!("Age:      {}", age(date)));
         let revision = plan.highest.revision.saturating_add(bump);
         lines.push(format!(

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::KEY_FILE;
 use super::sources::{Data, Date, Source, SourceReader, date_of_store};
+use crate::backup::status::live_keys;
 use crate::backup::{Founding, Member, recovery};
 use crate::bootstrap::{self, Identity, Inquiry};
 use crate::cli::cert::command::Args;
@@ -146,6 +147,12 @@ impl Recovery {
         let file = self.backup.as_ref().filter(|_| matches!(self.source, Source::Backup(_)));
         let position = file.map(|data| data.position).unwrap_or_default();
         format!("{} {} {}", position.index, position.revision, self.source.describe())
+    }
+
+    /// The number of keys in the backup, and whether it has authentication enabled.
+    pub(super) fn summary(&self) -> Option<(u64, bool)> {
+        let contents = &self.backup.as_ref()?.contents;
+        Some((live_keys(contents).ok()?, contents.auth_state().ok()?.0))
     }
 
     pub(super) fn date(&self) -> Option<Date> {
@@ -408,6 +415,12 @@ impl Recovery {
                 ));
             }
             advice.push(format!("for each new machine:\netcd cert token create --role member --name NAME --can-issue{dir}"));
+        }
+        // A backup now could push out the one that the operator needs for a second attempt.
+        if self.machine.is_service {
+            advice.push(
+                "once the data is right, back it up:\nsystemctl start etcd-backup".to_owned(),
+            );
         }
         advice.push("check the result:\netcdctl doctor".to_owned());
         advice
