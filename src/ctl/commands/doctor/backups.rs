@@ -289,7 +289,8 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
 }
 
 /// Judges the backups that can be read from here. Returns whether there are any, if that is known.
-fn check_own(Facts { backups, survey, now, .. }: &Facts, report: &mut Report) -> Option<bool> {
+fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
+    let Facts { backups, survey, now, .. } = facts;
     let metrics = survey.probes.iter().find(|it| it.is_here && it.responds()).map(|it| &it.metrics);
     let is_encrypted = metrics.is_some_and(|it| it.is_set("etcd_rs_encryption_at_rest"));
     let started = metrics.and_then(|it| it.value("process_start_time_seconds"));
@@ -322,12 +323,38 @@ fn check_own(Facts { backups, survey, now, .. }: &Facts, report: &mut Report) ->
             continue;
         } else if is_on || is_left {
             judge(source, found, report);
+            if is_on && matches!(source.location, Location::Snapshots(_)) && source.is_fresh(found)
+            {
+                report.findings.extend(outdated(facts, source, found));
+            }
         } else {
             continue;
         }
         has_any = true;
     }
     (has_any || !is_unknown).then_some(has_any)
+}
+
+/// Why recent snapshots may not protect the present data.
+fn outdated(facts: &Facts, source: &Source, found: &Inventory) -> Option<Finding> {
+    let (age, newest) = found.newest.as_ref()?;
+    let (_, examination) =
+        facts.service.as_ref().filter(|_| source.command.starts_with("systemctl"))?;
+    // A restored cluster has no record of a backup, and the Unix time of the restore as its term.
+    let terms = facts.survey.probes.iter().filter_map(|it| Some(it.status.as_ref()?.raft_term));
+    let is_restored_since = LastBackup::of(&facts.survey, facts.now).is_none()
+        && terms.max().is_some_and(|term| facts.now - age.as_secs_f64() < term as f64);
+    let summary = if examination.has_backup_failed {
+        "The last run of etcd-backup.service has failed."
+    } else if is_restored_since {
+        "The cluster was recovered or restored after its last backup."
+    } else {
+        return None;
+    };
+    let finding = Finding::new(Severity::Warning, "backup", summary)
+        .evidence([format!("the newest is {newest}")])
+        .remedy("Make a new one:", "systemctl start etcd-backup");
+    Some(finding.remedy("If that fails, the log says why:", "journalctl -u etcd-backup -n 20"))
 }
 
 fn missing_key(directory: &str, found: &Inventory) -> Finding {

@@ -45,6 +45,9 @@ impl LastBackup {
 
     pub(super) fn show(&self, report: &mut Report) {
         report.checked(format!("the cluster's record of its newest backup ({})", self.describe()));
+        if !self.has_member {
+            report.unchecked(format!("whether {} still exists, and is whole", self.location));
+        }
     }
 
     /// For a machine without backups of its own. `command` turns them on there.

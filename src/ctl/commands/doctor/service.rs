@@ -45,6 +45,8 @@ pub(super) struct Examination {
     pub(super) joining: Option<PathBuf>,
     /// The data directory, if `etcd recover` has not finished there.
     pub(super) recovering: Option<PathBuf>,
+    /// Whether the last run of `etcd-backup.service` has failed.
+    pub(super) has_backup_failed: bool,
     /// `None` if the service serves.
     pub(super) start: Option<Start>,
 }
@@ -131,7 +133,9 @@ impl LocalService {
         let data_dir = self.launch.as_ref().ok().zip(config.as_ref());
         let data_dir =
             data_dir.map(|(launch, config)| launch.directory.join(&config.member.data_dir));
-        let (recovering, unit, joining, mut start) = join!(
+        let show_backup = ["show", "--property=Result", "etcd-backup.service"].map(str::to_owned);
+        let (backup, recovering, unit, joining, mut start) = join!(
+            output("systemctl", show_backup.to_vec(), deadline),
             blocking(deadline, move || data_dir.filter(|dir| RecoveryDir::is_unfinished(dir))),
             output("systemctl", show, deadline),
             blocking(deadline, move || unfinished_join(&config?)),
@@ -149,6 +153,10 @@ impl LocalService {
             responder,
             joining: joining.flatten(),
             recovering: recovering.flatten(),
+            has_backup_failed: matches!(
+                Unit(backup.unwrap_or_default()).property("Result"),
+                Some("exit-code" | "timeout")
+            ),
             start,
         }
     }
