@@ -455,6 +455,7 @@ fn bash_completes_the_flags_and_subcommands_of_the_daemon() {
                 "gateway",
                 "grpc-proxy",
                 "preflight",
+                "recover",
                 "rejoin",
             ][..],
         ),
