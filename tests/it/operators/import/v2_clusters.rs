@@ -181,7 +181,8 @@ async fn a_store_converts_once_its_v2_authentication_is_off_wherever_it_is_kept(
         old.cluster.stop(0);
         assert_says(&revert(&old, 0).1, "API version 2 goes back");
         if !flags.is_empty() {
-            old.cluster.launch(0);
+            // The prefix counts only while version 2 is served.
+            old.cluster.launch_with(0, &["--enable-v2"]);
             assert_says(&refusal(&mut old.cluster.members[0]), "remove --experimental-enable-v2v3");
         }
     }
