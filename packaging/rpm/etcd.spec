@@ -90,9 +90,9 @@ unpack_program() {
   return 1
 }
 passes_preflight() (
-  # /tmp may forbid programs.
-  program=$(mktemp /usr/bin/.etcd-preflight.XXXXXX) || exit
-  trap 'rm -f "$program"' EXIT
+  # /tmp may forbid programs. No scriptlet deletes a file: this one is emptied, and goes at the next boot.
+  program=$(mktemp /run/etcd-preflight.XXXXXX) || exit
+  trap ': >"$program"' EXIT
   unpack_program || exit
   # With a setting of its own, it would not check the service.
   for name in $(env | sed -n 's/^\(ETCD_[A-Z0-9_]*\)=.*/\1/p'); do unset "$name"; done
