@@ -79,6 +79,10 @@ pub(crate) enum Figure {
     Gap,
     ClientCpu,
     Threads,
+    Written,
+    ResidentMean,
+    IdleCpu,
+    Wakeups,
 }
 
 /// The figures of one run of one server.
@@ -97,6 +101,10 @@ impl Figure {
             Self::ClientBusy => "client cores",
             Self::ClientCpu => "client CPU µs/op",
             Self::Threads => "threads",
+            Self::Written => "bytes to a member's disk for each put",
+            Self::ResidentMean => "mean resident memory, MB",
+            Self::IdleCpu => "server CPU, ms/s",
+            Self::Wakeups => "wake-ups of a member/s",
             Self::LoadRate => "loading, keys/s",
             Self::LoadCpu => "loading, server CPU µs/key",
             Self::ResidentIdle => "resident memory before, MB",

@@ -24,8 +24,10 @@ mod server;
 mod slow_disk;
 mod workloads;
 
+use std::cell::RefCell;
 use std::time::Instant;
 
+use futures::future::join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::cores::Cores;
@@ -173,27 +175,32 @@ impl Bench<'_> {
             (0..last).map(|column| (column, programs[column], of_rival)).collect();
         turns.push((last, programs[last], &[""]));
         turns.extend(also.map(|also| (last, also, &[ALSO][..])));
-        for _ in 0..if once { 1 } else { self.options.rounds } {
-            for &(column, program, prefixes) in &turns {
-                let mut sink = |name: String, in_flight: usize, outcome: Outcome| {
-                    if workload.large_store().is_some() || outcome.error.is_some() {
-                        table::print_outcome(&name, &program.name, &outcome);
-                    }
-                    for prefix in prefixes {
-                        let subject = Subject {
-                            set: workload.set,
-                            name: format!("{prefix}{name}"),
-                            in_flight,
-                            wire: self.identity.name().to_owned(),
-                            baseline: workload.baseline,
-                            programs: programs.iter().map(|program| program.name.clone()).collect(),
-                        };
-                        results.add(subject, column, outcome.clone());
-                    }
-                };
-                if let Err(error) = self.round(workload, program, programs[0], &mut sink).await {
-                    sink(workload.name.clone(), workload.in_flight, error.into());
+        let results = RefCell::new(results);
+        let take_turn = async |&(column, program, prefixes): &(usize, &Program, &[&str])| {
+            let mut sink = |name: String, in_flight: usize, outcome: Outcome| {
+                if workload.large_store().is_some() || outcome.error.is_some() {
+                    table::print_outcome(&name, &program.name, &outcome);
                 }
+                for prefix in prefixes {
+                    let subject = Subject {
+                        set: workload.set,
+                        name: format!("{prefix}{name}"),
+                        in_flight,
+                        wire: self.identity.name().to_owned(),
+                        baseline: workload.baseline,
+                        programs: programs.iter().map(|program| program.name.clone()).collect(),
+                    };
+                    results.borrow_mut().add(subject, column, outcome.clone());
+                }
+            };
+            if let Err(error) = self.round(workload, program, programs[0], &mut sink).await {
+                sink(workload.name.clone(), workload.in_flight, error.into());
+            }
+        };
+        let together = if workload.is_simultaneous() { turns.len() } else { 1 };
+        for _ in 0..if once { 1 } else { self.options.rounds } {
+            for turns in turns.chunks(together) {
+                join_all(turns.iter().map(&take_turn)).await;
             }
         }
     }

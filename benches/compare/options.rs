@@ -21,7 +21,9 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      are left out
   --seconds N        length of one measurement (4)
   --rounds N         how often etcd and ours take turns; the median counts (3)
-  --sets NAME,NAME   production: three members, near and distant, large values, a mutex; stages: the
+  --periods N        measured periods of two minutes in the ordinary life (4)
+  --sets NAME,NAME   ordinary: 100 puts a second, idle members, large values for ten seconds;
+                     production: three members, near and distant, large values, a mutex; stages: the
                      CPU of each thread; small: puts and gets of 256 bytes, with the floor; heavy:
                      requests that touch many keys, handshakes; large: a store of gigabytes;
                      record: the largest, within 2 GB of resident memory; archive, audit, activity,
@@ -45,13 +47,13 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --timeout N        seconds after which work of a fixed size has failed (600)
   --tls | --plain    only with mutual TLS, or only without; else both
   --brief            whether a change has helped, within five minutes beside one reference
-  --figures          what docs/figures.md shows, within 25 minutes beside one reference
+  --figures          what docs/figures.md shows, within 45 minutes beside one reference
   --proxy-apart      only the workloads of the proxy, which has one core to itself
   --perf FOLDER      keep samples of ours by `perf record` there, as WORKLOAD/IN-FLIGHT.data or
                      WORKLOAD/STEP.data
   --call-graph MODE  how perf finds callers (dwarf); fp is cheaper, but needs frame pointers
   --quick            everything once, short, small and by mutual TLS: that it runs, not how fast
-  --markdown FILE    rewrite all tables of this page, and the plots beside it, from this run; the
+  --markdown FILE    rewrite the sections of this page that the run measures, and their plots; the
                      full tables go to standard output
   --results FILE     append each result to this file as soon as it is known
   --replay FILE      measure nothing, and report the results in this file";
@@ -116,6 +118,11 @@ pub(crate) struct Scale {
     /// Time before each measurement during which requests are not counted.
     pub(crate) warm_up: Duration,
     pub(crate) length: Duration,
+    /// How long large values overwrite their keys.
+    pub(crate) sustained: Duration,
+    /// The time between two compactions of the ordinary life, and how many are measured.
+    pub(crate) period: Duration,
+    pub(crate) periods: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -195,6 +202,9 @@ impl Options {
                 max_keys: 10_000_000,
                 warm_up: Duration::from_millis(700),
                 length: Duration::from_secs(4),
+                sustained: Duration::from_secs(10),
+                period: Duration::from_secs(120),
+                periods: 4,
             },
             given: Vec::new(),
         }
@@ -253,6 +263,7 @@ impl Options {
         match option {
             "--seconds" => self.scale.length = Duration::from_secs(number(&value()?)?),
             "--rounds" => self.rounds = number::<usize>(&value()?)?.max(1),
+            "--periods" => self.scale.periods = number::<u64>(&value()?)?.max(1),
             "--only" => self.only.push(value()?),
             "--keys" => self.scale.keys = list(&value()?, number)?,
             "--clients" => self.scale.clients = list(&value()?, number)?,
@@ -332,6 +343,9 @@ impl Options {
             max_keys: 10_000,
             warm_up: Duration::from_millis(200),
             length: Duration::from_millis(600),
+            sustained: Duration::from_millis(600),
+            period: Duration::from_secs(6),
+            periods: 1,
         };
     }
 

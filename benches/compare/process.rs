@@ -1,4 +1,4 @@
-//! CPU time and memory of a process, from `/proc`.
+//! CPU time, memory and disk writes of a process, from `/proc`.
 
 use std::collections::BTreeMap;
 use std::iter::Sum;
@@ -25,6 +25,9 @@ pub(crate) struct Usage {
     pub(crate) anonymous: u64,
     /// Peak resident bytes (`VmHWM`).
     pub(crate) peak: u64,
+    /// Bytes that it has caused to be written to a disk, in whole pages. The file system's own journal
+    /// is not among them.
+    pub(crate) written: u64,
 }
 
 impl Usage {
@@ -32,7 +35,9 @@ impl Usage {
     pub(crate) fn of(process: &str) -> Result<Self, Error> {
         let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
         let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
-        Self::parse(&stat, &status).ok_or_else(|| format!("cannot read /proc/{process}").into())
+        let io = std::fs::read_to_string(format!("/proc/{process}/io"))?;
+        Self::parse(&stat, &status, &io)
+            .ok_or_else(|| format!("cannot read /proc/{process}").into())
     }
 
     /// User and system time of the processes that this one has waited for.
@@ -41,7 +46,7 @@ impl Usage {
         ticks(&stat, CHILDREN).ok_or_else(|| "cannot read /proc/self/stat".into())
     }
 
-    fn parse(stat: &str, status: &str) -> Option<Self> {
+    fn parse(stat: &str, status: &str, io: &str) -> Option<Self> {
         let bytes = |name: &str| {
             let value = status.lines().find_map(|line| line.strip_prefix(name))?;
             Some(value.trim().trim_end_matches(" kB").parse::<u64>().ok()? * 1024)
@@ -51,6 +56,11 @@ impl Usage {
             resident: bytes("VmRSS:")?,
             anonymous: bytes("RssAnon:")?,
             peak: bytes("VmHWM:")?,
+            written: io
+                .lines()
+                .find_map(|line| line.strip_prefix("write_bytes: "))?
+                .parse()
+                .ok()?,
         })
     }
 }
@@ -58,6 +68,8 @@ impl Usage {
 pub(crate) struct Thread {
     pub(crate) name: String,
     pub(crate) cpu: Duration,
+    /// How often it was given a core.
+    pub(crate) runs: u64,
 }
 
 /// The living threads of a process, by their IDs.
@@ -69,8 +81,9 @@ pub(crate) fn threads(process: u32) -> Result<BTreeMap<u32, Thread>, Error> {
         // A thread may have ended since the directory was listed.
         let (Ok(name), Ok(times)) = (read("comm"), read("schedstat")) else { continue };
         let cpu = Duration::from_nanos(times.split(' ').next().unwrap_or_default().parse()?);
+        let runs = times.split_whitespace().nth(2).unwrap_or_default().parse()?;
         let id = entry.file_name().to_string_lossy().parse()?;
-        threads.insert(id, Thread { name: name.trim().to_owned(), cpu });
+        threads.insert(id, Thread { name: name.trim().to_owned(), cpu, runs });
     }
     if threads.is_empty() {
         return Err(format!("/proc/{process}/task has no schedstat").into());
@@ -94,6 +107,7 @@ impl Add for Usage {
             resident: self.resident + other.resident,
             anonymous: self.anonymous + other.anonymous,
             peak: self.peak + other.peak,
+            written: self.written + other.written,
         }
     }
 }

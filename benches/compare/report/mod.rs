@@ -54,16 +54,14 @@ pub(crate) fn finish(results: &Results, options: &Options) -> Result<(), Error> 
     let wire = results.rows.first().map_or("", |row| row.subject.wire.as_str());
     let rows: Vec<&Row> = results.rows.iter().filter(|row| row.subject.wire == wire).collect();
     let Run { options, release, machine } = &results.run;
-    let run = format!(
-        "\n```sh ci\ncargo bench --bench compare -- {options}\n```\n\nVersion {release} on {machine}.\n"
-    );
-    text = with_section(&text, "The run", &run);
+    let run = format!("\nVersion {release} on {machine}.\n<!-- {options} -->\n");
     for (set, heading, tables) in page::SECTIONS {
         let own: Vec<&Row> = rows.iter().copied().filter(|row| row.subject.set == set).collect();
-        let mut section = page::tables(set, tables, &own);
         if own.is_empty() {
-            section += "\nThis run did not measure it.\n";
-        } else if set == Set::Other {
+            continue;
+        }
+        let mut section = run.clone() + &page::tables(set, tables, &own);
+        if set == Set::Other {
             section += &plots(&rows, wire, file)?;
         }
         text = with_section(&text, heading, &(section + &missed(set, &verdicts)));

@@ -4,6 +4,7 @@ use crate::figures::{Figure, Row};
 use crate::report::estimate;
 use crate::workloads::Set;
 use crate::workloads::big::grouped;
+use crate::workloads::ordinary::{IDLE, LIFE};
 
 /// A table line: the start of the workload's title, the figure, and the line's label.
 type Line = (&'static str, Figure, &'static str);
@@ -12,7 +13,8 @@ type Line = (&'static str, Figure, &'static str);
 type Table = (&'static str, &'static [Line]);
 
 /// The page's sections: a set, its heading and its tables.
-pub(crate) const SECTIONS: [(Set, &str, &[Table]); 8] = [
+pub(crate) const SECTIONS: [(Set, &str, &[Table]); 9] = [
+    (Set::Ordinary, "Ordinary load", ORDINARY),
     (Set::Production, "Production", PRODUCTION),
     (Set::Fleet, "A service registry through a rolling restart", FLEET),
     (Set::Stages, "With more cores", &[]),
@@ -22,6 +24,37 @@ pub(crate) const SECTIONS: [(Set, &str, &[Table]); 8] = [
     (Set::Moving, "Moving in", MOVING),
     (Set::Other, "Other loads", OTHER),
 ];
+
+const ORDINARY: &[Table] = &[
+    (
+        "the life of three members",
+        &[
+            (LIFE, Figure::Rate, "puts/s"),
+            (LIFE, Figure::Cpu, "server CPU, µs/put"),
+            (LIFE, Figure::Written, "bytes to a member's disk for each put"),
+            (LIFE, Figure::ResidentMean, "resident memory, MB"),
+        ],
+    ),
+    (
+        "idle afterwards",
+        &[
+            (IDLE, Figure::IdleCpu, "server CPU, ms/s"),
+            (IDLE, Figure::Wakeups, "wake-ups of a member/s"),
+            (IDLE, Figure::Resident, "resident memory, MB"),
+        ],
+    ),
+    ("overwrites of 100 KB, one member", &overwrites("overwrites of 100 KB")),
+    ("overwrites of 10 KB, one member", &overwrites("overwrites of 10 KB")),
+];
+
+const fn overwrites(size: &'static str) -> [Line; 4] {
+    [
+        (size, Figure::Rate, "puts/s"),
+        (size, Figure::Cpu, "server CPU, µs/put"),
+        (size, Figure::Written, "bytes to disk for each put"),
+        (size, Figure::Wait, "longest small put, ms"),
+    ]
+}
 
 const PRODUCTION: &[Table] = &[
     (
@@ -78,9 +111,7 @@ const PRODUCTION: &[Table] = &[
             ("mutex", Figure::ClientBusy, "cores that the clients use"),
         ],
     ),
-    ("puts of 10 KB, one member", &values("put 10 KB")),
-    ("puts of 100 KB, one member", &values("put 100 KB")),
-    ("puts of 1 MB, one member", &values("put 1 MB")),
+    ("a burst of puts of 1 MB, one member", &values("put 1 MB")),
 ];
 
 const fn values(size: &'static str) -> [Line; 6] {

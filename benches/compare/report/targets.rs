@@ -1,6 +1,7 @@
 //! The performance targets, and their evaluation against a run.
 
 use crate::figures::{Figure, Row, Subject};
+use crate::workloads::ordinary::{IDLE, LIFE};
 use crate::workloads::{ECHO, Set};
 
 /// The limit for a figure.
@@ -23,6 +24,16 @@ use Bound::{Max, MaxRatio, Min, MinRatio, NearEcho};
 
 /// (prefix of the row's name, requests in flight if it matters, figure, limit).
 const TARGETS: &[(&str, Option<usize>, Figure, Bound)] = &[
+    (LIFE, None, Figure::Written, MaxRatio(0.8)),
+    (LIFE, None, Figure::Cpu, MaxRatio(0.3)),
+    (LIFE, None, Figure::ResidentMean, MaxRatio(0.5)),
+    (IDLE, None, Figure::IdleCpu, MaxRatio(0.4)),
+    (IDLE, None, Figure::Resident, MaxRatio(0.5)),
+    ("overwrites of 100 KB", None, Figure::Rate, MinRatio(1.5)),
+    ("overwrites of 100 KB", None, Figure::Cpu, MaxRatio(0.5)),
+    ("overwrites of 10 KB", None, Figure::Rate, MinRatio(2.0)),
+    ("overwrites of 10 KB", None, Figure::Cpu, MaxRatio(0.4)),
+    ("overwrites", None, Figure::Wait, MaxRatio(1.0)),
     ("put 256 B", Some(100), Figure::Rate, MinRatio(5.0)),
     ("put 256 B", Some(1_000), Figure::Rate, MinRatio(5.0)),
     ("put 256 B", Some(100), Figure::Cpu, NearEcho(18.0, 1.5)),

@@ -19,6 +19,8 @@ pub(crate) mod kubernetes;
 pub(crate) mod large;
 pub(crate) mod leases;
 pub(crate) mod moving_in;
+pub(crate) mod ordinary;
+pub(crate) mod overwrites;
 pub(crate) mod plan;
 pub(crate) mod requests;
 pub(crate) mod scaling;
@@ -56,6 +58,7 @@ pub(crate) type Sink<'a> = dyn FnMut(String, usize, Outcome) + 'a;
 /// Workloads that `--sets` selects together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Set {
+    Ordinary,
     Production,
     Stages,
     Small,
@@ -74,7 +77,8 @@ pub(crate) enum Set {
 }
 
 impl Set {
-    pub(crate) const ALL: [Self; 15] = [
+    pub(crate) const ALL: [Self; 16] = [
+        Self::Ordinary,
         Self::Production,
         Self::Stages,
         Self::Small,
@@ -94,6 +98,7 @@ impl Set {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
+            Self::Ordinary => "ordinary",
             Self::Production => "production",
             Self::Stages => "stages",
             Self::Small => "small",
@@ -140,6 +145,9 @@ enum Kind {
     Tool(Verb),
     /// Puts of values of so many bytes.
     Values(usize),
+    /// The same for a time, on a few keys.
+    Overwrites(usize),
+    Ordinary,
     Mutex,
     /// The threads' CPU for puts of so many bytes by the Go client, or else for small ones.
     Stages(Option<usize>),
@@ -223,6 +231,11 @@ impl Workload {
         matches!(self.kind, Kind::Tool(_))
     }
 
+    /// Whether all programs run it at the same time. It is long, and leaves the machine mostly idle.
+    pub(crate) fn is_simultaneous(&self) -> bool {
+        matches!(self.kind, Kind::Ordinary)
+    }
+
     /// The store, if the workload takes gigabytes of disk and minutes.
     pub(crate) fn large_store(&self) -> Option<Store> {
         if let Kind::Large(store) = self.kind { Some(store) } else { None }
@@ -262,6 +275,10 @@ impl Workload {
             Kind::Values(bytes) => {
                 go_client::puts(bytes, in_flight, server, identity, options).await?
             }
+            Kind::Overwrites(bytes) => {
+                overwrites::run(bytes, in_flight, server, identity, options).await?
+            }
+            Kind::Ordinary => return ordinary::run(server, identity, options, sink).await,
             Kind::Mutex => go_client::mutex(in_flight, server, identity, options).await?,
             Kind::CatchUp => catch_up::run(server, identity, options).await?,
             Kind::Expiry => expiry::run(server, identity, options).await?,

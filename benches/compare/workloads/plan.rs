@@ -8,6 +8,7 @@ use crate::workloads::cost::Load;
 use crate::workloads::distant::Role;
 use crate::workloads::fairness::Flood;
 use crate::workloads::large::{Action, Store};
+use crate::workloads::ordinary::LIFE;
 use crate::workloads::requests::Operation;
 use crate::workloads::tool::Verb;
 use crate::workloads::{Baseline, ECHO, Kind, Set, Workload};
@@ -26,7 +27,8 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
         ..Workload::new(name, in_flight, connections, kind)
     };
     let scale = &options.scale;
-    let mut plan = production();
+    let mut plan = ordinary();
+    plan.extend(production());
     for (name, operation) in [
         ("put 256 B", Operation::Put),
         ("linearizable get", Operation::Get),
@@ -76,6 +78,19 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
     plan
 }
 
+/// A small cluster's life, and large values for longer than a burst.
+fn ordinary() -> Vec<Workload> {
+    let one = |name, in_flight, kind| Workload {
+        set: Set::Ordinary,
+        ..Workload::new(name, in_flight, 1, kind)
+    };
+    vec![
+        Workload { layout: Layout::Three, once: true, ..one(LIFE, 0, Kind::Ordinary) },
+        one("overwrites of 100 KB", 16, Kind::Overwrites(100_000)),
+        one("overwrites of 10 KB", 16, Kind::Overwrites(10_000)),
+    ]
+}
+
 /// Members that are far apart, etcd's Go client, and the CPU of each thread.
 fn production() -> Vec<Workload> {
     let on = |layout, name: &str, in_flight, kind| Workload {
@@ -96,8 +111,8 @@ fn production() -> Vec<Workload> {
         distant("a follower", 1, Role::Follower),
         distant("the leader", 1, Role::Leader),
         distant("the leader", 100, Role::Leader),
-        on(Layout::One, "put 10 KB", 16, Kind::Values(10_000)),
-        on(Layout::One, "put 100 KB", 16, Kind::Values(100_000)),
+        Workload { set: Set::Other, ..on(Layout::One, "put 10 KB", 16, Kind::Values(10_000)) },
+        Workload { set: Set::Other, ..on(Layout::One, "put 100 KB", 16, Kind::Values(100_000)) },
         on(Layout::One, "put 1 MB", 16, Kind::Values(1_000_000)),
         on(Layout::Three, "mutex", 50, Kind::Mutex),
         stages(Layout::Three, "the leader of three, puts of 256 B", 100, None),

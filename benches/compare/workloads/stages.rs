@@ -44,7 +44,7 @@ pub(crate) async fn run(
     }
     let puts = (revision(&wires[0]).await? - first) as f64;
     let mut kinds = BTreeMap::<String, (f64, f64)>::new();
-    for (id, Thread { name, cpu }) in server.threads(leader)? {
+    for (id, Thread { name, cpu, .. }) in server.threads(leader)? {
         let spent = cpu.saturating_sub(before.get(&id).map(|old| old.cpu).unwrap_or_default());
         let (count, micros) = kinds.entry(name).or_default();
         *count += 1.0;
