@@ -18,8 +18,9 @@ use crate::proto::internal::request::Op;
 const TIME_PER_PUT: Duration = Duration::from_micros(100);
 /// The smallest window, in small puts.
 pub(super) const MIN_WINDOW: usize = 8;
-/// The bytes, and the operations of a transaction, that are as much work as a small put.
-const BYTES_PER_PUT: usize = 4 << 10;
+/// The bytes, and the operations of a transaction, that are as much work as a small put. A disk that
+/// writes those bytes more slowly lets the window grow, until the batcher's slots bound it.
+const BYTES_PER_PUT: usize = 48 << 10;
 const OPS_PER_PUT: usize = 4;
 
 /// The work that a request of `size` bytes causes, in small puts.
@@ -115,6 +116,12 @@ mod tests {
         assert_eq!(commit(1, 1_000_000), MIN_WINDOW);
         assert_eq!(commit(100, 20_000), 200);
         assert_eq!(commit(1, 300), MIN_WINDOW);
+    }
+
+    #[test]
+    fn large_values_share_their_syncs_even_in_the_smallest_window() {
+        let fitting = |size| MIN_WINDOW.div_ceil(cost(&Request::default(), size));
+        assert_eq!([300, 10_000, 100_000, 1_000_000].map(fitting), [8, 8, 3, 1]);
     }
 
     #[test]
