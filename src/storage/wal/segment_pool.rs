@@ -25,8 +25,8 @@ use crate::storage::disk_space::is_full;
 /// Bytes of zeros written to a new WAL segment between two syncs.
 const STEP: usize = 1 << 20;
 /// Bytes per `write` of zeros. Linux caches a large write as one folio, and every later small
-/// fdatasync would walk all of it.
-const WRITE: usize = 32 << 10;
+/// write would dirty all of it.
+const WRITE: usize = 4 << 10;
 /// Pause between the steps of zero-filling a segment; leaves the disk idle about half the time.
 const PAUSE: Duration = Duration::from_millis(8);
 /// Bytes of a removed segment truncated per step, about 2 ms of disk time; see
