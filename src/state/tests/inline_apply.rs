@@ -1,5 +1,6 @@
 //! Tests of which requests are quick enough to be applied without a switch to the apply thread.
 
+use super::auth::store_with_auth;
 use super::support::{Store, delete, get, op_delete, op_put, op_range, op_txn, put, then};
 use crate::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::{
@@ -7,6 +8,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
+use crate::state::auth::Caller;
 
 fn batch(ops: Vec<Op>) -> ProposalBatch {
     let requests = ops.into_iter().map(|op| Request { op: Some(op), ..Request::default() });
@@ -30,7 +32,6 @@ fn puts_that_read_nothing_are_quick() {
     assert!(is_quick(puts(1)));
     assert!(is_quick(puts(5)));
     let slow = [
-        Op::Put(PutRequest { lease: 7, ..put("k", "v") }),
         Op::Put(PutRequest { prev_kv: true, ..put("k", "v") }),
         Op::Put(PutRequest { ignore_value: true, ..put("k", "") }),
         Op::Compaction(CompactionRequest::default()),
@@ -40,6 +41,22 @@ fn puts_that_read_nothing_are_quick() {
         ops.push(op.clone());
         assert!(!is_quick(vec![op.clone()]), "{op:?}");
         assert!(!is_quick(ops), "{op:?}");
+    }
+}
+
+#[test]
+fn a_put_with_a_lease_is_quick_unless_it_needs_permissions_for_many_keys() {
+    for (mut store, has_auth) in [(Store::new(), false), (store_with_auth(), true)] {
+        store.grant(7);
+        for keys in 0..20 {
+            let leased = PutRequest { lease: 7, ..put(&format!("k{keys}"), "v") };
+            let taken = then(vec![op_put(leased.clone())]);
+            let other = TxnRequest { failure: taken.success.clone(), ..then(vec![]) };
+            for op in [Op::Put(leased.clone()), Op::Txn(taken), Op::Txn(other)] {
+                assert_eq!(is_quick(&mut store, vec![op]), !has_auth || keys <= 16, "{keys} keys");
+            }
+            store.run_as(&Caller::Member, Op::Put(leased)).unwrap();
+        }
     }
 }
 
@@ -76,13 +93,12 @@ fn a_transaction_is_quick_if_what_it_would_do_now_is() {
     assert!(!is_quick(txn(at(created), vec![put_k(); 9])));
     assert!(!is_quick(txn(at(created), vec![op_range(get("k"))])));
     assert!(!is_quick(txn(at(created), vec![op_txn(then(vec![put_k()]))])));
-    let leased = op_put(PutRequest { lease: 7, ..put("k", "w") });
     let nested = op_txn(then(vec![]));
     let mut span = get("k");
     span.range_end = "l".into();
     let reads = op_range(span);
     let deletes = op_delete(delete("k", "l"));
-    for other in [vec![leased], vec![nested], vec![reads], vec![deletes], vec![put_k(); 9]] {
+    for other in [vec![nested], vec![reads], vec![deletes], vec![put_k(); 9]] {
         let txn = TxnRequest { failure: other, ..txn(at(created), vec![put_k()]) };
         assert!(!is_quick(txn), "the other branch is looked at, too");
     }
