@@ -20,6 +20,7 @@ use super::encryption::Cipher;
 use super::error::StorageError;
 use super::fjall_workarounds::journal_repair;
 use super::fjall_workarounds::memtable_release::Memtables;
+pub use super::fjall_workarounds::pending_writes::Staged;
 use super::fjall_workarounds::pending_writes::{Changes, Pending};
 use super::fjall_workarounds::verify;
 use super::fjall_workarounds::writeback::Writeback;
@@ -41,7 +42,7 @@ const MAX_STAGED_BYTES: u64 = 16 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Size of fjall's block cache.
+    /// Size of fjall's block cache, if the database is large when it is opened.
     pub cache_bytes: u64,
     /// fjall's threads for flushes and compactions; at least 1.
     pub worker_threads: usize,
@@ -77,6 +78,8 @@ struct Inner {
     /// The open fjall database; `None` after reopening it has failed.
     database: RwLock<Option<Arc<Database>>>,
     reopened_at: Mutex<Option<Instant>>,
+    /// When records were last sealed, unless their memtable has been released since.
+    sealed_at: Mutex<Option<Instant>>,
     memtables: Memtables,
     pending: Pending,
     runs: RunQueue,
@@ -105,6 +108,7 @@ impl Engine {
         let inner = Inner {
             database: RwLock::new(Some(Arc::new(database))),
             reopened_at: Mutex::new(None),
+            sealed_at: Mutex::new(None),
             memtables: Memtables::default(),
             pending: Pending::default(),
             runs: RunQueue::default(),
@@ -351,6 +355,7 @@ impl Batch {
 
 mod database;
 mod encrypted;
+mod gathering;
 mod journal_bypass;
 mod reopen;
 mod runs;

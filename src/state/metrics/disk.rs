@@ -71,8 +71,10 @@ impl DiskMetrics {
         }
     }
 
-    pub(in crate::state) fn committed(&self, took: Duration) {
-        self.commit.observe(took.as_secs_f64());
+    /// A large commit counts as one for each MiB, because alerts expect etcd's small commits.
+    pub(in crate::state) fn committed(&self, took: Duration, bytes: u64) {
+        let parts = (bytes >> 20).max(1);
+        (0..parts).for_each(|_| self.commit.observe(took.as_secs_f64() / parts as f64));
     }
 
     /// Records the size and duration of one batch of a compaction's deletions.

@@ -19,14 +19,17 @@ use crate::state::mvcc::batched_reads;
 use crate::state::mvcc::record::Records;
 use crate::state::persistence::background_thread::spawn_or_warn;
 use crate::state::persistence::progress;
-use crate::storage::engine::Batch;
+use crate::storage::engine::{Batch, Staged};
 use crate::tasks::Supervisor;
 use crate::types::revision::Revision;
 
 /// How long applied changes accumulate before they are committed to fjall together.
 const COMMIT_DELAY: Duration = Duration::from_millis(50);
-/// How often a commit that waits for more large records checks whether there are enough.
-const GATHER_STEP: Duration = Duration::from_millis(10);
+/// A commit that waits for more changes checks at doubling intervals, up to this one, whether they
+/// still arrive.
+const MAX_GATHER_STEP: Duration = Duration::from_secs(1);
+/// How long after the last flush its memtable is freed. Under load the next flush does that.
+const RELEASE_DELAY: Duration = Duration::from_secs(3);
 /// Interval for sampling the size on disk, which walks all of fjall's tables.
 const SIZE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -37,9 +40,19 @@ pub(in crate::state) type PendingDeletes = Vec<(Revision, bool)>;
 pub(in crate::state) type DeletionLock = OwnedRwLockWriteGuard<()>;
 
 enum Job {
-    /// Applied changes are waiting since this instant to be committed to fjall.
-    Commit(Instant),
+    /// Applied changes have begun to wait for their commit to fjall.
+    Commit(Waiting),
+    /// Those changes have crossed a limit.
+    Check,
     Delete(Deletion),
+}
+
+#[derive(Clone, Copy)]
+struct Waiting {
+    since: Instant,
+    /// When the changes are next checked, and their size at the last check.
+    due: Instant,
+    staged: Staged,
 }
 
 struct Deletion {
@@ -62,6 +75,8 @@ struct Thread {
     jobs: Sender<Job>,
     /// Whether the write-behind thread has a commit scheduled that it has not yet begun.
     commit_scheduled: Arc<AtomicBool>,
+    /// What was staged after the last batch.
+    staged: Staged,
 }
 
 impl WriteBehind {
@@ -80,16 +95,18 @@ impl WriteBehind {
     /// Makes a batch of applied changes visible to reads and schedules its commit to fjall.
     pub(in crate::state) fn submit(&mut self, batch: Batch) -> Result<(), StateError> {
         batch.stage()?;
-        match &self.thread {
-            None => self.committer.commit(),
-            Some(thread) => {
-                if !thread.commit_scheduled.swap(true, Ordering::AcqRel) {
-                    // Sending fails only if the commit thread has failed, which stops the process.
-                    let _ = thread.jobs.send(Job::Commit(Instant::now()));
-                }
-                Ok(())
-            }
+        let Some(thread) = &mut self.thread else { return self.committer.commit() };
+        let staged = self.committer.records.engine.staged();
+        // Sending fails only if the commit thread has failed, which stops the process.
+        if !thread.commit_scheduled.swap(true, Ordering::AcqRel) {
+            let since = Instant::now();
+            let _ =
+                thread.jobs.send(Job::Commit(Waiting { since, due: since + COMMIT_DELAY, staged }));
         }
+        if staged.has_crossed_limit(std::mem::replace(&mut thread.staged, staged)) {
+            let _ = thread.jobs.send(Job::Check);
+        }
+        Ok(())
     }
 
     /// Takes the lock for deleting records. Returns `None` during defragmentation or a snapshot
@@ -133,7 +150,11 @@ impl Committer {
         let commit_scheduled = Arc::new(AtomicBool::new(false));
         let scheduled = Arc::clone(&commit_scheduled);
         let serve = move || self.serve(&queue, &scheduled);
-        spawn_or_warn(supervisor, "state", serve).then_some(Thread { jobs, commit_scheduled })
+        spawn_or_warn(supervisor, "state", serve).then_some(Thread {
+            jobs,
+            commit_scheduled,
+            staged: Staged::default(),
+        })
     }
 
     /// The write-behind thread's loop: runs commits and deletions until the job queue closes.
@@ -142,42 +163,53 @@ impl Committer {
         queue: &Receiver<Job>,
         commit_scheduled: &AtomicBool,
     ) -> Result<(), StateError> {
-        let mut since = Instant::now();
-        let mut due = None;
+        let engine = self.records.engine.clone();
+        let mut waiting: Option<Waiting> = None;
         loop {
+            let release = engine.sealed_at().map(|sealed| sealed + RELEASE_DELAY);
+            let due = waiting.map(|waiting| waiting.due).into_iter().chain(release).min();
             let job = match due {
                 None => queue.recv().map_err(|_| RecvTimeoutError::Disconnected),
-                Some(due) => {
-                    queue.recv_timeout(Instant::saturating_duration_since(&due, Instant::now()))
-                }
+                Some(due) => queue.recv_timeout(due.saturating_duration_since(Instant::now())),
             };
             match job {
-                Ok(Job::Commit(staged)) => {
-                    since = staged;
-                    due = Some(staged + COMMIT_DELAY);
-                }
+                Ok(Job::Commit(changes)) => waiting = Some(changes),
                 Ok(Job::Delete(deletion)) => self.delete(deletion)?,
-                Err(RecvTimeoutError::Timeout)
-                    if self.records.engine.gathers(Instant::now() - since) =>
-                {
-                    due = Some(Instant::now() + GATHER_STEP);
-                }
-                Err(RecvTimeoutError::Timeout) => {
-                    due = None;
-                    // Clear `commit_scheduled` first, so that later changes schedule a new commit.
-                    commit_scheduled.store(false, Ordering::Release);
-                    self.commit()?;
+                Err(RecvTimeoutError::Timeout) if due == release => engine.release_memtables()?,
+                Ok(Job::Check) | Err(RecvTimeoutError::Timeout) => {
+                    let Some(changes) = waiting else { continue };
+                    waiting = self.prolong(changes);
+                    if waiting.is_none() {
+                        // Clear `commit_scheduled` first, so that later changes schedule a new commit.
+                        commit_scheduled.store(false, Ordering::Release);
+                        self.commit()?;
+                    }
                 }
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
         }
     }
 
+    /// Lets changes wait for more, if that pays and more have arrived since the last check.
+    fn prolong(&self, waiting: Waiting) -> Option<Waiting> {
+        let engine = &self.records.engine;
+        let staged = engine.staged();
+        let now = Instant::now();
+        let waited = now - waiting.since;
+        let due = now + waited.clamp(COMMIT_DELAY, MAX_GATHER_STEP);
+        (staged != waiting.staged && engine.gathers(waited)).then_some(Waiting {
+            due,
+            staged,
+            ..waiting
+        })
+    }
+
     fn commit(&mut self) -> Result<(), StateError> {
         let begun = Instant::now();
+        let bytes = self.records.engine.staged().bytes();
         self.records.engine.commit_pending()?;
         let ended = Instant::now();
-        self.disk.committed(ended - begun);
+        self.disk.committed(ended - begun, bytes);
         if self.measured.is_none_or(|then| ended - then > SIZE_INTERVAL) {
             self.measured = Some(ended);
             self.disk.allocated(self.records.engine.disk_bytes());

@@ -10,6 +10,11 @@ use crate::storage::fjall_workarounds::journal::Cut;
 use crate::storage::keyspace::Space;
 use crate::telemetry::engine_errors::EngineErrors;
 
+/// The block cache takes this share of the records' tables, because compactions fill it with deleted
+/// records whatever its size, and it never shrinks.
+const STORED_PER_CACHED: u64 = 8;
+const MIN_CACHE_BYTES: u64 = 8 << 20;
+
 /// The open fjall database. Every reader and writer holds an `Arc` of it, so it closes only when
 /// unused.
 pub(in crate::storage) struct Database {
@@ -24,7 +29,7 @@ impl Database {
     pub(super) fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
         let errors_before = EngineErrors::now();
         let db = fjall::Database::builder(dir)
-            .cache_size(options.cache_bytes)
+            .cache_size(options.cache_bytes.min(cache_bytes(dir)))
             .max_cached_files(Some(open_file_limit::for_tables()))
             .worker_threads(options.worker_threads.max(1))
             // Disables fjall's own memtable rotation for old journals; `writing.rs` does it at safe
@@ -64,6 +69,12 @@ impl Database {
     pub(super) fn newest(&self) -> Option<u64> {
         self.spaces.iter().filter_map(|space| space.tree.get_highest_seqno()).max()
     }
+}
+
+fn cache_bytes(dir: &Path) -> u64 {
+    let tables = dir.join("keyspaces/1/tables").read_dir().into_iter().flatten().flatten();
+    let stored: u64 = tables.filter_map(|table| Some(table.metadata().ok()?.len())).sum();
+    MIN_CACHE_BYTES.max(stored / STORED_PER_CACHED)
 }
 
 /// Refuses a journal truncation that removes the batch with sequence number `newest` or an older

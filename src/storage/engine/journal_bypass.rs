@@ -6,7 +6,6 @@
 //! so it waits until the table is durable.
 
 use std::ops::Bound;
-use std::time::Duration;
 
 use bytes::Bytes;
 use fjall::AbstractTree;
@@ -14,17 +13,12 @@ use fjall::AbstractTree;
 use super::runs::undo_key;
 use super::{Database, Engine, Space, StorageError};
 use crate::failpoint::{self, Point, scaled};
-use crate::storage::fjall_workarounds::pending_writes::{Changes, MAX_GATHERED_BYTES};
+use crate::storage::fjall_workarounds::pending_writes::Changes;
 use crate::storage::fjall_workarounds::write_stall;
 
-/// Fewer bytes go through the journal: a table costs a dozen syncs and an open file.
+/// Fewer bytes go through the journal, unless they would fill a memtable: a table costs a dozen syncs
+/// and an open file.
 const MIN_BYTES: u64 = 8 << 20;
-/// Bytes of large records per millisecond from which a commit waits for more. Slower writers would
-/// keep it waiting for more than four seconds.
-const MIN_RATE: u128 = 8 << 10;
-/// Bytes of other changes with which a commit waits no longer, because staging copies their map
-/// whenever a view holds it.
-const MAX_OTHER_BYTES: u64 = 4 << 20;
 
 /// A batch that is split into records for a table of their own, and the rest.
 struct Bypass {
@@ -38,15 +32,15 @@ struct Bypass {
 
 impl Bypass {
     /// Splits off the records at the end of `changes`; `None` if they are too few or too small.
-    fn of(changes: &Changes) -> Option<(Bytes, Self)> {
-        if changes.large_bytes() < scaled(MIN_BYTES) {
+    fn of(changes: &Changes, min_bytes: u64) -> Option<(Bytes, Self)> {
+        if changes.large_bytes() < min_bytes {
             return None;
         }
         let all = changes.keys(Space::Records)?.iter().rev();
         let mut records: Vec<_> =
             all.map_while(|(key, value)| Some((key.clone(), value.clone()?))).collect();
         let bytes: usize = records.iter().map(|(_, value)| value.len()).sum();
-        if (bytes as u64) < scaled(MIN_BYTES) {
+        if (bytes as u64) < min_bytes {
             return None;
         }
         let last = records.first()?.0.clone();
@@ -66,17 +60,6 @@ impl Bypass {
 }
 
 impl Engine {
-    /// Whether the commit of what was staged during `waited` should be put off, because large
-    /// records arrive fast enough to fill a table. Never on a disk that is short of space for them:
-    /// writes are accepted regardless of what is staged, and a small disk's margin is less than that.
-    pub fn gathers(&self, waited: Duration) -> bool {
-        let (large, other) = self.inner.pending.large_and_other_bytes();
-        large < scaled(MAX_GATHERED_BYTES)
-            && other < scaled(MAX_OTHER_BYTES)
-            && u128::from(large) > waited.as_millis() * MIN_RATE
-            && self.inner.options.space.takes(large)
-    }
-
     /// Commits `changes` atomically, past the journal if that pays. Must not be called concurrently.
     pub(super) fn write_or_bypass(&self, changes: &Changes) -> Result<(), StorageError> {
         let Some(bypass) = self.prepare_bypass(changes)? else { return self.write(changes) };
@@ -89,7 +72,8 @@ impl Engine {
     /// Prepares `changes` to bypass the journal, if they can. Undoing that deletes a range of keys,
     /// so all of them must be new.
     fn prepare_bypass(&self, changes: &Changes) -> Result<Option<Bypass>, StorageError> {
-        let Some((first, bypass)) = Bypass::of(changes) else { return Ok(None) };
+        let min_bytes = scaled(MIN_BYTES).min(self.memtable_bytes());
+        let Some((first, bypass)) = Bypass::of(changes, min_bytes) else { return Ok(None) };
         let database = self.database()?;
         let from = (Bound::Included(&first[..]), Bound::Unbounded);
         if database.space(Space::Records).range::<&[u8], _>(from).next().is_some() {
@@ -116,7 +100,6 @@ impl Engine {
             keyspace.tree.insert(key, value, seqno);
         }
         self.seal(database, &[Space::Records])?;
-        self.inner.memtables.retain(Space::Records, keyspace);
         write_stall::flushed(&database.db, Space::Records, keyspace, || self.is_merging())?;
         failpoint::hit(Point::ApplyUncommitted);
         Ok(())

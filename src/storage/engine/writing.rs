@@ -6,6 +6,8 @@
 //! memtables itself: right after a sync, with no commit running, and before they reach fjall's own
 //! size limit.
 
+use std::time::Instant;
+
 use fjall::{AbstractTree, PersistMode};
 
 use super::{Database, Engine, StorageError};
@@ -104,7 +106,10 @@ impl Engine {
         let spaces = if journals > 1 { &Space::ALL[..] } else { spaces };
         for space in spaces {
             let sealed = database.space(*space).rotate_memtable();
-            sealed.map_err(self.failed("seal a buffer"))?;
+            if sealed.map_err(self.failed("seal a buffer"))? && *space == Space::Records {
+                *self.inner.sealed_at.lock() = Some(Instant::now());
+            }
+            self.inner.memtables.retain(*space, database.space(*space));
         }
         Ok(())
     }
@@ -192,12 +197,30 @@ impl Engine {
         }
         failpoint::hit(Point::MergeAfter);
         drop(database);
-        let release = || self.retry_while_full(|database| self.release_replaced_tables(database));
-        self.inner.pending.exclusively(release).inspect_err(|error| self.give_up(error))
+        self.release()
     }
 
-    /// Makes fjall delete the tables that a merge has replaced, unless a view needs them. It does so
-    /// only when it seals a memtable that was written later, which in a quiet store may be never.
+    /// When records were last sealed, unless [`Self::release_memtables`] has run since.
+    pub fn sealed_at(&self) -> Option<Instant> {
+        *self.inner.sealed_at.lock()
+    }
+
+    /// Frees the memtables that are flushed. That takes a write, so it is skipped if space is low.
+    pub fn release_memtables(&self) -> Result<(), StorageError> {
+        if self.inner.options.space.refresh() == FreeSpace::Ample {
+            self.release()?;
+        }
+        *self.inner.sealed_at.lock() = None;
+        Ok(())
+    }
+
+    fn release(&self) -> Result<(), StorageError> {
+        let release = || self.retry_while_full(|database| self.release_replaced_tables(database));
+        self.inner.pending.as_commit(release).inspect_err(|error| self.give_up(error))
+    }
+
+    /// Makes fjall drop flushed memtables and the tables that a merge has replaced, unless a view needs
+    /// them. It does so only when it seals a later memtable, which in a quiet store may be never.
     fn release_replaced_tables(&self, database: &Database) -> Result<(), StorageError> {
         let mut batch = database.db.batch();
         batch.remove(database.space(Space::Meta), NO_KEY);

@@ -19,7 +19,7 @@ use crate::storage::keyspace::Space;
 /// Estimated memory per changed key besides key and value: the map node and two `Bytes` headers.
 const OVERHEAD: usize = 128;
 /// Bytes from which a record counts as large.
-const LARGE_RECORD: usize = 2 << 10;
+const LARGE_RECORD: usize = 1 << 10;
 /// Bytes of large records that may be staged beyond other changes, to fill a table.
 pub(crate) const MAX_GATHERED_BYTES: u64 = 32 << 20;
 
@@ -34,34 +34,57 @@ pub(crate) fn size_of(keys: &Keys) -> u64 {
     keys.iter().map(size).sum::<usize>() as u64
 }
 
+/// The bytes that wait for the next commit to fjall.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Staged {
+    /// Those of large records.
+    pub(in crate::storage) large: u64,
+    pub(in crate::storage) other: u64,
+    /// Whether members, users or alarms are among them.
+    pub(in crate::storage) has_settings: bool,
+}
+
+impl Staged {
+    pub fn bytes(self) -> u64 {
+        self.large + self.other
+    }
+
+    /// The sum to which a change belongs, and its bytes.
+    fn of(&mut self, space: Space, key_bytes: usize, value: Option<&Bytes>) -> (&mut u64, u64) {
+        let length = value.map_or(0, Bytes::len);
+        let is_large = space == Space::Records && length >= LARGE_RECORD;
+        let sum = if is_large { &mut self.large } else { &mut self.other };
+        (sum, (OVERHEAD + key_bytes + length) as u64)
+    }
+}
+
 /// A set of changes in which a later change of a key replaces the earlier one.
 #[derive(Clone, Default)]
 pub(crate) struct Changes {
     spaces: [Keys; Space::ALL.len()],
-    bytes: usize,
-    /// The part of `bytes` that is large records.
-    large_bytes: usize,
+    bytes: Staged,
 }
 
 impl Changes {
     pub(crate) fn set(&mut self, space: Space, key: Bytes, value: Option<Bytes>) {
-        let length = value.as_ref().map_or(0, Bytes::len);
-        self.bytes += OVERHEAD + key.len() + length;
-        if space == Space::Records && length >= LARGE_RECORD {
-            self.large_bytes += OVERHEAD + key.len() + length;
-        }
-        if let Some(keys) = self.spaces.get_mut(space.slot()) {
-            keys.insert(key, value);
+        let Some(keys) = self.spaces.get_mut(space.slot()) else { return };
+        self.bytes.has_settings |= matches!(space, Space::Members | Space::Auth | Space::Alarms);
+        let key_bytes = key.len();
+        let (sum, bytes) = self.bytes.of(space, key_bytes, value.as_ref());
+        *sum += bytes;
+        if let Some(replaced) = keys.insert(key, value) {
+            let (sum, bytes) = self.bytes.of(space, key_bytes, replaced.as_ref());
+            *sum -= bytes;
         }
     }
 
     pub(crate) fn large_bytes(&self) -> u64 {
-        self.large_bytes as u64
+        self.bytes.large
     }
 
     /// The bytes that count against the limit of staged changes.
     fn counted_bytes(&self) -> u64 {
-        self.bytes as u64 - self.large_bytes().min(scaled(MAX_GATHERED_BYTES))
+        self.bytes.other + self.bytes.large.saturating_sub(scaled(MAX_GATHERED_BYTES))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -82,14 +105,12 @@ impl Changes {
     }
 
     fn add(&mut self, later: Self) {
-        self.bytes += later.bytes;
-        self.large_bytes += later.large_bytes;
-        for (keys, later) in self.spaces.iter_mut().zip(later.spaces) {
-            if keys.is_empty() {
-                *keys = later;
-            } else {
-                keys.extend(later);
-            }
+        if self.is_empty() {
+            *self = later;
+            return;
+        }
+        for (space, keys) in Space::ALL.into_iter().zip(later.spaces) {
+            keys.into_iter().for_each(|(key, value)| self.set(space, key, value));
         }
     }
 }
@@ -147,11 +168,8 @@ impl Pending {
         self.layers.lock().staged.counted_bytes()
     }
 
-    /// Bytes of large records, and of all other changes, that wait for the next commit to fjall.
-    pub(crate) fn large_and_other_bytes(&self) -> (u64, u64) {
-        let layers = self.layers.lock();
-        let large = layers.staged.large_bytes();
-        (large, layers.staged.bytes as u64 - large)
+    pub(crate) fn staged(&self) -> Staged {
+        self.layers.lock().staged.bytes
     }
 
     pub(crate) fn get(&self, space: Space, key: &[u8]) -> Option<Option<Bytes>> {
@@ -170,6 +188,16 @@ impl Pending {
     pub(crate) fn exclusively<T>(&self, work: impl FnOnce() -> T) -> T {
         let _turn = self.commit_lock.lock();
         work()
+    }
+
+    /// As [`Self::exclusively`], and counts for [`Self::at_work`].
+    pub(crate) fn as_commit<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.exclusively(|| {
+            *self.began.lock() = Some(Instant::now());
+            let done = work();
+            *self.began.lock() = None;
+            done
+        })
     }
 
     /// As [`Self::exclusively`], but returns `None` if a commit is still running after `timeout`.

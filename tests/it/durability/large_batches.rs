@@ -43,7 +43,7 @@ fn has_logged(process: &Process, words: &str) -> bool {
 
 /// Writes large values until the member dies at the given visit of the fail point before, inside
 /// or after their table, and cuts the power. Returns the number of acknowledged keys.
-async fn cut_power_at(subject: &Subject, visit: u64) -> usize {
+async fn cut_power_at(subject: &Subject, visit: u64, batch: usize) -> usize {
     std::fs::DirBuilder::new().mode(0o700).create(subject.data()).unwrap();
     let mut disk = Disk::settled(&subject.data());
     let trace = subject.home().join("trace");
@@ -53,9 +53,11 @@ async fn cut_power_at(subject: &Subject, visit: u64) -> usize {
     let mut keys = 0;
     if let Start::Serving(mut process, url) = subject.start_on_shim(&environment) {
         if let Some(mut session) = Session::try_connect(&url).await {
-            while within("puts", session.kv.txn(transaction(keys, KEYS, VALUE_BYTES))).await.is_ok()
+            while within("puts", session.kv.txn(transaction(keys, batch, VALUE_BYTES)))
+                .await
+                .is_ok()
             {
-                keys += KEYS;
+                keys += batch;
             }
         }
         process.wait_end();
@@ -67,15 +69,24 @@ async fn cut_power_at(subject: &Subject, visit: u64) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_values_survive_a_power_cut_between_their_table_and_their_batch() {
+    survive_power_cuts(KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn values_that_were_gathered_from_many_batches_survive_such_a_power_cut() {
+    survive_power_cuts(1).await;
+}
+
+async fn survive_power_cuts(batch: usize) {
     let mut undone = 0;
     // How many commits a start makes varies, so go on until two cuts have come in between.
     for visit in 6..40 {
         let subject = Subject::new(&[]);
-        let acknowledged = cut_power_at(&subject, visit).await;
+        let acknowledged = cut_power_at(&subject, visit, batch).await;
         let (process, url) = subject.start(&[SCALE]).serving("a start after the power cut");
         let RangeResponse { header, kvs, .. } = read_all(&mut Session::connect(&url).await).await;
         assert!(kvs.len() >= acknowledged, "{} of {acknowledged} keys", kvs.len());
-        assert_eq!(kvs.len(), KEYS * usize::try_from(header.unwrap().revision - 1).unwrap());
+        assert_eq!(kvs.len(), batch * usize::try_from(header.unwrap().revision - 1).unwrap());
         for (number, kv) in kvs.iter().enumerate() {
             assert!(kv.value == format!("{number:0VALUE_BYTES$}").as_bytes(), "value {number}");
         }

@@ -1,11 +1,12 @@
 use std::ops::Range;
 use std::path::Path;
+use std::time::Duration;
 
 use super::*;
 use crate::storage::engine::{Batch, Options, View};
 use crate::storage::fjall_workarounds::journal;
 
-/// With nine such records a batch is just large enough.
+/// With four such records a batch is large enough for a small store.
 const RECORD_BYTES: usize = 1 << 20;
 
 fn open(dir: &Path) -> Engine {
@@ -95,7 +96,7 @@ fn records_that_are_few_or_not_above_all_others_take_the_journal() {
     batch(&engine, 9..10).commit().unwrap();
     let bypasses = |batch: Batch| engine.prepare_bypass(&batch.changes).unwrap().is_some();
     assert!(bypasses(batch(&engine, 10..19)));
-    assert!(!bypasses(batch(&engine, 10..17)));
+    assert!(!bypasses(batch(&engine, 10..13)));
     assert!(!bypasses(batch(&engine, 9..18)));
     let mut interrupted = batch(&engine, 10..19);
     interrupted.delete(Space::Records, &[15]);
@@ -103,14 +104,14 @@ fn records_that_are_few_or_not_above_all_others_take_the_journal() {
 }
 
 #[test]
-fn a_commit_waits_only_while_large_records_arrive_quickly_and_fit() {
+fn a_commit_waits_only_while_large_records_arrive_steadily_and_fit() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     let gathers = |millis| engine.gathers(Duration::from_millis(millis));
     let mut small = engine.batch();
     small.put(Space::Records, &[0], &[0; 1000]);
     small.stage().unwrap();
-    assert!(!gathers(0));
+    assert!(gathers(50) && !gathers(500));
     let value = Bytes::from(vec![0; RECORD_BYTES]);
     let stage = |keys: Range<u8>| {
         let mut batch = engine.batch();
@@ -118,9 +119,42 @@ fn a_commit_waits_only_while_large_records_arrive_quickly_and_fit() {
         batch.stage().unwrap();
     };
     stage(1..2);
-    assert!(gathers(50) && !gathers(200));
+    assert!(gathers(8_000) && !gathers(10_000));
     stage(2..33);
     assert!(!gathers(50) && engine.takes_more());
     stage(33..42);
     assert!(!engine.takes_more());
+}
+
+#[test]
+fn members_users_and_alarms_never_wait_for_more() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    for (key, space) in (1..).zip(Space::ALL) {
+        let mut batch = batch(&engine, key..key + 1);
+        batch.put(space, b"k", b"v");
+        batch.stage().unwrap();
+        let may_wait = matches!(space, Space::Records | Space::Leases | Space::Meta);
+        assert_eq!(engine.gathers(Duration::ZERO), may_wait, "{space:?}");
+        engine.commit_pending().unwrap();
+    }
+}
+
+#[test]
+fn records_that_are_in_a_table_leave_the_memory_without_further_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    assert_eq!(engine.sealed_at(), None);
+    let value = Bytes::from(vec![7; RECORD_BYTES]);
+    let mut batch = engine.batch();
+    (1..9).for_each(|key| batch.put_bytes(Space::Records, vec![key].into(), value.clone()));
+    batch.commit().unwrap();
+    assert!(engine.sealed_at().is_some() && !value.is_unique());
+    engine.release_memtables().unwrap();
+    assert_eq!(engine.sealed_at(), None);
+    let start = std::time::Instant::now();
+    while !value.is_unique() {
+        assert!(start.elapsed() < Duration::from_secs(60), "the memtable is still held");
+        std::thread::park_timeout(Duration::from_millis(5));
+    }
 }
