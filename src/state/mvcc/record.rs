@@ -88,6 +88,16 @@ impl Records {
     pub(in crate::state) fn new(engine: Engine, cache: ValueCache) -> Self {
         Self { engine, cache, deletion_lock: Arc::default() }
     }
+
+    /// As [`Fetch::fetch_kv`] for a record that is no longer the newest of its key, and so must not
+    /// make the cache grow.
+    pub(in crate::state) fn fetch_superseded(&self, at: Revision) -> Result<KeyValue, StateError> {
+        if let Some(record) = self.cache.get(at) {
+            return decode(at, record);
+        }
+        let record = self.engine.get(Space::Records, &at.to_bytes())?;
+        decode(at, record.ok_or(StateError::MissingRecord(at))?)
+    }
 }
 
 impl Fetch for Records {

@@ -30,7 +30,7 @@ use super::mvcc::batched_reads::fetch_uncached;
 use super::mvcc::holds::Hold;
 use super::mvcc::read::{self, ByteBudget, PageCounts};
 use super::mvcc::recent_events::RecentEvents;
-use super::mvcc::record::{Fetch, Records};
+use super::mvcc::record::Records;
 use super::published::Published;
 use super::response::Response;
 use super::shared::Shared;
@@ -329,7 +329,7 @@ impl Reader {
             if modified - 1 < state.retained {
                 return Ok(None);
             }
-            match state.records.fetch_kv(at) {
+            match state.records.fetch_superseded(at) {
                 Err(error) if self.is_trimmed(&error) => Ok(None),
                 fetched => Ok(Some(fetched?)),
             }
