@@ -227,8 +227,13 @@ impl Listeners {
     ) -> Result<(), ServerError> {
         let serving = Serving {
             credentials: self.peer_credentials.clone(),
-            // Raft's replication streams never end, so a shutdown does not drain them.
-            limits: Limits { drain: Duration::ZERO, ..self.limits.with_reserve() },
+            // Raft's replication streams never end, so a shutdown does not drain them, and a low limit
+            // for clients would leave no stream for votes.
+            limits: Limits {
+                drain: Duration::ZERO,
+                max_concurrent_streams: u32::MAX,
+                ..self.limits.with_reserve()
+            },
             memory: Memory::default(),
             stage: Stage::Consensus,
             ..self.serving("peer", supervisor)

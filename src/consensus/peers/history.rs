@@ -218,9 +218,15 @@ impl HistoryGuard {
         self.0.findings.check_peer(peer)
     }
 
-    /// Adds this member's lineage to a call to the member `to`.
+    /// Adds this member's lineage, process and trail to a call to the member `to`.
     pub(super) fn sign(&self, to: MemberId, metadata: &mut MetadataMap) -> Result<(), Status> {
         self.check_intact()?;
+        self.0.findings.sign(metadata);
+        self.add_lineage(to, metadata);
+        Ok(())
+    }
+
+    pub(super) fn add_lineage(&self, to: MemberId, metadata: &mut MetadataMap) {
         let members = self.0.reader.members();
         let served = match [self.0.member, to].map(|id| members.get(id).is_some()) {
             [true, true] => "caller receiver",
@@ -228,12 +234,10 @@ impl HistoryGuard {
             [false, true] => "receiver",
             [false, false] => "neither",
         };
-        self.0.findings.sign(metadata);
         metadata.insert(SERVED, AsciiMetadataValue::from_static(served));
         for (name, value) in &self.0.kept.lock().headers {
             metadata.insert(*name, value.clone());
         }
-        Ok(())
     }
 
     /// Refuses a caller that conflicts with this member, and learns from any other. `has_peers` says

@@ -11,6 +11,7 @@ mod forwarded;
 mod full_disk;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod heartbeat_call;
 mod history;
 mod log_reversion;
 mod metrics;

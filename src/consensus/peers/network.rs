@@ -22,12 +22,14 @@ use openraft::raft::{
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, OptionalSend};
 use tokio::sync::mpsc;
+use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
 use super::admission::{
     is_history_error, is_removed_error, is_wrong_peer, lost_data_in, mismatch_reason,
 };
 use super::connections::{Links, PeerChannel};
+use super::heartbeat_call::HeartbeatCall;
 use super::log_reversion::{self, Acknowledged};
 use super::removal::Removal;
 use super::wire::{self, Malformed};
@@ -140,7 +142,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, target: u64, node: &Peer) -> PeerClient {
         self.links.add(target, node);
         let local = self.links.identity().member.0;
-        PeerClient { network: self.clone(), local, target, sends_heartbeats: false }
+        PeerClient {
+            network: self.clone(),
+            local,
+            target,
+            sends_heartbeats: false,
+            call: HeartbeatCall::default(),
+        }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Peer) -> PeerClient {
@@ -153,6 +161,7 @@ pub(crate) struct PeerClient {
     local: u64,
     target: u64,
     sends_heartbeats: bool,
+    call: HeartbeatCall,
 }
 
 impl PeerClient {
@@ -268,15 +277,7 @@ impl PeerClient {
         let requests = input.map(move |request| {
             let term = request.vote.leader_id.term;
             let (_, acknowledged) = *first.get_or_init(|| (term, all.get(term, target)));
-            if let Some(committed) = request.leader_commit {
-                // Publish the commit index before a follower can acknowledge the entry to a client;
-                // linearizable reads depend on that order.
-                shared.progress.commit(position(committed), 0);
-            }
-            if !request.entries.is_empty() {
-                shared.metrics.peers.append_sent(target);
-            }
-            AppendRequest { acknowledged, ..wire::from_append(&request) }
+            outgoing(&shared, target, &request, acknowledged)
         });
         let call = client.append(requests);
         let ping_timeout = self.network.links.identity().ping_timeout;
@@ -289,6 +290,24 @@ impl PeerClient {
         });
         Ok(replies.boxed())
     }
+}
+
+/// Encodes an append that is about to be sent.
+fn outgoing(
+    shared: &Shared,
+    target: MemberId,
+    request: &AppendEntriesRequest<TypeConfig>,
+    acknowledged: u64,
+) -> AppendRequest {
+    if let Some(committed) = request.leader_commit {
+        // Publish the commit index before a follower can acknowledge the entry to a client;
+        // linearizable reads depend on that order.
+        shared.progress.commit(position(committed), 0);
+    }
+    if !request.entries.is_empty() {
+        shared.metrics.peers.append_sent(target);
+    }
+    AppendRequest { acknowledged, ..wire::from_append(request) }
 }
 
 /// Ends a stream after its first error. If the HTTP status is not 200, as from a proxy, tonic repeats
@@ -314,14 +333,22 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Appended {
-        let call = async {
-            let mut responses = self.begin_append(stream::iter([request])).await?;
-            let response = responses.next().await;
-            response.ok_or_else(|| self.unreachable("no response to an append"))?
-        };
-        let limit = option.hard_ttl();
-        let response = tokio::time::timeout(limit, call).await;
-        response.map_err(|_| self.timed_out(RPCTypes::AppendEntries, limit))?
+        let client = self.client()?;
+        let target = self.target();
+        let term = request.vote.leader_id.term;
+        let acknowledged = self.network.acknowledged.get(term, target);
+        let request = outgoing(&self.network.shared, target, &request, acknowledged);
+        let mut lineage = MetadataMap::new();
+        if let Some(history) = self.network.links.history() {
+            history.add_lineage(target, &mut lineage);
+        }
+        let mut call = std::mem::take(&mut self.call);
+        let sent = call.send(client, lineage.into_headers(), request);
+        let reply = self.within(RPCTypes::AppendEntries, option.hard_ttl(), sent).await?;
+        self.call = call;
+        let reply = reply.ok_or_else(|| self.unreachable("no response to an append"))?;
+        let response = wire::to_appended(reply).map_err(|error| self.malformed(&error))?;
+        self.check_appended(response, term, acknowledged)
     }
 
     /// Replicates over one bidirectional gRPC stream. Single messages have no timeout, since HTTP/2

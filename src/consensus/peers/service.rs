@@ -21,7 +21,7 @@ use super::history::HistoryGuard;
 use super::metrics::PeerMetrics;
 use super::receive_snapshot::SnapshotReceiver;
 use super::tunnel::{self, Tunnel, open_tunnels};
-use super::{compare, log_reversion, wire};
+use super::{compare, heartbeat_call, log_reversion, wire};
 use crate::audit::{AuditLog, OK, Pending};
 use crate::consensus::members::{self, Change, Changes};
 use crate::consensus::node::Core;
@@ -206,7 +206,13 @@ impl Raft for PeerService {
         let inbound = traffic.clone();
         // End the append stream at shutdown, because a stopped openraft would no longer read it.
         let stop = self.supervisor.stop_token(Stage::Consensus);
-        let messages = request.into_inner().take_until(async move { stop.stopped().await });
+        let (metadata, extensions, messages) = request.into_parts();
+        let is_heartbeats = heartbeat_call::is_marked(&metadata);
+        let call = Request::from_parts(metadata, extensions, ());
+        let service = self.clone();
+        let messages = messages
+            .take_until(async move { stop.stopped().await })
+            .take_while(move |_| ready(!is_heartbeats || service.admit(&call).is_ok()));
         let acknowledged = Arc::new(AtomicU64::new(0));
         let claimed = Arc::clone(&acknowledged);
         let messages = full_disk::hold_entries(messages, &self.space);
@@ -234,9 +240,13 @@ impl Raft for PeerService {
             Ok(wire::from_appended(&response))
         });
         let responses = full_disk::fail_when_stalled(responses.chain(refusal), &self.space);
-        let responses = without_repeats(responses)
-            .inspect_ok(move |response| traffic.sent(response.encoded_len()));
-        Ok(Response::new(Box::pin(responses)))
+        let count = move |response: &AppendAnswer| traffic.sent(response.encoded_len());
+        if !is_heartbeats {
+            return Ok(Response::new(without_repeats(responses).inspect_ok(count).boxed()));
+        }
+        let mut response = Response::new(responses.inspect_ok(count).boxed());
+        heartbeat_call::mark(response.metadata_mut());
+        Ok(response)
     }
 
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteAnswer>, Status> {

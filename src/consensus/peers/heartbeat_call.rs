@@ -1,0 +1,75 @@
+//! Sends many heartbeats in one call of `Append`, because opening a call costs more than a heartbeat.
+//!
+//! The header [`HEARTBEATS`] requests a response to each message, even if it repeats the last one. The
+//! follower confirms that with the same header, and checks the call's headers again for each message.
+//! A release before 0.13.0 does neither, and gets a call for each heartbeat.
+
+use std::time::{Duration, Instant};
+
+use http::HeaderMap;
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Request, Status, Streaming};
+
+use super::connections::PeerChannel;
+use crate::proto::peer::raft_client::RaftClient;
+use crate::proto::peer::{AppendAnswer, AppendRequest};
+
+const HEARTBEATS: &str = "x-etcd-rs-heartbeats";
+/// An older call is replaced, so that heartbeats follow their channel to a new connection.
+const MAX_AGE: Duration = Duration::from_secs(4);
+
+pub(super) fn mark(metadata: &mut MetadataMap) {
+    metadata.insert(HEARTBEATS, MetadataValue::from_static("1"));
+}
+
+pub(super) fn is_marked(metadata: &MetadataMap) -> bool {
+    metadata.contains_key(HEARTBEATS)
+}
+
+/// The open call to one follower, if there is one.
+#[derive(Default)]
+pub(super) struct HeartbeatCall(Option<Open>);
+
+struct Open {
+    requests: mpsc::Sender<AppendRequest>,
+    responses: Streaming<AppendAnswer>,
+    since: Instant,
+    lineage: HeaderMap,
+}
+
+impl HeartbeatCall {
+    /// Sends a heartbeat and returns its response. `lineage` is what a new call would say about this
+    /// member; the follower learns of a change with this heartbeat.
+    ///
+    /// If this is cancelled, the call ends, so that a late response never counts for a later heartbeat.
+    pub(super) async fn send(
+        &mut self,
+        mut client: RaftClient<PeerChannel>,
+        lineage: HeaderMap,
+        heartbeat: AppendRequest,
+    ) -> Result<Option<AppendAnswer>, Status> {
+        let now = Instant::now();
+        // If the open call has ended, a new one either works or has the reason.
+        if let Some(mut open) = self.0.take()
+            && now - open.since < MAX_AGE
+            && open.lineage == lineage
+            && open.requests.try_send(heartbeat.clone()).is_ok()
+            && let Ok(Some(response)) = open.responses.message().await
+        {
+            self.0 = Some(open);
+            return Ok(Some(response));
+        }
+        let (requests, later) = mpsc::channel(1);
+        let mut request =
+            Request::new(tokio_stream::once(heartbeat).chain(ReceiverStream::new(later)));
+        mark(request.metadata_mut());
+        let (metadata, mut responses, _) = client.append(request).await?.into_parts();
+        let requests = is_marked(&metadata).then_some(requests);
+        let response = responses.message().await?;
+        self.0 = requests.map(|requests| Open { requests, responses, since: now, lineage });
+        Ok(response)
+    }
+}
