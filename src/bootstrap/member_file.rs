@@ -8,7 +8,7 @@ use crate::consensus::Node;
 use crate::files::{self, Access, Replacement};
 use crate::lifecycle::{MemberFileError, Remembered};
 use crate::storage::datadir::{is_same, may_hold_data};
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Stage, Supervisor, until_tick};
 use crate::types::history::HistoryId;
 use crate::types::identity::Identity;
 use crate::types::ids::{ClusterId, MemberId};
@@ -88,7 +88,7 @@ pub fn keep_member_file(config: &Config, identity: Identity, node: &Node, superv
     let pause = config.member.election_timeout;
     supervisor.spawn("member-file", Stage::Maintenance, async move {
         while !stop.is_stopped() {
-            let _ = tokio::time::timeout(pause / 4, stop.stopped()).await;
+            let _ = tokio::time::timeout(until_tick(pause / 4), stop.stopped()).await;
             refresh();
         }
     });

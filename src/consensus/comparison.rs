@@ -12,8 +12,8 @@ use super::node::Node;
 use super::peers::{Compared, Depth, Findings};
 use crate::lifecycle::{Arrival, Exclusion, Finding, Outvoted, outvoted};
 use crate::state::{Passwords, Reader, baseline_request};
-use crate::tasks::Stop;
 use crate::tasks::blocking::run_blocking;
+use crate::tasks::{Stop, until_tick};
 use crate::telemetry::metrics::{IntGauge, Registry};
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::types::ids::MemberId;
@@ -112,7 +112,7 @@ impl Node {
                 let is_open = self.compare_round().await;
                 sleep(MIN_PAUSE).await;
                 let interval = if is_open { OPEN_INTERVAL } else { INTERVAL };
-                let _ = timeout(interval, self.findings().hurried()).await;
+                let _ = timeout(until_tick(interval), self.findings().hurried()).await;
             }
         };
         let baselines = async {

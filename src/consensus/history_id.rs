@@ -7,7 +7,7 @@ use super::node::Node;
 use crate::proto::internal::request::Op;
 use crate::state::Reader;
 use crate::state::membership::history_attributes;
-use crate::tasks::Stop;
+use crate::tasks::{Stop, until_tick};
 use crate::types::history::HistoryId;
 
 impl Node {
@@ -27,7 +27,8 @@ impl Node {
                 self.history.save();
                 // Poll as well: the membership may grow without a change of leadership.
                 let changed = leadership.changed();
-                let _ = tokio::time::timeout(self.shared.limits.election, changed).await;
+                let _ =
+                    tokio::time::timeout(until_tick(self.shared.limits.election), changed).await;
             }
         };
         tokio::select! {

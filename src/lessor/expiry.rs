@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
-use tokio::time::{Duration, MissedTickBehavior};
+use tokio::time::Duration;
 
 use super::revocation::{Expired, RevokeFailed};
 use super::{Inner, LessorError};
@@ -16,6 +16,7 @@ use crate::consensus::{Leadership, ProposeError};
 use crate::proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
 use crate::proto::internal::request::Op;
 use crate::state::lease::LeaseEvent;
+use crate::tasks::ticks;
 use crate::types::ids::LeaseId;
 
 /// How often the lessor checks for expired leases.
@@ -31,8 +32,7 @@ impl Inner {
         mut events: broadcast::Receiver<LeaseEvent>,
         mut leadership: watch::Receiver<Leadership>,
     ) {
-        let mut round = tokio::time::interval(ROUND);
-        round.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut round = ticks(ROUND);
         // Revocations and lease checkpoints each hold one grant fence at a time, so neither delays
         // the other.
         let mut revokes = FuturesUnordered::new();

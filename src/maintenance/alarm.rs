@@ -8,7 +8,7 @@ use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmRequest, AlarmType};
 use crate::proto::internal::request::Op;
 use crate::state::Reader;
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Stage, Supervisor, ticks};
 use crate::telemetry::metrics::Registry;
 use crate::types::ids::MemberId;
 
@@ -43,8 +43,7 @@ impl QuotaWatch {
     }
 
     async fn run(self) {
-        let mut interval = tokio::time::interval(INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut interval = ticks(INTERVAL);
         loop {
             interval.tick().await;
             if self.reader.quota_used() >= self.reader.quota() {

@@ -14,7 +14,7 @@ use crate::consensus::{Node, PeerService};
 use crate::proto::revocation::revocations_client::RevocationsClient;
 use crate::proto::revocation::revocations_server::{self, RevocationsServer};
 use crate::proto::revocation::{Authority, Lists, Wanted};
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Stage, Supervisor, until_tick};
 use crate::telemetry::metrics::{IntCounterVec, Registry};
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::{Credentials, ListRefused, MAX_LIST_BYTES};
@@ -63,7 +63,7 @@ impl CrlExchange {
                     }
                     tokio::select! {
                         () = stop.stopped() => return,
-                        () = tokio::time::sleep(POLL_INTERVAL) => {}
+                        () = tokio::time::sleep(until_tick(POLL_INTERVAL)) => {}
                     }
                 }
             });

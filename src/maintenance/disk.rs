@@ -12,7 +12,7 @@ use crate::proto::peer::ProbeQuestion;
 use crate::proto::peer::raft_client::RaftClient;
 use crate::storage::disk_space::{FreeSpace, Space};
 use crate::storage::wal::Wal;
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Stage, Supervisor, ticks, until_tick};
 use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
 use crate::types::ids::MemberId;
 
@@ -89,7 +89,7 @@ impl DiskWatch {
     /// another may gain space.
     async fn transfer_while_low(&self, parts: &DiskParts) {
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(until_tick(INTERVAL)).await;
             if self.room() < FreeSpace::Ample && parts.node.status().is_leader {
                 transfer_to_sound_member(&parts.node, parts.election, "the disk is nearly full")
                     .await;
@@ -102,7 +102,7 @@ impl DiskWatch {
     /// may have failed.
     async fn transfer_while_hung(&self, parts: &DiskParts) {
         loop {
-            tokio::time::sleep(parts.election).await;
+            tokio::time::sleep(until_tick(parts.election)).await;
             // A write that waits for disk space is handled by `transfer_while_low`.
             if self.wal.at_work() > HUNG * parts.election && !self.wal.is_stalled() {
                 parts.node.hand_over().await;
@@ -112,8 +112,7 @@ impl DiskWatch {
 
     async fn run(&self, parts: &DiskParts) {
         let metrics = Metrics::new(&parts.registry);
-        let mut interval = tokio::time::interval(INTERVAL.min(parts.election / 4));
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut interval = ticks(INTERVAL.min(parts.election / 4));
         loop {
             interval.tick().await;
             if let Some(error) = parts.wal.fault() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::error::ServerError;
 use crate::config::{Config, Token};
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Stage, Supervisor, until_tick};
 use crate::telemetry::metrics::Registry;
 use crate::tokens::{JwtKeys, Passwords, Provider, SimpleTokens};
 
@@ -52,7 +52,7 @@ impl Authenticators {
             loop {
                 tokio::select! {
                     () = stop.stopped() => return,
-                    () = tokio::time::sleep(POLL_INTERVAL) => keys.refresh(),
+                    () = tokio::time::sleep(until_tick(POLL_INTERVAL)) => keys.refresh(),
                 }
             }
         });

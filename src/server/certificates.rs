@@ -10,7 +10,7 @@ use super::service_status::StatusReporter;
 use crate::config::Config;
 use crate::consensus::Node;
 use crate::renewal;
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Stage, Supervisor, until_tick};
 use crate::telemetry::metrics::Registry;
 use crate::transport::{Credentials, Expiry};
 use crate::types::clock::unix_time;
@@ -58,7 +58,7 @@ pub(super) fn start(
             reporter.set_problem(expired.or_else(|| issuers.problem()));
             tokio::select! {
                 () = stop.stopped() => return,
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = tokio::time::sleep(until_tick(POLL_INTERVAL)) => {}
             }
         }
     });

@@ -1,4 +1,4 @@
-//! Returns the allocator's free memory to the kernel on a timer.
+//! Returns memory to the kernel on a timer.
 //!
 //! mimalloc purges freed memory only during a later allocation, which an idle server may never make.
 //! Purging large blocks at once instead makes each large value fault its pages in again at every
@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use mimalloc::sys::{mi_option_arena_purge_immediate_size, mi_option_purge_delay};
 
-use crate::tasks::{Stage, Supervisor};
+use crate::state::Reader;
+use crate::tasks::{Stage, Supervisor, until_tick};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// mimalloc waits four times this long before it purges a freed block. A second lets the next
@@ -18,14 +19,27 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const PURGE_DELAY_MILLIS: c_long = 250;
 /// Blocks of at least this many KiB are still purged when they are freed.
 const PURGED_AT_ONCE_KIB: c_long = 16 << 10;
+/// Events stay in memory for at least this long, unless newer ones need their room.
+const EVENT_AGE: Duration = Duration::from_secs(10);
 
 /// Starts the thread that purges until the last shutdown stage.
 pub(super) fn start(supervisor: &Supervisor) -> io::Result<()> {
     mimalloc::option_set(mi_option_purge_delay, PURGE_DELAY_MILLIS);
     mimalloc::option_set(mi_option_arena_purge_immediate_size, PURGED_AT_ONCE_KIB);
     supervisor.thread("free-memory", Stage::Storage, |stop| {
-        while !stop.wait(INTERVAL) {
+        while !stop.wait(until_tick(INTERVAL)) {
             mimalloc::collect(false);
         }
     })
+}
+
+/// Starts the task that frees old events. A watcher that still needs them reads the history.
+pub(super) fn evict_old_events(reader: Reader, supervisor: &Supervisor) {
+    let stop = supervisor.stop_token(Stage::Maintenance);
+    supervisor.spawn("old-events", Stage::Maintenance, async move {
+        let mut old = reader.revision();
+        while tokio::time::timeout(EVENT_AGE, stop.stopped()).await.is_err() {
+            reader.events().evict(std::mem::replace(&mut old, reader.revision()));
+        }
+    });
 }

@@ -31,7 +31,7 @@ use std::time::Duration;
 use crate::config::{Exit, Loaded};
 use crate::open_file_limit;
 use crate::systemd::Notifier;
-use crate::tasks::{Signal, Signals, Supervisor};
+use crate::tasks::{Signal, Signals, StallTimer, Supervisor};
 use crate::telemetry::logging::{self, LogHandle};
 use crate::telemetry::panic::{self, OnPanic};
 use crate::transport::Inherited;
@@ -79,12 +79,11 @@ pub fn run(loaded: Loaded, reread: &Reread<'_>) -> Result<Ending, ServerError> {
         return Ok(Ending::Failed);
     }
     open_file_limit::raise_limit();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .thread_name("etcd-worker")
-        .enable_all()
-        .build()
-        .map_err(ServerError::Runtime)?;
-    let ending = runtime.block_on(serve(loaded, log.clone(), reread, inherited));
+    let stall_timer = StallTimer::new().map_err(ServerError::Runtime)?;
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    stall_timer.follow(runtime.thread_name("etcd-worker").enable_all());
+    let runtime = runtime.build().map_err(ServerError::Runtime)?;
+    let ending = runtime.block_on(serve(loaded, log.clone(), reread, inherited, stall_timer));
     log.flush();
     // The tasks are stopped by now, but a thread may be blocked for ever on a dead disk.
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
@@ -111,9 +110,10 @@ async fn serve(
     log: LogHandle,
     reread: &Reread<'_>,
     inherited: Inherited,
+    stall_timer: Arc<StallTimer>,
 ) -> Result<Ending, ServerError> {
     let mut signals = Signals::listen().map_err(ServerError::Signals)?;
-    let supervisor = Supervisor::with_stall_monitor().map_err(ServerError::Runtime)?;
+    let supervisor = Supervisor::with_stall_timer(stall_timer).map_err(ServerError::Runtime)?;
     free_memory::start(&supervisor).map_err(ServerError::Runtime)?;
     let notifier = Arc::new(Notifier::from_env());
     let config = &loaded.config;

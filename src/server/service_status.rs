@@ -12,7 +12,7 @@ use crate::proto::etcdserverpb::AlarmType;
 use crate::state::Reader;
 use crate::storage::disk_space::Space;
 use crate::systemd::Notifier;
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Stage, Supervisor, until_tick};
 use crate::transport::{Credentials, Expiry};
 use crate::types::clock::unix_time;
 use crate::types::ids::MemberId;
@@ -136,7 +136,7 @@ async fn report_changes(
         drop(phase);
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(REPORT_INTERVAL) => {}
+            () = tokio::time::sleep(until_tick(REPORT_INTERVAL)) => {}
         }
     }
 }

@@ -13,6 +13,7 @@ mod signals;
 mod stop;
 mod stuck_thread;
 mod supervisor;
+mod ticks;
 
 pub(crate) use fair_queue::FairQueue;
 pub use fair_share::ClientTime;
@@ -20,4 +21,6 @@ pub(crate) use fair_share::FairShare;
 pub(crate) use requeue::Repoll;
 pub use signals::{Signal, Signals};
 pub use stop::Stop;
+pub(crate) use stuck_thread::StallTimer;
 pub use supervisor::{Stage, Supervisor};
+pub(crate) use ticks::{ticks, until_tick};

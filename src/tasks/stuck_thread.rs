@@ -5,50 +5,149 @@
 //! worker polls for I/O, and all clients stall although workers are idle. See docs/decisions.md.
 
 use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::Handle;
+use parking_lot::Mutex;
+use rustix::io::{read, retry_on_intr};
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
+};
+use tokio::runtime::{Builder, Handle};
 
 use super::{Stage, Supervisor};
 
-/// Checking for a blocked worker takes microseconds, but wakes a CPU that might otherwise sleep.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Starts the thread that monitors `runtime` until the last shutdown stage.
-pub(super) fn start(supervisor: &Supervisor, runtime: Handle) -> io::Result<()> {
+/// Wakes the monitor at each [`CHECK_INTERVAL`]. Unlike a sleep, it is stopped and started without
+/// waking the thread.
+pub(crate) struct StallTimer {
+    timer: OwnedFd,
+    /// The number of parked workers; `None` once the monitor is to end.
+    parked: Mutex<Option<usize>>,
+}
+
+impl StallTimer {
+    pub(crate) fn new() -> io::Result<Arc<Self>> {
+        let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?;
+        let timer = Self { timer, parked: Mutex::new(Some(0)) };
+        timer.set(CHECK_INTERVAL);
+        Ok(Arc::new(timer))
+    }
+
+    /// Makes the timer stop while all workers of a runtime are parked.
+    pub(crate) fn follow(self: &Arc<Self>, runtime: &mut Builder) {
+        let workers = || Handle::current().metrics().num_workers();
+        let timer = Arc::clone(self);
+        runtime.on_thread_park(move || {
+            if let Some(parked) = &mut *timer.parked.lock() {
+                *parked += 1;
+                if *parked == workers() {
+                    timer.set(Duration::ZERO);
+                }
+            }
+        });
+        let timer = Arc::clone(self);
+        runtime.on_thread_unpark(move || {
+            if let Some(parked) = &mut *timer.parked.lock() {
+                if *parked == workers() {
+                    timer.set(CHECK_INTERVAL);
+                }
+                *parked = parked.saturating_sub(1);
+            }
+        });
+    }
+
+    /// Zero stops the timer.
+    fn set(&self, first: Duration) {
+        let times = Itimerspec {
+            it_value: first.try_into().unwrap_or_default(),
+            it_interval: CHECK_INTERVAL.try_into().unwrap_or_default(),
+        };
+        // It fails only for invalid arguments.
+        let _ = timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &times);
+    }
+
+    fn end(&self) {
+        *self.parked.lock() = None;
+        self.set(Duration::from_nanos(1));
+    }
+
+    fn wait(&self) -> io::Result<()> {
+        retry_on_intr(|| read(&self.timer, &mut [0; 8]))?;
+        Ok(())
+    }
+}
+
+/// Starts the thread that monitors the current runtime until the last shutdown stage.
+pub(super) fn start(supervisor: &Supervisor, timer: Arc<StallTimer>) -> io::Result<()> {
+    let stop = supervisor.stop_token(Stage::Storage);
+    let ending = Arc::clone(&timer);
+    supervisor.spawn("stall-timer", Stage::Storage, async move {
+        stop.stopped().await;
+        ending.end();
+    });
+    let runtime = Handle::current();
     supervisor.thread("stall-monitor", Stage::Storage, move |stop| {
         let metrics = runtime.metrics();
-        let park_counts =
-            || (0..metrics.num_workers()).map(|n| metrics.worker_park_unpark_count(n));
-        let mut before: Vec<u64> = park_counts().collect();
-        while !stop.wait(CHECK_INTERVAL) {
-            let now: Vec<u64> = park_counts().collect();
-            if is_one_stuck(&before, &now) {
+        while timer.wait().is_ok() && !stop.is_stopped() {
+            // A worker's count is odd while it is parked.
+            let is_parked = |n: &usize| !metrics.worker_park_unpark_count(*n).is_multiple_of(2);
+            let workers = metrics.num_workers();
+            if (1..workers).contains(&(0..workers).filter(is_parked).count()) {
                 // An empty task unparks a worker, which then takes over the I/O driver.
                 runtime.spawn(async {});
             }
-            before = now;
         }
     })
 }
 
-/// Whether one worker has been busy since the last check while another is parked. tokio's
-/// park-unpark count of a worker is odd while it is parked.
-fn is_one_stuck(before: &[u64], now: &[u64]) -> bool {
-    let sleeps = |count: &u64| !count.is_multiple_of(2);
-    let works = now.iter().zip(before).any(|(now, before)| now == before && !sleeps(now));
-    works && now.iter().any(sleeps)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::os::unix::net::UnixDatagram;
+    use std::sync::mpsc;
+    use std::time::Instant;
+
+    use rustix::time::{Timespec, timerfd_gettime};
+
     use super::*;
 
+    const LONG: Duration = Duration::from_secs(60);
+
     #[test]
-    fn a_worker_that_stays_busy_while_another_is_parked_is_stuck() {
-        assert!(is_one_stuck(&[4, 7], &[4, 7]));
-        assert!(!is_one_stuck(&[4, 7], &[6, 7]), "it has slept meanwhile");
-        assert!(!is_one_stuck(&[4, 8], &[4, 8]), "nobody is free");
-        assert!(!is_one_stuck(&[5, 7], &[5, 7]), "nobody works");
+    fn the_timer_stops_in_an_idle_runtime_and_still_frees_the_driver_of_a_blocked_worker() {
+        let timer = StallTimer::new().unwrap();
+        let mut builder = Builder::new_multi_thread();
+        timer.follow(builder.worker_threads(2).enable_all());
+        let runtime = builder.build().unwrap();
+        let _entered = runtime.enter();
+        let _supervisor = Supervisor::with_stall_timer(Arc::clone(&timer)).unwrap();
+        let on_datagram = |work: Box<dyn FnOnce() + Send>| {
+            let (sender, receiver) = UnixDatagram::pair().unwrap();
+            receiver.set_nonblocking(true).unwrap();
+            let receiver = tokio::net::UnixDatagram::from_std(receiver).unwrap();
+            let (began, has_begun) = mpsc::channel();
+            runtime.spawn(async move {
+                began.send(()).unwrap();
+                receiver.recv(&mut [0]).await.unwrap();
+                began.send(()).unwrap();
+                work();
+            });
+            has_begun.recv_timeout(LONG).unwrap();
+            (sender, has_begun)
+        };
+        let (release, released) = mpsc::channel();
+        let blocking = on_datagram(Box::new(move || released.recv_timeout(2 * LONG).unwrap()));
+        let releasing = on_datagram(Box::new(move || release.send(()).unwrap()));
+        let start = Instant::now();
+        while timerfd_gettime(&timer.timer).unwrap().it_value != Timespec::default() {
+            assert!(start.elapsed() < LONG, "the timer runs although all workers are parked");
+            std::thread::yield_now();
+        }
+        for (sender, has_begun) in [blocking, releasing] {
+            sender.send(&[0]).unwrap();
+            has_begun.recv_timeout(LONG).unwrap();
+        }
     }
 }

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use super::{Repoll, Stop, stuck_thread};
+use super::{Repoll, StallTimer, Stop, stuck_thread};
 
 /// The stages of a shutdown, in the order they stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -147,8 +147,13 @@ impl Supervisor {
     /// Like [`Self::new`], and starts the thread that keeps the current runtime polling for I/O
     /// while a worker is blocked.
     pub fn with_stall_monitor() -> io::Result<Self> {
+        Self::with_stall_timer(StallTimer::new()?)
+    }
+
+    /// Like [`Self::with_stall_monitor`], with a timer that may follow the runtime's workers.
+    pub(crate) fn with_stall_timer(timer: Arc<StallTimer>) -> io::Result<Self> {
         let supervisor = Self::new();
-        stuck_thread::start(&supervisor, Handle::current())?;
+        stuck_thread::start(&supervisor, timer)?;
         Ok(supervisor)
     }
 

@@ -207,6 +207,11 @@ impl Links {
         connected.map(|(id, _)| MemberId(*id)).collect()
     }
 
+    /// Waits until the last connection to some member has closed since the previous call.
+    pub(crate) async fn disconnection(&self) {
+        self.inner.metrics.disconnection.notified().await;
+    }
+
     pub(super) fn unconnected(&self) -> Vec<u64> {
         let links = self.inner.links.lock();
         let others = links.iter().filter(|(_, link)| link.connector.connected_since().is_none());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::statistics::RaftStatistics;
 use crate::state::membership::Members;
@@ -26,6 +27,8 @@ pub(crate) struct PeerMetrics {
     active: IntGaugeVec,
     known: IntGaugeVec,
     disconnected: IntCounterVec,
+    /// Signals that a peer has become inactive.
+    pub(super) disconnection: Arc<Notify>,
     statistics: Arc<Mutex<RaftStatistics>>,
     pub(super) sending: Transfers,
     pub(super) receiving: Transfers,
@@ -72,6 +75,7 @@ impl PeerMetrics {
                 "How often all connections to a member were lost.",
                 &["Local", "Remote"],
             ),
+            disconnection: Arc::default(),
             statistics: Arc::default(),
             sending: Transfers::new(registry, "send", "To"),
             receiving: Transfers::new(registry, "receive", "From"),
@@ -140,6 +144,7 @@ impl PeerMetrics {
             quiet: Arc::new(RateLimitedLog::new(PRESENCE_LINES, Duration::from_secs(60))),
             active,
             disconnected: self.disconnected.clone(),
+            disconnection: Arc::clone(&self.disconnection),
             labels: Arc::new(labels),
         }
     }
@@ -169,6 +174,7 @@ pub(super) struct Presence {
     quiet: Arc<RateLimitedLog>,
     active: IntGauge,
     disconnected: IntCounterVec,
+    disconnection: Arc<Notify>,
     labels: Arc<[String; 2]>,
 }
 
@@ -215,6 +221,7 @@ impl Drop for Connected {
         if contact.connections == 0 {
             contact.since = None;
             self.0.active.set(0);
+            self.0.disconnection.notify_one();
             self.0.disconnected.with_label_values(&*self.0.labels).inc();
             self.0.quiet.log(|hidden| {
                 tracing::warn!(

@@ -13,7 +13,7 @@ use super::wire;
 use crate::consensus::raft::types::TypeConfig;
 use crate::proto::peer::ProbeQuestion;
 use crate::proto::peer::raft_client::RaftClient;
-use crate::tasks::Stop;
+use crate::tasks::{Stop, until_tick};
 use crate::types::ids::MemberId;
 
 /// Interval between probes of a peer, as in etcd.
@@ -56,7 +56,7 @@ impl Network {
             }
             tokio::select! {
                 () = stop.stopped() => return,
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tokio::time::sleep(until_tick(INTERVAL)) => {}
             }
         }
     }

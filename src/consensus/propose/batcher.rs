@@ -27,7 +27,7 @@ use crate::consensus::peers::Links;
 use crate::consensus::raft::types::{Callback, Proposal, TypeConfig};
 use crate::consensus::status::Leadership;
 use crate::proto::internal::ProposalBatch;
-use crate::tasks::{Stage, Stop, Supervisor};
+use crate::tasks::{Stage, Stop, Supervisor, ticks};
 use crate::types::clock::unix_time;
 use crate::types::ids::{MemberId, RequestIds};
 
@@ -96,8 +96,7 @@ impl Batcher {
 
     pub(crate) async fn run(self, stop: Stop) {
         let mut leadership = self.shared.leadership.subscribe();
-        let mut expiry = tokio::time::interval(EXPIRE_EVERY);
-        expiry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut expiry = ticks(EXPIRE_EVERY);
         let mut stopped = pin!(stop.stopped());
         loop {
             tokio::select! {

@@ -15,16 +15,17 @@ use std::time::Duration;
 use futures::future::join_all;
 use openraft::async_runtime::{Instant, WatchReceiver};
 use openraft::raft::{TransferLeaderRequest, VoteResponse};
+use tokio::time::{sleep, timeout};
 
 use super::types::{Membership, TypeConfig};
 use crate::consensus::node::Core;
 use crate::consensus::peers::{Links, Network};
-use crate::tasks::Stop;
+use crate::tasks::{Stop, until_tick};
 use crate::types::ids::MemberId;
 
 /// The leader counts as lost after a silence of the election timeout divided by this number.
 const SILENCE: u32 = 5;
-/// How often per election timeout the connection to the leader is checked.
+/// How often per election timeout a leader without a connection is checked.
 const CHECKS_PER_TIMEOUT: u32 = 20;
 
 /// A member's vote and last log ID; `vote_granted` means that it has lost the leader of that vote.
@@ -48,13 +49,19 @@ pub(crate) async fn leader_loss(
 
 /// Watches the connection to the leader until `stop`.
 pub(crate) async fn watch_leader(core: Core, network: Network, election: Duration, stop: Stop) {
+    let unconnected_leader = || {
+        let leader = core.server_metrics().borrow_watched().current_leader;
+        let leader = leader.filter(|id| id != core.node_id()).map(MemberId);
+        leader.filter(|leader| !network.links.connected().contains(leader))
+    };
     let watch = async {
         loop {
-            tokio::time::sleep(election / CHECKS_PER_TIMEOUT).await;
-            let leader = core.server_metrics().borrow_watched().current_leader;
-            if let Some(leader) = leader.filter(|id| id != core.node_id()).map(MemberId)
-                && !network.links.connected().contains(&leader)
-            {
+            while unconnected_leader().is_none() {
+                // Poll as well: a member to which there is no connection may become the leader.
+                let _ = timeout(until_tick(election / 4), network.links.disconnection()).await;
+            }
+            sleep(election / CHECKS_PER_TIMEOUT).await;
+            if let Some(leader) = unconnected_leader() {
                 network.reconnect(leader).await;
                 campaign_if_lost(&core, &network, election).await;
             }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::consensus::node::Core;
 use crate::consensus::peers::Network;
 use crate::consensus::settings::Settings;
-use crate::tasks::Stop;
+use crate::tasks::{Stop, until_tick};
 
 /// Campaigns whenever the election timeout passes, until `stop`.
 pub(crate) async fn run_election_timer(
@@ -69,7 +69,7 @@ async fn campaign_on_silence(core: &Core, network: &Network, settings: Settings)
         } else {
             // Wake early: granting a vote during the sleep can shorten the wait before campaigning,
             // to no less than half an election timeout.
-            sleep(left.min(election / 2)).await;
+            sleep(left.min(until_tick(election / 2))).await;
         }
     }
 }

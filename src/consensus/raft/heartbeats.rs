@@ -9,26 +9,35 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
+use tokio::sync::watch;
 
 use crate::consensus::node::Core;
 use crate::consensus::peers::Links;
 use crate::consensus::propose::proposer::Shared;
-use crate::tasks::Stop;
+use crate::tasks::{Stop, ticks};
 
 /// Triggers a heartbeat at each interval while this member leads.
 pub(crate) async fn run_heartbeats(
     core: Core,
     shared: Arc<Shared>,
     links: Links,
+    mut role: watch::Receiver<()>,
     every: Duration,
     stop: Stop,
 ) {
-    let mut next = tokio::time::interval(every);
-    next.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut next = ticks(every);
     let mut last = Instant::now();
     let mut heard_at = last;
     let mut acked = None;
     loop {
+        while !core.server_metrics().borrow_watched().state.is_leader() {
+            tokio::select! {
+                () = stop.stopped() => return,
+                changed = role.changed() => if changed.is_err() { return },
+            }
+            last = Instant::now();
+            heard_at = last;
+        }
         tokio::select! {
             () = stop.stopped() => return,
             _ = next.tick() => {}

@@ -13,7 +13,7 @@ use crate::consensus::peers::Links;
 use crate::consensus::propose::proposer::Shared;
 use crate::consensus::read::read_index::leads;
 use crate::consensus::status::Leadership;
-use crate::tasks::{Stop, Supervisor, joined};
+use crate::tasks::{Stop, Supervisor, joined, ticks};
 use crate::types::ids::MemberId;
 
 /// Signals each change of the vote, the role or the membership, and closes when openraft stops.
@@ -48,8 +48,7 @@ pub(crate) async fn track_leadership(
 ) {
     let server = core.server_metrics();
     let mut applied = shared.progress.watch_applied();
-    let mut recheck = tokio::time::interval(shared.limits.election / 4);
-    recheck.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut recheck = ticks(shared.limits.election / 4);
     loop {
         let heard = is_heard(&core, shared.limits.election).await;
         let observed = {

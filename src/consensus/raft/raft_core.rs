@@ -103,8 +103,14 @@ impl RaftCoreParts {
         let shared = || Arc::clone(&self.shared);
         let links = self.network.links.clone();
         self.spawn("probe", self.network.clone().probe(stop()));
-        let beating =
-            run_heartbeats(core.clone(), shared(), links.clone(), self.settings.heartbeat, stop());
+        let beating = run_heartbeats(
+            core.clone(),
+            shared(),
+            links.clone(),
+            role.clone(),
+            self.settings.heartbeat,
+            stop(),
+        );
         self.spawn("heartbeats", beating);
         let network = || self.network.clone();
         let settings = self.settings;

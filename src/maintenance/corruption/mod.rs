@@ -24,7 +24,7 @@ use crate::consensus::{Dissent, Node, PeerService, Proposer};
 use crate::proto::etcdserverpb::AlarmType;
 use crate::proto::peer::checks_server::ChecksServer;
 use crate::state::Reader;
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Stage, Supervisor, until_tick};
 use crate::types::ids::MemberId;
 use compare::{HashPeers, Round};
 use quorum_verdict::Verdict;
@@ -161,7 +161,7 @@ impl CorruptionChecker {
         let named = [self.peers.node.id(), UNKNOWN_MEMBER];
         while !named.iter().any(|id| self.peers.reader.alarms().is_raised(id.0, AlarmType::Corrupt))
         {
-            tokio::time::sleep(ALARM_INTERVAL).await;
+            tokio::time::sleep(until_tick(ALARM_INTERVAL)).await;
         }
     }
 

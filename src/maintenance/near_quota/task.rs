@@ -17,6 +17,7 @@ use crate::maintenance::compaction::propose_compaction;
 use crate::proto::etcdserverpb::AlarmType;
 use crate::state::Reader;
 use crate::state::reader::Occupancy;
+use crate::tasks::until_tick;
 use crate::telemetry::metrics::IntCounter;
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::watch::Hub;
@@ -69,7 +70,7 @@ impl Task {
             if waiting > 0 {
                 sleep(MIN_INTERVAL).await;
             }
-            let _ = timeout(INTERVAL, demand.stated.notified()).await;
+            let _ = timeout(until_tick(INTERVAL), demand.stated.notified()).await;
         }
     }
 

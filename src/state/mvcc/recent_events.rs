@@ -43,6 +43,15 @@ struct Ring {
     bytes: usize,
 }
 
+impl Ring {
+    fn pop(&mut self) -> Option<Arc<RevisionEvents>> {
+        let oldest = self.batches.pop_front()?;
+        self.bytes -= oldest.weight();
+        self.first = oldest.revision + 1;
+        Some(oldest)
+    }
+}
+
 /// A bounded ring buffer of the newest revisions' events, for watchers. Clones share it.
 #[derive(Clone, Debug)]
 pub struct RecentEvents {
@@ -87,15 +96,22 @@ impl RecentEvents {
                 || ring.bytes > self.budget
                 || incomplete.is_some_and(|revision| ring.first <= revision)
             {
-                let Some(oldest) = ring.batches.pop_front() else { break };
-                ring.bytes -= oldest.weight();
-                ring.first = oldest.revision + 1;
+                let Some(oldest) = ring.pop() else { break };
                 dropped.push(oldest);
             }
         }
         // Free the evicted events, which may be large, after the lock is released.
         drop(dropped);
         self.published.send_replace(newest);
+    }
+
+    /// Frees the events up to `revision`.
+    pub(crate) fn evict(&self, revision: i64) {
+        let mut ring = self.ring.write();
+        let count = ring.batches.partition_point(|batch| batch.revision <= revision);
+        let dropped: Vec<_> = std::iter::from_fn(|| ring.pop()).take(count).collect();
+        drop(ring);
+        drop(dropped);
     }
 
     /// Notifies subscribers that revisions below `at` are compacted.
@@ -191,6 +207,17 @@ mod tests {
         assert_eq!((*recent.revisions().borrow(), *recent.compactions().borrow()), (9, 4));
         recent.push(vec![batch(10, 1)], None);
         assert_eq!(revisions(&recent, 10), Some(vec![10]));
+    }
+
+    #[test]
+    fn evicted_revisions_are_left_to_the_history() {
+        let recent = RecentEvents::new(1, -1, 1 << 20);
+        recent.push((2..5).map(|revision| batch(revision, 1)).collect(), None);
+        recent.evict(3);
+        assert_eq!((revisions(&recent, 3), revisions(&recent, 4)), (None, Some(vec![4])));
+        recent.evict(9);
+        assert_eq!((revisions(&recent, 4), revisions(&recent, 5)), (None, Some(vec![])));
+        assert_eq!(recent.ring.read().bytes, 0);
     }
 
     #[test]
