@@ -109,7 +109,10 @@ fn passwords_follow_their_directory_and_equal_ones_are_not_set_again() {
     set("root", "one");
     set("alice", "a");
     root.out("user add root --no-password");
+    root.out("role add extra");
+    root.out("user grant-role root extra");
     root.out(&apply);
+    assert_eq!(root.out("user get root"), "User: root\nRoles: extra root\n");
     assert!(caller("alice:a").may("put app/a 1"));
     let status = root.out("auth status");
     assert_eq!(root.out(&apply), DONE);

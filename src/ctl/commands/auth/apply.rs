@@ -105,10 +105,15 @@ async fn apply(session: Session, wanted: AuthFile, passwords: &Passwords) -> Res
     demote(&session, demoted, &wanted).await?;
     if let Some(password) = passwords.get(ROOT) {
         // It may have been added without a password, and a change would then have no effect.
+        let mut held = Vec::new();
         if has_root {
+            held = roles_of(&session, ROOT).await?;
             delete_user(&session, ROOT).await?;
         }
         add_user(&session, ROOT, Some(password)).await?;
+        for role in held {
+            grant_role(&session, ROOT, &role).await?;
+        }
     }
     if has_root || passwords.contains_key(ROOT) {
         enable_with_root(&session).await?;
@@ -154,6 +159,12 @@ async fn demote(session: &Session, mut users: Vec<&str>, wanted: &AuthFile) -> R
         }
     }
     Ok(())
+}
+
+async fn grant_role(session: &Session, user: &str, role: &str) -> Result<(), Failure> {
+    let request = AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
+    session.request(session.client.auth().user_grant_role(request)).await?;
+    report(&format!("Role {role} is granted to user {user}"))
 }
 
 async fn revoke_role(session: &Session, user: &str, role: &str) -> Result<(), Failure> {
@@ -241,12 +252,9 @@ pub(super) async fn set_roles(
     held: &[String],
     wanted: &BTreeSet<String>,
 ) -> Result<(), Failure> {
-    let mut auth = session.client.auth();
     let all = [MARK].into_iter().chain(wanted.iter().map(String::as_str));
     for role in all.filter(|role| !held.iter().any(|one| one == role)) {
-        let request = AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
-        session.request(auth.user_grant_role(request)).await?;
-        report(&format!("Role {role} is granted to user {user}"))?;
+        grant_role(session, user, role).await?;
     }
     for role in held.iter().filter(|role| *role != MARK && *role != ROOT && !wanted.contains(*role))
     {
