@@ -31,7 +31,7 @@ use crate::support::pki::{Pki, valid};
 
 pub(super) const NAMESPACE: &str = "shop";
 pub(super) const RECORD: &str = "configmaps/etcd-cluster";
-pub(super) const CA_SECRET: &str = "secrets/etcd-ca";
+pub(super) const CA_SECRET: &str = "secrets/etcd-pki";
 pub(super) const ROOT_SECRET: &str = "secrets/etcd-root";
 pub(super) const APP_SECRET: &str = "secrets/etcd-app";
 
@@ -65,6 +65,8 @@ pub(super) struct State {
     pub(super) refused: Vec<String>,
     /// The names of the claims that have a volume.
     pub(super) claims: Vec<String>,
+    /// As with the Role of a chart before 0.12.0.
+    pub(super) hides_claims: bool,
     /// The objects that do not exist for now.
     pub(super) pruned: Vec<&'static str>,
     /// While set, every request gets 429, and is to be repeated in a minute.
@@ -209,6 +211,9 @@ impl State {
         if let ("GET", Some(claim)) =
             (head.method.as_str(), object.strip_prefix("persistentvolumeclaims/"))
         {
+            if self.hides_claims {
+                return Err(403);
+            }
             let is_bound = self.claims.iter().any(|name| name == claim);
             return is_bound.then(|| json!({"status": {"phase": "Bound"}})).ok_or(404);
         }

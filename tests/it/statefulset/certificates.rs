@@ -71,7 +71,7 @@ async fn given_cas_are_used_once_they_have_their_keys_and_can_be_replaced() {
     set.api.patch(CA_SECRET, &certificates);
     let given = set.api.data(CA_SECRET);
     set.create([0]);
-    set.logs(0, &["etcd-ca", "client-ca.key"]).await;
+    set.logs(0, &["etcd-pki", "client-ca.key"]).await;
     assert_eq!(set.api.data(CA_SECRET), given);
     let Ports { client, peer, metrics } = set.kubelet.ports;
     for port in [client, peer, metrics] {

@@ -93,9 +93,16 @@ async fn what_the_next_pod_would_lack_is_named() {
     report(&set, &[0], true, &healthy).await;
     set.api.state().pruned = vec![RECORD, CA_SECRET, APP_SECRET];
     let endpoints = std::mem::take(&mut set.api.state().endpoints);
-    let lacking =
-        ["next-pod", "configmap/etcd-cluster", "secret/etcd-ca", "secret/etcd-app", "service/etcd"];
-    report(&set, &[0], true, &lacking).await;
+    let lacking = [
+        "next-pod",
+        "configmap/etcd-cluster",
+        "secret/etcd-pki",
+        "secret/etcd-app",
+        "service/etcd",
+    ];
+    let found = report(&set, &[0], true, &lacking).await;
+    assert!(found.contains("Put the Secret etcd-app back"), "{found}");
+    assert_eq!(found.matches("Put the Secret").count(), 1, "{found}");
     set.api.state().pruned.clear();
     set.api.state().endpoints = endpoints;
     report(&set, &[0], true, &healthy).await;

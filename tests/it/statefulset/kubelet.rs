@@ -131,7 +131,7 @@ impl Kubelet {
         ]);
         command.args([
             "--statefulset=etcd",
-            "--statefulset-ca-secret=etcd-ca",
+            "--statefulset-ca-secret=etcd-pki",
             "--statefulset-client-secrets=root=etcd-root,app=etcd-app",
             "--client-cert-auth",
             "--peer-client-cert-auth",

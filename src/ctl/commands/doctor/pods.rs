@@ -32,13 +32,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
             "The next pod may not start: {object} is missing, incomplete or cannot be read."
         );
         let finding = Finding::new(Severity::Warning, "next-pod", summary).evidence(evidence);
-        let upgrade = pods.command("helm", "upgrade RELEASE CHART --reuse-values");
-        report.add(
-            finding.remedy("Restart no pod. Their logs have the error:", pods.log("POD")).remedy(
-                "Put a Secret of your own back. This puts back the chart's objects and rights:",
-                upgrade,
-            ),
-        );
+        let finding = finding.remedy("Restart no pod. Their logs have the error:", pods.log("POD"));
+        report.add(pods.put_back(finding, object));
     }
     let is_open = |probe: &Probe| {
         probe.setting("client-cert-auth") == Some("false")
@@ -140,6 +135,18 @@ impl Pods {
 
     pub(super) fn restart_archive(&self) -> String {
         self.kubectl("rollout restart deployment", "-archive")
+    }
+
+    /// Adds how to get an object back. Of the Secrets that a pod needs, the chart makes only one.
+    fn put_back(&self, finding: Finding, object: &str) -> Finding {
+        let upgrade = self.command("helm", "upgrade RELEASE CHART --reuse-values");
+        match object.strip_prefix("secret/") {
+Some(name) if name != format!("{}-pki", self.statefulset) => finding.remedy(
+format!("Put the Secret {name} back, or have cert-manager issue it. If it is complete, this puts back the right to read it:"),
+upgrade,
+),
+_ => finding.remedy("This puts back the chart's objects and rights:", upgrade),
+}
     }
 
     /// Adds how to learn why a pod does not serve.
