@@ -141,14 +141,15 @@ impl Api {
         Ok(claim.pointer("/status/phase").is_some_and(|phase| phase == "Bound"))
     }
 
-    /// Sets a label of a pod, unless it is missing or another chart's. Returns whether it did.
+    /// Null if the pod does not exist.
+    pub(super) async fn pod(&self, name: &str) -> Result<Value, String> {
+        let path = format!("/api/v1/namespaces/{}/pods/{name}", self.namespace);
+        self.call_or_default(&path, None, &[StatusCode::NOT_FOUND]).await
+    }
+
+    /// Sets a label of a pod, and returns whether that exists.
     pub(super) async fn label(&self, pod: &str, key: &str, value: &str) -> Result<bool, String> {
         let path = format!("/api/v1/namespaces/{}/pods/{pod}", self.namespace);
-        let found: Value = self.call_or_default(&path, None, &[StatusCode::NOT_FOUND]).await?;
-        let containers = found.pointer("/spec/containers").map(Value::to_string);
-        if !containers.is_some_and(|text| text.contains("/var/lib/etcd/data")) {
-            return Ok(false);
-        }
         let patch = json!({ "metadata": { "labels": { key: value } } }).to_string();
         let pod: Value = self.call_or_default(&path, Some(patch), &[StatusCode::NOT_FOUND]).await?;
         Ok(!pod.is_null())

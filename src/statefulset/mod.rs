@@ -11,6 +11,7 @@ mod ca_copy;
 mod cas;
 mod certificates;
 mod departure;
+mod labels;
 mod prerequisites;
 mod reconcile;
 mod record;
@@ -33,13 +34,12 @@ use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::types::url::Url;
 use api::Api;
 use arrival::Arrival;
+pub use labels::label_pods;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause between requests while a pod waits for something.
 const RETRY: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(15);
-/// The chart lets its Job label this many pods.
-const MAX_PODS: u32 = 16;
 
 /// This member's pod. Clones share it.
 #[derive(Clone)]
@@ -130,17 +130,6 @@ impl Pod {
             }
         });
     }
-}
-
-/// Gives the pods of a StatefulSet the label that the chart's Services select, and counts them.
-pub async fn label_pods(statefulset: &str) -> Result<u32, String> {
-    let api = Api::open(&Config::default())?;
-    let mut count = 0;
-    for ordinal in 0..MAX_PODS {
-        let pod = format!("{statefulset}-{ordinal}");
-        count += u32::from(api.label(&pod, "etcd-rs/cluster", statefulset).await?);
-    }
-    Ok(count)
 }
 
 /// A log for a condition that is checked again and again.

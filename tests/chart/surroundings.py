@@ -65,6 +65,12 @@ class Surroundings(unittest.TestCase):
         self.assertEqual(fixed(objects["StatefulSet/etcd"]), fixed(before))
         self.assertIn("pre-upgrade", objects["Job/etcd-label"]["metadata"]["annotations"]["helm.sh/hook"])
 
+    def test_the_label_job_may_read_some_ordinals_beyond_all_pods(self):
+        for before, after, count in (3, 3, 16), (3, 20, 24), (20, 3, 24):
+            members = {MEMBERS: render({"replicas": before})["StatefulSet/etcd"]}
+            role = render_in_cluster(members, {"replicas": after}, "--is-upgrade")["Role/etcd-label"]
+            self.assertEqual(role["rules"][0]["resourceNames"], [f"etcd-{one}" for one in range(count)])
+
     def test_root_gets_its_password_before_certificates_are_given_up(self):
         def upgrade(before):
             objects = {"/api/v1/namespaces/prod/configmaps/etcd-auth": render({"auth": before})["ConfigMap/etcd-auth"]}

@@ -12,7 +12,9 @@ containers:
 {{- end }}
 
 {{- $cluster := include "etcd.name" . }}
-{{- $label := lookup "apps/v1" "StatefulSet" .Release.Namespace $cluster | dig "spec" "template" "metadata" "labels" "etcd-rs/cluster" "" }}
+{{- $members := lookup "apps/v1" "StatefulSet" .Release.Namespace $cluster }}
+{{- $count := dig "spec" "replicas" 0 $members | max .Values.replicas | add 4 | max 16 | int }}
+{{- $label := $members | dig "spec" "template" "metadata" "labels" "etcd-rs/cluster" "" }}
 {{- if and (not (include "etcd.isBitnami" .)) (dig "enabled" true (.Values.preUpgradeJob | default dict)) }}
 {{- if regexMatch "_0[.]([0-9]|1[01])[.]" .Values.image.tag }}
 {{- fail "image.tag is of a release before 0.12.0, which cannot label the pods: unset it, or see preUpgradeJob in docs/helm.md" }}
@@ -31,7 +33,7 @@ kind: Role
 rules:
   - apiGroups: [""]
     resources: [pods]
-    resourceNames: [{{ $cluster }}-{{ until 16 | join (printf ", %s-" $cluster) }}]
+    resourceNames: [{{ $cluster }}-{{ until $count | join (printf ", %s-" $cluster) }}]
     verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
