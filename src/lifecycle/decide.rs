@@ -34,6 +34,9 @@ pub fn decide(facts: &Facts) -> Step {
 }
 
 fn next_step(facts: &Facts) -> Rule<Step> {
+    if let Some(pod) = &facts.pod {
+        pod::first_rules(facts, pod)?;
+    }
     let flags = &facts.flags;
     match facts.contents {
         Contents::Proxy => return Break(Step::Proxy),

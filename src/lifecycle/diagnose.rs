@@ -126,6 +126,11 @@ fn is_of(store: &Store, standing: &Standing) -> bool {
 /// The views of the cluster and the history that this machine is to belong to, the best first.
 fn of_one_history<'a>(facts: &Facts, mut views: Vec<View<'a>>) -> Result<Vec<View<'a>>, Obstacle> {
     let history = |view: &View<'_>| view.1.lineage.history;
+    let record = facts.pod.as_ref().and_then(|pod| pod.record.as_ref().ok());
+    // A pod that has started without the API may run with a history that the cluster has left.
+    if let Some(recorded) = record.and_then(|record| record.history) {
+        views.retain(|view| !history(view).differs_from(History::Named(recorded)));
+    }
     let all = views.clone();
     views.retain(|view| !all.iter().any(|(_, other)| other.replaces(history(view))));
     views.sort_by_key(|view| (!view.1.has_quorum, history(view) == History::Blank));
@@ -161,8 +166,7 @@ fn of_one_history<'a>(facts: &Facts, mut views: Vec<View<'a>>) -> Result<Vec<Vie
         history(&best).differs_from(own) || cause(facts, &best.1) == Some(Cause::OtherHistory);
     // A history that has removed this machine continues its own, as after `--force-new-cluster`.
     let has_removed = facts.former_ids().any(|id| best.1.removed.contains(&id.0));
-    let replicas = facts.pod.as_ref().and_then(|pod| pod.record.as_ref().ok());
-    let configured = replicas.map_or(facts.flags.initial_size, |record| record.replicas as usize);
+    let configured = record.map_or(facts.flags.initial_size, |record| record.replicas as usize);
     let size = file.map_or(configured, |file| file.size);
     let mut holders: Vec<u64> = views.iter().map(|(_, standing)| standing.member).collect();
     holders.sort_unstable();

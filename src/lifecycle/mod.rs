@@ -36,8 +36,8 @@ pub use meeting::{Caller, Conflict, Roster};
 pub use new_cluster::is_new_cluster;
 pub use peers::{Failure, ListedCluster, ListedMember, Position, Standing, Survey};
 pub use pod::{
-    ApiFailure, ClusterRecord, LogEnd, PodFacts, PodWait, Recovery, RestoreProgress, Source,
-    is_confirmed, is_surplus,
+    ApiFailure, CaFacts, CaWait, ClusterRecord, CopyStamp, LogEnd, PodFacts, PodStage, PodWait,
+    Recovery, RestoreProgress, RunningMember, Source, is_surplus,
 };
 pub use processes::{Calling, Processes, Route};
 pub use record::{Beginning, Exclusion, HistoryRecord, Witness};

@@ -1,5 +1,8 @@
 //! The rules for a pod of a StatefulSet, whose ConfigMap takes the place of the member file.
 
+mod cas;
+mod running;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{Break, Continue};
 
@@ -12,6 +15,8 @@ use super::step::{Note, Step, Wait};
 use crate::types::history::{History, HistoryId};
 use crate::types::origin::Origin;
 use crate::types::url::Url;
+pub use cas::{CaFacts, CaWait, CopyStamp};
+pub use running::RunningMember;
 
 #[derive(Clone, Debug)]
 pub struct PodFacts {
@@ -20,6 +25,20 @@ pub struct PodFacts {
     pub is_held: bool,
     pub record: Result<ClusterRecord, ApiFailure>,
     pub restore: RestoreProgress,
+    /// The ID of the last restore that this volume knows to be complete.
+    pub restored: Option<String>,
+    pub stage: PodStage,
+}
+
+/// What a pod has to decide on.
+#[derive(Clone, Debug)]
+pub enum PodStage {
+    /// The Secret of the CAs is empty.
+    Cas(CaFacts),
+    /// How its member starts.
+    Store,
+    /// Whether its member, which votes, may serve clients.
+    Running(RunningMember),
 }
 
 #[derive(Clone, Debug)]
@@ -38,10 +57,16 @@ pub struct ClusterRecord {
     /// Whether that history has come from a request.
     pub is_recovered: bool,
     pub request: Option<Recovery>,
+    /// Whether a requested restore is to wait for no other pod.
+    pub forces_restore: bool,
     /// The ordinals of the pods that say that they have no data.
     pub empty: BTreeSet<u32>,
+    /// The histories that the other pods report. Pods report only while no history is recorded.
+    pub stores: BTreeMap<u32, History>,
     /// The ordinals beyond the replicas whose claims may hold data. Only an empty first pod reads them.
     pub unmounted: BTreeSet<u32>,
+    /// Why those claims cannot be read.
+    pub claims_error: Option<String>,
     /// Where the logs ended of the pods that have stopped for a recovery; nothing if that is forced.
     pub stopped: BTreeMap<u32, LogEnd>,
 }
@@ -91,6 +116,16 @@ pub enum PodWait {
     RestoreElsewhere(String),
     RestoreNotWritten(String),
     RestoreUnusable(String),
+    /// The record may have lost that this restore is complete, and not every volume has denied that.
+    RestoreMayRepeat(String),
+    Cas(CaWait),
+    /// Neither the API nor all other members respond.
+    Unconfirmed,
+    /// No history is recorded, and these pods may have a later one than `own`.
+    Unrecorded {
+        own: History,
+        pods: Vec<u32>,
+    },
     StillRuns(Url),
     NoQuorumOfRecorded {
         recorded: HistoryId,
@@ -111,42 +146,35 @@ pub fn is_surplus(ordinal: u32, replicas: u32) -> bool {
     replicas > 0 && ordinal >= replicas
 }
 
-/// Whether a pod that has started without the API may serve. Any other member could have carried out
-/// a recovery meanwhile, so each must run with the same history.
-pub fn is_confirmed(
-    own: u64,
-    history: History,
-    members: &[u64],
-    views: &[(Url, Standing)],
-) -> bool {
-    let listed = views.iter().flat_map(|(_, it)| &it.members).map(|member| &member.id);
-    let agrees =
-        |id: u64| views.iter().any(|(_, it)| it.member == id && it.lineage.history == history);
-    members.contains(&own) && members.iter().chain(listed).all(|id| *id == own || agrees(*id))
-}
-
 impl ClusterRecord {
     /// Whether no volume has data, and none is known to have had any.
     fn is_unused(&self) -> bool {
         let all_are_empty = (0..self.replicas).all(|ordinal| self.empty.contains(&ordinal));
-        self.history.is_none() && self.replicas > 0 && all_are_empty && self.unmounted.is_empty()
+        self.history.is_none() && self.replicas > 0 && all_are_empty && self.mounts_all_claims()
+    }
+
+    fn mounts_all_claims(&self) -> bool {
+        self.unmounted.is_empty() && self.claims_error.is_none()
+    }
+
+    /// The pods that have not reported what their volumes hold.
+    pub fn unreported(&self) -> impl Iterator<Item = u32> {
+        (0..self.replicas).filter(|it| !self.empty.contains(it) && !self.stores.contains_key(it))
+    }
+
+    /// Whether the requested restore is known not to be a complete one in a replaced record. A pod
+    /// that knows better says so before it reports its volume.
+    fn is_restore_new(&self) -> bool {
+        let all_deny = self.unreported().next().is_none() && self.mounts_all_claims();
+        self.history.is_some() || self.forces_restore || all_deny
     }
 }
 
 impl PodFacts {
-    /// Whether a pod that finds no CAs may make some without a request: no client can rely on others.
-    pub fn may_create_cas(&self, contents: &Contents) -> bool {
-        self.record.as_ref().is_ok_and(|record| match contents {
-            Contents::GoEtcd | Contents::Converting => record.history.is_none(),
-            _ => self.ordinal == 0 && !contents.holds_data() && record.is_unused(),
-        })
-    }
-
-    /// What this pod has yet to say of its volume, while no history is recorded: whether it is empty.
-    pub fn unrecorded_emptiness(&self, contents: &Contents) -> Option<bool> {
-        let record = self.record.as_ref().ok().filter(|record| record.history.is_none())?;
-        let is_empty = !contents.holds_data();
-        (record.empty.contains(&self.ordinal) != is_empty).then_some(is_empty)
+    /// Whether a member that starts on these facts has the cluster's present history, or begins it.
+    pub fn starts_current(&self, contents: &Contents) -> bool {
+        let is_unnamed = contents.data().is_some_and(|it| it.lineage.history == History::Unnamed);
+        self.source() != Source::Existing(None) || self.record.is_ok() && is_unnamed
     }
 
     pub fn request(&self) -> Option<&Recovery> {
@@ -171,6 +199,32 @@ fn joining(note: Note) -> Rule<Intent> {
     Continue(Intent { only_joins: true, note, ..Intent::default() })
 }
 
+/// The rules that come before those for the data directory.
+pub(super) fn first_rules(facts: &Facts, pod: &PodFacts) -> Rule<()> {
+    match (pod.request(), &pod.stage) {
+        (Some(Recovery::Restore(id)), _) if pod.restored.as_ref() == Some(id) => {
+            Break(Step::RecordRestored(id.clone()))
+        }
+        (_, PodStage::Cas(cas)) => Break(cas::next_step(facts, pod, cas)?),
+        (_, PodStage::Running(member)) => Break(running::next_step(facts, pod, member)?),
+        (Some(Recovery::Restore(_)), PodStage::Store) => report_volume(facts, pod),
+        (_, PodStage::Store) => Continue(()),
+    }
+}
+
+fn report_volume(facts: &Facts, pod: &PodFacts) -> Rule<()> {
+    let history = facts.contents.data().map_or(History::Unnamed, |store| store.lineage.history);
+    report(pod, facts.contents.holds_data().then_some(history))
+}
+
+/// While no history is recorded, each pod says which one it has, if any.
+fn report(pod: &PodFacts, own: Option<History>) -> Rule<()> {
+    let Ok(record @ ClusterRecord { history: None, .. }) = &pod.record else { return Continue(()) };
+    let is_reported = record.empty.contains(&pod.ordinal) == own.is_none()
+        && record.stores.get(&pod.ordinal) == own.as_ref();
+    if is_reported { Continue(()) } else { Break(own.map_or(Step::RecordEmpty, Step::RecordStore)) }
+}
+
 pub(super) fn intent(facts: &Facts, pod: &PodFacts) -> Rule<Intent> {
     let own = facts.contents.intact_data().map(|store| store.lineage.history);
     let record = match &pod.record {
@@ -188,14 +242,13 @@ pub(super) fn intent(facts: &Facts, pod: &PodFacts) -> Rule<Intent> {
             return yield_to(facts, pod, recorded, own);
         }
         (Source::Existing(Some(_)), _) => {}
-        (_, Some(_)) if pod.is_held => return wait(PodWait::Held),
+        (_, Some(_)) if pod.is_held => {
+            report_volume(facts, pod)?;
+            return wait(PodWait::Held);
+        }
         // A store beside this pod's own word is that of a bootstrap that was interrupted.
         (Source::Bootstrapped, _) => return Continue(Intent::default()),
-        (Source::Existing(None), _) => {
-            if let Some(is_empty) = pod.unrecorded_emptiness(&facts.contents) {
-                return Break(Step::RecordEmpty(is_empty));
-            }
-        }
+        (Source::Existing(None), _) => report_volume(facts, pod)?,
     }
     if is_surplus(pod.ordinal, record.replicas) {
         return match own {
@@ -278,7 +331,12 @@ fn recover(facts: &Facts, pod: &PodFacts, request: &Recovery) -> Rule<Intent> {
     match &pod.restore {
         RestoreProgress::NotWritten => wait(PodWait::RestoreNotWritten(id.clone())),
         RestoreProgress::Unusable(reason) => wait(PodWait::RestoreUnusable(reason.clone())),
-        RestoreProgress::Written => Break(Step::TakeRestore(id.clone())),
+        RestoreProgress::Written
+            if pod.record.as_ref().is_ok_and(ClusterRecord::is_restore_new) =>
+        {
+            Break(Step::TakeRestore(id.clone()))
+        }
+        RestoreProgress::Written => wait(PodWait::RestoreMayRepeat(id.clone())),
         RestoreProgress::Taken => joining(Note::None),
     }
 }

@@ -7,6 +7,7 @@ use super::pod::PodWait;
 use super::record::Witness;
 use super::refusal::{Obstacle, Refusal};
 use super::repair::Repair;
+use crate::types::history::History;
 use crate::types::identity::Identity;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
@@ -31,6 +32,14 @@ pub enum Step {
     Proxy,
     Refuse(Refusal),
 
+    // These end the decision of a pod on its CAs, or on its running member.
+    RefillCas,
+    CreateCas,
+    Serve,
+    /// Serve, and record the member's history.
+    RecordHistory,
+    Stop,
+
     // These find out a fact.
     OpenStore,
     ReadInitialCluster,
@@ -48,8 +57,13 @@ pub enum Step {
     TakeRestore(String),
     /// Keep this pod from starting with its store while the ConfigMap is unreadable or empty.
     Hold,
-    /// Say in the ConfigMap whether this pod has no data.
-    RecordEmpty(bool),
+    /// Say in the ConfigMap that this pod has no data, or data of this history.
+    RecordEmpty,
+    RecordStore(History),
+    /// Say there that the restore with this ID is complete.
+    RecordRestored(String),
+    /// Say there of what time this pod's copy of the CAs is, if it has one.
+    RecordCopy(Option<u64>),
     /// Withdraw the request to go on with this pod, since the pod with this ordinal has more.
     RefuseRecovery {
         ahead: u32,
@@ -117,7 +131,15 @@ impl Step {
             Self::SetAside => "set-aside",
             Self::TakeRestore(_) => "take-restore",
             Self::Hold => "hold",
-            Self::RecordEmpty(_) => "record-empty",
+            Self::RecordEmpty => "record-empty",
+            Self::RecordStore(_) => "record-store",
+            Self::RecordRestored(_) => "record-restored",
+            Self::RecordCopy(_) => "record-copy",
+            Self::RecordHistory => "record-history",
+            Self::RefillCas => "refill-cas",
+            Self::CreateCas => "create-cas",
+            Self::Serve => "serve",
+            Self::Stop => "stop",
             Self::RefuseRecovery { .. } => "refuse-recovery",
             Self::Wait(_) => "wait",
         }
@@ -147,8 +169,15 @@ impl fmt::Display for Step {
             Self::Repair(repair) => return repair.fmt(out),
             Self::SetAside => "a quorum runs with the recorded history, and this store has another",
             Self::TakeRestore(_) => "the ConfigMap requests a restore, which is written",
-            Self::Hold => "the ConfigMap requests a recovery or records other data",
-            Self::RecordEmpty(_) => "the ConfigMap records no history",
+            Self::Hold | Self::Stop => "the ConfigMap requests a recovery or records other data",
+            Self::RecordEmpty | Self::RecordStore(_) | Self::RecordHistory => {
+                "the ConfigMap records no history"
+            }
+            Self::RecordRestored(_) => "the ConfigMap requests a restore that is complete",
+            Self::RecordCopy(_) | Self::RefillCas | Self::CreateCas => {
+                "the Secret of the CAs is empty"
+            }
+            Self::Serve => "the ConfigMap or all other members confirm the history",
             Self::RefuseRecovery { .. } => "another pod has a newer log than this one",
             Self::Wait(Wait::PeerRefuses { url, reason }) => {
                 return write!(out, "{url} refuses to say whether the cluster exists ({reason})");

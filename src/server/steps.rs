@@ -110,7 +110,7 @@ impl<'a> Steps<'a> {
             listeners.stop().await;
         }
         if let Some((pod, facts)) = self.pod.as_mut().zip(self.inquiry.facts.pod.as_ref()) {
-            pod.arrive(facts);
+            pod.arrive(facts, &self.inquiry.facts.contents);
         }
         Ok(started)
     }

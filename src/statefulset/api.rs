@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, RETRY_AFTER};
@@ -28,6 +29,7 @@ pub(super) struct Api {
     pub(super) namespace: String,
     /// The end of the pause that a `Retry-After` has demanded (RFC 9110, section 10.2.3).
     not_before: Mutex<Instant>,
+    outages: AtomicU64,
 }
 
 /// A ConfigMap, or a Secret with its values in base64.
@@ -44,6 +46,12 @@ pub(super) struct Object {
 #[serde(default, rename_all = "camelCase")]
 struct Metadata {
     resource_version: String,
+}
+
+impl Object {
+    pub(super) fn version(&self) -> &str {
+        &self.metadata.resource_version
+    }
 }
 
 /// New values for keys of an [`Object`]; `None` deletes a key.
@@ -90,7 +98,13 @@ impl Api {
             service_account_dir,
             namespace,
             not_before: Mutex::new(Instant::now()),
+            outages: AtomicU64::new(0),
         })
+    }
+
+    /// Counts the calls that got no verdict. While that stays the same, polling misses no change.
+    pub(super) fn outages(&self) -> u64 {
+        self.outages.load(Ordering::Relaxed)
     }
 
     pub(super) async fn replicas(&self, statefulset: &str) -> Result<u32, String> {
@@ -133,11 +147,10 @@ impl Api {
         self.call::<Object>(&object.path, Some(patch.to_string())).await.map(drop)
     }
 
-    /// Whether a claim has a volume. The Role of a chart before 0.12.0 shows none.
+    /// Whether a claim has a volume.
     pub(super) async fn is_bound(&self, claim: &str) -> Result<bool, String> {
         let path = format!("/api/v1/namespaces/{}/persistentvolumeclaims/{claim}", self.namespace);
-        let absent = [StatusCode::NOT_FOUND, StatusCode::FORBIDDEN];
-        let claim: Value = self.call_or_default(&path, None, &absent).await?;
+        let claim: Value = self.call_or_default(&path, None, &[StatusCode::NOT_FOUND]).await?;
         Ok(claim.pointer("/status/phase").is_some_and(|phase| phase == "Bound"))
     }
 
@@ -173,6 +186,14 @@ impl Api {
         let method = if patch.is_some() { Method::PATCH } else { Method::GET };
         let exchange = self.exchange(&method, path, patch.unwrap_or_default());
         let response = http_client::with_timeout(Some(TIMEOUT), exchange).await;
+        let is_verdict = |status: &StatusCode| {
+            status.is_success()
+                || [StatusCode::NOT_FOUND, StatusCode::CONFLICT, StatusCode::FORBIDDEN]
+                    .contains(status)
+        };
+        if !response.as_ref().is_ok_and(|(status, _)| is_verdict(status)) {
+            self.outages.fetch_add(1, Ordering::Relaxed);
+        }
         let parse = |(status, body): (StatusCode, Vec<u8>)| {
             if status.is_success() {
                 return serde_json::from_slice(&body).map_err(|error| error.to_string());

@@ -9,18 +9,19 @@ use tokio::time::{Instant, sleep};
 
 use super::record::Record;
 use super::{POLL_INTERVAL, Pod, RETRY, quiet_log, recovery, waiting};
-use crate::bootstrap::{Inquiry, set_aside};
-use crate::consensus::Node;
+use crate::bootstrap::set_aside;
 use crate::lifecycle::{
-    ApiFailure, ClusterRecord, Contents, Facts, LogEnd, PodFacts, PodWait, Recovery,
-    RestoreProgress, Source, Step, Wait, is_confirmed,
+    ApiFailure, ClusterRecord, Contents, Facts, Flags, LogEnd, PodFacts, PodStage, PodWait,
+    Recovery, RestoreProgress, Source, Step, Wait,
 };
 use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::transport::Credentials;
 use crate::types::url::Url;
 
 /// How many ordinals beyond the replicas are searched for claims.
 const SPARE_CLAIMS: u32 = 6;
+
+/// The ConfigMap and the facts in it, or why it cannot be read.
+pub(super) type Reading = Result<(Record, ClusterRecord), String>;
 
 /// What a pod remembers between the steps of its start.
 #[derive(Clone)]
@@ -31,7 +32,7 @@ pub(super) struct Arrival {
     /// Whether the pod is held although its marker could not be created.
     is_held_in_memory: bool,
     has_taken_restore: bool,
-    is_without_api: bool,
+
     quiet: Arc<RateLimitedLog>,
 }
 
@@ -43,7 +44,7 @@ impl Default for Arrival {
             record: None,
             is_held_in_memory: false,
             has_taken_restore: false,
-            is_without_api: false,
+
             quiet,
         }
     }
@@ -53,26 +54,38 @@ impl Pod {
     /// What Kubernetes and the volume say now, and the peer URLs of the pods to ask.
     pub async fn facts(&mut self, contents: &Contents) -> (PodFacts, Vec<Url>) {
         let began = *self.arrival.began.get_or_insert_with(Instant::now);
-        let record = match self.read_record(contents).await {
-            Ok((record, facts)) => {
-                self.arrival.record = Some(Arc::new(record));
-                Ok(facts)
-            }
-            Err(error) => {
-                let is_lasting = self.arrival.record.is_none() && began.elapsed() >= POLL_INTERVAL;
-                Err(ApiFailure { error, is_lasting })
-            }
-        };
-        let restore = match record.as_ref().map(|record| &record.request) {
-            Ok(Some(Recovery::Restore(id))) => recovery::progress(&self.config, id, contents),
-            _ => RestoreProgress::NotWritten,
-        };
-        let replicas = record.as_ref().map_or(0, |record| record.replicas);
-        let is_held = self.arrival.is_held_in_memory || self.hold_file().exists();
-        let facts = PodFacts { ordinal: self.ordinal, is_held, record, restore };
+        let read = self.read_record(!contents.holds_data()).await;
+        let mut facts = self.pod_facts(PodStage::Store, &read);
+        if let Ok((record, _)) = read {
+            self.arrival.record = Some(Arc::new(record));
+        }
+        if let Err(failure) = &mut facts.record {
+            failure.is_lasting = self.arrival.record.is_none() && began.elapsed() >= POLL_INTERVAL;
+        }
+        if let Some(Recovery::Restore(id)) = facts.request() {
+            facts.restore = recovery::progress(&self.config, id, contents);
+        }
+        let replicas = facts.record.as_ref().map_or(0, |record| record.replicas);
         // The first pod bootstraps a cluster of one, while the others only say that they wait.
         let others = if facts.source() == Source::Bootstrapped { 0 } else { replicas };
         (facts, (0..others).map(|ordinal| self.peer_url(ordinal)).collect())
+    }
+
+    fn pod_facts(&self, stage: PodStage, read: &Reading) -> PodFacts {
+        let failure = |error: &String| ApiFailure { error: error.clone(), is_lasting: false };
+        PodFacts {
+            ordinal: self.ordinal,
+            is_held: self.arrival.is_held_in_memory || self.hold_file().exists(),
+            record: read.as_ref().map(|(_, facts)| facts.clone()).map_err(failure),
+            restore: RestoreProgress::NotWritten,
+            restored: read.as_ref().ok().and_then(|(record, _)| record.restored.clone()),
+            stage,
+        }
+    }
+
+    /// The facts of a stage in which no setting counts.
+    pub(super) fn facts_at(&self, stage: PodStage, read: &Reading, contents: Contents) -> Facts {
+        Facts { pod: Some(self.pod_facts(stage, read)), ..Facts::new(Flags::default(), contents) }
     }
 
     /// Takes a step, or waits for a moment if that fails.
@@ -82,10 +95,12 @@ impl Pod {
                 self.arrival.is_held_in_memory = !self.hold();
                 Ok(())
             }
-            Step::RecordEmpty(is_empty) => match &self.arrival.record {
-                Some(record) => record.set_empty(self, *is_empty).await,
-                None => Err(step.to_string()),
-            },
+            Step::RecordEmpty | Step::RecordStore(_) | Step::RecordRestored(_) => {
+                match &self.arrival.record {
+                    Some(record) => record.report(self, step).await,
+                    None => Err(step.to_string()),
+                }
+            }
             Step::RefuseRecovery { ahead } => match &self.arrival.record {
                 Some(record) => record.refuse_survivor(self, *ahead).await,
                 None => Err(step.to_string()),
@@ -101,7 +116,12 @@ impl Pod {
                 .and(Err(waiting::describe(self, wait, facts))),
             other => Err(other.to_string()),
         };
-        let Err(reason) = taken else { return };
+        if let Err(reason) = taken {
+            self.wait(&reason).await;
+        }
+    }
+
+    pub(super) async fn wait(&self, reason: &str) {
         // Pods that start together wait for each other for a moment.
         if self.arrival.began.is_some_and(|began| began.elapsed() < POLL_INTERVAL) {
             tracing::debug!(reason, "this pod waits");
@@ -122,12 +142,8 @@ impl Pod {
         }
     }
 
-    pub fn needs_confirmation(&self) -> bool {
-        self.arrival.is_without_api
-    }
-
     /// Notes that the member starts on the strength of these facts.
-    pub fn arrive(&mut self, facts: &PodFacts) {
+    pub fn arrive(&mut self, facts: &PodFacts, contents: &Contents) {
         if facts.restore == RestoreProgress::Taken && !self.arrival.has_taken_restore {
             tracing::warn!(
                 "this restore has been carried out on this volume, and is not repeated; another needs a new ID"
@@ -135,31 +151,7 @@ impl Pod {
         }
         let _absent = fs::remove_file(self.hold_file());
         self.source = facts.source();
-        self.arrival.is_without_api = facts.record.is_err();
-    }
-
-    /// After a start without the API, waits until that or the other members confirm the history.
-    /// The member votes meanwhile, so that those which serve keep their quorum.
-    pub async fn confirm(
-        &self,
-        node: &Node,
-        credentials: Option<&Credentials>,
-    ) -> Result<(), String> {
-        let mut views = Vec::new();
-        loop {
-            let members: Vec<u64> = node.members().iter().map(|member| member.id.0).collect();
-            if is_confirmed(node.id().0, node.lineage().history, &members, &views) {
-                return Ok(());
-            }
-            if let Ok(record) = Record::read(self).await {
-                return self.reason_to_stop(&record, node).await.map_or(Ok(()), Err);
-            }
-            let reason = "it serves clients once the Kubernetes API or all other members confirm \
-                          that the cluster has not gone on with other data";
-            self.arrival.quiet.log(|_| tracing::warn!(reason, "this pod waits"));
-            sleep(RETRY).await;
-            views = Inquiry::all_standings(&self.config, credentials, POLL_INTERVAL).await;
-        }
+        *self.confirmed_at.lock() = facts.starts_current(contents).then(|| self.api.outages());
     }
 
     /// Waits until the record names a pod to go on with, and returns why the start then ends.
@@ -174,20 +166,21 @@ impl Pod {
         }
     }
 
-    pub(super) async fn read_record(
-        &self,
-        contents: &Contents,
-    ) -> Result<(Record, ClusterRecord), String> {
+    /// The first pod reads the claims too, if it `is_empty`.
+    pub(super) async fn read_record(&self, is_empty: bool) -> Reading {
         let set = &self.config.statefulset;
         let (replicas, record) =
             tokio::try_join!(self.api.replicas(&set.name), Record::read(self))?;
         let mut facts = record.facts(self, replicas);
-        if self.ordinal == 0 && replicas > 0 && !contents.holds_data() {
+        if self.ordinal == 0 && replicas > 0 && is_empty {
             let mut claims = Vec::new();
             for ordinal in replicas..replicas.saturating_add(SPARE_CLAIMS) {
                 claims.push(self.unmounted_claim(&record, ordinal));
             }
-            facts.unmounted.extend(try_join_all(claims).await?.into_iter().flatten());
+            match try_join_all(claims).await {
+                Ok(found) => facts.unmounted.extend(found.into_iter().flatten()),
+                Err(error) => facts.claims_error = Some(error),
+            }
         }
         Ok((record, facts))
     }

@@ -13,13 +13,16 @@ use zeroize::Zeroizing;
 use super::api::{Changes, Object};
 use super::ca_copy::CaCopy;
 use super::certificates::MAX_INTERVAL;
+use super::record::Record;
 use super::{Pod, waiting};
 use crate::certs::{Ca, CertError, CertificateInfo, Key, Validity};
-use crate::lifecycle::{PodFacts, RestoreProgress};
+use crate::lifecycle::{CaFacts, Contents, CopyStamp, PodStage, Step, Wait, decide};
 use crate::storage::datadir::inspect;
 use crate::storage::encryption::MasterKeys;
 use crate::types::clock::unix_time;
 
+/// The time that other pods get to refill the Secret; those of 0.12.0 first pause for two intervals.
+const REFILL_TIME: Duration = MAX_INTERVAL.saturating_mul(3);
 const CA_LIFE: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// The decoded data of a Secret.
@@ -37,50 +40,98 @@ pub(super) struct CaKeeper {
     /// The last usable contents of the Secret; empty if this pod has never seen any.
     pub(super) cas: Texts,
     copy: CaCopy,
+    stamp: CopyStamp,
     is_copied: bool,
-    /// A copy may be outdated, so it goes into the Secret only after running pods have had their turn.
-    refills_from: Instant,
-    has_read_secret: bool,
+    /// The count of the API's outages when the Secret was last usable.
+    read_at: Option<u64>,
+    empty_since: Option<Instant>,
+    /// Whether the ConfigMap may have reports of copies.
+    has_reports: bool,
 }
 
 impl CaKeeper {
     pub(super) async fn open(pod: &Pod, keys: &MasterKeys) -> Self {
         let copy = CaCopy { path: pod.file("cas"), keys: keys.clone() };
-        let cas = with_copy(&copy, CaCopy::read).await.unwrap_or_default();
-        let refills_from = Instant::now() + 2 * MAX_INTERVAL;
-        Self { cas, copy, is_copied: false, refills_from, has_read_secret: false }
+        let (cas, stamp) = with_copy(&copy, CaCopy::read).await.unwrap_or_default();
+        Self {
+            cas,
+            copy,
+            stamp,
+            is_copied: false,
+            read_at: None,
+            empty_since: None,
+            has_reports: false,
+        }
     }
 
     /// Reads the Secret, and fills it if it is empty.
     pub(super) async fn refresh(&mut self, pod: &Pod) -> Outcome<()> {
         let name = &pod.config.statefulset.ca_secret;
-        let secret = pod.api.get("secrets", name).await;
-        let secret =
-            secret.inspect_err(|_| self.refills_from = Instant::now() + 2 * MAX_INTERVAL)?;
+        let time = unix_time().as_millis().try_into()?;
+        let secret = pod.api.get("secrets", name).await.inspect_err(|_| self.empty_since = None)?;
         let mut cas = decode(&secret);
         if cas.is_empty() {
-            cas = if self.cas.is_empty() {
-                check_may_create(pod, Instant::now() >= self.refills_from + MAX_INTERVAL).await?;
-                create_cas()?
-            } else if self.has_read_secret || Instant::now() >= self.refills_from {
-                self.cas.clone()
-            } else {
-                return Err(
-                    format!("the Secret {name} is empty, and is about to be refilled").into()
-                );
-            };
+            cas = self.cas_for(pod, &secret).await?;
             pod.api.patch(&secret, &encode(&cas)).await?;
             tracing::info!(secret = name, "stored the CAs");
         }
+        self.empty_since = None;
         for side in ["client", "peer"] {
             signer(&cas, name, side)?;
         }
-        self.has_read_secret = true;
-        if !self.is_copied || cas != self.cas {
+        self.read_at = Some(pod.api.outages());
+        let replicas = pod.api.replicas(&pod.config.statefulset.name).await;
+        let replicas = replicas.ok().filter(|count| *count > 0).unwrap_or(self.stamp.replicas);
+        if !self.is_copied || cas != self.cas || replicas != self.stamp.replicas {
+            let stamp = CopyStamp { time, replicas };
             self.cas.clone_from(&cas);
-            self.is_copied = with_copy(&self.copy, move |copy| copy.write(&cas)).await.is_some();
+            self.stamp = stamp;
+            self.is_copied =
+                with_copy(&self.copy, move |copy| copy.write(&cas, stamp)).await.is_some();
+        }
+        if self.has_reports
+            && let Ok(record) = Record::read(pod).await
+        {
+            self.has_reports = record.forget_copies(pod).await.is_err();
         }
         Ok(())
+    }
+
+    /// What is to go into the empty Secret. The error says what the pod waits for.
+    async fn cas_for(&mut self, pod: &Pod, secret: &Object) -> Outcome<Texts> {
+        let copy = (!self.cas.is_empty()).then_some(self.stamp);
+        let member = &pod.config.member;
+        // The directory matters only without a copy, and no member uses it then.
+        let contents = match copy {
+            Some(_) => Contents::EMPTY,
+            None => inspect(&member.data_dir, member.wal_dir.as_deref())?,
+        };
+        loop {
+            let read = pod.read_record(copy.is_none() && !contents.holds_data()).await;
+            let mut cas = CaFacts {
+                copy,
+                is_current: self.read_at == Some(pod.api.outages()),
+                is_overdue: self.empty_since.get_or_insert_with(Instant::now).elapsed()
+                    >= REFILL_TIME,
+                ..CaFacts::default()
+            };
+            if let Ok((record, _)) = &read {
+                cas.reports = record.copies(pod, secret);
+                cas.requests_copy = record.requests_cas_of(pod);
+                cas.requests_new = record.requests_new_cas();
+            }
+            self.has_reports |= cas.requests_copy || !cas.reports.is_empty();
+            let facts = pod.facts_at(PodStage::Cas(cas), &read, contents.clone());
+            match decide(&facts) {
+                Step::RefillCas => return Ok(self.cas.clone()),
+                Step::CreateCas => return Ok(create_cas()?),
+                Step::Wait(Wait::Pod(wait)) => {
+                    return Err(waiting::describe(pod, &wait, &facts).into());
+                }
+                Step::RecordCopy(time) => read?.0.set_copy(pod, secret, time).await?,
+                other => read?.0.report(pod, &other).await?,
+            }
+        }
     }
 }
 
@@ -93,28 +144,6 @@ async fn with_copy<T: Send + 'static>(
     let result = spawn_blocking(move || work(&own)).await.ok()?;
     let file = copy.path.display();
     result.inspect_err(|error| tracing::warn!(%error, %file, "cannot use the copy of the CAs")).ok()
-}
-
-/// New CAs are advised, and made on request, only once a refill by another pod `is_overdue`.
-async fn check_may_create(pod: &Pod, is_overdue: bool) -> Outcome<()> {
-    let member = &pod.config.member;
-    let contents = inspect(&member.data_dir, member.wal_dir.as_deref())?;
-    let (record, cluster) = pod.read_record(&contents).await?;
-    let facts = PodFacts {
-        ordinal: pod.ordinal,
-        is_held: false,
-        record: Ok(cluster.clone()),
-        restore: RestoreProgress::NotWritten,
-    };
-    // Beside data of the Go etcd, pods that have converted earlier may have CAs.
-    let is_first = facts.may_create_cas(&contents) && (is_overdue || !contents.holds_data());
-    if is_first || is_overdue && record.requests_new_cas() {
-        return Ok(());
-    }
-    if let Some(is_empty) = facts.unrecorded_emptiness(&contents) {
-        record.set_empty(pod, is_empty).await?;
-    }
-    Err(waiting::for_cas(pod, &cluster, contents.holds_data(), is_overdue).into())
 }
 
 /// Members and clients have a CA each, so that no client can act as a member.

@@ -10,6 +10,7 @@ mod arrival;
 mod ca_copy;
 mod cas;
 mod certificates;
+mod confirmation;
 mod departure;
 mod labels;
 mod prerequisites;
@@ -22,6 +23,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::config::Config;
@@ -50,6 +52,8 @@ pub struct Pod {
     peer_url: Url,
     source: Source,
     arrival: Arrival,
+    /// The count of the API's outages when the record last confirmed the member's history.
+    confirmed_at: Arc<Mutex<Option<u64>>>,
     /// How often in a row each object of Kubernetes was unusable.
     failures: IntGaugeVec,
     replica_urls: watch::Sender<Vec<String>>,
@@ -83,6 +87,7 @@ impl Pod {
             peer_url,
             source,
             arrival,
+            confirmed_at: Arc::default(),
             failures,
             replica_urls,
             supervisor,

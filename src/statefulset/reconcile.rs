@@ -89,24 +89,21 @@ impl Pod {
         Ok(())
     }
 
-    /// Holds the pod if the record ends this member. Before a recovery from one pod the member runs
+    /// Holds the pod, and returns why its member ends. Before a recovery from one pod the member runs
     /// on until it has recorded where its log ends, and that pod waits meanwhile.
-    pub(super) async fn reason_to_stop(&self, record: &Record, node: &Node) -> Option<String> {
-        let own = node.lineage().history;
-        let is_superseded = record.history.is_some_and(|id| own.differs_from(History::Named(id)));
-        if record.recovery().is_none() && !is_superseded {
-            return None;
-        }
+    pub(super) async fn prepare_stop(&self, record: &Record, node: &Node) -> String {
         self.hold();
         let quiet = quiet_log();
+        let own = node.lineage().history;
+        let is_superseded = record.history.is_some_and(|id| own.differs_from(History::Named(id)));
         while !is_superseded && let Err(error) = self.record_log_end(node).await {
             quiet.log(|_| tracing::warn!(error, "cannot record the end of the log; trying again"));
             sleep(RETRY).await;
         }
         let name = record::name(self);
-        Some(format!(
+        format!(
             "the ConfigMap {name} requests a recovery or records other data, so this member starts anew"
-        ))
+        )
     }
 
     async fn record_log_end(&self, node: &Node) -> Result<(), String> {
@@ -121,22 +118,10 @@ impl Pod {
     }
 
     async fn reconcile(&self, node: &Node) -> Result<(), String> {
-        let record = Record::read(self).await;
-        self.note_object("configmap", &record::name(self), record.is_ok());
-        let record = record?;
-        if let Some(reason) = self.reason_to_stop(&record, node).await {
+        // A member that serves already leaves it to the reports of the others to confirm its history.
+        if let Some(reason) = self.follow_record(node, None).await? {
             self.supervisor.fail("statefulset", reason);
             return Ok(());
-        }
-        let own = node.lineage().history;
-        // Without a quorum this store may be one that the cluster has left behind.
-        if let (None, Some(own)) = (record.history, own.id())
-            && node.status().leader.is_some()
-            && node.linear().read_index().await.is_ok()
-        {
-            record.set_history(self, own, None).await?;
-        } else {
-            record.tidy(self).await?;
         }
         if node.status().is_leader {
             let replicas = self.api.replicas(&self.config.statefulset.name).await?;

@@ -1,18 +1,27 @@
 //! The ConfigMap `<StatefulSet>-cluster`. Like the member file of a package it records, outside the
 //! volumes, that there is data. It also carries an operator's request for a recovery.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::path::Path;
 
 use super::api::{Changes, Object};
 use super::{Pod, is_surplus};
-use crate::lifecycle::{ClusterRecord, LogEnd, Recovery};
-use crate::types::history::HistoryId;
+use crate::files::{self, Access, Replacement};
+use crate::lifecycle::{ClusterRecord, LogEnd, Recovery, Step};
+use crate::types::history::{History, HistoryId, Lineage};
 
 const HISTORY: &str = "history";
-/// Prefix of the key by which a pod says, before the cluster is founded, that it has no data.
+/// Prefix of the key by which a pod says, while no history is recorded, that it has no data.
 const EMPTY: &str = "empty.";
+/// The same for the history of its data.
+const STORE: &str = "store.";
+/// Prefix of the key with the time of a pod's copy of the CAs, and the version of their empty Secret.
+const COPY: &str = "cas.";
+/// Names the pod whose copy is to fill that Secret.
+const CAS_FROM: &str = "cas-from";
 const RECOVER_FROM: &str = "recover-from";
-/// Names the same pod as [`RECOVER_FROM`], if that may be behind.
+/// Names the same pod as [`RECOVER_FROM`], if that may be behind; or a restore that waits for no pod.
 const RECOVER_FORCE: &str = "recover-force";
 /// Why the last request was refused.
 const RECOVER_REFUSED: &str = "recover-refused";
@@ -29,6 +38,8 @@ pub(super) struct Record {
     object: Object,
     /// The history of the cluster; `None` if none is known to exist.
     pub(super) history: Option<HistoryId>,
+    /// The last restore that this pod knows to be complete.
+    pub(super) restored: Option<String>,
 }
 
 impl Record {
@@ -41,28 +52,66 @@ impl Record {
             })
         };
         let history = object.data.get(HISTORY).map(parse).transpose()?;
-        let mut record = Self { object, history };
+        let mut record = Self { object, history, restored: None };
         record.refuse_unknown_survivor(pod).await?;
-        record.remember_restore(pod).await;
+        record.restored = remember_restore(&pod.file(RESTORED), record.get(RESTORED));
         Ok(record)
     }
 
-    /// A replaced ConfigMap has the request for a restore again, and not that it was carried out.
-    /// After a failure, the next read tries again.
-    async fn remember_restore(&mut self, pod: &Pod) {
-        let file = pod.file(RESTORED);
-        let known = fs::read_to_string(&file).ok();
-        match self.get(RESTORED) {
-            Some(id) if known.as_ref() != Some(&id) => {
-                let _full_volume = fs::write(&file, id);
+    /// Takes a step by which a pod says what its volume holds.
+    pub(super) async fn report(&self, pod: &Pod, step: &Step) -> Result<(), String> {
+        let [empty, store] = [EMPTY, STORE].map(|prefix| format!("{prefix}{}", pod.name()));
+        let changes = match step {
+            Step::RecordEmpty => Changes::from([(empty, Some("true".to_owned())), (store, None)]),
+            Step::RecordStore(own) => {
+                Changes::from([(empty, None), (store, Some(own.to_string()))])
             }
-            None if known.is_some() && known == self.get(RESTORE) => {
-                let change = Changes::from([(RESTORED.to_owned(), known.clone())]);
-                let _conflict = pod.api.patch(&self.object, &change).await;
-                self.object.data.extend(known.map(|id| (RESTORED.to_owned(), id)));
-            }
-            _ => {}
-        }
+            Step::RecordRestored(id) => Changes::from([(RESTORED.to_owned(), Some(id.clone()))]),
+            other => return Err(other.to_string()),
+        };
+        pod.api.patch(&self.object, &changes).await
+    }
+
+    /// The values of the keys that consist of `prefix` and a pod's name, by ordinal.
+    fn reports(&self, pod: &Pod, prefix: &str) -> impl Iterator<Item = (u32, String)> {
+        self.object.data.keys().filter_map(move |key| {
+            pod.config.statefulset.ordinal(key.strip_prefix(prefix)?).zip(self.get(key))
+        })
+    }
+
+    /// The times of the copies of the CAs that were reported for this version of their Secret.
+    pub(super) fn copies(&self, pod: &Pod, secret: &Object) -> BTreeMap<u32, Option<u64>> {
+        let parse = |(ordinal, text): (u32, String)| {
+            let (time, version) = text.split_once(' ')?;
+            (version == secret.version()).then(|| (ordinal, time.parse().ok()))
+        };
+        self.reports(pod, COPY).filter_map(parse).collect()
+    }
+
+    pub(super) async fn set_copy(
+        &self,
+        pod: &Pod,
+        secret: &Object,
+        time: Option<u64>,
+    ) -> Result<(), String> {
+        let time = time.map_or_else(|| "none".to_owned(), |time| time.to_string());
+        let change =
+            (format!("{COPY}{}", pod.name()), Some(format!("{time} {}", secret.version())));
+        pod.api.patch(&self.object, &Changes::from([change])).await
+    }
+
+    pub(super) async fn forget_copies(&self, pod: &Pod) -> Result<(), String> {
+        pod.api.patch(&self.object, &self.removals(&[COPY, CAS_FROM])).await
+    }
+
+    fn removals(&self, prefixes: &[&str]) -> Changes {
+        let keys = self.object.data.keys();
+        let found = keys.filter(|key| prefixes.iter().any(|prefix| key.starts_with(prefix)));
+        found.map(|key| (key.clone(), None)).collect()
+    }
+
+    pub(super) fn requests_cas_of(&self, pod: &Pod) -> bool {
+        self.get(CAS_FROM).is_some_and(|name| name == pod.name())
     }
 
     pub(super) fn requests_new_cas(&self) -> bool {
@@ -74,7 +123,10 @@ impl Record {
         let keys =
             [NEW_CAS.to_owned(), RECOVER_FORCE.to_owned(), format!("{STOPPED}{}", pod.name())];
         let present = keys.into_iter().filter(|key| self.object.data.contains_key(key));
-        let changes: Changes = present.map(|key| (key, None)).collect();
+        let mut changes: Changes = present.map(|key| (key, None)).collect();
+        if self.history.is_some() {
+            changes.extend(self.removals(&[EMPTY, STORE]));
+        }
         if changes.is_empty() { Ok(()) } else { pod.api.patch(&self.object, &changes).await }
     }
 
@@ -149,8 +201,10 @@ impl Record {
 
     /// What a start decides from.
     pub(super) fn facts(&self, pod: &Pod, replicas: u32) -> ClusterRecord {
-        let says_empty = |ordinal: &u32| self.says_empty(&pod.config.statefulset.pod(*ordinal));
-        let empty = (0..replicas).chain([pod.ordinal]).filter(says_empty).collect();
+        let empty = self.reports(pod, EMPTY).map(|(ordinal, _)| ordinal).collect();
+        let stores = self
+            .reports(pod, STORE)
+            .filter_map(|(ordinal, text)| Some((ordinal, Lineage::parse(&text)?.history)));
         let is_forced = self.get(RECOVER_FORCE) == self.get(RECOVER_FROM);
         let end = |ordinal| Some((ordinal, self.log_end(&pod.config.statefulset.pod(ordinal))?));
         let stopped = (0..replicas).filter(|_| !is_forced).filter_map(end).collect();
@@ -160,7 +214,9 @@ impl Record {
             history: self.history,
             is_recovered: self.history.is_some() && self.get(RECOVERED) == self.get(HISTORY),
             request,
+            forces_restore: self.get(RECOVER_FORCE).is_some_and(|id| Some(id) == self.get(RESTORE)),
             empty,
+            stores: stores.collect(),
             stopped,
             ..ClusterRecord::default()
         }
@@ -170,12 +226,6 @@ impl Record {
         self.get(&format!("{EMPTY}{pod}")).is_some()
     }
 
-    /// Records whether this pod has no data.
-    pub(super) async fn set_empty(&self, pod: &Pod, is_empty: bool) -> Result<(), String> {
-        let change = (format!("{EMPTY}{}", pod.name()), is_empty.then(|| "true".to_owned()));
-        pod.api.patch(&self.object, &Changes::from([change])).await
-    }
-
     /// Records the cluster's history, and that `recovery` has brought it about.
     pub(super) async fn set_history(
         &self,
@@ -183,11 +233,7 @@ impl Record {
         history: HistoryId,
         recovery: Option<&Recovery>,
     ) -> Result<(), String> {
-        let prefixes = [EMPTY, STOPPED, RECOVER_FORCE, RECOVER_REFUSED];
-        let keys = self.object.data.keys();
-        let outdated = keys.filter(|key| prefixes.iter().any(|prefix| key.starts_with(prefix)));
-        let mut changes: Changes = outdated.map(|key| (key.clone(), None)).collect();
-
+        let mut changes = self.removals(&[EMPTY, STORE, STOPPED, RECOVER_FORCE, RECOVER_REFUSED]);
         changes.insert(HISTORY.to_owned(), Some(history.to_string()));
         changes.insert(RECOVERED.to_owned(), recovery.map(|_| history.to_string()));
         // A restore also ends an earlier request, such as one that named a pod without data.
@@ -197,6 +243,19 @@ impl Record {
         }
         pod.api.patch(&self.object, &changes).await
     }
+}
+
+/// Keeps the `recorded` ID in a file, since a replaced ConfigMap has only the request. After a
+/// failure, the next read tries again.
+fn remember_restore(path: &Path, recorded: Option<String>) -> Option<String> {
+    let known = fs::read_to_string(path).ok();
+    if let Some(id) = recorded.as_ref().filter(|_| recorded != known) {
+        let temporary = path.with_extension("restored.tmp");
+        let file =
+            Replacement { path, temporary, contents: id.as_bytes(), access: Access::Masked(0o600) };
+        let _full_volume = files::replace(&[file], |_| ());
+    }
+    recorded.or(known)
 }
 
 pub(super) fn name(pod: &Pod) -> String {
@@ -218,6 +277,19 @@ pub(super) fn forget_command(pod: &Pod) -> String {
     patch_command(pod, &format!("{HISTORY}: null"))
 }
 
+pub(super) fn record_command(pod: &Pod, history: History) -> String {
+    // YAML would read some IDs as numbers.
+    patch_command(pod, &format!("{HISTORY}: !!str {history}"))
+}
+
+pub(super) fn force_restore_command(pod: &Pod, id: &str) -> String {
+    patch_command(pod, &format!("{RECOVER_FORCE}: !!str {id}"))
+}
+
+pub(super) fn refill_command(pod: &Pod) -> String {
+    patch_command(pod, &format!("{CAS_FROM}: {}", pod.name()))
+}
+
 pub(super) fn new_cas_command(pod: &Pod) -> String {
     patch_command(pod, &format!("{NEW_CAS}: create"))
 }
@@ -227,4 +299,21 @@ fn patch_command(pod: &Pod, change: &str) -> String {
     let namespace = &pod.api.namespace;
     let name = name(pod);
     format!("`kubectl -n {namespace} patch configmap {name} -p 'data: {{{change}}}'`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_marker_of_a_restore_is_read_and_written_as_released() {
+        let sample = include_bytes!("../../tests/released/kubernetes/etcd-0.restored");
+        let dir = tempfile::tempdir().unwrap();
+        let [old, new] = ["old", "new"].map(|name| dir.path().join(name));
+        fs::write(&old, sample).unwrap();
+        assert_eq!(remember_restore(&old, None).as_deref(), Some("monday"));
+        assert_eq!(remember_restore(&new, None), None);
+        remember_restore(&new, Some("monday".to_owned()));
+        assert_eq!(fs::read(new).unwrap(), sample);
+    }
 }

@@ -3,13 +3,29 @@
 use super::Pod;
 use super::record::{self, forget_command, new_cas_command, recover_command, withdraw_command};
 use super::recovery::restored_dir;
-use crate::lifecycle::{ClusterRecord, Facts, Obstacle, PodWait};
+use crate::lifecycle::{CaWait, ClusterRecord, Facts, Obstacle, PodWait};
 use crate::types::history::History;
 
 pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
     let withdraw = withdraw_command(pod);
     let go_on_here = recover_command(pod, pod.name());
+    let record = facts.pod.as_ref().and_then(|pod| pod.record.clone().ok()).unwrap_or_default();
     match wait {
+        PodWait::Cas(wait) => for_cas(pod, wait, &record),
+        PodWait::RestoreMayRepeat(id) => for_restore(pod, id, &record),
+        PodWait::Unconfirmed => "it serves clients once the Kubernetes API or all other members \
+             confirm that the cluster has not gone on with other data"
+            .to_owned(),
+        PodWait::Unrecorded { own: own @ History::Named(_), pods: others } => format!(
+            "the ConfigMap {} records no history, and {} may have later data than this pod: start \
+             them, or set replicas back. If this pod has missed no recovery and no restore, run {}",
+            record::name(pod),
+            pods(pod, others.iter().copied()),
+            record::record_command(pod, *own)
+        ),
+        PodWait::Unrecorded { .. } => {
+            "no history is recorded yet; see the logs of the pods that have data".to_owned()
+        }
         PodWait::Api(reason) | PodWait::RestoreUnusable(reason) => reason.clone(),
         PodWait::OtherSurvivor(name) => format!(
             "the cluster is to go on with the data of the pod {name:?}; see its log, or withdraw the \
@@ -51,26 +67,46 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
     }
 }
 
-/// Why a pod that knows no CAs leaves their Secret empty.
-pub(super) fn for_cas(
-    pod: &Pod,
-    record: &ClusterRecord,
-    has_data: bool,
-    is_overdue: bool,
-) -> String {
-    if record.history.is_none() && !has_data {
-        return unmounted(pod, record).unwrap_or_else(|| not_yet_empty(pod, record));
+fn for_cas(pod: &Pod, wait: &CaWait, record: &ClusterRecord) -> String {
+    let secret = &pod.config.statefulset.ca_secret;
+    match wait {
+        CaWait::Bootstrap => unmounted(pod, record).unwrap_or_else(|| not_yet_empty(pod, record)),
+        CaWait::Refill => {
+            format!("the Secret {secret} is empty; waiting for a pod that has the CAs")
+        }
+        CaWait::NewerCopy(others) => format!(
+            "the Secret {secret} is empty, and {} may have newer CAs than this pod: start them, or \
+             set replicas back. If the CAs were not changed while this pod was down, run {}",
+            pods(pod, others.iter().copied()),
+            record::refill_command(pod)
+        ),
+        CaWait::Request => format!(
+            "the Secret {secret} is empty, and this volume has no copy of the CAs. Start a pod that \
+             has them, or put them back. New CAs shut out every client until it has read its Secret \
+             again; request them by {}",
+            new_cas_command(pod)
+        ),
     }
-    if !is_overdue {
-        return "the Secret of the CAs is empty; waiting for a pod that has them".to_owned();
-    }
+}
+
+fn for_restore(pod: &Pod, id: &str, record: &ClusterRecord) -> String {
+    let others = pods(pod, record.unreported().chain(record.unmounted.iter().copied()));
+    let remedy = unreadable_claims(record)
+        .unwrap_or_else(|| format!("Start {others}, whose volumes would show that"));
     format!(
-        "the Secret {} is empty, and this volume has no copy of the CAs. Start a pod that has them, \
-         or put them back. New CAs shut out every client until it has read its Secret again; \
-         request them by {}",
-        pod.config.statefulset.ca_secret,
-        new_cas_command(pod)
+        "the ConfigMap {} records no history, so the restore {id} may have been carried out before. \
+         {remedy}. To restore anyway, and give up all present data, run {}",
+        record::name(pod),
+        record::force_restore_command(pod, id)
     )
+}
+
+fn unreadable_claims(record: &ClusterRecord) -> Option<String> {
+    Some(format!(
+        "The claims beyond the replicas may have data, and cannot be read ({}): upgrade the chart, or \
+         let the pod's Role get persistentvolumeclaims",
+        record.claims_error.as_ref()?
+    ))
 }
 
 fn pods(pod: &Pod, ordinals: impl Iterator<Item = u32>) -> String {
@@ -89,6 +125,9 @@ fn not_yet_empty(pod: &Pod, record: &ClusterRecord) -> String {
 }
 
 fn unmounted(pod: &Pod, record: &ClusterRecord) -> Option<String> {
+    if let Some(advice) = unreadable_claims(record).filter(|_| record.history.is_none()) {
+        return Some(format!("it has no data and founds nothing. {advice}"));
+    }
     let needed = record.unmounted.last()? + 1;
     Some(format!(
         "it has no data and founds nothing, since the claims of {} may have some. Set replicas back \

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::lifecycle::{
-    ClusterRecord, Damage, Failure, Flags, Initial, ListedMember, PodFacts, Recovery, Remembered,
-    RestoreProgress, Store, Survey,
+    ClusterRecord, Damage, Failure, Flags, Initial, ListedMember, PodFacts, PodStage, Recovery,
+    Remembered, RestoreProgress, Store, Survey,
 };
 use crate::types::history::{HistoryId, Lineage};
 use crate::types::identity::Identity;
@@ -100,6 +100,8 @@ fn all_pods() -> Vec<Option<PodFacts>> {
         is_held: true,
         record: Ok(record),
         restore: restore.clone(),
+        restored: None,
+        stage: PodStage::Store,
     };
     records.into_iter().map(pod).map(Some).chain([None]).collect()
 }
@@ -162,10 +164,17 @@ fn is_safe(facts: &Facts, step: &Step) -> bool {
                 && record.is_none_or(|record| record.history.is_none())
                 && others.all(|other| !other.listed().exists())
         }
-        Step::Join { .. } => !facts.contents.holds_data(),
+        Step::Join { cluster, .. } => {
+            let joined = cluster.witness.as_ref().and_then(|it| it.lineage.history.id());
+            let recorded = record.and_then(|record| record.history);
+            !facts.contents.holds_data()
+                && joined.zip(recorded).is_none_or(|(one, other)| one == other)
+        }
         Step::SetAside => others.any(|other| other.has_quorum),
         Step::Repair(Repair::Rejoin { .. }) => others.any(|other| {
-            other.has_quorum && own.is_none_or(|own| !own.differs_from(other.lineage.history))
+            let recorded = record.and_then(|record| record.history).map(History::Named);
+            other.has_quorum
+                && own.iter().chain(&recorded).all(|it| !it.differs_from(other.lineage.history))
         }),
         Step::ForceNew => {
             (facts.flags.force_new || record.is_some_and(|record| record.request.is_some()))

@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use super::pods::{ACCIDENTS_OF_CAS, Markers};
 use super::properties::Checked;
 use super::raft::Proposal;
 use super::world::{Bug, Disk, Group, Setup, Snapshot, World};
-use crate::lifecycle::{ClusterRecord, Contents, LogEnd, MemberDir, Recovery, Remains};
+use crate::lifecycle::{Contents, MemberDir, Remains};
 use crate::types::history::History;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +30,14 @@ pub(super) enum Accident {
     FailedFirstStart,
     LostMemberFile,
     LostConfigMap,
+    /// The same, while the release still has the ID of a restore.
+    RestoreRequestedAgain,
+    /// The Secret of the CAs is emptied, and all pods restart.
+    LostSecret,
+    /// The CAs are replaced while only one of the replicas is up.
+    RotatedCas,
+    /// All pods stop, so that they can miss a request.
+    Outage,
     FewerReplicas,
     PreviousRelease,
 }
@@ -102,6 +111,12 @@ impl World {
             && !self.accidents.contains(&Accident::Clone);
         if has_room && self.in_flight.is_none() {
             self.all().iter().for_each(|index| self.add_accidents(index, &mut events));
+        }
+        if self.release.has_cas {
+            events.retain(|event| match event {
+                Event::Strike(accident, ..) => ACCIDENTS_OF_CAS.contains(accident),
+                other => !matches!(other, Event::StartWithoutApi(_)),
+            });
         }
         events
     }
@@ -217,6 +232,7 @@ impl World {
         let has_led = matches!(&machine.disk, Disk::Store(store) if store.log.line.is_some());
         let is_empty = machine.disk == Disk::Empty(None);
         let is_first = index == 0;
+        let is_replica = index < self.config_map.replicas as usize;
         let possible = [
             (Accident::Wipe, !is_empty),
             (Accident::WipeAll, is_first && self.logs().count() > 1),
@@ -232,6 +248,10 @@ impl World {
             (Accident::FailedFirstStart, is_empty && !is_pods && !machine.has_failed_start),
             (Accident::LostMemberFile, machine.file.is_some()),
             (Accident::LostConfigMap, is_first && self.config_map.history.is_some()),
+            (Accident::RestoreRequestedAgain, is_first && self.release.restored.is_some()),
+            (Accident::LostSecret, is_first && self.release.secret.is_some()),
+            (Accident::RotatedCas, machine.runs && is_replica && self.release.secret.is_some()),
+            (Accident::Outage, is_pods && is_first),
             (Accident::FewerReplicas, is_pods && index > 0),
             (Accident::PreviousRelease, is_empty && !machine.is_previous_release),
         ];
@@ -290,6 +310,8 @@ impl World {
         let forgets =
             old.log().is_none_or(|log| log.line.is_none() || !kept.starts_with(log.entries));
         machine.has_gone_back |= machine.swaps > 0 && forgets;
+        // A copy is from before all other accidents.
+        machine.markers.restored = None;
         machine.swaps = machine.swaps.saturating_sub(1);
         machine.spare = (machine.swaps > 0).then(|| Box::new(old));
     }
@@ -304,6 +326,7 @@ impl World {
     pub(super) fn wipe(&mut self, index: usize) {
         self.replace_disk(index, Disk::Empty(None));
         self.machines[index].is_held = false;
+        self.machines[index].markers = Markers::default();
         self.machines[index].has_failed_start = false;
     }
 
@@ -327,7 +350,7 @@ impl World {
                 let snapshot = self.restored_snapshot().unwrap();
                 self.restore(index, Snapshot { is_foreign: true, ..snapshot });
             }
-            Accident::RestoreAll if is_pods => self.request(Recovery::Restore("1".to_owned())),
+            Accident::RestoreAll if is_pods => self.request_restore(),
             Accident::RestoreAll => self.all().iter().for_each(|index| self.restore(index, newest)),
             Accident::Force if is_pods => self.recover_from(index, reached),
             Accident::Force => return self.force(index, reached),
@@ -342,10 +365,11 @@ impl World {
                 self.machines[index].has_failed_start = counts;
             }
             Accident::LostMemberFile => machine.file = None,
-            Accident::LostConfigMap => {
-                let replicas = self.config_map.replicas;
-                self.config_map = ClusterRecord { replicas, ..ClusterRecord::default() };
-            }
+            Accident::LostConfigMap => self.replace_config_map(None),
+            Accident::RestoreRequestedAgain => self.replace_config_map(Some(self.last_restore())),
+            Accident::Outage => self.stop_all_but(Group(0)),
+            Accident::LostSecret => self.empty_secret(),
+            Accident::RotatedCas => self.rotate_cas(index),
             Accident::FewerReplicas => self.config_map.replicas = index as u32,
             Accident::PreviousRelease => machine.is_previous_release = true,
         }
@@ -364,30 +388,6 @@ impl World {
             machine.spare = Some(Box::new(restored));
         } else {
             self.replace_disk(index, restored);
-        }
-    }
-
-    /// The `reached` pods say where their logs end. Without any, the request is as good as forced.
-    fn recover_from(&mut self, survivor: usize, reached: Group) {
-        self.request(Recovery::Survivor(format!("m{survivor}")));
-        let own = self.store(survivor).log.position;
-        for other in reached.iter() {
-            let store = self.store(other);
-            let last_entry = (0, store.log.position);
-            // The other ends would only multiply the states.
-            let history = store.record.lineage.history.id().filter(|_| store.log.position > own);
-            let end = history.map(|history| (other as u32, LogEnd { history, last_entry }));
-            self.config_map.stopped.extend(end);
-        }
-    }
-
-    /// Every running pod reads the request, holds itself and stops.
-    pub(super) fn request(&mut self, recovery: Recovery) {
-        self.config_map.request = Some(recovery);
-        self.config_map.stopped.clear();
-        for machine in self.machines.iter_mut().filter(|machine| machine.runs) {
-            machine.runs = false;
-            machine.is_held = true;
         }
     }
 }

@@ -49,6 +49,9 @@ impl World {
         for index in 0..self.machines.len() {
             out.machine(&self.machines[out.order[index]]);
         }
+        if self.setup == Setup::Pods {
+            out.release(self);
+        }
         let map = &self.config_map;
         out.number(map.history.map(|id| id.0));
         out.bytes.extend([map.replicas as u8, map.empty.iter().map(|it| 1 << it).sum()]);
@@ -233,6 +236,31 @@ impl Writer {
                 self.lineage(&record.lineage, record.origin.as_ref());
                 self.log(&store.log);
             }
+        }
+    }
+
+    fn release(&mut self, world: &World) {
+        let release = &world.release;
+        let is_last = |id: Option<u8>| id == Some(release.restore);
+        let version = |time: Option<u64>| time.unwrap_or(0) as u8;
+        self.bytes.extend([
+            version(release.secret),
+            is_last(release.restored).into(),
+            world.config_map.is_recovered.into(),
+        ]);
+        self.number(release.latest.map(|id| id.0));
+        self.number(release.of_restore.map(|id| id.0));
+        for (ordinal, machine) in (0..).zip(&world.machines) {
+            let cas = machine.markers.cas.unwrap_or_default();
+            self.bytes.extend([
+                cas.time as u8,
+                cas.replicas as u8,
+                is_last(machine.markers.restored).into(),
+                (machine.runs && machine.is_current && world.config_map.history.is_none()).into(),
+                release.copies.get(&ordinal).map_or(u8::MAX, |time| version(*time)),
+            ]);
+            let store = world.config_map.stores.get(&ordinal);
+            self.number(store.map(|history| history.id().map_or(0, |id| id.0)));
         }
     }
 

@@ -10,6 +10,7 @@
 //! | `entries.rs` | the entries of a log, and their trail |
 //! | `events.rs` | what can happen next: steps and accidents |
 //! | `starts.rs` | a start and `etcd rejoin`, with the facts that they would find |
+//! | `pods.rs` | the ConfigMap, the Secret of the CAs, and what volumes remember of them |
 //! | `raft.rs` | calls, elections and writes |
 //! | `comparing.rs` | members that differ, and second processes |
 //! | `properties.rs` | what must hold, and the named exceptions |
@@ -20,6 +21,7 @@ mod comparing;
 mod entries;
 mod events;
 mod fingerprint;
+mod pods;
 mod properties;
 mod raft;
 mod starts;

@@ -27,6 +27,12 @@ pub(super) enum Violation {
     SecondHistory,
     /// A pod would make new CAs, although a volume has data.
     NewCas,
+    /// The Secret gets older CAs than a volume has.
+    OutdatedCas,
+    /// A restore is carried out again, although a volume has the history that it has begun.
+    RepeatedRestore,
+    /// An emptied ConfigMap gets another history than its last one, which a volume still has.
+    LeftHistory,
     /// A member is refused, marked or set aside, although nothing has happened to it.
     FalseVerdict,
     /// The advised commands do not lead to a healthy cluster.

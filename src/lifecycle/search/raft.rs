@@ -133,9 +133,18 @@ impl World {
             && log.is_majority(self.ids(followers.with(leader)))
     }
 
+    /// An election, after which pods fill an emptied ConfigMap.
+    pub(super) fn lead(&mut self, leader: usize, followers: Group, proposal: Proposal) -> Checked {
+        let elected = self.elect(leader, followers, proposal);
+        if self.config_map.history.is_none() {
+            self.follow_record(followers.with(leader))?;
+        }
+        elected
+    }
+
     /// The leader calls each follower once, and these call back to publish. So a follower applies
     /// the publication of a later one without having heard of its store, as over an open stream.
-    pub(super) fn lead(&mut self, leader: usize, followers: Group, proposal: Proposal) -> Checked {
+    pub(super) fn elect(&mut self, leader: usize, followers: Group, proposal: Proposal) -> Checked {
         for follower in followers.iter() {
             let is_empty = self.store(leader).log.line.is_none();
             if !self.call(leader, follower)?
@@ -188,6 +197,7 @@ impl World {
                 self.start(machine, up(self))?;
             }
         }
+        self.follow_secret(group)?;
         let mut admits = [Group(0); MAX_MACHINES];
         for from in group.iter() {
             for to in group.without(from).iter() {
@@ -248,12 +258,6 @@ impl World {
         self.acknowledged.take_if(|it| *it == line && !log.has_write);
         self.acknowledged = (proposal == Proposal::Write).then_some(line).or(self.acknowledged);
         self.apply(&log, history, quorum);
-        if self.setup == Setup::Pods
-            && self.config_map.history.is_none()
-            && self.config_map.request.is_none()
-        {
-            self.record_history(leader);
-        }
     }
 
     fn apply(&mut self, log: &Log, history: HistoryId, quorum: Group) {

@@ -1,19 +1,14 @@
 //! A start and `etcd rejoin`: the facts that they would find, and what their steps do.
 
-use std::collections::BTreeSet;
-
-use super::events::Accident;
 use super::properties::{Checked, Violation};
 use super::raft::Proposal;
 use super::world::{
-    Bug, Disk, Group, Line, Log, Seat, Setup, Snapshot, Stored, World, founder, machine_of,
-    member_id,
+    Bug, Disk, Group, Line, Log, Seat, Setup, Stored, World, founder, machine_of, member_id,
 };
 use crate::lifecycle::{
-    ApiFailure, Beginning, ClusterRecord, Contents, Damage, Entry, Facts, Failure, Flags,
-    HistoryRecord, Initial, JoinError, ListedCluster, ListedMember, Obstacle, OpenStore, PodFacts,
-    Remains, Remembered, Repair, RestoreProgress, Source, Standing, Step, Store, Survey, Witness,
-    decide, diagnose, is_confirmed,
+    Beginning, Contents, Damage, Entry, Facts, Failure, Flags, HistoryRecord, Initial, JoinError,
+    ListedCluster, ListedMember, Obstacle, OpenStore, Remains, Remembered, Repair, RestoreProgress,
+    Source, Standing, Step, Store, Survey, Witness, decide, diagnose,
 };
 use crate::types::history::{History, HistoryId};
 use crate::types::identity::Identity;
@@ -23,7 +18,7 @@ use crate::types::url::{Scheme, Url};
 const NAMES: [&str; 5] = ["m0", "m1", "m2", "m3", "m4"];
 const URLS: [&str; 5] = ["http://m0", "http://m1", "http://m2", "http://m3", "http://m4"];
 /// No start takes more steps than this.
-const MAX_STEPS: usize = 16;
+pub(super) const MAX_STEPS: usize = 16;
 
 fn url(machine: usize) -> Url {
     Url { scheme: Scheme::Http, authority: NAMES[machine].to_owned() }
@@ -68,7 +63,7 @@ impl World {
         if is_alone && !self.machines[machine].names_all { 1 } else { self.machines.len() }
     }
 
-    fn facts(&self, machine: usize) -> Facts {
+    pub(super) fn facts(&self, machine: usize) -> Facts {
         let flags = Flags {
             name: NAMES[machine].to_owned(),
             peer_urls: vec![url(machine)],
@@ -89,22 +84,8 @@ impl World {
             path: "member.json".into(),
             data_dir: "data".into(),
         }));
-        facts.pod = (self.setup == Setup::Pods).then(|| PodFacts {
-            ordinal: machine as u32,
-            is_held: self.machines[machine].is_held,
-            record: Ok(ClusterRecord { unmounted: self.unmounted(), ..self.config_map.clone() }),
-            restore: RestoreProgress::Written,
-        });
+        facts.pod = (self.setup == Setup::Pods).then(|| self.pod_facts(machine));
         facts
-    }
-
-    fn unmounted(&self) -> BTreeSet<u32> {
-        let beyond = self.config_map.replicas..self.machines.len() as u32;
-        let has_claim = |ordinal: &u32| {
-            self.machines[*ordinal as usize].disk != Disk::Empty(None)
-                && !self.config_map.empty.contains(ordinal)
-        };
-        beyond.filter(has_claim).filter(|_| self.bug != Some(Bug::ClaimsAreNotRead)).collect()
     }
 
     /// The machines whose addresses a start knows.
@@ -145,7 +126,7 @@ impl World {
     }
 
     /// The known members pass on the addresses of the rest.
-    fn standings(&self, known: Group, reached: Group) -> Survey<Standing> {
+    pub(super) fn standings(&self, known: Group, reached: Group) -> Survey<Standing> {
         let seats = Group(known.0 & reached.0).iter().flat_map(|it| self.store(it).log.seats);
         let listed = Group::of(seats.flatten().map(|seat| machine_of(seat.id)));
         Self::survey(Group(known.0 | listed.0 & reached.0), reached, |it| {
@@ -168,31 +149,7 @@ impl World {
         self.start_with(machine, reached, |facts| facts.flags.force_new = true)
     }
 
-    pub(super) fn start_without_api(&mut self, machine: usize) -> Checked {
-        self.start_with(machine, Group(0), |facts| {
-            if let Some(pod) = &mut facts.pod {
-                pod.record = Err(ApiFailure { error: String::new(), is_lasting: true });
-            }
-        })?;
-        if !self.machines[machine].runs || self.accidents.len() > 1 {
-            return Ok(());
-        }
-        let store = self.store(machine);
-        let history = store.record.lineage.history;
-        let members: Vec<u64> = listed(&store.log).iter().map(|member| member.id).collect();
-        let serves = |reached| {
-            let views = self.standings(self.all(), reached).views;
-            is_confirmed(store.id().0, history, &members, &views)
-        };
-        let is_left =
-            self.config_map.history.is_some_and(|id| history.differs_from(History::Named(id)));
-        if is_left && self.running().without(machine).subsets().any(serves) {
-            return Err(Violation::Unnoticed);
-        }
-        Ok(())
-    }
-
-    fn start_with(
+    pub(super) fn start_with(
         &mut self,
         machine: usize,
         reached: Group,
@@ -202,18 +159,19 @@ impl World {
         self.in_flight.take_if(|(caller, _)| machine_of(caller.member) == machine);
         let mut facts = self.facts(machine);
         adapt(&mut facts);
-        for _ in 0..MAX_STEPS {
-            // The Secret of the CAs may be empty at any start.
-            if facts.pod.as_ref().is_some_and(|pod| pod.may_create_cas(&facts.contents))
-                && self.machines.iter().filter_map(|it| it.disk.log()).any(Log::has_data)
-                && !self.accidents.contains(&Accident::Copy)
-            {
-                return Err(Violation::NewCas);
+        if facts.pod.as_ref().is_some_and(|pod| pod.record.is_ok()) {
+            self.read_restored(machine);
+            if self.release.has_cas && !self.find_cas(machine)? {
+                return Ok(());
             }
+            facts.pod = Some(self.pod_facts(machine));
+        }
+        for _ in 0..MAX_STEPS {
             let step = decide(&facts);
             if self.find_out(machine, reached, &step, &mut facts) {
                 continue;
             }
+            self.check_new_cas(machine)?;
             if self.end_start(machine, reached, &step, &facts)? {
                 return Ok(());
             }
@@ -311,15 +269,7 @@ impl World {
                 self.check_set_aside(machine, None)?;
                 self.replace_disk(machine, Disk::Empty(None));
             }
-            Step::TakeRestore(_) => {
-                let snapshot = Snapshot::own(self.keeps_write());
-                self.replace_disk(machine, self.restored(machine, 1, snapshot));
-            }
-            Step::RefuseRecovery { .. } => self.end_request(),
-            Step::Hold => self.machines[machine].is_held = true,
-            Step::RecordEmpty(true) => drop(self.config_map.empty.insert(machine as u32)),
-            Step::RecordEmpty(false) => drop(self.config_map.empty.remove(&(machine as u32))),
-            other => panic!("no life has the step {other:?}"),
+            other => return self.take_pod_step(machine, other),
         }
         Ok(())
     }
@@ -388,25 +338,14 @@ impl World {
         self.machines[machine].is_held = false;
         // A restart that has changed nothing leads back to the very same state.
         self.counter -= u64::from(is_unchanged);
-        match facts.pod.as_ref().map(PodFacts::source) {
-            Some(Source::Bootstrapped | Source::Recovered(_)) => {
-                self.lead(machine, Group(0), Proposal::Nothing)?;
-                self.record_history(machine);
-            }
-            None | Some(Source::Existing(_)) => {}
+        let Some(pod) = &facts.pod else { return Ok(()) };
+        self.machines[machine].is_current = pod.starts_current(&facts.contents);
+        if !matches!(pod.source(), Source::Existing(_)) {
+            let elected = self.elect(machine, Group(0), Proposal::Nothing);
+            self.record_history(machine);
+            return elected;
         }
         Ok(())
-    }
-
-    pub(super) fn record_history(&mut self, machine: usize) {
-        self.config_map.history = self.store(machine).record.lineage.history.id();
-        self.config_map.empty.clear();
-        self.end_request();
-    }
-
-    fn end_request(&mut self) {
-        self.config_map.request = None;
-        self.config_map.stopped.clear();
     }
 
     /// The quorum around `contact` changes the members, and the machine's store is set aside.

@@ -24,13 +24,18 @@ fn first_states(count: usize) -> Vec<(String, World)> {
     let all = [Setup::Flags, Setup::AutoRejoin, Setup::Packages, Setup::Pods];
     let new = all.map(|setup| (format!("{setup:?}"), World::new(setup, count)));
     let of_go = |setup| (format!("{setup:?}, converted"), World::of_go_etcd(setup, count));
-    new.into_iter().chain([Setup::Flags, Setup::AutoRejoin].map(of_go)).collect()
+    let with_cas = ("Pods, with CAs".to_owned(), World::with_cas(count));
+    new.into_iter().chain([with_cas]).chain([Setup::Flags, Setup::AutoRejoin].map(of_go)).collect()
+}
+
+fn search_all(count: usize, bounds: Bounds) -> BTreeSet<Exception> {
+    search_each(first_states(count), bounds)
 }
 
 /// Fails with the shortest story of a violation, and returns the exceptions that were needed.
-fn search_all(count: usize, bounds: Bounds) -> BTreeSet<Exception> {
+fn search_each(firsts: Vec<(String, World)>, bounds: Bounds) -> BTreeSet<Exception> {
     let mut needed = BTreeSet::new();
-    for (name, mut first) in first_states(count) {
+    for (name, mut first) in firsts {
         // A few steps would not get a cluster this far.
         if bounds.max_steps < usize::MAX && first.logs().next().is_none() {
             first.grow();
@@ -69,10 +74,7 @@ fn the_rules_that_lost_data_or_accused_a_member_are_found_out() {
     let flags = World::new(Setup::Flags, 3);
     let converted = World::of_go_etcd(Setup::Flags, 3);
     let pods = World::new(Setup::Pods, 3);
-    let mut lost_record = pods.clone();
-    lost_record.grow();
-    lost_record.play(Event::Gather(lost_record.all(), Proposal::Write)).unwrap();
-    lost_record.play(Event::Strike(Accident::LostConfigMap, 0, Group(0))).unwrap();
+    let lost_record = pods_after(&[Event::Strike(Accident::LostConfigMap, 0, Group(0))]);
     let short = Bounds { max_steps: 1, ..bounds(Grain::Coarse, 3) };
     assert_eq!(search(lost_record.clone(), short).failure, None);
     let one_accident = bounds(Grain::Coarse, 1);
@@ -95,20 +97,77 @@ fn the_rules_that_lost_data_or_accused_a_member_are_found_out() {
     }
 }
 
-#[test]
-#[ignore = "takes minutes; the release tier runs it"]
-fn every_order_of_starts_and_calls_with_one_accident() {
-    search_all(3, bounds(Grain::Fine, 1));
+/// Three pods that have a write, after these events.
+fn pods_after(events: &[Event]) -> World {
+    let mut world = World::new(Setup::Pods, 3);
+    world.grow();
+    world.play(Event::Gather(world.all(), Proposal::Write)).unwrap();
+    events.iter().for_each(|event| world.play(*event).unwrap());
+    world
 }
 
 #[test]
-#[ignore = "takes minutes; the release tier runs it"]
-fn every_life_with_three_accidents() {
-    search_all(3, bounds(Grain::Coarse, 3));
+fn pods_that_fill_an_emptied_object_without_the_others_are_found_out() {
+    let strike = |accident, machine| Event::Strike(accident, machine, Group(0));
+    let gather = |bits| Event::Gather(Group(bits), Proposal::Nothing);
+    let recovered = [strike(Accident::Outage, 0), strike(Accident::Force, 1), gather(0b010)];
+    let restored = [strike(Accident::RestoreAll, 0), gather(0b111), strike(Accident::Wipe, 0)];
+    let mut rotated = World::with_cas(3);
+    rotated.play(strike(Accident::RotatedCas, 2)).unwrap();
+    for (bug, first, expected) in [
+        (Bug::EmptyRecordConfirms, pods_after(&recovered), Violation::LeftHistory),
+        (Bug::RestoreWaitsForNobody, pods_after(&restored), Violation::RepeatedRestore),
+        (Bug::FirstCopyRefills, rotated, Violation::OutdatedCas),
+    ] {
+        let short = Bounds { max_steps: 2, ..bounds(Grain::Coarse, first.accidents.len() + 1) };
+        assert_eq!(search(first.clone(), short).failure, None);
+        let failure = search(World { bug: Some(bug), ..first }, short).failure;
+        assert_eq!(failure.map(|(violation, _)| violation), Some(expected), "{bug:?}");
+    }
 }
 
-#[test]
-#[ignore = "takes minutes; the release tier runs it"]
-fn short_lives_of_five_machines_with_two_accidents() {
-    search_all(5, Bounds { max_steps: 1, ..bounds(Grain::Coarse, 2) });
+/// The long searches, in one module for each of [`first_states`].
+macro_rules! long_searches {
+    ($($module:ident: $name:literal),*) => {
+        #[test]
+        fn every_setup_has_its_long_searches() {
+            assert!(first_states(3).iter().map(|(name, _)| name).eq([$($name),*]));
+        }
+
+        $(mod $module {
+            use super::*;
+
+            #[test]
+            #[ignore = "takes minutes; the release tier runs it"]
+            fn every_order_of_starts_and_calls_with_one_accident() {
+                search_setup($name, 3, bounds(Grain::Fine, 1));
+            }
+
+            #[test]
+            #[ignore = "takes minutes; the release tier runs it"]
+            fn every_life_with_three_accidents() {
+                search_setup($name, 3, bounds(Grain::Coarse, 3));
+            }
+
+            #[test]
+            #[ignore = "takes minutes; the release tier runs it"]
+            fn short_lives_of_five_machines_with_two_accidents() {
+                search_setup($name, 5, Bounds { max_steps: 1, ..bounds(Grain::Coarse, 2) });
+            }
+        })*
+    };
 }
+
+fn search_setup(name: &str, count: usize, bounds: Bounds) {
+    search_each(first_states(count).into_iter().filter(|(it, _)| it == name).collect(), bounds);
+}
+
+long_searches!(
+    flags: "Flags",
+    auto_rejoin: "AutoRejoin",
+    packages: "Packages",
+    pods: "Pods",
+    pods_with_cas: "Pods, with CAs",
+    converted_flags: "Flags, converted",
+    converted_auto_rejoin: "AutoRejoin, converted"
+);

@@ -13,15 +13,21 @@ impl World {
     pub(super) fn find_way_back(mut self) -> Checked {
         self.in_flight = None;
         self.config_map.replicas = self.machines.len() as u32;
-        // A pod that has started without the API reads the request now.
-        if let Some(recovery) = self.config_map.request.clone() {
-            self.request(recovery);
-        }
         for _ in 0..MAX_ROUNDS {
+            self.follow_record(self.all())?;
+            self.release.requests_new_cas = self.newest_cas().is_none();
             self.start_all();
+            self.follow_secret(self.all())?;
             let elected = self.elect_anyone();
             self.compare(self.all())?;
             match elected {
+                Some((leader, _))
+                    if self.setup == Setup::Pods && self.config_map.history.is_none() =>
+                {
+                    self.choose_history(leader)?
+                }
+                // Pods refill the Secret without an operator.
+                _ if self.lacks_cas() => {}
                 Some((_, quorum)) if quorum == self.all() => return Ok(()),
                 Some((leader, _)) if self.is_undecided(leader) => {
                     self.go_on_with(leader);
@@ -31,6 +37,22 @@ impl World {
             }
         }
         Err(Violation::NoWayBack)
+    }
+
+    /// With all pods up, an operator has to record a history only if the volumes have several.
+    fn choose_history(&mut self, leader: usize) -> Checked {
+        // The first pods decide again once the last ones have reported.
+        self.follow_record(self.all())?;
+        self.follow_record(self.all())?;
+        if self.config_map.history.is_some() || self.config_map.request.is_some() {
+            return Ok(());
+        }
+        let own = self.history_of(leader);
+        if self.all().iter().filter_map(|it| self.history_of(it)).all(|id| Some(id) == own) {
+            return Err(Violation::FalseVerdict);
+        }
+        self.record_history(leader);
+        Ok(())
     }
 
     /// Starts and adds members, until each machine has one that has served.

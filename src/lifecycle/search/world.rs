@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::entries::Entries;
 use super::events::Accident;
+use super::pods::{Markers, Release};
 use crate::lifecycle::{Caller, ClusterRecord, HistoryRecord};
 use crate::types::history::HistoryId;
 use crate::types::identity::Identity;
@@ -36,6 +37,9 @@ pub(super) enum Bug {
     ContentsAreNotCompared,
     ClaimsAreNotRead,
     SurvivorIsNotCompared,
+    EmptyRecordConfirms,
+    RestoreWaitsForNobody,
+    FirstCopyRefills,
 }
 
 /// A set of machines.
@@ -259,6 +263,9 @@ pub(super) struct Machine {
     /// Whether its last start has succeeded, so that it can be up at any step.
     pub(super) runs: bool,
     pub(super) is_held: bool,
+    pub(super) markers: Markers,
+    /// Whether the running pod has followed the ConfigMap since its history was confirmed.
+    pub(super) is_current: bool,
     /// Whether an operator has named all members in its `--initial-cluster`.
     pub(super) names_all: bool,
     /// Whether a failed first start has left what counts as data in the default directory.
@@ -272,6 +279,7 @@ pub(super) struct World {
     pub(super) bug: Option<Bug>,
     pub(super) machines: Vec<Machine>,
     pub(super) config_map: ClusterRecord,
+    pub(super) release: Release,
     /// The line on which the write was acknowledged. One write is enough to show a loss.
     pub(super) acknowledged: Option<Line>,
     /// The IDs of which a store has left its machine, so that a verdict on them may be true.
@@ -295,6 +303,8 @@ impl World {
             file: None,
             runs: false,
             is_held: false,
+            markers: Markers::default(),
+            is_current: false,
             names_all: false,
             has_failed_start: false,
             is_previous_release: false,
@@ -304,6 +314,7 @@ impl World {
             bug: None,
             machines: vec![machine; count],
             config_map: ClusterRecord { replicas: count as u32, ..ClusterRecord::default() },
+            release: Release::default(),
             acknowledged: None,
             forgetful: BTreeSet::new(),
             accidents: Vec::new(),

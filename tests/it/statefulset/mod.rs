@@ -5,6 +5,7 @@ mod api;
 mod certificates;
 mod clients;
 mod doctor;
+mod emptied;
 mod installing;
 mod kubelet;
 mod lost_volumes;

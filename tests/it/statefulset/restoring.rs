@@ -8,7 +8,7 @@ use super::set::{StatefulSet, until};
 use crate::support::server::Kind;
 
 /// Does what the chart's Job does, from a snapshot.
-fn run_job(set: &StatefulSet, snapshot: &Path, id: &str) {
+pub(super) fn run_job(set: &StatefulSet, snapshot: &Path, id: &str) {
     let url = set.kubelet.peer_url(0);
     let mut command = Command::new(Kind::Ours.program("etcdutl"));
     command.env_clear().args(["snapshot", "restore", "--name=etcd-0"]).arg(snapshot);
