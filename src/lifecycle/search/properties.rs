@@ -99,8 +99,7 @@ impl World {
     pub(super) fn check_election(&self, leader: usize, followers: Group) -> Checked {
         let log = &self.store(leader).log;
         let quorum = followers.with(leader);
-        let continues = |other: &Log| log.covers(other) && log.entries.starts_with(other.entries);
-        if !followers.iter().all(|it| continues(&self.store(it).log)) {
+        if !followers.iter().all(|it| log.continues(&self.store(it).log)) {
             return Err(Violation::Differs);
         }
         // Nobody in such a quorum can know of the write. The other checks keep the store that has it.

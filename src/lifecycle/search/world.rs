@@ -136,6 +136,15 @@ impl Log {
         !other.has_data() || self.line == other.line && (self.has_write || !other.has_write)
     }
 
+    /// Whether this log has all entries and data of `other`. A forced start keeps those of the Go etcd.
+    pub(super) fn continues(&self, other: &Self) -> bool {
+        let is_forced_from =
+            matches!((self.line, other.line), (Some(Line::Forced(_)), Some(Line::Go)))
+                && self.snapshot == other.snapshot
+                && (self.has_write || !other.has_write);
+        self.entries.starts_with(other.entries) && (self.covers(other) || is_forced_from)
+    }
+
     pub(super) fn append(&mut self, number: u64) {
         self.position = number;
         self.entries.push(number);
