@@ -7,7 +7,7 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustix::io::{read, retry_on_intr};
@@ -19,44 +19,77 @@ use tokio::runtime::{Builder, Handle};
 use super::{Stage, Supervisor};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// More stops of the timer in one interval would cost more than the wake-up that they spare.
+const MAX_STOPS: u32 = 8;
 
 /// Wakes the monitor at each [`CHECK_INTERVAL`]. Unlike a sleep, it is stopped and started without
 /// waking the thread.
 pub(crate) struct StallTimer {
     timer: OwnedFd,
-    /// The number of parked workers; `None` once the monitor is to end.
-    parked: Mutex<Option<usize>>,
+    /// `None` once the monitor is to end.
+    workers: Mutex<Option<Workers>>,
+}
+
+struct Workers {
+    parked: usize,
+    /// Whether all of them are.
+    are_idle: bool,
+    is_timer_stopped: bool,
+    stops: u32,
+    counted_since: Instant,
 }
 
 impl StallTimer {
     pub(crate) fn new() -> io::Result<Arc<Self>> {
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?;
-        let timer = Self { timer, parked: Mutex::new(Some(0)) };
+        let workers = Workers {
+            parked: 0,
+            are_idle: false,
+            is_timer_stopped: false,
+            stops: 0,
+            counted_since: Instant::now(),
+        };
+        let timer = Self { timer, workers: Mutex::new(Some(workers)) };
         timer.set(CHECK_INTERVAL);
         Ok(Arc::new(timer))
     }
 
     /// Makes the timer stop while all workers of a runtime are parked.
     pub(crate) fn follow(self: &Arc<Self>, runtime: &mut Builder) {
-        let workers = || Handle::current().metrics().num_workers();
         let timer = Arc::clone(self);
         runtime.on_thread_park(move || {
-            if let Some(parked) = &mut *timer.parked.lock() {
-                *parked += 1;
-                if *parked == workers() {
-                    timer.set(Duration::ZERO);
-                }
+            if let Some(workers) = &mut *timer.workers.lock() {
+                workers.parked += 1;
+                workers.are_idle = workers.parked == Handle::current().metrics().num_workers();
+                timer.stop_if_idle(workers);
             }
         });
         let timer = Arc::clone(self);
         runtime.on_thread_unpark(move || {
-            if let Some(parked) = &mut *timer.parked.lock() {
-                if *parked == workers() {
+            if let Some(workers) = &mut *timer.workers.lock() {
+                workers.parked = workers.parked.saturating_sub(1);
+                workers.are_idle = false;
+                if std::mem::take(&mut workers.is_timer_stopped) {
                     timer.set(CHECK_INTERVAL);
                 }
-                *parked = parked.saturating_sub(1);
             }
         });
+    }
+
+    fn stop_if_idle(&self, workers: &mut Workers) {
+        if !workers.are_idle {
+            return;
+        }
+        let now = Instant::now();
+        if now - workers.counted_since >= CHECK_INTERVAL {
+            workers.counted_since = now;
+            workers.stops = 0;
+        }
+        if workers.stops < MAX_STOPS {
+            workers.stops += 1;
+            workers.is_timer_stopped = true;
+            self.set(Duration::ZERO);
+        }
     }
 
     /// Zero stops the timer.
@@ -70,12 +103,15 @@ impl StallTimer {
     }
 
     fn end(&self) {
-        *self.parked.lock() = None;
+        *self.workers.lock() = None;
         self.set(Duration::from_nanos(1));
     }
 
     fn wait(&self) -> io::Result<()> {
         retry_on_intr(|| read(&self.timer, &mut [0; 8]))?;
+        if let Some(workers) = &mut *self.workers.lock() {
+            self.stop_if_idle(workers);
+        }
         Ok(())
     }
 }
@@ -107,7 +143,6 @@ pub(super) fn start(supervisor: &Supervisor, timer: Arc<StallTimer>) -> io::Resu
 mod tests {
     use std::os::unix::net::UnixDatagram;
     use std::sync::mpsc;
-    use std::time::Instant;
 
     use rustix::time::{Timespec, timerfd_gettime};
 
