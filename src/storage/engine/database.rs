@@ -12,7 +12,7 @@ use crate::telemetry::engine_errors::EngineErrors;
 
 /// The block cache takes this share of the records' tables, because compactions fill it with deleted
 /// records whatever its size, and it never shrinks.
-const STORED_PER_CACHED: u64 = 8;
+const STORED_PER_CACHED: u64 = 4;
 const MIN_CACHE_BYTES: u64 = 8 << 20;
 
 /// The open fjall database. Every reader and writer holds an `Arc` of it, so it closes only when
