@@ -329,20 +329,22 @@ fn a_write_that_a_merge_may_hold_up_is_not_taken_for_stuck() {
 #[test]
 fn too_many_staged_bytes_are_committed_at_once() {
     let of_large_records = MAX_STAGED_BYTES + MAX_GATHERED_BYTES;
-    for (bytes, limit) in [(2000, MAX_STAGED_BYTES), (1 << 20, of_large_records)] {
+    for (bytes, limit) in [(1000, MAX_STAGED_BYTES), (1 << 20, of_large_records)] {
         let dir = tempfile::tempdir().unwrap();
         let engine = open(dir.path());
         let value = Bytes::from(vec![7; bytes]);
         let committed = || engine.database().unwrap().space(Space::Records).approximate_len();
+        // A record counts with its key, and with its entry in the map.
+        let counted = bytes + 8 + 128;
         let mut records: usize = 0;
         while committed() == 0 {
-            assert!(((records * bytes) as u64) < limit);
+            assert!((records * counted) as u64 <= limit);
             let mut batch = engine.batch();
             batch.put_bytes(Space::Records, records.to_be_bytes().to_vec().into(), value.clone());
             batch.stage().unwrap();
             records += 1;
         }
-        assert!((records * bytes) as u64 > limit / 10 * 9, "committed after {records} records");
+        assert!((records * counted) as u64 > limit, "committed after {records} records");
         assert_eq!(committed(), records);
     }
 }
