@@ -4,6 +4,7 @@
 //! and ends when its [`Stop`] token fires. A panic or storage error in any of them stops the
 //! process.
 
+mod backoff;
 pub(crate) mod blocking;
 mod fair_queue;
 mod fair_share;
@@ -15,6 +16,7 @@ mod stuck_thread;
 mod supervisor;
 mod ticks;
 
+pub use backoff::Backoff;
 pub(crate) use fair_queue::FairQueue;
 pub use fair_share::ClientTime;
 pub(crate) use fair_share::FairShare;

@@ -166,6 +166,19 @@ impl Supervisor {
         self.spawn_boxed(name, stage, Box::pin(fut));
     }
 
+    /// Like [`Self::spawn`], for a task that may be dropped at any await point when `stage` stops.
+    pub fn spawn_until_stop<F>(&self, name: &'static str, stage: Stage, fut: F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let stop = self.stop_token(stage);
+        // Unboxed, the future would take its space once in each future that passes it on.
+        let fut = fut.boxed();
+        self.spawn(name, stage, async move {
+            stop.until(fut).await;
+        });
+    }
+
     // Not generic: tokio's task machinery would be compiled again for every caller.
     fn spawn_boxed(&self, name: &'static str, stage: Stage, fut: BoxFuture<'static, ()>) {
         let Some(runtime) = Handle::try_current().ok().or_else(|| self.inner.runtime.clone())
@@ -283,6 +296,20 @@ mod tests {
         }
         assert!(supervisor.shutdown(LONG).await.is_empty());
         assert_eq!(*order.lock(), Stage::ALL);
+    }
+
+    #[tokio::test]
+    async fn an_endless_task_is_dropped_when_its_stage_stops() {
+        let supervisor = Supervisor::new();
+        let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+        supervisor.spawn_until_stop("endless", Stage::Maintenance, async move {
+            sender.send(()).await.unwrap();
+            sender.closed().await;
+        });
+        supervisor.stop_token(Stage::Serving).stop();
+        assert_eq!(receiver.recv().await, Some(()));
+        assert!(supervisor.shutdown(LONG).await.is_empty());
+        assert_eq!(receiver.recv().await, None);
     }
 
     #[tokio::test]

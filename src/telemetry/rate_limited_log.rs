@@ -1,4 +1,4 @@
-//! Limits log lines that remote parties can trigger.
+//! Limits log lines that remote parties can trigger, or that report a lasting condition.
 
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,7 @@ struct State {
     since: Instant,
     logged: u32,
     hidden: u64,
+    text: String,
 }
 
 impl RateLimitedLog {
@@ -43,15 +44,28 @@ impl RateLimitedLog {
     /// Calls `message` with the number of lines suppressed since the last one, unless this line is
     /// suppressed too.
     pub fn log(&self, message: impl FnOnce(u64)) {
-        if let Some(hidden) = self.admit(Instant::now()) {
+        self.log_text("", message);
+    }
+
+    /// Like [`Self::log`], but a `text` that differs from the last one begins a new window. That
+    /// lifts the limit, so it is not for lines that remote parties can trigger.
+    pub fn log_text(&self, text: &str, message: impl FnOnce(u64)) {
+        if let Some(hidden) = self.admit(text, Instant::now()) {
             message(hidden);
         }
     }
 
-    fn admit(&self, now: Instant) -> Option<u64> {
+    /// Lets the next line through, because the condition has ended.
+    pub fn reset(&self) {
+        *self.state.lock() = None;
+    }
+
+    fn admit(&self, text: &str, now: Instant) -> Option<u64> {
         let mut state = self.state.lock();
-        let state = state.get_or_insert(State { since: now, logged: 0, hidden: 0 });
-        if now.duration_since(state.since) >= self.window {
+        let first = State { since: now, logged: 0, hidden: 0, text: String::new() };
+        let state = state.get_or_insert(first);
+        if now.duration_since(state.since) >= self.window || state.text != text {
+            text.clone_into(&mut state.text);
             state.since = now;
             state.logged = 0;
         }
@@ -72,9 +86,20 @@ mod tests {
     fn a_flood_is_counted_not_written() {
         let limited = RateLimitedLog::default();
         let start = Instant::now();
-        let written = (0..100).filter(|_| limited.admit(start).is_some()).count();
+        let written = (0..100).filter(|_| limited.admit("", start).is_some()).count();
         assert_eq!(written, 10);
-        assert_eq!(limited.admit(start + WINDOW), Some(90));
-        assert_eq!(limited.admit(start + WINDOW), Some(0));
+        assert_eq!(limited.admit("", start + WINDOW), Some(90));
+        assert_eq!(limited.admit("", start + WINDOW), Some(0));
+    }
+
+    #[test]
+    fn a_changed_text_or_a_new_condition_is_written_at_once() {
+        let limited = RateLimitedLog::once_in(WINDOW);
+        let start = Instant::now();
+        let admitted = ["a", "a", "b", "b"].map(|text| limited.admit(text, start));
+        assert_eq!(admitted, [Some(0), None, Some(1), None]);
+        assert_eq!(limited.admit("b", start + WINDOW), Some(1));
+        limited.reset();
+        assert_eq!(limited.admit("b", start + WINDOW), Some(0));
     }
 }
