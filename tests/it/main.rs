@@ -27,6 +27,7 @@ mod load;
 mod locks;
 mod manual;
 mod monitoring;
+mod moving_in;
 mod operators;
 mod restore;
 mod statefulset;

@@ -8,5 +8,4 @@ mod data_directory;
 mod failed_first_start;
 mod go_data_directory;
 mod image;
-pub(crate) mod import;
 mod v2;

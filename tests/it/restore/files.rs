@@ -7,7 +7,16 @@ use std::process::{Command, Output};
 use etcd::storage::bbolt::read::Bolt;
 use serde_json::Value;
 
-use super::{err, etcdutl, out, populate, query, references, run, save, snapshot, start};
+use super::save;
+use super::snapshot;
+use crate::support::command::err;
+use crate::support::command::etcdutl;
+use crate::support::command::out;
+use crate::support::sample::populate;
+use crate::support::sample::query;
+use crate::support::sample::references;
+use crate::support::sample::run;
+use crate::support::sample::start;
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::eventually;
 use crate::support::{http, reference};

@@ -9,8 +9,11 @@ use etcd::proto::etcdserverpb::request_op::Request;
 use etcd::proto::etcdserverpb::{RequestOp, TxnRequest};
 use tokio::task::block_in_place;
 
-use super::{Kind, Server, err, run};
+use crate::support::command::err;
 use crate::support::process::memory;
+use crate::support::sample::run;
+use crate::support::server::Kind;
+use crate::support::server::Server;
 use crate::support::session::{Session, put};
 use crate::support::{preload, reference};
 

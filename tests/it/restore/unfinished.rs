@@ -4,9 +4,15 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use super::follow::follow;
-use super::{ALONE, Kind, Server, err, etcdutl, query, start};
+use crate::support::command::err;
+use crate::support::command::etcdutl;
 use crate::support::process::Process;
+use crate::support::sample::follow;
+use crate::support::sample::query;
+use crate::support::sample::start;
+use crate::support::server::ALONE;
+use crate::support::server::Kind;
+use crate::support::server::Server;
 use crate::support::wait::eventually;
 
 fn alone() -> [String; 2] {

@@ -1,8 +1,8 @@
 //! Clusters of the Go etcd, whose members do not compare themselves.
 
 use super::{Operator, assert_has, assert_lacks, finding};
-use crate::operators::import::exchange::{go_cluster, launch_go};
-use crate::operators::import::go_etcd::releases;
+use crate::moving_in::exchange::{go_cluster, launch_go};
+use crate::moving_in::go_etcd::releases;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::reference;
 use crate::support::wait::eventually;

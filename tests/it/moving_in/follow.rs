@@ -8,24 +8,25 @@ use etcd::proto::mvccpb::KeyValue;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, block_in_place};
 
-use super::{
-    ALONE, Cluster, Kind, Plan, Server, compare, err, populate, query, references, run, start,
-    start_all,
-};
+use crate::support::cluster::Cluster;
+use crate::support::cluster::Plan;
 use crate::support::cluster::address::reserve;
+use crate::support::command::err;
 use crate::support::process::Process;
 use crate::support::reference;
+use crate::support::sample::compare;
+use crate::support::sample::follow;
+use crate::support::sample::populate;
+use crate::support::sample::query;
+use crate::support::sample::references;
+use crate::support::sample::run;
+use crate::support::sample::start;
+use crate::support::sample::start_all;
+use crate::support::server::ALONE;
+use crate::support::server::Kind;
+use crate::support::server::Server;
 use crate::support::session::{Session, opening, put};
 use crate::support::wait::{comes_true, eventually_for};
-
-pub(super) fn follow(source: &str, home: &std::path::Path, more: &[&str]) -> Process {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    let endpoints = format!("--endpoints={source}");
-    // `--user` has no effect on a server without authentication.
-    let words = ["follow", "--data-dir=data", "--user=root:pw", &endpoints];
-    command.env_clear().current_dir(home).args(words).args(more);
-    Process::start(&mut command)
-}
 
 /// Takes a command from docs/moving-in.md, and substitutes the test's addresses and paths.
 pub(super) fn documented(command: &str, exchanged: &[(&str, &str)]) -> Command {

@@ -1,60 +1,17 @@
 //! Live migration of v2 keys.
 
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use tempfile::TempDir;
-
+use super::follower::Follower;
 use super::go_etcd::GoEtcd;
 use super::v2::{assert_goes_on, counted, get, guard, index, nodes, send, write_at_random};
-use super::{assert_says, etcdctl, serve};
+use super::{assert_says, etcdctl};
 use crate::support::cluster::address::reserve;
 use crate::support::http::request;
-use crate::support::process::Process;
 use crate::support::reference;
-use crate::support::server::{ALONE, Kind, Server};
+use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
-
-struct Follower {
-    process: Process,
-    home: TempDir,
-}
-
-impl Follower {
-    fn start(endpoint: &str, flags: &[&str]) -> Self {
-        let home = TempDir::new().unwrap();
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().current_dir(home.path()).args([
-            "follow",
-            "--data-dir=data",
-            &format!("--endpoints={endpoint}"),
-            &format!("--initial-cluster=default={ALONE}"),
-            &format!("--initial-advertise-peer-urls={ALONE}"),
-        ]);
-        Self { process: Process::start(command.args(flags)), home }
-    }
-
-    /// Waits for the `Ready at revision` line that scripts wait for.
-    fn ready(mut self) -> Self {
-        self.process.wait_line("readiness", |line| line.starts_with("Ready at ").then_some(()));
-        assert!(self.process.printed()[0].starts_with("Ready at revision "));
-        self
-    }
-
-    fn refusal(mut self) -> String {
-        assert!(!self.process.wait_end().success());
-        assert!(!self.home.path().join("data/member").exists());
-        self.process.output().join("\n")
-    }
-
-    fn serve(mut self) -> (Server, String) {
-        let status = self.process.wait_end();
-        let said = self.process.output().join("\n");
-        assert!(status.success(), "{said}");
-        (serve(self.home), said)
-    }
-}
 
 #[test]
 #[ignore = "needs real etcd"]
@@ -72,7 +29,7 @@ fn keys_come_along_over_tls_with_those_written_after_the_freeze() {
     });
     write_at_random(&plain, 7, 80);
     send(&plain, "POST", "queue", "value=old&ttl=5000");
-    let mut follower = Follower::start(&tls, &["--insecure-skip-tls-verify"]).ready();
+    let mut follower = Follower::alone(&tls, &["--insecure-skip-tls-verify"]).ready();
     send(&plain, "DELETE", "_d?recursive=true", "");
     send(&plain, "PUT", "_d/_e/f", "value=hidden");
     let plain = &plain;
@@ -104,7 +61,7 @@ fn keys_come_along_over_tls_with_those_written_after_the_freeze() {
 #[ignore = "needs real etcd"]
 fn what_cannot_be_read_or_carried_is_refused_before_the_freeze() {
     let old = GoEtcd::start(&reference::patched(), &["--enable-v2", "--unsafe-no-fsync"]);
-    let follow = |flags: &[&str]| Follower::start(&old.address, flags);
+    let follow = |flags: &[&str]| Follower::alone(&old.address, flags);
     send(&old.address, "PUT", "dir/_hidden", "value=1");
     // Write more than the 1000 events that the Go etcd keeps.
     for _ in 0..1001 {
@@ -132,7 +89,7 @@ fn what_cannot_be_read_or_carried_is_refused_before_the_freeze() {
 fn keys_of_our_own_cluster_come_along_once() {
     let old = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
     write_at_random(old.address(), 3, 30);
-    let follower = Follower::start(old.address(), &[]).ready();
+    let follower = Follower::alone(old.address(), &[]).ready();
     send(old.address(), "PUT", "late", "value=1&ttl=5000");
     etcdctl(old.address(), "freeze");
     let (ours, _) = follower.serve();

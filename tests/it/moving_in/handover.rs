@@ -2,44 +2,17 @@
 
 use std::process::Command;
 
-use tempfile::TempDir;
-
-use super::{ALONE, Cluster, Kind, Plan, Server, err, query, start};
-use crate::support::process::Process;
+use super::follower::Follower;
+use crate::support::cluster::Cluster;
+use crate::support::cluster::Plan;
+use crate::support::command::err;
 use crate::support::reference;
+use crate::support::sample::query;
+use crate::support::sample::start;
+use crate::support::server::ALONE;
+use crate::support::server::Kind;
+use crate::support::server::Server;
 use crate::support::wait::eventually;
-
-struct Follower {
-    process: Process,
-    home: TempDir,
-}
-
-impl Follower {
-    /// Follows the cluster of the flags `old` for the member `name` of `members`.
-    fn start(old: &[String], name: &str, members: &[(&str, &str)]) -> Self {
-        let all: Vec<_> = members.iter().map(|(name, url)| format!("{name}={url}")).collect();
-        let (_, url) = members.iter().find(|(other, _)| *other == name).unwrap();
-        let home = TempDir::new().unwrap();
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().current_dir(&home).args(["follow", "--data-dir=data"]).args(old).args(
-            [
-                format!("--name={name}"),
-                format!("--initial-cluster={}", all.join(",")),
-                format!("--initial-advertise-peer-urls={url}"),
-            ],
-        );
-        Self { process: Process::start(&mut command), home }
-    }
-
-    fn wait_line(&mut self, part: &str) {
-        self.process.wait_line(part, |line| line.contains(part).then_some(()));
-    }
-
-    fn completed(mut self) -> TempDir {
-        assert!(self.process.wait_end().success(), "{}", self.process.output().join("\n"));
-        self.home
-    }
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follow_outlasts_a_cluster_without_a_leader() {

@@ -1,11 +1,13 @@
-//! Importing from the Go etcd must lose nothing.
+//! Moving in from the Go etcd, stopped or running, and moving back must lose nothing.
 
 mod clusters;
 mod differences;
 mod directories;
 pub(crate) mod exchange;
 mod follow;
+mod follower;
 pub(crate) mod go_etcd;
+mod handover;
 mod lost_disks;
 mod odd_directories;
 mod one_member;
@@ -14,8 +16,10 @@ mod past;
 mod preflight;
 mod revert;
 mod round_trip;
+mod stopped;
 mod v2;
 mod v2_clusters;
+mod v2_follow;
 
 use std::path::Path;
 use std::process::Command;

@@ -3,12 +3,21 @@
 use std::fs;
 
 use super::follow::documented;
-use super::{
-    Cluster, Kind, Plan, Server, compare, err, etcdutl, populate, query, references, run, start,
-    start_all,
-};
+use crate::support::cluster::Cluster;
+use crate::support::cluster::Plan;
+use crate::support::command::err;
+use crate::support::command::etcdutl;
 use crate::support::http::send_form;
 use crate::support::reference;
+use crate::support::sample::compare;
+use crate::support::sample::populate;
+use crate::support::sample::query;
+use crate::support::sample::references;
+use crate::support::sample::run;
+use crate::support::sample::start;
+use crate::support::sample::start_all;
+use crate::support::server::Kind;
+use crate::support::server::Server;
 
 #[test]
 #[ignore = "needs real etcd"]
