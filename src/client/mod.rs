@@ -13,7 +13,8 @@ mod endpoint;
 mod error;
 mod http_get;
 mod login;
-mod retry;
+#[doc(hidden)]
+pub mod retry;
 
 pub use crate::transport::{Resolver, Service};
 pub(crate) use availability::Availability;

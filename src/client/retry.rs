@@ -1,5 +1,7 @@
-//! The tower service under the gRPC stubs. It adds each call's metadata and, if enabled, retries
-//! failed calls where etcd's Go client does: after a new login, or on another endpoint.
+//! Decides which gRPC errors are transient, and retries calls.
+//!
+//! [`Cause`] classifies an error for every caller. [`Transport`] adds each call's metadata and, if
+//! enabled, retries where etcd's Go client does: after a new login, or on another endpoint.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -30,16 +32,90 @@ const MAX_LOGINS: usize = 5;
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between retries of a call after each pass over all endpoints.
 const PAUSE: Duration = Duration::from_millis(25);
-/// The server's errors for an expired, an outdated and a missing auth token.
-const TOKEN_ERRORS: [&str; 3] = ["invalid auth token", OUTDATED, "user name is empty"];
-/// The server's error when users or roles changed while it handled a call.
-const OUTDATED: &str = "revision of auth store is old";
-/// The error with which a learner refuses a call, before executing anything.
-const LEARNER_ERROR: &str = "rpc not supported for learner";
-/// The start of the error with which a rate limit refuses a call, before executing anything.
-const RATE_LIMIT_ERROR: &str = "rate limit exceeded";
 /// The pause before a call that a rate limit refused is tried again.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Errors of a member that cannot serve at the moment. They are matched by text, because cancelled
+/// watches, locks and maintenance calls lose the code.
+const UNAVAILABLE_TEXTS: [&str; 7] = [
+    "etcdserver: no leader",
+    "etcdserver: leader changed",
+    "etcdserver: server stopped",
+    "etcdserver: request timed out",
+    "etcdserver: request canceled",
+    "etcdserver: request cancelled",
+    "auth: revision in header is old",
+];
+
+/// Why a call failed, as far as that matters for a retry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The auth token has expired or is missing.
+    Token,
+    /// Users or roles changed while the member handled the call.
+    AuthChanged,
+    /// The member is a learner, which does not serve this method.
+    Learner,
+    /// The caller has exceeded its rate limit.
+    RateLimit,
+    /// The member has too many proposals or logins in progress.
+    Overload,
+    /// The connection failed, or the member cannot serve at the moment.
+    Unavailable,
+    /// The call's deadline has passed.
+    Deadline,
+    /// The same call is expected to fail again.
+    Permanent,
+}
+
+impl Cause {
+    /// Classifies the status of a failed call or stream.
+    pub fn of(status: &Status) -> Self {
+        let message = status.message();
+        let ends = |text: &str| message.ends_with(text);
+        let reason = message.split_once(": ").map_or("", |(_, reason)| reason);
+        match status.code() {
+            _ if ends("invalid auth token") || ends("user name is empty") => Self::Token,
+            _ if ends("revision of auth store is old") => Self::AuthChanged,
+            _ if ends("rpc not supported for learner") => Self::Learner,
+            _ if reason.starts_with("rate limit exceeded") => Self::RateLimit,
+            Code::DeadlineExceeded => Self::Deadline,
+            Code::Unavailable => Self::Unavailable,
+            _ if ends("too many requests") || ends("try again") => Self::Overload,
+            _ if is_connection_failure(status) => Self::Unavailable,
+            _ if UNAVAILABLE_TEXTS.iter().any(|text| message.contains(text)) => Self::Unavailable,
+            _ => Self::Permanent,
+        }
+    }
+
+    /// Whether the call may have taken effect. If not, even a write is safe to repeat.
+    pub fn may_have_executed(self) -> bool {
+        matches!(self, Self::Unavailable | Self::Deadline | Self::Permanent)
+    }
+}
+
+/// Whether the same call may succeed later or on another member, without a new login. The failed
+/// call may have been executed: see [`Cause::may_have_executed`] before repeating a write.
+pub fn is_transient(status: &Status) -> bool {
+    match Cause::of(status) {
+        Cause::RateLimit | Cause::Overload | Cause::Unavailable | Cause::Deadline => true,
+        // A learner that responds with another code tells its clients not to wait.
+        Cause::Learner => status.code() == Code::Unavailable,
+        Cause::Token | Cause::AuthChanged | Cause::Permanent => false,
+    }
+}
+
+/// Whether the error's text shows that a member has responded.
+pub fn is_from_member(status: &Status) -> bool {
+    status.message().contains("etcdserver: ") || status.message().starts_with("auth: ")
+}
+
+/// Whether the error is that of a connection that could not be made, broke or stayed silent.
+pub fn is_connection_failure(status: &Status) -> bool {
+    use Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
+    matches!(status.code(), Unavailable | DeadlineExceeded | Cancelled | Unknown | Internal)
+        && !is_from_member(status)
+}
 
 /// The tower service through which a [`Client`](super::Client)'s stubs send their calls.
 #[derive(Clone)]
@@ -77,19 +153,18 @@ enum Retry {
 
 impl Retry {
     fn of(status: &Status, call: Repeat, endpoints: usize) -> Option<Self> {
-        let says = |text: &str| status.message().ends_with(text);
-        if TOKEN_ERRORS.into_iter().any(says) {
-            return Some(Self::Login);
+        let cause = Cause::of(status);
+        if cause.may_have_executed() && call != Repeat::Always {
+            return None;
         }
-        if says(LEARNER_ERROR) {
-            return (endpoints > 1).then_some(Self::Voter);
+        match cause {
+            Cause::Token | Cause::AuthChanged => Some(Self::Login),
+            Cause::Learner => (endpoints > 1).then_some(Self::Voter),
+            Cause::RateLimit => Some(Self::Later),
+            // etcd's client leaves transient errors with any other code to its caller.
+            Cause::Unavailable => (status.code() == Code::Unavailable).then_some(Self::Elsewhere),
+            Cause::Overload | Cause::Deadline | Cause::Permanent => None,
         }
-        let reason = status.message().split_once(": ").map_or("", |(_, reason)| reason);
-        if reason.starts_with(RATE_LIMIT_ERROR) {
-            return Some(Self::Later);
-        }
-        let is_transient = call == Repeat::Always && status.code() == Code::Unavailable;
-        is_transient.then_some(Self::Elsewhere)
     }
 
     /// How long after a call's first attempt it may still be retried in this way.
@@ -164,10 +239,8 @@ impl Transport {
             let result = self.once(Request::from_parts(head.clone(), body), token.clone()).await;
             tries += 1;
             let failed = failure(&result);
-            // A client that authenticates by certificate also retries after `OUTDATED`, without a
-            // login.
-            let is_outdated =
-                failed.as_ref().is_some_and(|status| status.message().ends_with(OUTDATED));
+            // A client that authenticates by certificate retries this too, without a login.
+            let is_outdated = failed.as_ref().map(Cause::of) == Some(Cause::AuthChanged);
             match failed.and_then(|status| Retry::of(&status, call, endpoints)) {
                 Some(Retry::Login)
                     if logins < MAX_LOGINS && (is_outdated || self.login.has_user()) =>
@@ -223,6 +296,62 @@ impl Service<Request<Body>> for Transport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_error_has_one_cause() {
+        use Cause::{AuthChanged, Deadline, Learner, Overload, Permanent, RateLimit, Token};
+        let learner = "etcdserver: rpc not supported for learner";
+        let limited = "etcdserver: rate limit exceeded for user a; try again";
+        let changed = "etcdserver: revision of auth store is old";
+        let cancelled = "rpc error: code = Unavailable desc = etcdserver: no leader";
+        let not_executed = [
+            (Code::Unauthenticated, "etcdserver: invalid auth token", Token, false),
+            (Code::Unknown, "auth: invalid auth token", Token, false),
+            (Code::InvalidArgument, "etcdserver: user name is empty", Token, false),
+            (Code::InvalidArgument, changed, AuthChanged, false),
+            (Code::Unavailable, learner, Learner, true),
+            (Code::FailedPrecondition, learner, Learner, false),
+            (Code::Unavailable, limited, RateLimit, true),
+            (Code::Unknown, "etcdserver: too many requests", Overload, true),
+            (Code::ResourceExhausted, "etcdserver: too many logins; try again", Overload, true),
+        ];
+        let maybe_executed = [
+            (Code::Unavailable, "etcdserver: request timed out", Cause::Unavailable, true),
+            (Code::Unknown, "etcdserver: leader changed", Cause::Unavailable, true),
+            (Code::Cancelled, cancelled, Cause::Unavailable, true),
+            (Code::Cancelled, "operation was canceled", Cause::Unavailable, true),
+            (Code::Unknown, "transport error", Cause::Unavailable, true),
+            (Code::Internal, "h2 protocol error", Cause::Unavailable, true),
+            (Code::DeadlineExceeded, "context deadline exceeded", Deadline, true),
+            (Code::Cancelled, "etcdserver: permission denied", Permanent, false),
+            (Code::Unknown, "auth: permission denied", Permanent, false),
+            (Code::Internal, "etcdserver: the state is not whole", Permanent, false),
+            (
+                Code::ResourceExhausted,
+                "etcdserver: mvcc: database space exceeded",
+                Permanent,
+                false,
+            ),
+        ];
+        for (rows, may_have_executed) in [(&not_executed[..], false), (&maybe_executed[..], true)] {
+            for &(code, text, cause, transient) in rows {
+                let status = Status::new(code, text);
+                assert_eq!(Cause::of(&status), cause, "{status}");
+                assert_eq!(is_transient(&status), transient, "{status}");
+                assert_eq!(cause.may_have_executed(), may_have_executed, "{status}");
+                let repeats_write = Retry::of(&status, Repeat::IfRefused, 3).is_some();
+                assert!(!(repeats_write && may_have_executed), "{status}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_members_error_is_no_connection_failure() {
+        assert!(is_connection_failure(&Status::unavailable("tcp connect error")));
+        assert!(is_connection_failure(&Status::deadline_exceeded("context deadline exceeded")));
+        assert!(!is_connection_failure(&Status::unavailable("etcdserver: no leader")));
+        assert!(!is_connection_failure(&Status::unimplemented("unknown service")));
+    }
 
     #[test]
     fn only_safe_calls_are_retried() {

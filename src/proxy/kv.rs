@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response};
 use prost::Message;
 use tokio::time::timeout;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::cache::{Cache, CacheKey, Lookup};
 use super::leasing::Leasing;
@@ -17,6 +17,7 @@ use super::response;
 use super::services::{Call, Shared, framed, message_of};
 use crate::api::errors;
 use crate::api::grpc::Body;
+use crate::client::retry::is_transient;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response as OpResponse;
 use crate::proto::etcdserverpb::{
@@ -137,11 +138,6 @@ async fn reply(mut call: Call, response: Bytes, request: Bytes) -> Result<Respon
     }
     drop(response);
     Box::pin(call.pass(request)).await
-}
-
-/// Whether no member has responded in time, or one cannot serve the request now.
-fn is_transient(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 
 fn translate(shared: &Shared, received: Bytes) -> Result<Bytes, Status> {

@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use super::{Undo, UndoError};
+use crate::client::retry::is_transient;
 use crate::proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest, ResponseHeader};
 use crate::proto::mvccpb::KeyValue;
 use crate::types::range::{KeyRange, UNBOUNDED, next_key};
@@ -35,12 +36,6 @@ pub(super) fn bounds(range: &KeyRange) -> (Bytes, Bytes) {
 
 pub(super) fn failed(what: &'static str) -> impl Fn(Status) -> UndoError {
     move |status| UndoError::Rpc { what, status: Box::new(status) }
-}
-
-fn is_transient(status: &Status) -> bool {
-    use Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
-    matches!(status.code(), Unavailable | DeadlineExceeded | Cancelled | Unknown | Internal)
-        || ["too many requests", "try again"].iter().any(|end| status.message().ends_with(end))
 }
 
 impl Undo {

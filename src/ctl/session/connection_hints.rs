@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
-use tonic::{Code, Status};
+use tonic::Status;
 
+use crate::client::retry::is_connection_failure;
 use crate::client::{Client, Endpoint, Failed};
 use crate::transport::{DialError, HandshakeFailure, VerifyFailure, probe, speaks_plaintext};
 
@@ -16,8 +17,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Prints the hints if `status` is a transport failure rather than an error from a server.
 pub(in crate::ctl) async fn print_hints(client: &Client, status: &Status) {
-    let silent = [Code::DeadlineExceeded, Code::Unavailable, Code::Unknown, Code::Internal];
-    if !silent.contains(&status.code()) || status.message().starts_with("etcdserver: ") {
+    if !is_connection_failure(status) {
         return;
     }
     for failed in client.unreached() {

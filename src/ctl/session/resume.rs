@@ -5,18 +5,16 @@ use std::time::Duration;
 use tonic::{Code, Status};
 
 use crate::client::Client;
+use crate::client::retry::{Cause, is_from_member, is_transient};
 
 /// Pause before a broken stream is opened again.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Whether a stream that failed with `status` may succeed on another connection.
+/// Whether a stream that failed with `status` is opened again. As in etcd's client, a deadline ends
+/// it, and a member's internal error does not.
 pub(in crate::ctl) fn is_retryable(status: &Status) -> bool {
-    let passing = matches!(
-        status.code(),
-        Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled
-    ) && !status.message().starts_with("etcdserver: permission");
-    // Our server says "try again" when too many clients log in at once, as after a restart.
-    passing || status.message().ends_with("try again")
+    status.code() == Code::Internal
+        || (is_transient(status) && Cause::of(status) != Cause::Deadline)
 }
 
 /// Pauses, then returns the client with which to reopen a broken stream. After a broken connection
@@ -24,6 +22,18 @@ pub(in crate::ctl) fn is_retryable(status: &Status) -> bool {
 /// it is moved to the next endpoint.
 pub(in crate::ctl) async fn resume_elsewhere(client: &Client, status: &Status) -> Client {
     tokio::time::sleep(PAUSE).await;
-    let said_so = status.message().starts_with("etcdserver: ");
-    if said_so { client.elsewhere() } else { client.clone() }
+    if is_from_member(status) { client.elsewhere() } else { client.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_outlasts_a_member_but_not_a_deadline_or_a_denial() {
+        assert!(is_retryable(&Status::unavailable("etcdserver: no leader")));
+        assert!(is_retryable(&Status::internal("etcdserver: the state is not whole")));
+        assert!(!is_retryable(&Status::deadline_exceeded("context deadline exceeded")));
+        assert!(!is_retryable(&Status::cancelled("etcdserver: permission denied")));
+    }
 }

@@ -4,23 +4,17 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::POLL_INTERVAL;
 use crate::backup::BackupError;
 use crate::backup::cluster::Cluster;
 use crate::backup::download::DownloadError;
 use crate::client::Client;
+use crate::client::retry::{self, Cause, is_from_member};
 
 /// Minimum interval between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
-/// The word in the errors that a member itself makes.
-const OF_SERVER: &str = "etcdserver";
-/// A member's errors that pass, whatever their code. A cancelled watch reports only the text.
-const PASSING: [&str; 5] =
-    ["no leader", "too many requests", "auth store is old", "request canceled", "timed out"];
-/// A member's errors that a new login ends.
-const TOKEN_ERRORS: [&str; 2] = ["invalid auth token", "user name is empty"];
 
 pub(super) struct Retry<'a> {
     pub(super) old: &'a Cluster,
@@ -81,7 +75,7 @@ impl<'a> Retry<'a> {
         else {
             return false;
         };
-        (self.has_responded.get() || status.message().contains(OF_SERVER))
+        (self.has_responded.get() || is_from_member(status))
             && is_transient(status, &self.old.client)
     }
 
@@ -93,20 +87,13 @@ impl<'a> Retry<'a> {
     }
 }
 
-/// Whether the same call of `client` may succeed later, or on another member.
+/// Whether the same call of `client` may succeed later, on another member, or after a login.
 pub(super) fn is_transient(status: &Status, client: &Client) -> bool {
-    let has = |text: &str| status.message().contains(text);
-    if TOKEN_ERRORS.into_iter().any(has) {
-        return client.has_user();
-    }
-    if has("not supported for learner") {
-        return client.endpoints().len() > 1;
-    }
-    match status.code() {
-        Code::Unavailable | Code::DeadlineExceeded => true,
-        // These are the codes of a connection that breaks during a call.
-        Code::Cancelled | Code::Unknown | Code::Internal if !has(OF_SERVER) => true,
-        _ => PASSING.into_iter().any(has),
+    match Cause::of(status) {
+        Cause::Token => client.has_user(),
+        Cause::AuthChanged => true,
+        Cause::Learner => client.endpoints().len() > 1,
+        _ => retry::is_transient(status),
     }
 }
 

@@ -9,17 +9,17 @@ mod workload;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::args::{Flag, Values};
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure, describe};
 use crate::cli::command::output::show;
+use crate::client::retry::is_transient;
 use crate::ctl::commands::command;
 use crate::ctl::commands::kv::key_range::open_range;
 use crate::ctl::global_flags::COMMAND_TIMEOUT;
 use crate::ctl::session::Session;
-use crate::ctl::session::resume::is_retryable;
 use crate::proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, DeleteRangeResponse, RangeRequest,
 };
@@ -157,8 +157,6 @@ async fn delete_keys(session: &Session, prefix: &str) -> Result<DeleteRangeRespo
         let request = DeleteRangeRequest { key, range_end, prev_kv: false };
         session.call(client, client.kv().delete_range(request)).await
     };
-    let is_transient =
-        |status: &Status| is_retryable(status) || status.code() == Code::DeadlineExceeded;
     let mut deleted = delete().await;
     for _ in 1..session.endpoints().len() {
         if !deleted.as_ref().is_err_and(is_transient) {
