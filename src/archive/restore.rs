@@ -14,6 +14,7 @@ use super::job::{Job, Step};
 use super::replay::{Limit, Replay, Replayed};
 use super::scratch::scratch_file;
 use crate::backup::contents::Contents;
+use crate::backup::offline::{self, Purpose};
 use crate::backup::{BackupError, fill as snapshot};
 use crate::backup::{Founding, Member, RestorePoint};
 use crate::files::{AsOwner, Reading};
@@ -22,9 +23,8 @@ use crate::proto::etcdserverpb::AlarmType;
 use crate::state::{self, LoadedRecords, Machine, Maintenance, Reader, StateError, StateMetadata};
 use crate::storage::StorageError;
 use crate::storage::datadir::as_owner;
-use crate::storage::engine::{self, Engine};
+use crate::storage::engine::Engine;
 use crate::storage::new_data_dir::NewDataDir;
-use crate::telemetry::metrics::Registry;
 use crate::types::identity::Identity;
 use crate::types::ids::{ClusterId, MemberId};
 use crate::types::origin::Origin;
@@ -178,14 +178,8 @@ pub(super) fn load(
     Ok((loaded, replay.finish()))
 }
 
-pub(super) fn open_machine(engine: Engine) -> Result<(Machine, Reader), StateError> {
-    let options = state::Options { quota: -1, cache_bytes: 0, ..state::Options::default() };
-    Machine::open(engine, &options, &Registry::new())
-}
-
 pub(super) fn reopen(dir: &NewDataDir) -> Result<(Machine, Reader), ArchiveError> {
-    let options = engine::Options { cipher: dir.cipher(), ..engine::Options::default() };
-    Ok(open_machine(Engine::open(&dir.state(), &options)?)?)
+    Ok(offline::open(&dir.state(), dir.cipher(), Purpose::Scan)?)
 }
 
 /// Deletes the replayed records that the cluster had compacted. Hours of them may exceed the quota,

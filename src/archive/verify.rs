@@ -14,11 +14,12 @@ use super::history::{Source, Target};
 use super::job::{Job, Step};
 use super::names::{SegmentName, Time};
 use super::replay::{Limit, Replayed};
-use super::restore::{load, open_machine, temporary_member};
+use super::restore::{load, temporary_member};
 use super::scratch::scratch_file;
 use super::settings::Settings;
 use crate::backup::RestorePoint;
 use crate::backup::appender::Appender;
+use crate::backup::offline::{self, Purpose};
 use crate::backup::{BackupError, fill as snapshot};
 use crate::proto::archive::Hash;
 use crate::proto::etcdserverpb::CompactionRequest;
@@ -192,7 +193,7 @@ impl Verifier<'_> {
         self.read.extend(replayed.segments.iter().map(|name| (name.folder.run, name.sequence)));
         job.report(Step::Hashes);
         loaded.finish(&engine, &replayed.metadata(), |lease| replayed.ttl(lease))?;
-        let (mut machine, reader) = open_machine(engine)?;
+        let (mut machine, reader) = offline::open_machine(engine, Purpose::Scan)?;
         let mut appender = Appender { machine: &mut machine, last: &mut last };
         Ok((replayed.revision, compare(job, &replayed, &reader, &mut appender)?))
     }

@@ -9,16 +9,14 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use super::offline::{self, Purpose};
 use super::own_data::MemberDirs;
 use crate::files::{self, Reading};
-use crate::state::{self, Machine};
 use crate::storage::StorageError;
 use crate::storage::datadir::{StoreFiles, as_owner, is_empty, segments};
 use crate::storage::encryption::MasterKeys;
-use crate::storage::engine::{self, Engine};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::storage::wal::{Wal, WalOptions};
-use crate::telemetry::metrics::Registry;
 
 /// Max attempts to get a consistent copy of a running member's data directory.
 const MAX_ATTEMPTS: usize = 5;
@@ -195,9 +193,7 @@ fn copy_file(from: &Path, to: &Path) -> Result<(), CopyError> {
 
 /// Verifies a copied data directory by opening it, which reads all records and the whole WAL.
 fn verify(new: &NewDataDir) -> Result<(), Box<dyn std::error::Error>> {
-    let options = engine::Options { cipher: new.cipher(), ..engine::Options::default() };
-    let engine = Engine::open(&new.state(), &options)?;
-    let (machine, reader) = Machine::open(engine, &state::Options::default(), &Registry::new())?;
+    let (machine, reader) = offline::open(&new.state(), new.cipher(), Purpose::Scan)?;
     let applied = reader.applied_index();
     drop(reader);
     machine.close()?;

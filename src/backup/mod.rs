@@ -15,6 +15,7 @@ pub mod fill;
 pub mod known_schema;
 #[cfg(feature = "tools")]
 pub mod live_copy;
+pub mod offline;
 #[cfg(feature = "tools")]
 pub mod own_data;
 #[cfg(feature = "tools")]

@@ -13,17 +13,16 @@ use super::{copy_folder, copy_log};
 use crate::backup::BackupError;
 use crate::backup::contents::Contents;
 use crate::backup::encryption::Recipients;
+use crate::backup::offline::{self, Purpose};
 use crate::consensus::{self, ConsensusError};
 use crate::export::{Blob, Export, ExportError};
 use crate::files::{self, AsOwner, Reading, Resolved};
-use crate::state::{self, Machine, Reader};
+use crate::state::{Machine, Reader};
 use crate::storage::StorageError;
 use crate::storage::datadir::StoppedMember;
 use crate::storage::encryption::MasterKeys;
-use crate::storage::engine::{self, Engine};
 use crate::storage::scratch::ScratchFile;
 use crate::storage::wal::{Wal, WalOptions};
-use crate::telemetry::metrics::Registry;
 
 /// A temporary copy of a stopped member's state with its WAL applied; deleted on drop.
 pub struct MemberCopy {
@@ -73,11 +72,8 @@ impl MemberCopy {
         let state_copy = folder.join("state");
         let wal_copy = folder.join("wal");
         copy_folder(&member.state()?, &state_copy)?;
-        let options = engine::Options { cipher: cipher.clone(), ..engine::Options::default() };
-        let engine = Engine::open(&state_copy, &options)?;
-        // Disable the quota, which affects only responses and never the stored state.
-        let options = state::Options { quota: -1, ..state::Options::default() };
-        let (mut machine, reader) = Machine::open(engine, &options, &Registry::new())?;
+        let purpose = Purpose::Replay { checkpoint: None };
+        let (mut machine, reader) = offline::open(&state_copy, cipher.clone(), purpose)?;
         if let Some(wal) = wal {
             copy_log(wal, &wal_copy)?;
             let options =

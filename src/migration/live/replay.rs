@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::backup::BackupError;
 use crate::backup::appender::Appender;
+use crate::backup::offline::{self, Purpose};
 use crate::consensus::RestorePoint;
 use crate::migration::go::v2::V2Content;
 use crate::migration::go::v2_writes;
@@ -22,10 +23,8 @@ use crate::proto::mvccpb::Event;
 use crate::proto::mvccpb::event::EventType;
 use crate::state::lease::{Lease, MAX_TTL};
 use crate::state::reader::Limits;
-use crate::state::{self, Entry, Machine, Payload, Reader, StateMetadata};
-use crate::storage::engine::{self, Engine};
+use crate::state::{Entry, Machine, Payload, Reader, StateMetadata};
 use crate::storage::new_data_dir::NewDataDir;
-use crate::telemetry::metrics::Registry;
 use crate::types::ids::LeaseId;
 use crate::types::range::KeyRange;
 
@@ -43,12 +42,8 @@ pub(super) struct Replay {
 impl Replay {
     /// Opens the state in a new data directory.
     pub(super) fn open(new: &NewDataDir) -> Result<Self, BackupError> {
-        let options = engine::Options { cipher: new.cipher(), ..engine::Options::default() };
-        let engine = Engine::open(&new.state(), &options)?;
-        let checkpoint = new.checkpoint();
-        // Disable the quota: everything that the old cluster accepted must be accepted here.
-        let options = state::Options { quota: -1, checkpoint, ..state::Options::default() };
-        let (machine, reader) = Machine::open(engine, &options, &Registry::new())?;
+        let purpose = Purpose::Replay { checkpoint: new.checkpoint() };
+        let (machine, reader) = offline::open(&new.state(), new.cipher(), purpose)?;
         let next = reader.applied_index() + 1;
         Ok(Self { machine, reader, next })
     }

@@ -1,0 +1,37 @@
+//! Opens a state database outside a running member. Opening writes to it, so it must be a copy or
+//! belong to a new data directory.
+
+use std::path::{Path, PathBuf};
+
+use super::BackupError;
+use crate::state::{self, Machine, Reader};
+use crate::storage::encryption::Cipher;
+use crate::storage::engine::{self, Engine};
+use crate::telemetry::metrics::Registry;
+
+pub enum Purpose {
+    /// Records are read once, so their values are not cached.
+    Scan,
+    /// Entries are applied. An index checkpoint at this path speeds up the member's first start.
+    Replay { checkpoint: Option<PathBuf> },
+}
+
+pub fn open(
+    folder: &Path,
+    cipher: Option<Cipher>,
+    purpose: Purpose,
+) -> Result<(Machine, Reader), BackupError> {
+    let options = engine::Options { cipher, ..engine::Options::default() };
+    open_machine(Engine::open(folder, &options)?, purpose)
+}
+
+/// Like [`open`], for a database that the caller has opened to fill it.
+pub fn open_machine(engine: Engine, purpose: Purpose) -> Result<(Machine, Reader), BackupError> {
+    // The quota is off: whatever the cluster has accepted must be accepted here.
+    let unlimited = state::Options { quota: -1, ..state::Options::default() };
+    let options = match purpose {
+        Purpose::Scan => state::Options { cache_bytes: 0, ..unlimited },
+        Purpose::Replay { checkpoint } => state::Options { checkpoint, ..unlimited },
+    };
+    Ok(Machine::open(engine, &options, &Registry::new())?)
+}
