@@ -1,20 +1,17 @@
 //! Reads a running cluster, of this etcd or of the Go etcd, for a live migration or an archive.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
-use tonic::{Code, IntoRequest, Response, Status, Streaming};
+use tonic::{Code, IntoRequest, Response, Status};
 
 use super::download::download_to_scratch;
 use super::error::BackupError;
 use crate::client::Client;
+use crate::client::watch::Watch;
 use crate::export::WITHOUT_KEYS;
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{
     AuthStatusRequest, AuthUserListRequest, HashKvRequest, HashKvResponse, LeaseLeasesRequest,
     LeaseTimeToLiveRequest, RangeRequest, ResponseHeader, SnapshotRequest, WatchCreateRequest,
-    WatchRequest, WatchResponse,
 };
 use crate::proto::internal::AllLimits;
 use crate::proto::load::LimitListRequest;
@@ -25,9 +22,6 @@ use crate::types::range::UNBOUNDED;
 
 /// Maximum number of concurrent `LeaseTimeToLive` requests.
 const CONCURRENT_REQUESTS: usize = 64;
-
-/// A watch, which lasts as long as the sender is kept.
-pub type Watch = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
 
 #[derive(Clone)]
 pub struct Cluster {
@@ -152,9 +146,9 @@ impl Cluster {
         let failed = |status| BackupError::Rpc { what, status: Box::new(status) };
         let key = UNBOUNDED.into();
         let create = WatchCreateRequest { key, start_revision: 1, ..Default::default() };
-        let (_requests, mut stream) = self.watch(create).await.map_err(failed)?;
+        let mut watch = Watch::open(&self.client, create).await.map_err(failed)?;
         loop {
-            match stream.message().await.map_err(failed)? {
+            match watch.responses.message().await.map_err(failed)? {
                 Some(response) if response.compact_revision > 0 => {
                     return Ok(response.compact_revision);
                 }
@@ -173,15 +167,6 @@ impl Cluster {
         let range_end = UNBOUNDED.into();
         let create =
             WatchCreateRequest { key, range_end, start_revision, fragment, ..Default::default() };
-        self.watch(create).await
-    }
-
-    async fn watch(&self, create: WatchCreateRequest) -> Result<Watch, Status> {
-        let (requests, outgoing) = mpsc::channel(1);
-        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // Queueing the watch request cannot fail, because the channel is new.
-        let _ = requests.try_send(request);
-        let stream = self.client.watch().watch(ReceiverStream::new(outgoing)).await?;
-        Ok((requests, stream.into_inner()))
+        Watch::open(&self.client, create).await
     }
 }

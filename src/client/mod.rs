@@ -13,8 +13,14 @@ mod endpoint;
 mod error;
 mod http_get;
 mod login;
+
+// These modules are public only for `etcdctl`, which is a separate crate.
+#[doc(hidden)]
+pub mod keep_alive;
 #[doc(hidden)]
 pub mod retry;
+#[doc(hidden)]
+pub mod watch;
 
 pub use crate::transport::{Resolver, Service};
 pub(crate) use availability::Availability;

@@ -10,14 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
-use tonic::{Request, Status};
+use tonic::Status;
 
 use super::namespace::Namespace;
 use super::settings::Registration;
 use super::upstream::Upstream;
+use crate::client::keep_alive::KeepAlive;
 use crate::proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, Member, MemberListResponse,
-    PutRequest, RangeRequest,
+    LeaseGrantRequest, LeaseRevokeRequest, Member, MemberListResponse, PutRequest, RangeRequest,
 };
 use crate::tasks::Stop;
 use crate::types::range::prefix_end;
@@ -121,20 +121,10 @@ impl Members {
         client.kv().put(put).await?;
         tracing::info!(addr = self.advertised, "lease-ttl" = ttl, "registered session with lease");
         let pause = Duration::from_secs(registration.ttl) / RENEWALS;
-        let id = *lease;
-        let renewals = futures::stream::unfold(true, move |first| async move {
-            if !first {
-                sleep(pause).await;
-            }
-            Some((LeaseKeepAliveRequest { id }, false))
-        });
         let stream_client = self.upstream.stream_client()?;
-        let mut responses =
-            stream_client.lease().lease_keep_alive(Request::new(renewals)).await?.into_inner();
-        while let Some(renewed) = responses.message().await? {
-            if renewed.ttl <= 0 {
-                break;
-            }
+        let mut keep_alive = KeepAlive::new(*lease);
+        while keep_alive.renew(&stream_client).await?.is_some() {
+            keep_alive.idle(pause).await?;
         }
         Ok(())
     }

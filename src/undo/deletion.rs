@@ -5,19 +5,15 @@ use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::calls::{bounds, failed};
 use super::earlier::Earlier;
 use super::{Origin, Undo, UndoError};
+use crate::client::watch::Watch;
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
-use crate::proto::etcdserverpb::{
-    StatusRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-};
+use crate::proto::etcdserverpb::{StatusRequest, WatchCreateRequest, WatchResponse};
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
 
@@ -144,7 +140,7 @@ enum Found {
 async fn search(undo: &Undo, start: i64, end: i64) -> Result<Found, Status> {
     let filters = vec![FilterType::Noput.into()];
     let create = WatchCreateRequest { start_revision: start, filters, ..Default::default() };
-    let mut watch = Watch::open(undo, create, end - start).await?;
+    let mut watch = HistoryWatch::open(undo, create, end - start).await?;
     let mut found = Found::Nothing;
     loop {
         let response = watch.next().await?;
@@ -169,7 +165,7 @@ async fn search(undo: &Undo, start: i64, end: i64) -> Result<Found, Status> {
 async fn events_of(undo: &Undo, revision: i64, newest: i64) -> Result<Option<Vec<Event>>, Status> {
     let create =
         WatchCreateRequest { start_revision: revision, prev_kv: true, ..Default::default() };
-    let mut watch = Watch::open(undo, create, newest - revision).await?;
+    let mut watch = HistoryWatch::open(undo, create, newest - revision).await?;
     let mut events = Vec::new();
     loop {
         let response = watch.next().await?;
@@ -189,43 +185,35 @@ fn revision_of(event: &Event) -> i64 {
 }
 
 /// A watch of the range that keeps requesting progress.
-struct Watch {
-    requests: mpsc::Sender<WatchRequest>,
-    responses: Streaming<WatchResponse>,
+struct HistoryWatch {
+    watch: Watch,
     silence_timeout: Duration,
 }
 
-impl Watch {
+impl HistoryWatch {
     /// Returns once the server has created the watch. `revisions` is the length of the history that
     /// the watch has to read.
     async fn open(undo: &Undo, create: WatchCreateRequest, revisions: i64) -> Result<Self, Status> {
         let (key, range_end) = bounds(&undo.range);
         let create = WatchCreateRequest { key, range_end, fragment: true, ..create };
-        let (requests, outgoing) = mpsc::channel(1);
-        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // The channel is new, so it has room.
-        let _ = requests.try_send(request);
         let created = timeout(undo.timeout, async {
-            let stream = undo.client.watch().watch(ReceiverStream::new(outgoing)).await?;
-            let mut responses = stream.into_inner();
-            checked(responses.message().await?).map(|_| responses)
+            let mut watch = Watch::open(&undo.client, create).await?;
+            checked(watch.responses.message().await?).map(|_| watch)
         });
-        let responses =
+        let watch =
             created.await.map_err(|_| Status::deadline_exceeded("context deadline exceeded"))??;
         let reading = TIME_PER_REVISION * u32::try_from(revisions).unwrap_or(u32::MAX);
         let silence_timeout = undo.timeout.max(MIN_SILENCE_TIMEOUT + reading);
-        Ok(Self { requests, responses, silence_timeout })
+        Ok(Self { watch, silence_timeout })
     }
 
     async fn next(&mut self) -> Result<WatchResponse, Status> {
         let began = Instant::now();
         while began.elapsed() < self.silence_timeout {
-            if let Ok(response) = timeout(PROGRESS_INTERVAL, self.responses.message()).await {
+            if let Ok(response) = timeout(PROGRESS_INTERVAL, self.watch.responses.message()).await {
                 return checked(response?);
             }
-            let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
-            // If the channel is full, a progress request is waiting already.
-            let _ = self.requests.try_send(WatchRequest { request_union: Some(progress) });
+            self.watch.request_progress();
         }
         Err(Status::aborted(
             "the watch stays silent; name a member instead of a proxy, or raise --command-timeout",

@@ -11,8 +11,9 @@ use super::Agent;
 use crate::archive::ArchiveError;
 use crate::archive::scratch::scratch_file;
 use crate::backup::BackupError;
-use crate::backup::cluster::{Cluster, Watch};
+use crate::backup::cluster::Cluster;
 use crate::backup::spool::Spool;
+use crate::client::watch::Watch;
 use crate::proto::etcdserverpb::WatchResponse;
 use crate::proto::mvccpb::Event;
 
@@ -41,7 +42,7 @@ pub(super) fn revision_of(event: &Event) -> i64 {
 }
 
 pub(super) async fn receive(watch: &mut Watch) -> Result<WatchResponse, BackupError> {
-    let response = watch.1.message().await.map_err(failed)?;
+    let response = watch.responses.message().await.map_err(failed)?;
     match response.ok_or_else(|| failed(Status::unavailable("the watch ended")))? {
         response if response.compact_revision > 0 => {
             let why = format!("revision {} has been compacted", response.compact_revision);

@@ -1,21 +1,20 @@
 //! Discovery over the v3 API of another etcd (`--discovery-endpoints`, `--discovery-token`).
 
 use bytes::Bytes;
-use tokio_stream::StreamExt;
 
 use super::DiscoveryError;
 use super::registration::{
     self, Backoff, InitialCluster, LocalMember, Registered, Registrant, RegistryBackend, size,
 };
+use crate::client::watch::Watch;
 use crate::client::{Client, Options};
 use crate::config::{Config, Registry};
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
-    WatchCreateRequest, WatchRequest,
+    WatchCreateRequest,
 };
 use crate::types::range::prefix_end;
 
@@ -163,12 +162,9 @@ impl RegistryBackend for Keys<'_> {
             start_revision: revision + 1,
             ..WatchCreateRequest::default()
         };
-        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let requests = tokio_stream::once(request).chain(tokio_stream::pending());
-        match self.client.watch().watch(requests).await {
-            Ok(responses) => {
-                let mut responses = responses.into_inner();
-                while let Ok(Some(response)) = responses.message().await {
+        match Watch::open(&self.client, create).await {
+            Ok(mut watch) => {
+                while let Ok(Some(response)) = watch.responses.message().await {
                     if !response.events.is_empty() || response.canceled {
                         return;
                     }

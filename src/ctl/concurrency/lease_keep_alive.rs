@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::client::Client;
+use crate::client::keep_alive::KeepAlive;
 use crate::ctl::session::resume::{is_retryable, resume_elsewhere};
-use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use crate::proto::etcdserverpb::LeaseKeepAliveResponse;
 
 /// etcd's maximum lease TTL. A larger TTL in a response is capped to it.
 const MAX_TTL: Duration = Duration::from_secs(9_000_000_000);
@@ -20,17 +19,11 @@ const MIN_ATTEMPT: Duration = Duration::from_secs(1);
 /// Renews a lease after each third of its TTL.
 pub(in crate::ctl) struct LeaseKeeper {
     client: Client,
-    id: i64,
-    stream: Option<Renewals>,
+    lease: KeepAlive,
     due: Instant,
     /// When the lease counts as expired unless it is renewed.
     deadline: Instant,
     renewed: bool,
-}
-
-struct Renewals {
-    requests: mpsc::Sender<LeaseKeepAliveRequest>,
-    responses: Streaming<LeaseKeepAliveResponse>,
 }
 
 impl LeaseKeeper {
@@ -39,8 +32,7 @@ impl LeaseKeeper {
         let now = Instant::now();
         Self {
             client,
-            id,
-            stream: None,
+            lease: KeepAlive::new(id),
             due: now,
             deadline: now + timeout.min(MAX_TTL),
             renewed: false,
@@ -57,10 +49,10 @@ impl LeaseKeeper {
             // hangs.
             let half = self.deadline.saturating_duration_since(sent) / 2;
             let give_up = self.deadline.min(sent + half.max(MIN_ATTEMPT));
-            match timeout_at(give_up, self.renew()).await {
+            match timeout_at(give_up, self.lease.renew(&self.client)).await {
                 Err(_) if give_up < self.deadline => self.client = self.client.elsewhere(),
-                Ok(Ok(response)) if response.ttl <= 0 => return Ok(None),
-                Ok(Ok(response)) => {
+                Ok(Ok(None)) => return Ok(None),
+                Ok(Ok(Some(response))) => {
                     let ttl = Duration::from_secs(response.ttl.unsigned_abs()).min(MAX_TTL);
                     // Count the TTL from the request: the lease was already running while the
                     // response travelled.
@@ -82,28 +74,5 @@ impl LeaseKeeper {
                 _ => return Err(Status::deadline_exceeded("context deadline exceeded")),
             }
         }
-    }
-
-    /// Sends one renewal. After an error the stream is dropped, and the next call opens a new one.
-    async fn renew(&mut self) -> Result<LeaseKeepAliveResponse, Status> {
-        let request = LeaseKeepAliveRequest { id: self.id };
-        let over = || Status::unavailable("the stream ended");
-        let mut stream = match self.stream.take() {
-            Some(stream) => {
-                stream.requests.send(request).await.map_err(|_| over())?;
-                stream
-            }
-            None => {
-                let (requests, outgoing) = mpsc::channel(1);
-                // Sending the keep-alive request cannot fail: the channel is empty.
-                let _ = requests.try_send(request);
-                let outgoing = ReceiverStream::new(outgoing);
-                let responses = self.client.lease().lease_keep_alive(outgoing).await?.into_inner();
-                Renewals { requests, responses }
-            }
-        };
-        let response = stream.responses.message().await?.ok_or_else(over)?;
-        self.stream = Some(stream);
-        Ok(response)
     }
 }

@@ -2,21 +2,18 @@
 //! lease below a common prefix, and the owner of the oldest key is first.
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::cli::command::failure::{Exit, Failure, describe};
 use crate::client::Client;
+use crate::client::watch::Watch;
 use crate::ctl::session::Session;
 use crate::ctl::session::resume::is_retryable;
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{
     PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest, WatchCreateRequest,
-    WatchRequest,
 };
 use crate::proto::mvccpb::Event;
 use crate::proto::mvccpb::event::EventType;
@@ -134,12 +131,8 @@ async fn watched(
     wanted: impl Fn(&Event) -> bool,
 ) -> Result<Option<(ResponseHeader, Event)>, Status> {
     let client = client.clone().requiring_leader();
-    let (requests, outgoing) = mpsc::channel(1);
-    let create = RequestUnion::CreateRequest(request);
-    // `try_send` cannot fail on the new channel, whose sender must live to keep the watch open.
-    let _ = requests.try_send(WatchRequest { request_union: Some(create) });
-    let mut stream = client.watch().watch(ReceiverStream::new(outgoing)).await?.into_inner();
-    while let Some(response) = stream.message().await? {
+    let mut watch = Watch::open(&client, request).await?;
+    while let Some(response) = watch.responses.message().await? {
         if response.canceled && response.compact_revision == 0 {
             return Err(Status::permission_denied(response.cancel_reason));
         }

@@ -127,10 +127,10 @@ impl Cluster {
 
     /// Spools the events of one watch stream until it breaks.
     async fn record_stream(&self, read: &mut i64, spool: &Spool) -> Result<(), BackupError> {
-        let Ok((_requests, mut stream)) = self.watch_all(*read + 1, false).await else {
+        let Ok(mut watch) = self.watch_all(*read + 1, false).await else {
             return Ok(());
         };
-        while let Ok(Some(response)) = stream.message().await {
+        while let Ok(Some(response)) = watch.responses.message().await {
             if response.compact_revision > 0 {
                 let compacted = response.compact_revision;
                 return Err(BackupError::Overtaken { compacted, read: *read });

@@ -9,7 +9,6 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
@@ -17,8 +16,9 @@ use super::retry::Retry;
 use crate::backup::BackupError;
 use crate::backup::cluster::{Cluster, into_body};
 use crate::client::Client;
+use crate::client::keep_alive::KeepAlive;
 use crate::consensus::Member;
-use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
+use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use crate::state::lease::Lease;
 use crate::types::identity::Identity;
 
@@ -97,13 +97,9 @@ impl Announcement {
 
 /// Renews a lease, or grants it if it does not exist.
 async fn hold(client: &Client, id: i64) -> Result<(), BackupError> {
-    let renewal = async {
-        let requests = stream::iter([LeaseKeepAliveRequest { id }]).chain(stream::pending());
-        // A client that retries would log in for each stream.
-        let responses = client.once().lease().lease_keep_alive(requests).await.ok()?;
-        responses.into_inner().message().await.ok()?.filter(|response| response.ttl > 0)
-    };
-    if matches!(timeout(RENEWAL_TIMEOUT, renewal).await, Ok(Some(_))) {
+    // A client that retries would log in for each stream.
+    let renewed = timeout(RENEWAL_TIMEOUT, KeepAlive::new(id).renew(&client.once())).await;
+    if matches!(renewed, Ok(Ok(Some(_)))) {
         return Ok(());
     }
     match client.lease().lease_grant(LeaseGrantRequest { id, ttl: ANNOUNCEMENT_TTL }).await {

@@ -5,14 +5,13 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use http::HeaderMap;
-use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::write::MAX_IN_FLIGHT;
 use super::{Leasing, REVOKE};
-use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
+use crate::client::keep_alive::KeepAlive;
+use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use crate::proto::mvccpb::event::EventType;
 use crate::proxy::metadata::Caller;
 use crate::proxy::watch::changes;
@@ -73,23 +72,15 @@ impl Leasing {
 
     async fn renew(&self, id: i64) -> Result<(), Status> {
         let stream_client = self.upstream.stream_client()?;
-        let (renewals, taken) = mpsc::channel(1);
-        // The cluster sends the response headers only after the first keep-alive request.
-        let mut sent_at = Instant::now();
-        let _ = renewals.send(LeaseKeepAliveRequest { id }).await;
-        let call = stream_client.lease().lease_keep_alive(ReceiverStream::new(taken)).await?;
-        let mut responses = call.into_inner();
-        while let Some(renewed) = responses.message().await? {
-            if renewed.ttl <= 0 {
-                break;
+        let mut lease = KeepAlive::new(id);
+        loop {
+            let sent_at = Instant::now();
+            if lease.renew(&stream_client).await?.is_none() {
+                return Ok(());
             }
             self.owned_keys.lock().renew(id, sent_at + SAFE_OWNERSHIP);
             sleep(RENEWAL_INTERVAL).await;
-            sent_at = Instant::now();
-            // If sending the keep-alive request fails, the response stream ends too.
-            let _ = renewals.send(LeaseKeepAliveRequest { id }).await;
         }
-        Ok(())
     }
 
     /// Releases keys that other clients revoke, and forgets those whose leasing keys are deleted.

@@ -7,14 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use prost::Message;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use crate::args::{Parsed, Values, flags};
 use crate::cli::command::Command;
 use crate::cli::command::failure::{Exit, Failure, describe};
 use crate::cli::command::output::show;
+use crate::client::watch::Watch;
 use crate::client::{Client, Options};
 use crate::config::Tls;
 use crate::ctl::commands::command;
@@ -25,10 +24,9 @@ use crate::ctl::session::{
     Environment, Session, block_on, client_failure, credentials, log_failed_call, log_in,
 };
 use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
-    WatchRequest, WatchResponse,
+    WatchResponse,
 };
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
@@ -242,12 +240,8 @@ impl Mirror {
         let (key, range_end) = self.mapping.range();
         let create =
             WatchCreateRequest { key, range_end, start_revision: *start, ..Default::default() };
-        let (requests, outgoing) = mpsc::channel(1);
-        // Sending the watch request cannot fail: the channel is empty.
-        let _ = requests
-            .try_send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
-        let stream = self.source.watch().watch(ReceiverStream::new(outgoing)).await?.into_inner();
-        let mut stream = stream.ready_chunks(MAX_RESPONSES);
+        let mut watch = Watch::open(&self.source, create).await?;
+        let mut stream = watch.responses.by_ref().ready_chunks(MAX_RESPONSES);
         loop {
             let responses = tokio::select! {
                 responses = stream.next() => responses,

@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use tokio::sync::{broadcast, mpsc};
 use tokio::task::JoinSet;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::args::Parsed;
 use crate::cli::command::Command;
@@ -17,6 +16,7 @@ use crate::cli::command::failure::{Exit, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::{KvResponse, Output, render};
 use crate::client::Client;
+use crate::client::watch::Watch;
 use crate::ctl::commands::kv::interactive_words;
 use crate::ctl::commands::watch::arguments::{
     FLAGS, INTERACTIVE, Preset, WatchSpec, parse_line, parse_watch,
@@ -24,8 +24,7 @@ use crate::ctl::commands::watch::arguments::{
 use crate::ctl::commands::{command, exec_command};
 use crate::ctl::session::resume::{is_retryable, resume_elsewhere};
 use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
-use crate::proto::etcdserverpb::{WatchProgressRequest, WatchRequest, WatchResponse};
+use crate::proto::etcdserverpb::WatchResponse;
 use crate::proto::mvccpb::Event;
 use crate::types::go_formats;
 
@@ -162,13 +161,8 @@ impl Watcher {
     /// Prints events until the server cancels the watch.
     async fn run(mut self) -> Result<(), Failure> {
         loop {
-            let (requests, outgoing) = mpsc::channel(PENDING_PROGRESS);
-            let create = RequestUnion::CreateRequest(self.spec.request.clone());
-            // Sending the watch request cannot fail: the channel is empty.
-            let _ = requests.try_send(WatchRequest { request_union: Some(create) });
-            let opened = self.client.watch().watch(ReceiverStream::new(outgoing)).await;
-            let ended = match opened {
-                Ok(stream) => self.follow(stream.into_inner(), requests).await?,
+            let ended = match Watch::open(&self.client, self.spec.request.clone()).await {
+                Ok(watch) => self.follow(watch).await?,
                 Err(status) => Err(status),
             };
             let Err(status) = ended else { return Ok(()) };
@@ -183,18 +177,12 @@ impl Watcher {
 
     /// Prints one stream's events. The inner result is `Ok` if the server cancelled the watch, and
     /// the status if the stream broke.
-    async fn follow(
-        &mut self,
-        mut stream: Streaming<WatchResponse>,
-        requests: mpsc::Sender<WatchRequest>,
-    ) -> Result<Result<(), Status>, Failure> {
+    async fn follow(&mut self, mut watch: Watch) -> Result<Result<(), Status>, Failure> {
         loop {
             let message = tokio::select! {
-                message = stream.message() => message,
+                message = watch.responses.message() => message,
                 Ok(()) = self.progress.recv() => {
-                    let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                    // If the progress request cannot be sent, the watch stream is about to break.
-                    let _ = requests.try_send(WatchRequest { request_union: Some(progress) });
+                    watch.request_progress();
                     continue;
                 }
             };
