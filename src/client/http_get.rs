@@ -4,10 +4,11 @@ use std::time::SystemTime;
 
 use http::header::{DATE, HOST};
 use http::request::Builder;
-use http::{Request, Version};
+use http::{Method, Request, Version};
 
 use super::Client;
 use crate::transport::http_client;
+use crate::types::url::Url;
 
 /// The largest page, such as `/metrics`, that is read.
 const MAX_PAGE_BYTES: usize = 16 << 20;
@@ -40,12 +41,19 @@ impl Client {
     /// connections use HTTP/1.1, because the Go etcd serves only gRPC over plaintext HTTP/2.
     pub(crate) fn get_request(&self, target: &str) -> Result<Builder, String> {
         let url = &self.endpoints().first().ok_or("there is no endpoint")?.url;
-        let host = if url.scheme.is_unix() { "localhost" } else { url.authority.as_str() };
-        let request = if url.scheme.is_tls() {
-            Request::get(format!("https://{host}{target}")).version(Version::HTTP_2)
-        } else {
-            Request::get(target)
-        };
-        Ok(request.header(HOST, host))
+        if !url.scheme.is_tls() {
+            return Ok(request_head(Method::GET, url, target));
+        }
+        let target = format!("https://{}{target}", host(url));
+        Ok(request_head(Method::GET, url, &target).version(Version::HTTP_2))
     }
+}
+
+/// Starts an HTTP/1.1 request to the server at `url`.
+pub fn request_head(method: Method, url: &Url, target: &str) -> Builder {
+    Request::builder().method(method).uri(target).header(HOST, host(url))
+}
+
+fn host(url: &Url) -> &str {
+    if url.scheme.is_unix() { "localhost" } else { url.authority.as_str() }
 }

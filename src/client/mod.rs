@@ -20,6 +20,8 @@ pub mod keep_alive;
 #[doc(hidden)]
 pub mod retry;
 #[doc(hidden)]
+pub mod v2;
+#[doc(hidden)]
 pub mod watch;
 
 pub use crate::transport::{Resolver, Service};

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{CONTENT_TYPE, HOST};
-use http::{Method, Request, StatusCode};
+use http::{Method, StatusCode};
 
 use rustls::ClientConfig;
 
 use super::DiscoveryError;
 use super::proxy::Proxy;
+use crate::client::v2;
 use crate::config::{Tls, TlsLimits};
 use crate::transport::{Material, dial, http_client};
 use crate::types::url::{Url, mask_logins};
@@ -81,21 +81,15 @@ impl Service {
         below: &str,
         form: Option<String>,
     ) -> Result<HttpResponse, String> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(format!("{}{below}", self.path))
-            .header(HOST, &self.url.authority)
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .body(form.unwrap_or_default())
-            .map_err(|error| error.to_string())?;
+        let head = v2::request_head(method, &self.url, &format!("{}{below}", self.path));
+        let mut request = v2::request(head, None, form.map(|form| (v2::FORM, form)))?;
         let stream = match &self.proxy {
             Some(proxy) if self.tls.is_some() => proxy.tunnel(&self.url, self.tls.as_ref()).await?,
             Some(proxy) => proxy.pass_on(&self.url, &mut request).await?,
             None => dial(&self.url, self.tls.as_ref()).await.map_err(|error| error.to_string())?,
         };
         let (head, body) = http_client::fetch(stream, request).await?.into_parts();
-        let index = head.headers.get("x-etcd-index").and_then(|index| index.to_str().ok());
-        let index = index.and_then(|index| index.parse().ok()).unwrap_or_default();
+        let index = v2::index(&head.headers).unwrap_or_default();
         Ok(HttpResponse { status: head.status, index, body })
     }
 }
@@ -119,17 +113,6 @@ pub(super) fn system_tls_config() -> Result<Arc<ClientConfig>, String> {
     Ok(Arc::new(config))
 }
 
-/// Percent-encodes a value for a form or query.
-pub(super) fn encoded(value: &str) -> String {
-    let byte = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-            char::from(byte).to_string()
-        }
-        other => format!("%{other:02X}"),
-    };
-    value.bytes().map(byte).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -145,6 +128,5 @@ mod tests {
             assert!(matches!(Service::of(bad, ""), Err(DiscoveryError::BadEndpoint(_))), "{bad}");
         }
         assert!(Service::of("https://discovery.etcd.io/t", "").unwrap().is_public_service());
-        assert_eq!(encoded("a=http://b:1"), "a%3Dhttp%3A%2F%2Fb%3A1");
     }
 }

@@ -7,10 +7,11 @@ use http::{Method, StatusCode};
 use serde::Deserialize;
 
 use super::DiscoveryError;
-use super::http::{HttpResponse, Service, encoded};
+use super::http::{HttpResponse, Service};
 use super::registration::{
     self, Backoff, InitialCluster, LocalMember, Registered, Registrant, RegistryBackend, size,
 };
+use crate::client::v2::escape;
 use crate::config::Config;
 
 /// Timeout of a discovery request other than a long poll.
@@ -128,7 +129,7 @@ impl RegistryBackend for Directory<'_> {
         let mut backoff = Backoff::default();
         loop {
             let below = format!("/{}?prevExist=false", own.id);
-            let form = format!("value={}", encoded(&own.value));
+            let form = format!("value={}", escape(own.value.as_bytes()));
             let response = self.service.request(Method::PUT, &below, Some(form), Some(LIMIT)).await;
             let failure = match response {
                 Ok(response) if response.status.is_success() => return Ok(()),
@@ -153,7 +154,7 @@ impl RegistryBackend for Directory<'_> {
     }
 
     async fn withdraw(&self, own: &LocalMember) {
-        let below = format!("/{}?prevValue={}", own.id, encoded(&own.value));
+        let below = format!("/{}?prevValue={}", own.id, escape(own.value.as_bytes()));
         let call = self.service.request(Method::DELETE, &below, None, Some(LIMIT)).await;
         if !call.is_ok_and(|response| response.status.is_success()) {
             tracing::warn!(

@@ -6,7 +6,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{Method, StatusCode};
 use rustls::ClientConfig;
 use serde::Deserialize;
@@ -20,6 +19,7 @@ use crate::args::Values;
 use crate::cli::command::Environment;
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::srv_endpoints::discover;
+use crate::client::v2;
 use crate::config::Tls;
 use crate::transport::{DialError, dial_as, http_client};
 use crate::types::url::Url;
@@ -148,7 +148,7 @@ pub(super) struct Client {
     /// Built on first use, because loading the system's CA bundle takes longer than a request.
     tls: OnceCell<Result<Arc<ClientConfig>, String>>,
     server_name: Option<String>,
-    authorization: Option<String>,
+    user: Option<(String, String)>,
     header_timeout: Duration,
     total_timeout: Duration,
     debug: bool,
@@ -184,7 +184,7 @@ impl Client {
             tls_files: settings::tls_files(values),
             tls: OnceCell::new(),
             server_name,
-            authorization: settings::authorization(values)?,
+            user: settings::user(values)?,
             header_timeout: values.get(&TIMEOUT),
             total_timeout: values.get(&TOTAL_TIMEOUT),
             debug: values.get(&DEBUG),
@@ -318,19 +318,8 @@ impl Client {
             let data = body.as_ref().map(|(_, body)| format!(" -d {body:?}")).unwrap_or_default();
             eprintln!("cURL Command: curl -X {method} {url}{prefix}{target}{data}");
         }
-        let host = if url.scheme.is_unix() { "localhost" } else { url.authority.as_str() };
-        let mut built = http::Request::builder()
-            .method(method)
-            .uri(format!("{prefix}{target}"))
-            .header(HOST, host);
-        if let Some(authorization) = &self.authorization {
-            built = built.header(AUTHORIZATION, authorization);
-        }
-        if let Some((kind, _)) = body {
-            built = built.header(CONTENT_TYPE, *kind);
-        }
-        let content = body.as_ref().map(|(_, content)| content.clone()).unwrap_or_default();
-        built.body(content).map_err(|error| Error::Other(error.to_string()))
+        let head = v2::request_head(method.clone(), url, &format!("{prefix}{target}"));
+        v2::request(head, self.user.as_ref(), body.clone()).map_err(Error::Other)
     }
 }
 

@@ -12,6 +12,7 @@ use super::{SERVER_ERROR, command, failure, plain_failure, print_line};
 use crate::args::{Flag, Parsed, Spec, Values};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::{Command, Environment, Run};
+use crate::client::v2::{FORM, escape, target};
 use crate::ctl::session::block_on;
 
 const SORT: Flag<bool> = Flag::new("sort", "sort by key");
@@ -213,7 +214,7 @@ fn write(
     Request {
         method: Method::PUT,
         target: target(key, &query),
-        body: Some(("application/x-www-form-urlencoded", form.join("&"))),
+        body: Some((FORM, form.join("&"))),
         is_repeatable: exists != Some(false),
     }
 }
@@ -247,30 +248,4 @@ pub(super) fn query(command: &Command, values: &Values) -> Vec<String> {
         Some(format!("{parameter}={}", escape(values.text(flag).as_bytes())))
     };
     changed.filter_map(parameter).collect()
-}
-
-/// Path and query of a request about a key. The path is clean: the Go etcd redirects any other.
-pub(super) fn target(key: &[u8], query: &[String]) -> String {
-    let mut names = Vec::new();
-    for name in key.split(|byte| *byte == b'/') {
-        match name {
-            b"" | b"." => {}
-            b".." => drop(names.pop()),
-            name => names.push(escape(name)),
-        }
-    }
-    let mark = if query.is_empty() { "" } else { "?" };
-    format!("/v2/keys/{}{mark}{}", names.join("/"), query.join("&"))
-}
-
-/// Percent-encodes all but the unreserved characters (RFC 3986, section 2.3).
-fn escape(bytes: &[u8]) -> String {
-    let escape = |byte: &u8| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(byte) {
-            char::from(*byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    bytes.iter().map(escape).collect()
 }

@@ -7,6 +7,7 @@ use super::settings::OUTPUT;
 use crate::args::Values;
 use crate::cli::command::failure::Failure;
 use crate::cli::command::output::show;
+use crate::client::v2;
 
 /// A key or a directory. The fields are in the order in which `-o json` prints them.
 #[derive(Default, Deserialize, Serialize)]
@@ -48,11 +49,7 @@ impl Event {
             return Err(Error::Other(format!("{code}: {message} ({cause}) [{index}]")));
         }
         let event: Self = serde_json::from_slice(response.body()).map_err(invalid)?;
-        let index = response
-            .headers()
-            .get("x-etcd-index")
-            .and_then(|index| index.to_str().ok()?.parse().ok());
-        Ok(Self { index: index.unwrap_or_default(), ..event })
+        Ok(Self { index: v2::index(response.headers()).unwrap_or_default(), ..event })
     }
 
     pub(super) fn print(&self, values: &Values) -> Result<(), Failure> {

@@ -4,8 +4,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use rustls::ClientConfig;
 
 use crate::args::{Kind, Values, flags, secret};
@@ -112,8 +110,6 @@ pub(super) fn tls(files: &Tls) -> Result<Arc<ClientConfig>, String> {
     Ok(Arc::new(config))
 }
 
-pub(super) fn authorization(values: &Values) -> Result<Option<String>, Failure> {
-    let user = credentials(values.text(&USERNAME), "")?;
-    Ok(user
-        .map(|(name, password)| format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))))
+pub(super) fn user(values: &Values) -> Result<Option<(String, String)>, Failure> {
+    credentials(values.text(&USERNAME), "")
 }

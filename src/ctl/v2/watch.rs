@@ -11,6 +11,7 @@ use super::{SERVER_ERROR, command, failure, keys, plain_failure, print_line, unt
 use crate::args::{Flag, Parsed, Values};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::{Command, Environment};
+use crate::client::v2::target;
 use crate::ctl::commands::exec_command::start_error;
 use crate::ctl::session::block_on;
 
@@ -65,7 +66,7 @@ impl<'a> Watcher<'a> {
     async fn next(&mut self) -> Result<Event, Failure> {
         let mut query = self.query.clone();
         query.push(format!("wait=true&waitIndex={}", self.next_index));
-        let request = Request::get(keys::target(self.key, &query));
+        let request = Request::get(target(self.key, &query));
         let event = loop {
             match self.client.poll(&request).await {
                 // The server ended the watch's long poll without an event.

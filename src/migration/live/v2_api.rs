@@ -1,18 +1,14 @@
 //! HTTP requests to the old cluster's v2 API.
 
-use std::fmt::Write;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
-use http::header::AUTHORIZATION;
 use serde_json::Value;
 use tokio::time::timeout;
 use tonic::Status;
 
 use crate::backup::BackupError;
-use crate::client::Client;
+use crate::client::{Client, v2};
 use crate::transport::http_client;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,16 +76,10 @@ impl<'a> V2Api<'a> {
     }
 
     async fn send(&self, target: &str, body_timeout: Duration) -> Result<Reply, String> {
-        let mut request = self.client.get_request(target)?;
-        if let Some((user, password)) = self.credentials {
-            let encoded = STANDARD.encode(format!("{user}:{password}"));
-            request = request.header(AUTHORIZATION, format!("Basic {encoded}"));
-        }
-        let request = request.body(String::new()).map_err(|error| error.to_string())?;
+        let request = v2::request(self.client.get_request(target)?, self.credentials, None)?;
         let response = http_client::send(self.client.connection().await?, request).await?;
         let status = response.status();
-        let index = response.headers().get("x-etcd-index");
-        let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
+        let index = v2::index(response.headers());
         let body = timeout(body_timeout, http_client::read_body(response, usize::MAX)).await;
         let body = body.ok().transpose()?;
         let body = body.map(|body| serde_json::from_slice(body.body()).unwrap_or_default());
@@ -124,16 +114,4 @@ pub(super) fn failed(target: &str, why: &str) -> BackupError {
 pub(super) fn unavailable(target: &str, why: &str) -> BackupError {
     let status = Box::new(Status::unavailable(format!("GET {target}: {why}")));
     BackupError::Rpc { what: "read API version 2", status }
-}
-
-/// Percent-encodes a node's path for a URL.
-pub(super) fn escape(path: &str) -> String {
-    path.bytes().fold(String::new(), |mut text, byte| {
-        if byte.is_ascii_alphanumeric() || b"/_-.".contains(&byte) {
-            text.push(byte.into());
-        } else {
-            let _ = write!(text, "%{byte:02X}");
-        }
-        text
-    })
 }

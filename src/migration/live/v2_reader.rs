@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::v2_api::{V2Api, escape, failed, unavailable};
+use super::v2_api::{V2Api, failed, unavailable};
 use crate::backup::BackupError;
 use crate::client::Client;
+use crate::client::v2;
 use crate::migration::go::v2::{V2Auth, V2Content, V2Node, parse_expiry};
 
 /// How long the v2 index must stay unchanged before the contents count as final.
@@ -179,7 +180,7 @@ async fn list(
     path: &str,
     nodes: &mut BTreeMap<String, V2Node>,
 ) -> Result<i64, BackupError> {
-    let target = format!("/v2/keys{}?recursive=true&quorum=true", escape(path));
+    let target = v2::target(path.as_bytes(), &["recursive=true&quorum=true".to_owned()]);
     let reply = api.get(&target).await?;
     let index = reply.index.ok_or_else(|| failed(&target, "the response has no index"));
     if matches!(reply.error_code(), Some(KEY_NOT_FOUND | NOT_A_DIRECTORY)) {
