@@ -207,7 +207,7 @@ fn verify(new: &NewDataDir) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 fn sync(folder: &Path) -> Result<(), CopyError> {
-    files::open(folder).and_then(|folder| folder.sync_all()).map_err(failed(folder))
+    files::sync_dir(folder).map_err(failed(folder))
 }
 
 /// Maps "not found" to `None`, because a running member deletes files at any time.

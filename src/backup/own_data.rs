@@ -92,5 +92,5 @@ fn copy_into(sources: &[PathBuf], to: &Path) -> Result<(), StorageError> {
             file.sync_all().map_err(StorageError::io("fsync", &copy))?;
         }
     }
-    files::open(to).and_then(|folder| folder.sync_all()).map_err(StorageError::io("fsync", to))
+    files::sync_dir(to).map_err(StorageError::io("fsync", to))
 }

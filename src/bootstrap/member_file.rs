@@ -88,7 +88,7 @@ pub fn keep_member_file(config: &Config, identity: Identity, node: &Node, superv
     let pause = config.member.election_timeout;
     supervisor.spawn("member-file", Stage::Maintenance, async move {
         while !stop.is_stopped() {
-            let _ = tokio::time::timeout(until_tick(pause / 4), stop.stopped()).await;
+            stop.sleep(until_tick(pause / 4)).await;
             refresh();
         }
     });

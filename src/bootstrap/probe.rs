@@ -2,10 +2,8 @@
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -15,7 +13,6 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use rustls::{AlertDescription, CertificateError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 
 use super::peer_urls::local_address;
@@ -23,7 +20,7 @@ use crate::config::Config;
 use crate::lifecycle::{Failure, ListedCluster, Survey, Witness};
 use crate::telemetry::metrics::Registry;
 use crate::transport::{
-    Connection, Credentials, DialError, Metrics, TlsError, dial_from, http_client,
+    Credentials, DialError, Metrics, Observed, Observer, TlsError, dial_from, http_client,
 };
 use crate::types::ids::ClusterId;
 use crate::types::url::Url;
@@ -233,7 +230,7 @@ async fn fetch(
     let request = request.map_err(|error| refusal(error.to_string()))?;
     // A completed TLS handshake shows a server. Otherwise the first byte of the response does.
     let is_heard = Arc::new(AtomicBool::new(url.scheme.is_tls()));
-    let stream = Box::new(Overheard { inner: stream, is_heard: Arc::clone(&is_heard) });
+    let stream = Box::new(Observed::new(stream, Heard(Arc::clone(&is_heard))));
     let response = http_client::fetch(stream, request).await;
     response.map_err(|reason| Failure { reason, is_refusal: is_heard.load(Ordering::Relaxed) })
 }
@@ -252,42 +249,17 @@ fn is_not_allowed(error: &io::Error) -> bool {
     )
 }
 
-/// A connection that notes whether a possible peer has sent anything.
-struct Overheard {
-    inner: Connection,
-    is_heard: Arc<AtomicBool>,
-}
+/// Notes whether a possible peer has sent anything.
+struct Heard(Arc<AtomicBool>);
 
-impl AsyncRead for Overheard {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let read = Pin::new(&mut self.inner).poll_read(context, buffer);
-        self.is_heard.fetch_or(buffer.filled().len() > before, Ordering::Relaxed);
-        if matches!(&read, Poll::Ready(Err(error)) if is_not_allowed(error)) {
-            self.is_heard.store(false, Ordering::Relaxed);
+impl Observer for Heard {
+    fn on_read(&mut self, bytes: usize) {
+        self.0.fetch_or(bytes > 0, Ordering::Relaxed);
+    }
+
+    fn on_read_error(&mut self, error: &io::Error) {
+        if is_not_allowed(error) {
+            self.0.store(false, Ordering::Relaxed);
         }
-        read
-    }
-}
-
-impl AsyncWrite for Overheard {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(context)
     }
 }

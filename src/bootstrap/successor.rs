@@ -63,11 +63,5 @@ pub fn watch_for_successor(
             sleep(PAUSE).await;
         }
     };
-    let stop = supervisor.stop_token(Stage::Maintenance);
-    supervisor.spawn("successor", Stage::Maintenance, async move {
-        tokio::select! {
-            () = stop.stopped() => {}
-            () = watch => {}
-        }
-    });
+    supervisor.spawn_until_stop("successor", Stage::Maintenance, watch);
 }

@@ -13,6 +13,7 @@ use rustls::ClientConfig;
 use super::{Availability, ClientError, Endpoint, Options, parse_endpoints};
 use crate::config::{Tls, TlsLimits};
 use crate::files::Stamp;
+use crate::tasks::Backoff;
 use crate::transport::{Connection, DialError, Material, TlsError, check_http2, dial_as, random};
 
 /// The bounds of the exponential backoff between rounds over unreachable endpoints.
@@ -122,7 +123,7 @@ impl Dialer {
 
     /// Connects, retrying with backoff if `wait` is set; also returns the endpoint's index.
     pub(super) async fn connect(&self) -> std::io::Result<(usize, Connection)> {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
             match self.one_round().await {
                 Ok(connection) => return Ok(connection),
@@ -130,9 +131,8 @@ impl Dialer {
                     let texts: Vec<String> = failed.iter().map(ToString::to_string).collect();
                     return Err(std::io::Error::other(texts.join("; ")));
                 }
-                Err(_) => tokio::time::sleep(pause).await,
+                Err(_) => tokio::time::sleep(backoff.next_pause()).await,
             }
-            pause = (pause * 2).min(LONGEST_PAUSE);
         }
     }
 

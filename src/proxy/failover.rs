@@ -19,7 +19,6 @@ use super::http::is_refusal;
 use super::upstream::Upstream;
 use crate::client::Client;
 use crate::proto::etcdserverpb::RangeRequest;
-use crate::tasks::Stop;
 
 /// Time between two probes of a healthy member.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -30,7 +29,7 @@ const GRACE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn monitor(upstream: Arc<Upstream>, stop: Stop) {
+pub(super) async fn monitor(upstream: Arc<Upstream>) {
     let mut monitored = HashSet::new();
     let mut monitors = FuturesUnordered::new();
     loop {
@@ -40,7 +39,6 @@ pub(super) async fn monitor(upstream: Arc<Upstream>, stop: Stop) {
             }
         }
         tokio::select! {
-            () = stop.stopped() => return,
             Some(removed) = monitors.next() => drop(monitored.remove(&removed)),
             () = sleep(INTERVAL) => {}
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::namespace::Namespace;
@@ -88,10 +88,7 @@ impl Members {
     pub(super) async fn stay_registered(self: Arc<Self>, registration: Registration, stop: Stop) {
         loop {
             let mut lease = 0;
-            let ended = tokio::select! {
-                () = stop.stopped() => None,
-                ended = self.register(&registration, &mut lease) => Some(ended),
-            };
+            let ended = stop.until(self.register(&registration, &mut lease)).await;
             let Some(ended) = ended else {
                 // Deregister on shutdown. If the revocation fails, the lease expires anyway.
                 let revoked = LeaseRevokeRequest { id: lease };
@@ -101,10 +98,7 @@ impl Members {
             };
             let error = ended.err().map(|status| status.message().to_owned());
             tracing::warn!(error = error, "the proxy is not registered; trying again");
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = sleep(PAUSE) => {}
-            }
+            stop.sleep(PAUSE).await;
         }
     }
 

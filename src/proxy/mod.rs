@@ -105,15 +105,13 @@ pub fn start(
         tracing::info!(address, "listening for gRPC proxy client requests");
         serve(bound, serving.clone(), Service::new(services.clone(), for_clients.clone()))?;
     }
-    let refreshing = refresh::keep_fresh(services.0, supervisor.stop_token(Stage::Maintenance));
-    supervisor.spawn("refresh the cache", Stage::Maintenance, refreshing);
-    let monitor =
-        failover::monitor(Arc::clone(&upstream), supervisor.stop_token(Stage::Maintenance));
-    supervisor.spawn("probe the members", Stage::Maintenance, monitor);
+    let refreshing = refresh::keep_fresh(services.0);
+    supervisor.spawn_until_stop("refresh the cache", Stage::Maintenance, refreshing);
+    let monitor = failover::monitor(Arc::clone(&upstream));
+    supervisor.spawn_until_stop("probe the members", Stage::Maintenance, monitor);
     if !settings.sync_interval.is_zero() {
-        let stop = supervisor.stop_token(Stage::Maintenance);
-        let following = sync::follow_members(Arc::clone(&upstream), settings.sync_interval, stop);
-        supervisor.spawn("follow the members", Stage::Maintenance, following);
+        let following = sync::follow_members(Arc::clone(&upstream), settings.sync_interval);
+        supervisor.spawn_until_stop("follow the members", Stage::Maintenance, following);
     }
     Ok(Proxy(upstream))
 }

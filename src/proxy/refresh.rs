@@ -17,7 +17,6 @@ use super::services::{Shared, framed, message_of};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse};
-use crate::tasks::Stop;
 use crate::types::method::Method;
 
 /// Maximum keys in one cache refresh transaction: half of the default `--max-txn-ops`.
@@ -25,12 +24,9 @@ const KEYS_PER_TXN: usize = 64;
 /// Maximum cache refresh transactions in flight.
 const MAX_CONCURRENT: usize = 16;
 
-pub(super) async fn keep_fresh(shared: Arc<Shared>, stop: Stop) {
+pub(super) async fn keep_fresh(shared: Arc<Shared>) {
     loop {
-        tokio::select! {
-            () = stop.stopped() => return,
-            () = round(&shared) => {}
-        }
+        round(&shared).await;
     }
 }
 

@@ -7,17 +7,13 @@ use tokio::time::{sleep, timeout};
 
 use super::upstream::Upstream;
 use crate::proto::etcdserverpb::MemberListRequest;
-use crate::tasks::Stop;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Periodically replaces the endpoints by the client URLs of the voting members.
-pub(super) async fn follow_members(upstream: Arc<Upstream>, interval: Duration, stop: Stop) {
+pub(super) async fn follow_members(upstream: Arc<Upstream>, interval: Duration) {
     loop {
-        tokio::select! {
-            () = stop.stopped() => return,
-            () = sleep(interval) => {}
-        }
+        sleep(interval).await;
         let mut cluster = upstream.client().cluster();
         let listed = cluster.member_list(MemberListRequest { linearizable: false });
         let members = match timeout(LIST_TIMEOUT, listed).await {

@@ -12,6 +12,7 @@ use super::{Undo, UndoError};
 use crate::client::retry::is_transient;
 use crate::proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest, ResponseHeader};
 use crate::proto::mvccpb::KeyValue;
+use crate::tasks::Backoff;
 use crate::types::range::{KeyRange, UNBOUNDED, next_key};
 
 const MAX_ATTEMPTS: u32 = 6;
@@ -44,12 +45,13 @@ impl Undo {
         &self,
         work: impl AsyncFn() -> Result<T, Status>,
     ) -> Result<T, Status> {
-        for attempt in 1..MAX_ATTEMPTS {
+        let mut backoff = Backoff::new(FIRST_PAUSE, Duration::MAX);
+        for _ in 1..MAX_ATTEMPTS {
             match work().await {
                 Err(status) if is_transient(&status) => self.client.move_on(),
                 result => return result,
             }
-            tokio::time::sleep(FIRST_PAUSE * (1 << (attempt - 1))).await;
+            tokio::time::sleep(backoff.next_pause()).await;
         }
         work().await
     }

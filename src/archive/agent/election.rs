@@ -145,10 +145,7 @@ impl<'a> Election<'a> {
                 sleep(limit / HEARTBEATS).await;
                 self.read().await
             };
-            let read = tokio::select! {
-                read = reading => read,
-                () = stop.stopped() => return None,
-            };
+            let read = stop.until(reading).await?;
             let result = match read {
                 Ok(Some(other)) if self.is_rival(&other) => return Some(other.agent),
                 Ok(_) if self.agent.last_seen().0 < written => Ok(()),

@@ -118,19 +118,13 @@ impl Agent {
     /// Runs until `stop`. A refusal is an error at the start, and later if it lasts; other failures
     /// are retried.
     pub async fn run(&self, stop: &Stop) -> Result<(), ArchiveError> {
-        let stored = tokio::select! {
-            stored = self.start() => stored?,
-            () = stop.stopped() => return Ok(()),
-        };
+        let Some(stored) = stop.until(self.start()).await.transpose()? else { return Ok(()) };
         let uploads = Uploads::new(self)?;
         let ending = Stop::new();
         let deciding = async {
-            let result = tokio::select! {
-                () = stop.stopped() => Ok(()),
-                why = self.monitor.fatal() => Err(ArchiveError::GaveUp(why)),
-            };
+            let fatal = stop.until(self.monitor.fatal()).await;
             ending.stop();
-            result
+            fatal.map_or(Ok(()), |why| Err(ArchiveError::GaveUp(why)))
         };
         let working = async { tokio::join!(deciding, self.take_turns(&uploads, &ending)) };
         tokio::select! {
@@ -143,11 +137,7 @@ impl Agent {
     /// Stands by and records in turn, until `stop`.
     async fn take_turns(&self, uploads: &Uploads<'_>, stop: &Stop) -> Result<(), ArchiveError> {
         let mut election = Election::new(self);
-        loop {
-            tokio::select! {
-                () = election.win() => {}
-                () = stop.stopped() => break,
-            }
+        while stop.until(election.win()).await.is_some() {
             self.monitor.active.set(1);
             self.monitor.info(&format!("writes the archive {}", self.store.location()));
             let ending = Stop::new();
@@ -253,11 +243,7 @@ impl Agent {
     /// Writes one timeline after the other, until `ending`.
     async fn record(&self, uploads: &Uploads<'_>, ending: &Stop) {
         let mut ended = None;
-        loop {
-            let (tail, is_new) = tokio::select! {
-                found = self.next_timeline(uploads, ended) => found,
-                () = ending.stopped() => return,
-            };
+        while let Some((tail, is_new)) = ending.until(self.next_timeline(uploads, ended)).await {
             let timeline = Timeline::new(self, uploads, tail);
             let metadata = Metadata::new(&timeline);
             let snapshots =

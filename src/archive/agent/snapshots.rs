@@ -26,6 +26,7 @@ use crate::backup::blocking;
 use crate::backup::cluster::Cluster;
 use crate::backup::contents::Contents;
 use crate::storage::scratch::ScratchFile;
+use crate::tasks::Backoff;
 use crate::types::byte_size::byte_size;
 
 /// A snapshot is due early after this many bytes of changes, or after its own size if that is more.
@@ -180,7 +181,7 @@ impl Snapshots<'_> {
     }
 
     async fn retry<T>(&self, work: impl AsyncFn() -> Result<T, ArchiveError>) -> T {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         loop {
             match work().await {
                 Ok(done) => {
@@ -189,8 +190,7 @@ impl Snapshots<'_> {
                 }
                 Err(error) => self.timeline.agent.monitor.failed(Operation::Snapshot, error),
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            sleep(backoff.next_pause()).await;
         }
     }
 

@@ -5,11 +5,12 @@ use std::time::Duration;
 use super::DiscoveryError;
 use super::loopback::check_reachable;
 use crate::config::{Config, initial_members};
+use crate::tasks::Backoff;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
 
-/// The discovery backoff stops doubling after this many failures.
-const MAX_DOUBLINGS: u32 = 8;
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(256);
 
 /// A discovery service at which members register.
 pub(super) trait RegistryBackend {
@@ -200,14 +201,16 @@ pub(super) fn size(text: &str, command: &str) -> Result<usize, DiscoveryError> {
     })
 }
 
-/// Exponential backoff between failed discovery requests.
-#[derive(Default)]
-pub(super) struct Backoff(u32);
+/// Logs each failed discovery request, and pauses before the next.
+pub(super) struct Retries(Backoff);
 
-impl Backoff {
+impl Retries {
+    pub(super) fn new() -> Self {
+        Self(Backoff::new(FIRST_PAUSE, MAX_PAUSE))
+    }
+
     pub(super) async fn pause(&mut self, service: &str, error: &str) {
-        self.0 = (self.0 + 1).min(MAX_DOUBLINGS);
-        let backoff = Duration::from_secs(1 << self.0);
+        let backoff = self.0.next_pause();
         tracing::warn!(
             "discovery-url" = service,
             error,

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::DiscoveryError;
 use super::http::{HttpResponse, Service};
 use super::registration::{
-    self, Backoff, InitialCluster, LocalMember, Registered, Registrant, RegistryBackend, size,
+    self, InitialCluster, LocalMember, Registered, Registrant, RegistryBackend, Retries, size,
 };
 use crate::client::v2::escape;
 use crate::config::Config;
@@ -64,7 +64,7 @@ struct Directory<'a> {
 impl Directory<'_> {
     /// Reads a path below the discovery URL, retrying connection errors and 5xx responses.
     async fn read(&self, below: &str) -> Result<(DiscoveryResponse, i64), DiscoveryError> {
-        let mut backoff = Backoff::default();
+        let mut retries = Retries::new();
         loop {
             let failure = match self.service.request(Method::GET, below, None, Some(LIMIT)).await {
                 Ok(response) if !response.status.is_server_error() => {
@@ -76,7 +76,7 @@ impl Directory<'_> {
             if self.service.is_public_service() {
                 return Err(gone(&failure));
             }
-            backoff.pause(self.url, &failure).await;
+            retries.pause(self.url, &failure).await;
         }
     }
 
@@ -126,7 +126,7 @@ impl RegistryBackend for Directory<'_> {
     }
 
     async fn register(&self, own: &LocalMember) -> Result<(), DiscoveryError> {
-        let mut backoff = Backoff::default();
+        let mut retries = Retries::new();
         loop {
             let below = format!("/{}?prevExist=false", own.id);
             let form = format!("value={}", escape(own.value.as_bytes()));
@@ -149,7 +149,7 @@ impl RegistryBackend for Directory<'_> {
                 }
                 Err(error) => error,
             };
-            backoff.pause(self.url, &failure).await;
+            retries.pause(self.url, &failure).await;
         }
     }
 

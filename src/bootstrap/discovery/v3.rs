@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::DiscoveryError;
 use super::registration::{
-    self, Backoff, InitialCluster, LocalMember, Registered, Registrant, RegistryBackend, size,
+    self, InitialCluster, LocalMember, Registered, Registrant, RegistryBackend, Retries, size,
 };
 use crate::client::watch::Watch;
 use crate::client::{Client, Options};
@@ -67,14 +67,14 @@ impl Keys<'_> {
 
     /// Retries a call to the discovery cluster until it succeeds.
     async fn retry<T>(&self, call: impl AsyncFn() -> Result<T, tonic::Status>) -> T {
-        let mut backoff = Backoff::default();
+        let mut retries = Retries::new();
         loop {
             let failure = match tokio::time::timeout(self.registry.request_timeout, call()).await {
                 Ok(Ok(response)) => return response,
                 Ok(Err(status)) => status.message().to_owned(),
                 Err(_) => format!("no response within {:?}", self.registry.request_timeout),
             };
-            backoff.pause(&self.registry.endpoints.join(","), &failure).await;
+            retries.pause(&self.registry.endpoints.join(","), &failure).await;
         }
     }
 }
@@ -170,7 +170,7 @@ impl RegistryBackend for Keys<'_> {
                     }
                 }
             }
-            Err(status) => Backoff::default().pause("watch", status.message()).await,
+            Err(status) => Retries::new().pause("watch", status.message()).await,
         }
     }
     fn removal_command(&self, id: &str) -> String {

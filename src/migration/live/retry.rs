@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tonic::Status;
 
@@ -12,6 +12,7 @@ use crate::backup::cluster::Cluster;
 use crate::backup::download::DownloadError;
 use crate::client::Client;
 use crate::client::retry::{self, Cause, is_from_member};
+use crate::telemetry::rate_limited_log::RateLimitedLog;
 
 /// Minimum interval between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -22,12 +23,18 @@ pub(super) struct Retry<'a> {
     pub(super) warn: &'a dyn Fn(&str),
     /// Until a member has responded, a broken connection more likely means a wrong flag.
     has_responded: Cell<bool>,
-    warned: Cell<Option<Instant>>,
+    warnings: RateLimitedLog,
 }
 
 impl<'a> Retry<'a> {
     pub(super) fn new(old: &'a Cluster, stop: &'a AtomicBool, warn: &'a dyn Fn(&str)) -> Self {
-        Self { old, stop, warn, has_responded: Cell::new(false), warned: Cell::new(None) }
+        Self {
+            old,
+            stop,
+            warn,
+            has_responded: Cell::new(false),
+            warnings: RateLimitedLog::once_in(WARNING_INTERVAL),
+        }
     }
 
     /// Runs `calls` until they succeed, fail for a lasting reason, or the migration is interrupted.
@@ -80,10 +87,7 @@ impl<'a> Retry<'a> {
     }
 
     fn report(&self, why: &str) {
-        if self.warned.get().is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            self.warned.set(Some(Instant::now()));
-            (self.warn)(&format!("{why}; tries again"));
-        }
+        self.warnings.log(|_| (self.warn)(&format!("{why}; tries again")));
     }
 }
 

@@ -33,25 +33,16 @@ impl Leasing {
     pub(in crate::proxy) async fn run(self: Arc<Self>, stop: Stop) {
         loop {
             let mut lease = 0;
-            tokio::select! {
-                () = stop.stopped() => {}
-                ended = self.session(&mut lease) => {
-                    if let Err(status) = ended {
-                        tracing::warn!(error = status.message(), "the proxy owns no keys for now");
-                    }
-                }
+            if let Some(Err(status)) = stop.until(self.session(&mut lease)).await {
+                tracing::warn!(error = status.message(), "the proxy owns no keys for now");
             }
             self.owned_keys.lock().clear();
             let mut client = self.upstream.client().once().lease();
             let revoke = client.lease_revoke(LeaseRevokeRequest { id: lease });
             // If the revocation fails, the lease expires anyway.
             let _ = timeout(REVOKE_TIMEOUT, revoke).await;
-            if stop.is_stopped() {
+            if stop.sleep(PAUSE).await {
                 return;
-            }
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = sleep(PAUSE) => {}
             }
         }
     }

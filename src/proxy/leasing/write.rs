@@ -18,6 +18,7 @@ use crate::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader, TxnRequest,
 };
 use crate::proto::mvccpb::KeyValue;
+use crate::tasks::Backoff;
 use crate::types::range::{KeyRange, UNBOUNDED, prefix_end};
 
 /// Backoff while waiting for other leasing proxies to give up ownership of the keys to write.
@@ -35,7 +36,7 @@ impl Leasing {
         touched: &[KeyRange],
         metadata: &HeaderMap,
     ) -> Result<(Option<ResponseHeader>, Option<Response>), Status> {
-        let mut pause = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let mut writes = Vec::new();
             let mut compare = Vec::new();
@@ -70,8 +71,7 @@ impl Leasing {
                     self.revoke(&leasing_keys.kvs, metadata).await?;
                 }
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(MAX_BACKOFF);
+            sleep(backoff.next_pause()).await;
         }
     }
 

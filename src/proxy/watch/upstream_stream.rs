@@ -21,7 +21,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proxy::metadata::Caller;
 use crate::proxy::upstream::{self, Upstream};
-use crate::tasks::Stop;
+use crate::tasks::{Backoff, Stop};
 
 /// Backoff before a broken watch stream to the cluster is reopened.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
@@ -145,13 +145,10 @@ impl UpstreamStream {
 
     /// Runs the upstream watch stream until its command channel is closed or the server stops.
     pub(super) async fn run(mut self, mut commands: UnboundedReceiver<StreamCommand>, stop: Stop) {
-        let mut pause = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
-            let ended = tokio::select! {
-                () = stop.stopped() => return,
-                ended = self.run_stream(&mut commands, &mut pause) => ended,
-            };
-            let Some(status) = ended else { return };
+            let ended = stop.until(self.run_stream(&mut commands, &mut backoff)).await;
+            let Some(status) = ended.flatten() else { return };
             if is_final(&status, &self.caller) {
                 for (_, watch) in std::mem::take(&mut self.watches) {
                     self.end(&watch.group, &WatchEnd::Stream(status.clone()));
@@ -159,11 +156,9 @@ impl UpstreamStream {
                 continue;
             }
             tracing::debug!(%status, "the stream of watches at the cluster broke");
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = tokio::time::sleep(pause) => {}
+            if stop.sleep(backoff.next_pause()).await {
+                return;
             }
-            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 
@@ -172,7 +167,7 @@ impl UpstreamStream {
     async fn run_stream(
         &mut self,
         commands: &mut UnboundedReceiver<StreamCommand>,
-        pause: &mut Duration,
+        backoff: &mut Backoff,
     ) -> Option<Status> {
         while self.watches.is_empty() {
             self.handle_command(commands.recv().await?, None);
@@ -202,7 +197,7 @@ impl UpstreamStream {
                 command = commands.recv() => self.handle_command(command?, Some(&stream)),
                 received = stream.next() => match received {
                     Ok(response) => {
-                        *pause = MIN_BACKOFF;
+                        backoff.reset();
                         self.handle_response(response);
                     }
                     Err(status) => return Some(status),
