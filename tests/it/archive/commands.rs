@@ -7,18 +7,19 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::harness::state::{History, State, compact, connect};
-use super::harness::{Archive, assert_mentions, endpoints, single, succeeds, write};
+use super::harness::{Archive, assert_mentions, endpoints, single, write};
 use super::restore::change_everything;
 use crate::support::cluster::requests::{delete, put};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::succeeds;
 use crate::support::reference;
 use crate::support::server::{ALONE, Kind, Server};
 
 /// Starts a member of `kind` on what its `etcdutl` restores from a snapshot file.
 fn serve(kind: &Kind, file: &Path) -> Server {
     let home = tempfile::tempdir().unwrap();
-    let mut etcdutl = Command::new(kind.program("etcdutl"));
-    etcdutl.env_clear().current_dir(home.path()).args(["snapshot", "restore", "--data-dir=data"]);
+    let mut etcdutl = kind.command("etcdutl");
+    etcdutl.current_dir(home.path()).args(["snapshot", "restore", "--data-dir=data"]);
     succeeds(etcdutl.arg(file).args([
         format!("--initial-cluster=default={ALONE}"),
         format!("--initial-advertise-peer-urls={ALONE}"),

@@ -7,9 +7,10 @@ use fastrand::Rng;
 
 use super::agents::assert_unbroken;
 use super::harness::state::{History, compact};
-use super::harness::{Archive, assert_mentions, endpoints, single, succeeds, write};
+use super::harness::{Archive, assert_mentions, endpoints, single, write};
 use crate::durability::power::{Disk, walk};
 use crate::support::cluster::requests::put;
+use crate::support::command::succeeds;
 use crate::support::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

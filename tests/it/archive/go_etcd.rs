@@ -3,9 +3,10 @@
 use std::process::Command;
 
 use super::harness::state::{State, connect};
-use super::harness::{Archive, endpoints, single, succeeds, write};
+use super::harness::{Archive, endpoints, single, write};
 use super::restore::{assert_restores_all, change_everything, etcdctl};
 use crate::support::cluster::requests::{grant, put_held};
+use crate::support::command::succeeds;
 use crate::support::reference;
 use crate::support::server::{ALONE, Kind, Server};
 

@@ -8,17 +8,16 @@ use time::macros::{format_description, offset};
 use time::{OffsetDateTime, UtcOffset};
 
 use super::harness::state::{History, State, compact, connect, revision};
-use super::harness::{Agent, Archive, assert_mentions, endpoints, single, succeeds, write};
+use super::harness::{Agent, Archive, assert_mentions, endpoints, single, write};
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::requests::{delete, get, grant, one, put, put_held, put_op, rpc, txn};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::succeeds;
 use crate::support::server::Kind;
 
 /// Runs `etcdctl` as root.
 pub(super) fn etcdctl(url: &str, line: &str) -> String {
-    let mut command = std::process::Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().args(["--endpoints", url, "--dial-timeout=60s", "--command-timeout=60s"]);
-    succeeds(command.arg("--user=root:root-password").args(line.split(' ')))
+    succeeds(Kind::Ours.etcdctl(url).arg("--user=root:root-password").args(line.split(' ')))
 }
 
 /// Changes every kind of data while an agent runs. Returns the states in between, each at the

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::harness::state::History;
-use super::harness::{Archive, assert_mentions, endpoints, single, succeeds, write};
+use super::harness::{Archive, assert_mentions, endpoints, single, write};
 use crate::support::clock::ClockOffset;
+use crate::support::command::succeeds;
 
 const DAY: Duration = Duration::from_secs(86_400);
 

@@ -4,10 +4,9 @@ use std::fs;
 use std::time::Duration;
 
 use super::harness::state::History;
-use super::harness::{
-    Archive, assert_mentions, endpoint, endpoints, file_name, single, succeeds, write,
-};
+use super::harness::{Archive, assert_mentions, endpoint, endpoints, file_name, single, write};
 use crate::support::clock::ClockOffset;
+use crate::support::command::succeeds;
 use crate::support::hardened::key_file;
 use crate::support::server::{Kind, Server};
 

@@ -6,9 +6,10 @@ use std::process::Command;
 use etcd::client::Client;
 
 use super::harness::state::{History, compact};
-use super::harness::{Archive, assert_mentions, endpoints, single, succeeds, write};
+use super::harness::{Archive, assert_mentions, endpoints, single, write};
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::succeeds;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compaction_that_overtakes_the_agent_leaves_a_gap_that_is_shown() {

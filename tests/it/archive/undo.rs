@@ -4,15 +4,16 @@ use std::process::Command;
 
 use etcd::proto::etcdserverpb::CompactionRequest;
 
-use super::harness::{Archive, assert_mentions, endpoints, fails, single, succeeds};
+use super::harness::{Archive, assert_mentions, endpoints, fails, single};
 use crate::support::cluster::Cluster;
 use crate::support::cluster::requests::{delete, get, put, rpc};
+use crate::support::command::{TIMEOUTS, succeeds};
 use crate::support::server::Kind;
 
 fn undo(cluster: &Cluster, archive: &Archive, flags: &[&str]) -> Command {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().current_dir(archive.home()).env("ETCDCTL_ARCHIVE", &archive.location);
-    command.args(["--dial-timeout=60s", "--command-timeout=60s"]);
+    let mut command = Kind::Ours.command("etcdctl");
+    command.current_dir(archive.home()).env("ETCDCTL_ARCHIVE", &archive.location);
+    command.args(TIMEOUTS);
     command.args(["undo", "/p/", "--yes"]).args(endpoints(cluster)).args(flags);
     command
 }

@@ -11,7 +11,7 @@ mod torn;
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -49,14 +49,12 @@ pub(crate) fn line(log: &Path, wanted: &Value) -> Value {
 }
 
 fn run(program: &str, words: &[&str]) -> Output {
-    Command::new(Kind::Ours.program(program)).env_clear().args(words).output().unwrap()
+    Kind::Ours.command(program).args(words).output().unwrap()
 }
 
 /// Runs `etcdctl` with words that are separated by spaces.
 fn etcdctl(server: &Server, words: &str) -> Output {
-    let endpoints = format!("--endpoints={}", server.url());
-    let first = [endpoints.as_str(), "--dial-timeout=60s", "--command-timeout=60s"];
-    run("etcdctl", &first.into_iter().chain(words.split(' ')).collect::<Vec<_>>())
+    Kind::Ours.etcdctl(&server.url()).args(words.split(' ')).output().unwrap()
 }
 
 /// The report of `etcdutl audit verify` on an intact log.

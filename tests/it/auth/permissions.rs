@@ -9,6 +9,7 @@ use etcd::proto::etcdserverpb::{
 
 use super::calls::{Call, Tokens, play};
 use crate::compat::side_by_side;
+use crate::support::cluster::requests::op;
 use crate::support::reference;
 use crate::support::session::{Session, put};
 
@@ -110,10 +111,6 @@ async fn keys(session: &mut Session) {
         let steps: Vec<_> = calls.iter().map(|call| (who, call.clone())).collect();
         play(session, &mut tokens, &steps).await;
     }
-}
-
-fn op(request: Inner) -> RequestOp {
-    RequestOp { request: Some(request) }
 }
 
 fn get(key: &'static str, end: &'static str) -> RequestOp {

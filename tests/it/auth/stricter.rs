@@ -11,13 +11,9 @@ use etcd::proto::members::ReplaceRequest;
 use tonic::Code;
 
 use super::lifetimes::{add_role, add_user, begin, grant_role, login, stranger};
-use crate::support::cluster::requests::{put, refusal, rpc};
+use crate::support::cluster::requests::{op, put, refusal, rpc};
 use crate::support::server::{Kind, Server};
 use crate::support::session::{self, WatchSession};
-
-fn op(request: Inner) -> RequestOp {
-    RequestOp { request: Some(request) }
-}
 
 fn inside(ops: Vec<RequestOp>, depth: usize, in_failure: bool) -> TxnRequest {
     let (success, failure) = if in_failure { (vec![], ops) } else { (ops, vec![]) };

@@ -13,8 +13,9 @@ use etcd::types::clock::unix_time;
 use etcd::types::url::Url;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::cert::{CertDir, CommandOutput, replace_server};
+use crate::cert::{CertDir, replace_server};
 use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 

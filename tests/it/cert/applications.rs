@@ -8,10 +8,11 @@ use std::process::Command;
 
 use rustix::process::{getegid, geteuid};
 
+use crate::cert::CertDir;
 use crate::cert::enrol::{IssuerProcess, serve, token};
 use crate::cert::machines::assert_refused;
-use crate::cert::{CertDir, CommandOutput};
 use crate::support::allowed::skip;
+use crate::support::command::CommandOutput;
 use crate::support::server::Kind;
 
 /// The application's user and group. Only root can give files to another user.

@@ -5,7 +5,8 @@ use std::time::Duration;
 use etcd::certs::{Purpose, Validity};
 use etcd::types::clock::unix_time;
 
-use crate::cert::{CertDir, CommandOutput, replace_server};
+use crate::cert::{CertDir, replace_server};
+use crate::support::command::CommandOutput;
 use crate::support::server::{Kind, Server};
 
 const DAY: Duration = Duration::from_secs(86_400);

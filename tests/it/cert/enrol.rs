@@ -2,15 +2,15 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_json::Value;
 
+use crate::cert::CertDir;
+use crate::cert::access::ctl;
 use crate::cert::load::Cluster;
-use crate::cert::{CertDir, CommandOutput};
 use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
 use crate::support::process::Process;
-use crate::support::reference;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
@@ -22,8 +22,8 @@ pub(super) struct IssuerProcess {
 
 /// Starts the issuer of a directory, on a port of the system's choice.
 pub(super) fn serve(certs: &CertDir, more: &[&str]) -> IssuerProcess {
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.current_dir(certs.dir.path()).env_clear();
+    let mut command = Kind::Ours.command("etcd");
+    command.current_dir(certs.dir.path());
     command.args(["cert", "serve", "--pki-dir=pki", "--listen=https://127.0.0.1:0"]).args(more);
     let mut process = Process::start(&mut command);
     let url = process.wait_line("the issuer's address", |line| {
@@ -49,26 +49,20 @@ pub(super) fn token(
 /// `etcd cert join` on a machine whose files are below `home`.
 pub(super) fn join(home: &Path, token: &str, more: &[&str]) -> CommandOutput {
     std::fs::create_dir_all(home).unwrap();
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.current_dir(home).env_clear().args(["cert", "join", token, "--pki-dir=pki"]);
+    let mut command = Kind::Ours.command("etcd");
+    command.current_dir(home).args(["cert", "join", token, "--pki-dir=pki"]);
     CommandOutput::of(&command.args(more).output().unwrap())
 }
 
 pub(super) fn start(home: &Path) -> Process {
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.current_dir(home).env_clear().arg("--config-file=etcd.conf.yml");
+    let mut command = Kind::Ours.command("etcd");
+    command.current_dir(home).arg("--config-file=etcd.conf.yml");
     Process::start(&mut command)
 }
 
 pub(super) fn etcdctl(certs: &CertDir, at: SocketAddr, words: &[&str]) -> CommandOutput {
-    let program = reference::optional()
-        .map_or_else(|| Kind::Ours.program("etcdctl"), |dir| dir.join("etcdctl"));
-    let mut command = Command::new(program);
-    command.env_clear().args(["--dial-timeout=2s", "--command-timeout=4s"]);
-    command.arg(format!("--endpoints=https://{at}")).arg("--cacert").arg(certs.path("ca.crt"));
-    command.arg("--cert").arg(certs.path("clients/admin.crt"));
-    command.arg("--key").arg(certs.path("clients/admin.key"));
-    CommandOutput::of(&command.args(words).output().unwrap())
+    let admin = certs.path("clients/admin");
+    ctl(&format!("https://{at}"), &certs.path("ca.crt"), Some(&admin), words)
 }
 
 /// A member's client address and peer address.
@@ -166,11 +160,9 @@ fn a_member_that_replaces_another_joins_with_a_token() {
     let listed = etcdctl(&certs, old.0, &["member", "list"]).good().stdout;
     let id = listed.split(',').next().unwrap();
     let urls = [format!("--client-url=https://{}", new.0), format!("--peer-url=https://{}", new.1)];
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().arg(format!("--endpoints=https://{}", old.0));
-    command.arg("--cacert").arg(certs.path("ca.crt"));
-    command.arg("--cert").arg(certs.path("clients/admin.crt"));
-    command.arg("--key").arg(certs.path("clients/admin.key"));
+    let mut command = Kind::Ours.command("etcdctl");
+    command.arg(format!("--endpoints=https://{}", old.0));
+    command.args(certs.client_flags("admin"));
     command.args(["member", "replace", id, &format!("--peer-urls=https://{}", new.1)]);
     CommandOutput::of(&command.output().unwrap()).good();
     let home = certs.dir.path().join("new");
@@ -311,12 +303,9 @@ fn a_dead_member_is_replaced_by_the_commands_that_are_printed() {
     let begin = text.find("etcdctl member replace").unwrap_or_else(|| panic!("{text}"));
     let words = text[begin..].split(';').next().unwrap().split_whitespace().skip(1);
     let replace = || {
-        let admin = certs.path("clients/admin");
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().args(words.clone()).arg(format!("--endpoints=https://{}", first.0));
-        command.arg("--cacert").arg(certs.path("ca.crt"));
-        command.arg("--cert").arg(admin.with_extension("crt"));
-        command.arg("--key").arg(admin.with_extension("key"));
+        let mut command = Kind::Ours.command("etcdctl");
+        command.args(words.clone()).arg(format!("--endpoints=https://{}", first.0));
+        command.args(certs.client_flags("admin"));
         CommandOutput::of(&command.output().unwrap())
     };
     // Retry, since a new leader may not have been elected yet.

@@ -7,8 +7,9 @@ use etcd::types::clock::unix_time;
 
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
-use crate::cert::{CertDir, CommandOutput, enrol};
+use crate::cert::{CertDir, enrol};
 use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
 use crate::support::http;
 use crate::support::wait::eventually;
 

@@ -1,11 +1,10 @@
 //! `etcd cert leave`, and what doctor says of former members.
 
-use std::process::Command;
-
+use crate::cert::CertDir;
 use crate::cert::issuers::{has_file, wait_until_known};
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
-use crate::cert::{CertDir, CommandOutput};
+use crate::support::command::CommandOutput;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
@@ -32,8 +31,8 @@ fn assert_shut_out(copy: &CertDir, at: &Machine) {
 
 /// Doctor's report, once it has read the issuer's records.
 fn doctor(at: &Machine) -> String {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().env("SYSTEMD_UNIT_PATH", at.certs.path("")).current_dir(at.certs.path(""));
+    let mut command = Kind::Ours.command("etcdctl");
+    command.env("SYSTEMD_UNIT_PATH", at.certs.path("")).current_dir(at.certs.path(""));
     command.args(["doctor", "-w=json", "--endpoints", &url(at.at.0), "--cacert=ca.crt"]);
     command.args(["--cert=clients/admin.crt", "--key=clients/admin.key"]);
     eventually("doctor's check", || {

@@ -10,9 +10,10 @@ use etcd::proto::etcdserverpb::{StatusRequest, WatchCreateRequest, WatchRequest,
 use tokio_stream::StreamExt;
 use tonic::Streaming;
 
+use crate::cert::CertDir;
 use crate::cert::enrol::{self, Addresses, IssuerProcess};
-use crate::cert::{CertDir, CommandOutput};
 use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
 use crate::support::process::Process;
 use crate::support::puts::{self, Puts};
 use crate::support::wait::{eventually, within};

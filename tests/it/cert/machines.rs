@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::process::Command;
 
+use crate::cert::CertDir;
 use crate::cert::enrol::{self, Addresses};
 use crate::cert::load::url;
-use crate::cert::{CertDir, CommandOutput};
 use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
 use crate::support::process::Process;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
@@ -76,8 +77,8 @@ impl Machine {
     }
 
     pub(super) fn command(&self, words: &str) -> Command {
-        let mut command = Command::new(Kind::Ours.program("etcd"));
-        command.current_dir(self.certs.dir.path()).env_clear().args(words.split_whitespace());
+        let mut command = Kind::Ours.command("etcd");
+        command.current_dir(self.certs.dir.path()).args(words.split_whitespace());
         command
     }
 
@@ -137,21 +138,9 @@ impl Machine {
 
     /// Whether this member serves the client whose certificate is `clients/NAME` of `certs`.
     pub(super) fn admits(&self, certs: &CertDir, name: &str) -> bool {
-        let pair = certs.path(&format!("clients/{name}"));
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().args([
-            "--command-timeout=2s",
-            "--endpoints",
-            &url(self.at.0),
-            "get",
-            "k",
-        ]);
-        command
-            .arg("--cacert")
-            .arg(certs.path("ca.crt"))
-            .arg("--cert")
-            .arg(pair.with_extension("crt"));
-        command.arg("--key").arg(pair.with_extension("key")).output().unwrap().status.success()
+        let mut command = Kind::Ours.command("etcdctl");
+        command.args(["--command-timeout=2s", "--endpoints", &url(self.at.0), "get", "k"]);
+        command.args(certs.client_flags(name)).output().unwrap().status.success()
     }
 }
 

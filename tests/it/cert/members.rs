@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use etcd::certs::{Ca, Key, Leaf, Purpose, Validity, write_certificate, write_key};
@@ -25,8 +24,8 @@ fn member_with(dir: &Path, name: &str, at: Addresses, cluster: &str, more: &[Str
     let file = |name: &str| dir.join(name).display().to_string();
     let client = format!("https://{}", at.0);
     let peer = format!("https://{}", at.1);
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.env_clear().current_dir(dir).args([
+    let mut command = Kind::Ours.command("etcd");
+    command.current_dir(dir).args([
         format!("--name={name}"),
         "--data-dir=data".to_owned(),
         format!("--listen-client-urls={client}"),
@@ -50,20 +49,9 @@ fn member_with(dir: &Path, name: &str, at: Addresses, cluster: &str, more: &[Str
 
 /// Puts a key as the client `admin`; `None` if that fails.
 fn put(certs: &CertDir, at: SocketAddr) -> Option<()> {
-    let admin = certs.path("clients/admin");
-    let output = Command::new(Kind::Ours.program("etcdctl"))
-        .env_clear()
-        .arg(format!("--endpoints=https://{at}"))
-        .arg("--cacert")
-        .arg(certs.path("ca.crt"))
-        .arg("--cert")
-        .arg(admin.with_extension("crt"))
-        .arg("--key")
-        .arg(admin.with_extension("key"))
-        .args(["put", "k", "v"])
-        .output()
-        .unwrap();
-    output.status.success().then_some(())
+    let mut command = Kind::Ours.command("etcdctl");
+    command.arg(format!("--endpoints=https://{at}")).args(certs.client_flags("admin"));
+    command.args(["put", "k", "v"]).output().unwrap().status.success().then_some(())
 }
 
 /// With `--peer-client-cert-file` a member dials with a client-only certificate and serves with a

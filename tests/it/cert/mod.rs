@@ -33,7 +33,6 @@ mod who_can_do_what;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 
 use etcd::certs::{
     Ca, CertificateInfo, Key, Leaf, Purpose, Validity, write_certificate, write_key,
@@ -41,38 +40,12 @@ use etcd::certs::{
 use etcd::client::Options;
 use tempfile::TempDir;
 
+use crate::support::command::CommandOutput;
 use crate::support::server::{Kind, Server};
 
 /// A temporary certificate directory in which `etcd cert` commands run.
 struct CertDir {
     dir: TempDir,
-}
-
-struct CommandOutput {
-    code: Option<i32>,
-    stdout: String,
-    stderr: String,
-}
-
-impl CommandOutput {
-    fn of(output: &Output) -> Self {
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Self {
-            code: output.status.code(),
-            stdout: text(&output.stdout),
-            stderr: text(&output.stderr),
-        }
-    }
-
-    /// Asserts that the command succeeded.
-    fn good(self) -> Self {
-        assert_eq!(self.code, Some(0), "{}{}", self.stdout, self.stderr);
-        self
-    }
-
-    fn json(&self) -> serde_json::Value {
-        serde_json::from_str(&self.stdout).unwrap_or_else(|_| panic!("no JSON: {}", self.stdout))
-    }
 }
 
 impl CertDir {
@@ -90,9 +63,9 @@ impl CertDir {
     /// Runs `etcd cert …` on this directory.
     fn run(&self, words: &[&str]) -> CommandOutput {
         let (name, rest) = words.split_first().unwrap();
-        let output = Command::new(Kind::Ours.program("etcd"))
+        let output = Kind::Ours
+            .command("etcd")
             .current_dir(self.dir.path())
-            .env_clear()
             .args(["cert", name, "--pki-dir", "pki"])
             .args(rest)
             .output()
@@ -104,6 +77,16 @@ impl CertDir {
     fn client(&self, endpoints: Vec<String>, name: &str) -> Options {
         let pair = self.path(&format!("clients/{name}"));
         load::options(endpoints, &self.path("ca.crt"), &pair)
+    }
+
+    /// The flags with which `etcdctl` does the same.
+    fn client_flags(&self, name: &str) -> [String; 3] {
+        let pair = self.path(&format!("clients/{name}"));
+        [
+            format!("--cacert={}", self.path("ca.crt").display()),
+            format!("--cert={}", pair.with_extension("crt").display()),
+            format!("--key={}", pair.with_extension("key").display()),
+        ]
     }
 
     /// The path of a file in the certificate directory.

@@ -1,10 +1,10 @@
 //! The revocation lists that `etcdutl revert` leaves for the Go etcd.
 
 use std::fs;
-use std::process::Command;
 
+use crate::cert::CertDir;
 use crate::cert::who_can_do_what::request;
-use crate::cert::{CertDir, CommandOutput};
+use crate::support::command::CommandOutput;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
@@ -22,8 +22,8 @@ fn the_go_etcd_refuses_exactly_the_revoked_clients() {
     let flag = format!("--client-crl-file={}", data.join("revocations/client.der").display());
     // In the second round the member has its own list from one CA, and was sent that of another.
     for own in [&certs, &other] {
-        let mut revert = Command::new(Kind::Ours.program("etcdutl"));
-        revert.env_clear().args(["revert", "--data-dir"]).arg(&data);
+        let mut revert = Kind::Ours.command("etcdutl");
+        revert.args(["revert", "--data-dir"]).arg(&data);
         revert.arg("--client-crl-file").arg(own.path("client.crl"));
         let said = CommandOutput::of(&revert.output().unwrap()).good().stderr;
         assert!(said.contains(&flag), "{said}");

@@ -41,8 +41,8 @@ fn put(home: &Path) -> Result<(), String> {
     let mut clients = vec![Kind::Ours];
     clients.extend(reference::optional().map(Kind::Reference));
     for kind in clients {
-        let put = Command::new(kind.program("etcdctl"))
-            .env_clear()
+        let put = kind
+            .command("etcdctl")
             .args(["--cacert", &file("ca.crt"), "--cert", &file("client.crt")])
             .args(["--key", &file("client.key"), "--endpoints", &server.url(), "put", "k", "v"])
             .output()
@@ -148,8 +148,8 @@ fn keys_and_requests_of_other_tools_are_used() {
           -addext tlsfeature=status_request -addext 1.2.3.4=DER:0500 -out tool.csr";
     let Some(home) = made(script) else { return };
     let run = |args: &[&str]| {
-        let mut command = Command::new(Kind::Ours.program("etcd"));
-        let ran = command.env_clear().current_dir(home.path()).arg("cert").args(args).output();
+        let mut command = Kind::Ours.command("etcd");
+        let ran = command.current_dir(home.path()).arg("cert").args(args).output();
         let ran = ran.unwrap();
         let printed = [ran.stdout, ran.stderr].concat();
         assert!(ran.status.success(), "{args:?}: {}", String::from_utf8_lossy(&printed));

@@ -1,7 +1,8 @@
 //! The help and the JSON output of the `etcd cert` commands.
 
+use crate::cert::CertDir;
 use crate::cert::enrol::{join, serve, token};
-use crate::cert::{CertDir, CommandOutput};
+use crate::support::command::CommandOutput;
 use etcd::types::clock::unix_time;
 
 #[test]

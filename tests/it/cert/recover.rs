@@ -4,9 +4,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use crate::cert::enrol;
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
-use crate::cert::{CommandOutput, enrol};
+use crate::support::command::CommandOutput;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 

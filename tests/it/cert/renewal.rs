@@ -2,18 +2,18 @@
 //! is away.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use etcd::certs::{Ca, CertificateInfo, Layout, Leaf, Pki, Purpose, Validity, write_certificate};
 use etcd::types::clock::unix_time;
 
+use crate::cert::CertDir;
 use crate::cert::enrol::{join, serve, token};
 use crate::cert::load::{Load, point_at, url};
 use crate::cert::members::member;
-use crate::cert::{CertDir, CommandOutput};
 use crate::durability::shim;
 use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
 use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::Kind;
@@ -37,8 +37,8 @@ fn make_due(certs: &CertDir) {
 
 /// `etcd cert renew --force` on a machine that joined.
 fn try_renew(home: &Path) -> CommandOutput {
-    let mut renew = Command::new(Kind::Ours.program("etcd"));
-    renew.env_clear().current_dir(home);
+    let mut renew = Kind::Ours.command("etcd");
+    renew.current_dir(home);
     renew.args(["cert", "renew", "--force", "--pki-dir=pki", "--output=json"]);
     CommandOutput::of(&renew.output().unwrap())
 }

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use crate::cert::enrol;
 use crate::cert::load::{Cluster, Load, point_at, term, url};
 use crate::cert::members::member;
-use crate::cert::{CertDir, CommandOutput};
+use crate::cert::{CertDir, enrol};
 use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::Kind;
@@ -24,13 +24,10 @@ pub(super) fn ctl(
     name: &str,
     words: &[&str],
 ) -> Command {
-    let pair = certs.path(&format!("clients/{name}"));
-    let mut command = Command::new(kind.program("etcdctl"));
-    command.env_clear().args(["--dial-timeout=2s", "--command-timeout=4s"]);
+    let mut command = kind.command("etcdctl");
+    command.args(["--dial-timeout=2s", "--command-timeout=4s"]);
     command.arg(format!("--endpoints=https://{address}"));
-    command.arg("--cacert").arg(certs.path("ca.crt"));
-    command.arg("--cert").arg(pair.with_extension("crt"));
-    command.arg("--key").arg(pair.with_extension("key"));
+    command.args(certs.client_flags(name));
     command.args(words);
     command
 }
@@ -109,8 +106,8 @@ fn revocation_closes_connections_opened_before_a_ca_rotation() {
     let line = joined.lines().find(|line| line.contains("etcdctl ")).unwrap();
     let words: Vec<&str> = line.split_whitespace().skip(1).collect();
     let with = |words: &[&str]| {
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().args(words);
+        let mut command = Kind::Ours.command("etcdctl");
+        command.args(words);
         command
     };
     CommandOutput::of(&with(&words).output().unwrap()).good();
@@ -119,8 +116,8 @@ fn revocation_closes_connections_opened_before_a_ca_rotation() {
     sees(&certs, &at, &watcher, "before");
 
     let cert = |words: &[&str]| {
-        let mut command = Command::new(Kind::Ours.program("etcd"));
-        command.env_clear().current_dir(&home).arg("cert").args(words).arg("--pki-dir=pki");
+        let mut command = Kind::Ours.command("etcd");
+        command.current_dir(&home).arg("cert").args(words).arg("--pki-dir=pki");
         CommandOutput::of(&command.output().unwrap())
     };
     for verb in ["start", "finish"] {

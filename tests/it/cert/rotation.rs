@@ -8,11 +8,11 @@ use etcd::certs::{CertError, CertificateInfo, Layout, Leaf, Lifetimes, Pki, Purp
 use etcd::transport::verify_chain;
 use etcd::types::clock::unix_time;
 
-use crate::cert::enrol;
 use crate::cert::load::{Cluster, Load, point_at, term, url};
-use crate::cert::{CertDir, CommandOutput};
+use crate::cert::{CertDir, enrol};
 use crate::support::allowed::skip;
 use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
 use crate::support::puts::put;
 use crate::support::reference;
 use crate::support::server::Kind;
@@ -40,8 +40,8 @@ fn keep(certs: &CertDir) -> PathBuf {
 
 /// Runs `etcd cert renew` for a client that joined.
 fn renew(client: &Path) {
-    let mut renew = Command::new(Kind::Ours.program("etcd"));
-    renew.env_clear().args(["cert", "renew", "--pki-dir"]).arg(client);
+    let mut renew = Kind::Ours.command("etcd");
+    renew.args(["cert", "renew", "--pki-dir"]).arg(client);
     CommandOutput::of(&renew.output().unwrap()).good();
 }
 
@@ -223,8 +223,8 @@ fn a_client_with_the_first_root_gets_in_after_two_replacements_that_went_as_prin
     let put = |value: &str| {
         let dir = reference::optional();
         for kind in [Some(Kind::Ours), dir.map(Kind::Reference)].into_iter().flatten() {
-            let mut command = Command::new(kind.program("etcdctl"));
-            command.env_clear().arg(format!("--endpoints={}", url(addr.0)));
+            let mut command = kind.command("etcdctl");
+            command.arg(format!("--endpoints={}", url(addr.0)));
             command.arg("--cacert").arg(&root).arg("--cert").arg(certs.path("clients/admin.crt"));
             command.arg("--key").arg(certs.path("clients/admin.key")).args(["put", "k", value]);
             CommandOutput::of(&command.output().unwrap()).good();
@@ -247,15 +247,15 @@ fn a_client_with_the_first_root_gets_in_after_two_replacements_that_went_as_prin
     // A client whose certificate will never be renewed.
     let issued = certs.run(&["issue", "client", "gone", "--out=gone"]).good();
     let used = printed(&issued.stdout, "etcdctl ");
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    CommandOutput::of(&command.env_clear().args(&used[1..]).output().unwrap()).good();
+    let mut command = Kind::Ours.command("etcdctl");
+    CommandOutput::of(&command.args(&used[1..]).output().unwrap()).good();
     rotate("start", "60s").good();
     put("2");
     let waits = rotate("finish", "0s");
     let line = waits.stderr.lines().find(|line| line.contains("\"gone\"")).unwrap();
     let revoke = printed(line, "etcd cert revoke");
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    CommandOutput::of(&command.env_clear().args(&revoke[1..]).output().unwrap()).good();
+    let mut command = Kind::Ours.command("etcd");
+    CommandOutput::of(&command.args(&revoke[1..]).output().unwrap()).good();
     let ended = rotate("finish", "60s").good();
     assert!(ended.stdout.contains(key.to_str().unwrap()), "{}", ended.stdout);
     put("3");

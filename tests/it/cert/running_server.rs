@@ -8,9 +8,10 @@ use etcd::certs::{Purpose, Validity};
 use etcd::client::Client;
 use etcd::types::clock::unix_time;
 
-use crate::cert::{CertDir, CommandOutput, replace_server};
+use crate::cert::{CertDir, replace_server};
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
 use crate::support::http;
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
@@ -106,9 +107,9 @@ fn certificate_expiry_is_logged() {
 
 #[test]
 fn plaintext_can_be_ruled_out() {
-    let output = Command::new(Kind::Ours.program("etcd"))
+    let output = Kind::Ours
+        .command("etcd")
         .current_dir(tempfile::tempdir().unwrap().path())
-        .env_clear()
         .arg("--require-tls")
         .output()
         .unwrap();
@@ -238,13 +239,10 @@ async fn expiry_refuses_new_connections_and_keeps_open_ones() {
     assert_eq!(cert("status").code, Some(2));
     cert("renew").good();
     assert_eq!(cert("status").code, Some(0));
-    let pair = certs.path("clients/admin");
     eventually("the new certificates", || {
         let mut command = Command::new(Kind::Ours.program("etcdctl"));
         command.arg(format!("--endpoints={}", server.url()));
-        command.arg("--cacert").arg(certs.path("ca.crt"));
-        command.arg("--cert").arg(pair.with_extension("crt"));
-        command.arg("--key").arg(pair.with_extension("key"));
+        command.args(certs.client_flags("admin"));
         (by(&clock, command.args(["put", "k", "4"])).code == Some(0)).then_some(())
     });
 }

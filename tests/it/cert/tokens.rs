@@ -3,12 +3,13 @@
 use std::fs;
 use std::process::Command;
 
+use crate::cert::CertDir;
 use crate::cert::enrol::{join, serve, token};
 use crate::cert::issuers::{client, has_file, wait_until_known};
 use crate::cert::leave::remove;
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
-use crate::cert::{CertDir, CommandOutput};
+use crate::support::command::CommandOutput;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
@@ -97,8 +98,8 @@ fn a_token_comes_from_a_file_or_from_standard_input() {
     let file = certs.path("token");
     fs::write(&file, format!("\u{feff}\r\n {text}\r\n")).unwrap();
     CertDir::new().run(&["join", "--token-file", file.to_str().unwrap()]).good();
-    let mut piped = Command::new(Kind::Ours.program("etcd"));
-    piped.env_clear().args(["cert", "join", "-", "--pki-dir"]).arg(certs.dir.path().join("app"));
+    let mut piped = Kind::Ours.command("etcd");
+    piped.args(["cert", "join", "-", "--pki-dir"]).arg(certs.dir.path().join("app"));
     CommandOutput::of(&piped.stdin(fs::File::open(file).unwrap()).output().unwrap()).good();
     let mistaken = CertDir::new().run(&["join", "--token-file", &text]);
     assert!(mistaken.code == Some(2) && !mistaken.stderr.contains(&text), "{}", mistaken.stderr);

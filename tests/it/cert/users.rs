@@ -7,8 +7,9 @@ use serde_json::Value;
 use crate::cert::access::{ctl, post};
 use crate::cert::enrol::{self, Addresses};
 use crate::cert::load::{point_at, url};
-use crate::cert::{CertDir, CommandOutput, members};
+use crate::cert::{CertDir, members};
 use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
 use crate::support::reference;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
@@ -187,8 +188,8 @@ fn members_join_after_the_printed_commands_and_the_cas_are_replaced() {
     let home = certs.dir.path().join("m2");
     enrol::join(&home, &enrol::token(&certs, &issuer, "client", "backup", &[]), &[]).good();
     users.rotate(|| {
-        let mut renew = Command::new(Kind::Ours.program("etcd"));
-        renew.env_clear().current_dir(&home).args(["cert", "renew", "backup", "--pki-dir=pki"]);
+        let mut renew = Kind::Ours.command("etcd");
+        renew.current_dir(&home).args(["cert", "renew", "backup", "--pki-dir=pki"]);
         let renewed = CommandOutput::of(&renew.output().unwrap()).good().stdout;
         assert!(renewed.contains("reload or restart the clients that use"), "{renewed}");
     });
@@ -240,8 +241,8 @@ fn the_roles_for_backups_and_joins_grant_nothing_else() {
     assert!(!saved.stderr.contains("not recorded"), "{}", saved.stderr);
     saved.good();
     assert!(refused.stderr.contains("role etcd:snapshot"), "{}", refused.stderr);
-    let mut forget = Command::new(Kind::Ours.program("etcdctl"));
-    forget.env_clear().current_dir(certs.path("clients"));
+    let mut forget = Kind::Ours.command("etcdctl");
+    forget.current_dir(certs.path("clients"));
     forget.args([
         "snapshot",
         "backup",

@@ -17,12 +17,13 @@ use rustls::ClientConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Endpoint;
 
+use crate::cert::CertDir;
 use crate::cert::access::ctl;
 use crate::cert::issuers::setup;
 use crate::cert::load::url;
 use crate::cert::machines::Machine;
-use crate::cert::{CertDir, CommandOutput};
 use crate::support::allowed::skip;
+use crate::support::command::CommandOutput;
 use crate::support::pki::valid;
 use crate::support::process::install;
 use crate::support::server::{Kind, Server};

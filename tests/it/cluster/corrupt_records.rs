@@ -1,7 +1,5 @@
 //! Members that apply the same entries to different records, as after a restore from the wrong snapshot.
 
-use std::process::Command;
-
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::CompactionRequest;
 use tonic::Code;
@@ -44,16 +42,14 @@ async fn restored(plan: Plan, right: &[&str], wrong: &[&str]) -> Cluster {
     let mut cluster = Cluster::found(plan);
     for (member, snapshot) in cluster.members.iter().zip([&right, &right, &wrong]) {
         std::fs::write(member.home().join("s.db"), snapshot).unwrap();
-        let mut restore = Command::new(Kind::Ours.program("etcdutl"));
-        restore.env_clear().current_dir(member.home()).args(["snapshot", "restore", "s.db"]).args(
-            [
-                "--data-dir=data",
-                "--initial-cluster-token=test-cluster",
-                &format!("--name={}", member.name),
-                &format!("--initial-cluster={}", cluster.entries(0..3)),
-                &format!("--initial-advertise-peer-urls={}", member.peer_url()),
-            ],
-        );
+        let mut restore = Kind::Ours.command("etcdutl");
+        restore.current_dir(member.home()).args(["snapshot", "restore", "s.db"]).args([
+            "--data-dir=data",
+            "--initial-cluster-token=test-cluster",
+            &format!("--name={}", member.name),
+            &format!("--initial-cluster={}", cluster.entries(0..3)),
+            &format!("--initial-advertise-peer-urls={}", member.peer_url()),
+        ]);
         let output = restore.output().unwrap();
         assert!(output.status.success(), "{output:?}");
         // As releases before 0.8.0 restore. With an origin, members at different revisions never meet.

@@ -1,6 +1,5 @@
 //! Lock holders outside the Lock and Election services: v2 keys with a TTL, and `etcdctl lock`.
 
-use std::process::Command;
 use std::time::Duration;
 
 use etcd::proto::etcdserverpb::LeaseLeasesRequest;
@@ -47,8 +46,8 @@ async fn etcdctl_keeps_its_lock_when_the_member_in_use_hangs() {
     let mut followers = [1, 2].map(|next| (leader + next) % 3);
     let client = cluster.client(leader);
     let [first, second] = followers.map(|member| cluster.members[member].client_url());
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().arg(format!("--endpoints={first},{second}"));
+    let mut command = Kind::Ours.command("etcdctl");
+    command.arg(format!("--endpoints={first},{second}"));
     // Pings would end the connection too, but with their defaults only after a short lease has expired.
     command.args(["--keepalive-time=10m", "lock", "l"]).arg(format!("--ttl={TTL}"));
     let mut holder = Process::start(&mut command);

@@ -4,7 +4,7 @@ use std::future::Future;
 
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::{
-    DeleteRangeRequest, LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, RangeRequest,
+    DeleteRangeRequest, LeaseLeasesRequest, LeaseRevokeRequest, RangeRequest,
 };
 use etcd::proto::v3electionpb::election_client::ElectionClient;
 use etcd::proto::v3electionpb::{
@@ -16,6 +16,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use crate::compat::side_by_side;
+use crate::support::cluster::requests::prefix;
 use crate::support::session::{Session, mask, put};
 use crate::support::wait::{comes_true, within};
 
@@ -24,10 +25,6 @@ side_by_side!(waiting_for_a_lock, play_waiting);
 side_by_side!(elections, play_elections);
 side_by_side!(campaigns, play_campaigns);
 side_by_side!(observers, play_observers);
-
-async fn grant(session: &mut Session, id: i64) {
-    session.lease.lease_grant(LeaseGrantRequest { id, ttl: 600 }).await.unwrap();
-}
 
 async fn revoke(session: &mut Session, id: i64) {
     session.lease.lease_revoke(LeaseRevokeRequest { id }).await.unwrap();
@@ -50,9 +47,7 @@ async fn unlock(session: &mut Session, key: impl Into<Bytes>) {
 }
 
 async fn keys(session: &mut Session, name: &str) {
-    let key = format!("{name}/").into();
-    let range_end = format!("{name}0").into();
-    let request = RangeRequest { key, range_end, ..RangeRequest::default() };
+    let request = prefix(&format!("{name}/"));
     let result = session.kv.range(request).await;
     session.keep(format!("keys of {name}"), result);
 }
@@ -79,7 +74,7 @@ async fn begin<T>(session: &Session, call: impl Future<Output = T> + Unpin, key:
 
 async fn play_locks(session: &mut Session) {
     for lease in [100, 101, -3] {
-        grant(session, lease).await;
+        session.grant([lease]).await;
     }
     for (name, lease) in [("n", 100), ("n", 100), ("", 101), ("negative", -3), ("n", 999)] {
         lock(session, name, lease).await;
@@ -104,7 +99,7 @@ async fn play_locks(session: &mut Session) {
 
 async fn play_waiting(session: &mut Session) {
     for lease in 1..=4 {
-        grant(session, lease).await;
+        session.grant([lease]).await;
     }
     let mut client = LockClient::new(session.channel());
     lock(session, "n", 1).await;
@@ -162,7 +157,7 @@ async fn resign(session: &mut Session, leader: Option<LeaderKey>) {
 }
 
 async fn play_elections(session: &mut Session) {
-    grant(session, 100).await;
+    session.grant([100]).await;
     leader(session, "e").await;
     let mut led = None;
     for value in ["first", "first", "second"] {
@@ -185,7 +180,7 @@ async fn play_elections(session: &mut Session) {
 
 async fn play_campaigns(session: &mut Session) {
     for lease in 1..=3 {
-        grant(session, lease).await;
+        session.grant([lease]).await;
     }
     let mut client = ElectionClient::new(session.channel());
     campaign(session, "e", 1, "first").await;
@@ -218,7 +213,7 @@ async fn observe(client: &ElectionClient<Channel>, name: &str) -> Streaming<Lead
 
 async fn play_observers(session: &mut Session) {
     for lease in 1..=2 {
-        grant(session, lease).await;
+        session.grant([lease]).await;
     }
     let client = ElectionClient::new(session.channel());
     let led = campaign(session, "e", 1, "first").await;

@@ -13,6 +13,7 @@ use etcd::proto::etcdserverpb::{
 };
 use etcd::types::version::Level;
 
+use crate::support::cluster::requests::op;
 use crate::support::http::request;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -135,16 +136,12 @@ async fn work(session: &mut Session) -> WatchSession {
 const REGISTRY: (&str, &str) = ("/registry/", "/registry0");
 const POD: &str = "/registry/pods/a";
 
-fn operation(request: request_op::Request) -> RequestOp {
-    RequestOp { request: Some(request) }
-}
-
 fn get() -> RequestOp {
-    operation(request_op::Request::RequestRange(range(POD, 0)))
+    op(request_op::Request::RequestRange(range(POD, 0)))
 }
 
 fn write() -> RequestOp {
-    operation(request_op::Request::RequestPut(put(POD, "1")))
+    op(request_op::Request::RequestPut(put(POD, "1")))
 }
 
 fn unchanged_since(revision: i64) -> Compare {
@@ -170,7 +167,7 @@ async fn work_of_an_api_server(session: &mut Session) {
     watch.send(WatchRequest { request_union: Some(create) }).await;
     assert!(watch.next().await.created);
     let delete = DeleteRangeRequest { key: POD.into(), ..DeleteRangeRequest::default() };
-    let delete = operation(request_op::Request::RequestDeleteRange(delete));
+    let delete = op(request_op::Request::RequestDeleteRange(delete));
     let mut revision = 0;
     // The third transaction expects a stale revision.
     for (seen, operation) in [(0, write()), (1, write()), (0, write()), (1, delete)] {
@@ -201,10 +198,10 @@ async fn more_lookups(session: &mut Session) {
     let kept = PutRequest { ignore_lease: true, prev_kv: true, ..put("k", "5") };
     let inner = TxnRequest {
         compare: vec![unchanged_since(0)],
-        success: vec![write(), get(), operation(request_op::Request::RequestPut(kept))],
+        success: vec![write(), get(), op(request_op::Request::RequestPut(kept))],
         failure: Vec::new(),
     };
-    let inner = operation(request_op::Request::RequestTxn(inner));
+    let inner = op(request_op::Request::RequestTxn(inner));
     session.kv.txn(TxnRequest { success: vec![inner], ..TxnRequest::default() }).await.unwrap();
     let key = REGISTRY.0.into();
     let range_end = REGISTRY.1.into();

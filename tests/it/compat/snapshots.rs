@@ -2,10 +2,10 @@
 
 mod writing;
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::DefaultHasher;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::auth_client::AuthClient;
@@ -31,10 +31,7 @@ const BLOB: usize = 32 << 10;
 const PAGE: usize = 4096;
 
 fn etcdctl(kind: &Kind, server: &Server, words: &str) -> Output {
-    let mut command = Command::new(kind.program("etcdctl"));
-    command.env_clear().current_dir(server.home()).args(["--endpoints", &server.url()]);
-    command.args(["--dial-timeout=1m", "--command-timeout=1m"]);
-    command.args(words.split(' ')).output().unwrap()
+    kind.etcdctl(&server.url()).current_dir(server.home()).args(words.split(' ')).output().unwrap()
 }
 
 fn run_etcdctl(server: &Server, words: &str) -> String {
@@ -47,8 +44,8 @@ fn run_etcdctl(server: &Server, words: &str) -> String {
 fn restored(kind: &Kind, snapshot: &Path) -> Server {
     let home = tempfile::tempdir().unwrap();
     let etcdutl = |words: &str| {
-        let mut command = Command::new(kind.program("etcdutl"));
-        let command = command.env_clear().current_dir(home.path()).args(words.split(' '));
+        let mut command = kind.command("etcdutl");
+        let command = command.current_dir(home.path()).args(words.split(' '));
         let output = command.arg(snapshot).output().unwrap();
         assert!(output.status.success(), "{words}: {output:?}");
     };
@@ -152,8 +149,8 @@ async fn followed_facts(source: &Server) -> Vec<String> {
 
 /// Starts `etcdctl follow` from `source` into `home/data`.
 fn follow(source: &Server, home: &Path) -> Process {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().current_dir(home).args([
+    let mut command = Kind::Ours.command("etcdctl");
+    command.current_dir(home).args([
         "follow",
         "--data-dir=data",
         &format!("--endpoints={}", source.url()),

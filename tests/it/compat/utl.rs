@@ -87,9 +87,7 @@ struct Outcome {
 
 fn run(kind: &Kind, line: &str) -> Outcome {
     let home = tempfile::tempdir().unwrap();
-    let mut command = Command::new(kind.program("etcdutl"));
-    let ended = command.env_clear().current_dir(&home).args(line.split_whitespace()).output();
-    let ended = ended.unwrap();
+    let ended = etcdutl(kind, home.path(), line).output().unwrap();
     let err = String::from_utf8_lossy(&ended.stderr).into_owned();
     Outcome { code: ended.status.code(), shows_usage: err.contains("Usage:\n"), err }
 }
@@ -132,8 +130,8 @@ fn invalid_etcdutl_command_lines_exit_as_in_every_release() {
 
 /// `etcdutl` in `dir`, with the words of `line` as arguments.
 fn etcdutl(kind: &Kind, dir: &Path, line: &str) -> Command {
-    let mut command = Command::new(kind.program("etcdutl"));
-    command.env_clear().current_dir(dir).args(line.split_whitespace());
+    let mut command = kind.command("etcdutl");
+    command.current_dir(dir).args(line.split_whitespace());
     command
 }
 
@@ -147,9 +145,7 @@ fn result(command: &mut Command) -> (Option<i32>, String) {
 fn save_snapshot(kind: &Kind, server: &Server, file: &Path) {
     let save = format!("snapshot save {}", file.display());
     for line in ["put a 1", "put a 2", "put b 1", "put c 1", "del c", &save] {
-        let mut command = Command::new(kind.program("etcdctl"));
-        command.env_clear().args(["--dial-timeout=60s", "--command-timeout=60s", "--endpoints"]);
-        let output = command.arg(server.address()).args(line.split(' ')).output().unwrap();
+        let output = kind.etcdctl(server.address()).args(line.split(' ')).output().unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
     }
 }

@@ -4,8 +4,9 @@ use std::fs;
 
 use etcd::certs::Purpose;
 
-use super::{Ended, etcdctl, run};
+use super::{etcdctl, run};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::{CommandOutput, TIMEOUTS};
 use crate::support::pki::{Pki, valid};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -28,24 +29,23 @@ const SECOND: &str =
 struct Caller(String, Vec<String>);
 
 impl Caller {
-    fn run(&self, line: &str) -> Ended {
-        let timeouts = ["--command-timeout=1m", "--dial-timeout=1m"];
-        run(etcdctl(&self.0).args(timeouts).args(&self.1).args(line.split(' ')))
+    fn run(&self, line: &str) -> CommandOutput {
+        run(etcdctl(&self.0).args(TIMEOUTS).args(&self.1).args(line.split(' ')))
     }
 
     fn out(&self, line: &str) -> String {
         let ended = self.run(line);
         assert_eq!(ended.code, Some(0), "{line}: {ended:?}");
-        ended.out
+        ended.stdout
     }
 
     fn may(&self, line: &str) -> bool {
         let ended = self.run(line);
-        assert!(ended.code == Some(0) || ended.err.contains("permission denied"), "{ended:?}");
+        assert!(ended.code == Some(0) || ended.stderr.contains("permission denied"), "{ended:?}");
         ended.code == Some(0)
     }
 
-    fn apply(&self, text: &str) -> Ended {
+    fn apply(&self, text: &str) -> CommandOutput {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, text).unwrap();
         self.run(&format!("auth apply {}", file.path().display()))
@@ -73,23 +73,23 @@ fn users_and_roles_follow_the_file_and_those_made_by_hand_stay() {
         let (_server, _pki, [root, alice, bob]) = with_certificates(&kind, true);
         root.out("user add carol:secret");
         let first = root.apply(FIRST);
-        assert!(first.code == Some(0) && first.out.ends_with(DONE), "{first:?}");
+        assert!(first.code == Some(0) && first.stdout.ends_with(DONE), "{first:?}");
         let lines = ["put app/a 1", "get other", "put motd 1", "put app0 1", "user list"];
         assert_eq!(lines.map(|line| alice.may(line)), [true, true, false, false, false]);
         assert!(bob.may("user list"));
 
         let status = root.out("auth status");
-        assert_eq!(root.apply(FIRST).out, DONE);
+        assert_eq!(root.apply(FIRST).stdout, DONE);
         assert_eq!(root.out("auth status"), status);
 
         root.out("user grant-role carol reader");
         root.out("user grant-role root etcd:applied");
-        assert!(root.apply(SECOND).out.ends_with(DONE));
+        assert!(root.apply(SECOND).stdout.ends_with(DONE));
         assert_eq!(lines.map(|line| alice.may(line)), [false, false, true, false, false]);
         assert!(!alice.may("get motd") && !bob.may("get other"));
         assert!(alice.may("--user=carol:secret get other"));
 
-        assert_eq!(root.apply("users: {}").out, format!("User alice deleted\n{DONE}"));
+        assert_eq!(root.apply("users: {}").stdout, format!("User alice deleted\n{DONE}"));
         assert_eq!(root.out("user list"), "carol\nroot\n");
     }
 }
@@ -105,7 +105,7 @@ fn passwords_follow_their_directory_and_equal_ones_are_not_set_again() {
     let apply = format!("auth apply {} --password-dir={}", file.display(), dir.path().display());
     let root = caller("root:one");
     set("root", "one\n");
-    assert!(root.run(&apply).err.contains("without a line break"));
+    assert!(root.run(&apply).stderr.contains("without a line break"));
     set("root", "one");
     set("alice", "a");
     root.out("user add root --no-password");
@@ -125,25 +125,28 @@ fn passwords_follow_their_directory_and_equal_ones_are_not_set_again() {
     for login in ["root:two", "alice:two", "bob:two"] {
         assert!(caller(login).may("put app/a 1"));
     }
-    assert!(caller("alice:a").run("get app/a").err.contains("authentication failed"));
+    assert!(caller("alice:a").run("get app/a").stderr.contains("authentication failed"));
     set("carol", "c");
-    assert!(caller("root:two").run(&apply).err.contains("add it to `users`"));
+    assert!(caller("root:two").run(&apply).stderr.contains("add it to `users`"));
 }
 
 #[test]
 fn root_is_never_locked_out() {
     let (_server, _pki, [root, alice, _]) = with_certificates(&Kind::Ours, false);
     let other = alice.apply(FIRST);
-    assert!(other.code == Some(1) && other.err.contains("etcdctl user add root"), "{other:?}");
+    assert!(other.code == Some(1) && other.stderr.contains("etcdctl user add root"), "{other:?}");
     assert_eq!(root.out("user list") + &root.out("role list"), "");
 
     let ignored = root.apply(FIRST);
-    assert!(ignored.code == Some(1) && ignored.err.contains("--client-cert-auth"), "{ignored:?}");
+    assert!(
+        ignored.code == Some(1) && ignored.stderr.contains("--client-cert-auth"),
+        "{ignored:?}"
+    );
     assert!(root.out("auth status").contains("Status: false"));
     assert_eq!(root.out("user list"), "alice\nbob\n");
 
     root.out("user add root:secret");
-    assert_eq!(alice.apply(FIRST).out, DONE);
+    assert_eq!(alice.apply(FIRST).stdout, DONE);
     assert!(alice.out("--user=root:secret auth status").contains("Status: true"));
 }
 
@@ -169,7 +172,7 @@ fn a_faulty_file_is_refused_with_its_line_before_any_change() {
         (role("{key: a, access: read}, {key: a, access: write}"), ":3: the role names these keys"),
     ] {
         let ended = caller.apply(&text);
-        assert!(ended.code == Some(128) && ended.err.contains(expected), "{text}: {ended:?}");
+        assert!(ended.code == Some(128) && ended.stderr.contains(expected), "{text}: {ended:?}");
     }
     assert_eq!(caller.out("role list"), "");
 }
@@ -181,7 +184,7 @@ async fn a_file_is_applied_in_the_production_profile() {
     let root = Caller(cluster.members[follower].client_url(), cluster.client_flags());
     let application = Caller(root.0.clone(), cluster.application_flags());
     // An election may interrupt any run.
-    let succeeded = |ended: Ended| (ended.code == Some(0)).then_some(ended.out);
+    let succeeded = |ended: CommandOutput| (ended.code == Some(0)).then_some(ended.stdout);
     let out = |caller: &Caller, line: &str| eventually(line, || succeeded(caller.run(line)));
     let apply = |text: &str| eventually("the file is applied", || succeeded(root.apply(text)));
     let before = out(&root, "user list");
@@ -204,11 +207,11 @@ fn an_administrator_hands_over_to_another_with_one_file() {
             root.run("user delete alice");
             root.out("user add alice:secret");
             let before = "{roles: {shop: []}, users: {alice: [root, shop], carol: [root]}}";
-            assert!(root.apply(before).out.ends_with(DONE));
+            assert!(root.apply(before).stdout.ends_with(DONE));
             let file = format!("{{roles: {{shop: []}}, users: {{bob: [root]{kept}}}}}");
             let ended = caller.apply(&file);
-            assert!(ended.code == Some(0) && ended.out.ends_with(DONE), "{file}: {ended:?}");
-            assert_eq!(bob.apply(&file).out, DONE);
+            assert!(ended.code == Some(0) && ended.stdout.ends_with(DONE), "{file}: {ended:?}");
+            assert_eq!(bob.apply(&file).stdout, DONE);
             assert_ne!(caller.run("user list").code, Some(0));
         }
     }

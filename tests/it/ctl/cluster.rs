@@ -31,7 +31,7 @@ async fn requests_that_a_learner_refuses_are_retried_on_another_member() {
     let mut alone = etcdctl(&cluster.members[learner].client_address());
     let alone = run(alone.args(["--command-timeout=1h", "get", "k"]));
     let words = "Error: etcdserver: rpc not supported for learner\n";
-    assert!(alone.code == Some(1) && alone.err.ends_with(words), "{alone:?}");
+    assert!(alone.code == Some(1) && alone.stderr.ends_with(words), "{alone:?}");
     // A learner fails `/readyz`, and the response names the check.
     let ready = http::request(&cluster.members[learner].client_address(), "GET", "/readyz");
     assert_eq!(ready.status, 503);
@@ -45,7 +45,7 @@ async fn requests_that_a_learner_refuses_are_retried_on_another_member() {
     // Retrying on another learner fails in the same way.
     let mut alone = etcdctl(&format!("{0},{0}", cluster.members[learner].client_address()));
     let alone = run(alone.args(["get", "k"]));
-    assert!(alone.code == Some(1) && alone.err.ends_with(words), "{alone:?}");
+    assert!(alone.code == Some(1) && alone.stderr.ends_with(words), "{alone:?}");
 }
 
 /// The printed settings must start the new member despite the duplicate name.
@@ -58,12 +58,15 @@ async fn member_add_warns_about_a_duplicate_name() {
     let name = cluster.members[0].name.clone();
     let added = run(etcdctl(&endpoint).args(["member", "add", &name, &urls, "--learner"]));
     assert_eq!(added.code, Some(0), "{added:?}");
-    assert!(added.out.contains(" added as learner to cluster "), "{added:?}");
+    assert!(added.stdout.contains(" added as learner to cluster "), "{added:?}");
     let id = cluster.id(0).await;
     let taken = format!("hint: the name {name:?} is taken");
-    assert!(added.err.contains(&taken) && added.err.contains(&format!("{id:x}")), "{added:?}");
+    assert!(
+        added.stderr.contains(&taken) && added.stderr.contains(&format!("{id:x}")),
+        "{added:?}"
+    );
     let setting = |name: &str| {
-        let line = added.out.lines().find_map(|line| line.strip_prefix(name));
+        let line = added.stdout.lines().find_map(|line| line.strip_prefix(name));
         line.unwrap().trim_matches(['=', '"']).to_owned()
     };
     let initial_cluster = setting("ETCD_INITIAL_CLUSTER=");

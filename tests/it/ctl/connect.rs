@@ -2,28 +2,27 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use etcd::types::version::Level;
 
-use crate::support::own_network;
+use crate::support::command::CommandOutput;
 use crate::support::pki::{Pki, valid};
 use crate::support::process::Process;
-use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
+use crate::support::{own_network, reference};
 
 fn etcdctl(words: &[&str]) -> Command {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().args(words);
+    let mut command = Kind::Ours.command("etcdctl");
+    command.args(words);
     command
 }
 
 /// Runs a command; returns its exit code, standard output and standard error.
 fn ended(command: &mut Command) -> (Option<i32>, String, String) {
-    let Output { status, stdout, stderr } = command.output().unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    (status.code(), text(stdout), text(stderr))
+    let output = CommandOutput::run(command);
+    (output.code, output.stdout, output.stderr)
 }
 
 #[test]

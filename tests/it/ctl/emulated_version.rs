@@ -21,15 +21,15 @@ fn the_level_comes_from_flag_variable_or_file_and_version_reports_it() {
     let old = "etcdctl version: 3.5.33\nAPI version: 3.5\n";
     let new = "etcdctl version: 3.7.5\nAPI version: 3.7\n";
     let in_file = "emulated-version: 3.7\n";
-    assert_eq!(with("", "", &["version"]).out, old);
-    assert_eq!(with(in_file, "", &["version"]).out, new);
-    assert_eq!(with(in_file, "3.5", &["version"]).out, old);
-    assert_eq!(with("", "3.5", &["version", "--emulated-version", "3.7"]).out, new);
-    assert!(with(in_file, "", &["--help"]).out.contains("\nKey-value commands\n  compaction "));
-    assert!(with("", "", &["--help"]).out.starts_with("NAME:\n"));
+    assert_eq!(with("", "", &["version"]).stdout, old);
+    assert_eq!(with(in_file, "", &["version"]).stdout, new);
+    assert_eq!(with(in_file, "3.5", &["version"]).stdout, old);
+    assert_eq!(with("", "3.5", &["version", "--emulated-version", "3.7"]).stdout, new);
+    assert!(with(in_file, "", &["--help"]).stdout.contains("\nKey-value commands\n  compaction "));
+    assert!(with("", "", &["--help"]).stdout.starts_with("NAME:\n"));
     let misused = with("", "", &["get", "--bogus", AT_3_7]);
-    assert!(misused.err.starts_with("Error: unknown flag: --bogus\nUsage:\n"), "{misused:?}");
-    assert_eq!((misused.code, misused.err.matches("Error:").count()), (Some(1), 1));
+    assert!(misused.stderr.starts_with("Error: unknown flag: --bogus\nUsage:\n"), "{misused:?}");
+    assert_eq!((misused.code, misused.stderr.matches("Error:").count()), (Some(1), 1));
 
     for (text, variable, words, origin) in [
         ("emulated-version: 3.6\n", "", &["version"][..], format!("file {}:1", file.display())),
@@ -38,17 +38,17 @@ fn the_level_comes_from_flag_variable_or_file_and_version_reports_it() {
     ] {
         let error = format!("Error: emulated-version must be 3.5 or 3.7, not \"3.6\" ({origin})\n");
         let refused = with(text, variable, words);
-        assert_eq!((refused.code, refused.err), (Some(128), error));
+        assert_eq!((refused.code, refused.stderr), (Some(128), error));
     }
 }
 
 #[test]
 fn hex_prints_ids_in_hexadecimal_in_the_fields_format_at_3_7_only() {
     let server = Server::start(&Kind::Ours);
-    let granted = ended(&server, &["lease", "grant", "3600"]).out;
+    let granted = ended(&server, &["lease", "grant", "3600"]).stdout;
     let lease = granted.split(' ').nth(1).unwrap();
     assert_eq!(ended(&server, &["put", "k", "v", "--lease", lease]).code, Some(0));
-    let members = ended(&server, &["member", "list"]).out;
+    let members = ended(&server, &["member", "list"]).stdout;
     let member = members.split(',').next().unwrap();
     for (words, name, hex) in [
         (&["get", "k"][..], "Lease", lease),
@@ -62,7 +62,7 @@ fn hex_prints_ids_in_hexadecimal_in_the_fields_format_at_3_7_only() {
         for (flags, id) in
             [(&["--hex", AT_3_7][..], hex), (&["--hex"], &decimal), (&[AT_3_7], &decimal)]
         {
-            let out = ended(&server, &[words, flags, &["-w", "fields"]].concat()).out;
+            let out = ended(&server, &[words, flags, &["-w", "fields"]].concat()).stdout;
             assert!(out.contains(&format!("\"{name}\" : {id}\n")), "{words:?} {flags:?}: {out}");
         }
     }
@@ -78,7 +78,7 @@ async fn the_layout_follows_the_level_of_etcdctl_and_not_that_of_the_cluster() {
             command.current_dir(dir.path()).args(cluster.client_flags());
             Some(run(command.args(words)))
                 .filter(|ended| ended.code == Some(0))
-                .map(|ended| ended.out)
+                .map(|ended| ended.stdout)
         })
     };
     let columns = |words: &[&str]| {

@@ -48,7 +48,7 @@ fn commands_end_when_nobody_reads_them_any_more() {
         for words in [["put", "k", "1"], ["put", "e/1", "one"]] {
             assert_eq!(ended(&server, &words).code, Some(0));
         }
-        let granted = ended(&server, &["lease", "grant", "6"]).out;
+        let granted = ended(&server, &["lease", "grant", "6"]).stdout;
         let lease = granted.split(' ').nth(1).unwrap();
         for (words, change) in [
             // `keep-alive` prints every renewal, so the change does not matter.

@@ -1,11 +1,12 @@
 //! The commands that etcd lacks obey each flag, or say that they do not.
 
 use super::variables::{complete, offline, own_commands};
-use super::{Ended, etcdctl, run};
+use super::{etcdctl, run};
+use crate::support::command::CommandOutput;
 use crate::support::server::{Kind, Server};
 
-fn is_reported(ended: &Ended, flag: &str) -> bool {
-    ended.err.contains(&format!("{flag} has no effect"))
+fn is_reported(ended: &CommandOutput, flag: &str) -> bool {
+    ended.stderr.contains(&format!("{flag} has no effect"))
 }
 
 #[test]
@@ -34,7 +35,7 @@ fn every_command_of_our_own_obeys_or_reports_the_flags_of_the_output() {
             }
             let ended = offline(tool, &format!("{line} -w none"), None);
             let is_read =
-                ["output format", "not \"none\""].iter().any(|text| ended.err.contains(text));
+                ["output format", "not \"none\""].iter().any(|text| ended.stderr.contains(text));
             assert!(is_read || is_reported(&ended, "--write-out"), "{line}: {ended:?}");
         }
     }
@@ -75,11 +76,11 @@ fn settings_for_all_commands_get_a_warning_and_etcds_commands_stay_silent() {
     let ended = offline("etcdctl", &line, Some(("ETCDCTL_HEX", "true")));
     assert_eq!(ended.code, Some(0), "{ended:?}");
     for name in ["--endpoints", "ETCDCTL_HEX"] {
-        assert!(ended.err.contains(&format!("warning: {name} has no effect")), "{ended:?}");
+        assert!(ended.stderr.contains(&format!("warning: {name} has no effect")), "{ended:?}");
     }
     for line in ["put k v --hex -w json", "version -w table", "ls --hex"] {
         let ended =
             run(etcdctl(server.address()).arg("--command-timeout=1m").args(line.split(' ')));
-        assert_eq!((ended.code, ended.err.as_str()), (Some(0), ""), "{line}");
+        assert_eq!((ended.code, ended.stderr.as_str()), (Some(0), ""), "{line}");
     }
 }

@@ -1,7 +1,5 @@
 //! `etcdctl` with authentication: failed logins, and expired tokens.
 
-use std::process::Command;
-
 use super::{ended, etcdctl, programs, run};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::process::Process;
@@ -24,8 +22,8 @@ fn endpoint_health_reports_a_failed_login_per_endpoint() {
             ("127.0.0.1:1", "--dial-timeout=300ms", "context deadline exceeded"),
         ] {
             let health = |format: &str| {
-                let mut command = Command::new(program.program("etcdctl"));
-                command.env_clear().args(["--user=root:wrong", limit, "--endpoints", endpoint]);
+                let mut command = program.command("etcdctl");
+                command.args(["--user=root:wrong", limit, "--endpoints", endpoint]);
                 run(command.args(["endpoint", "health", "-w", format]))
             };
             let output = health("json");
@@ -33,12 +31,12 @@ fn endpoint_health_reports_a_failed_login_per_endpoint() {
                 "[{{\"endpoint\":\"{endpoint}\",\"health\":false,\"took\":\"\",\"error\":\"{why}\"}}]\n"
             );
             assert_eq!(
-                (output.code, output.out),
+                (output.code, output.stdout),
                 (Some(1), expected),
                 "{program:?}: {}",
-                output.err
+                output.stderr
             );
-            let output = health("simple").err;
+            let output = health("simple").stderr;
             let last = format!(
                 "{endpoint} is unhealthy: failed to commit proposal: {why}\nError: unhealthy cluster\n"
             );
@@ -59,7 +57,7 @@ async fn commands_log_in_again_when_their_token_is_gone() {
         command.arg("--user=root:pw").args(NO_TIMEOUTS).args(words);
         command
     };
-    let value = |key: &str| run(&mut as_root(&["get", key, "--print-value-only"])).out;
+    let value = |key: &str| run(&mut as_root(&["get", key, "--print-value-only"])).stdout;
     let source = Server::start(&Kind::Ours);
     let mirror = ["make-mirror", "--dest-user=root:pw", &address];
     let mut mirror = Process::start(etcdctl(source.address()).args(NO_TIMEOUTS).args(mirror));
@@ -80,5 +78,5 @@ async fn commands_log_in_again_when_their_token_is_gone() {
     watch.wait_line("the second event", |line| (line == "2").then_some(()));
     holding.signal("TERM");
     assert!(holding.wait_end().success(), "{:?}", holding.output());
-    assert_eq!(run(&mut as_root(&["get", "l", "--prefix"])).out, "");
+    assert_eq!(run(&mut as_root(&["get", "l", "--prefix"])).stdout, "");
 }

@@ -20,17 +20,11 @@ use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, Stdio};
 
+use crate::support::command::CommandOutput;
 use crate::support::pki::Pki;
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-
-#[derive(Debug)]
-struct Ended {
-    code: Option<i32>,
-    out: String,
-    err: String,
-}
 
 /// Our programs, and etcd's if they are available.
 fn programs() -> Vec<Kind> {
@@ -38,29 +32,24 @@ fn programs() -> Vec<Kind> {
 }
 
 fn etcdctl(endpoint: &str) -> Command {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().arg(format!("--endpoints={endpoint}"));
+    let mut command = Kind::Ours.command("etcdctl");
+    command.arg(format!("--endpoints={endpoint}"));
     command
 }
 
-fn run(command: &mut Command) -> Ended {
+fn run(command: &mut Command) -> CommandOutput {
     run_with(command, "")
 }
 
-fn run_with(command: &mut Command, input: &str) -> Ended {
+fn run_with(command: &mut Command, input: &str) -> CommandOutput {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     // A command that does not read its input may have closed it already.
     let _unread = child.stdin.take().unwrap().write_all(input.as_bytes());
-    let output = child.wait_with_output().unwrap();
-    Ended {
-        code: output.status.code(),
-        out: String::from_utf8_lossy(&output.stdout).into_owned(),
-        err: String::from_utf8_lossy(&output.stderr).into_owned(),
-    }
+    CommandOutput::of(&child.wait_with_output().unwrap())
 }
 
-fn ended(server: &Server, words: &[&str]) -> Ended {
+fn ended(server: &Server, words: &[&str]) -> CommandOutput {
     run(etcdctl(server.address()).args(words))
 }
 
@@ -76,14 +65,14 @@ fn mutual_tls_is_spoken_with_files_flags_and_variables() {
     let key = file("client.key");
     let pair = ["--cacert", &ca, "--cert", &cert, "--key", &key];
     let put = ended(&server, &[&pair[..], &["put", "k", "v"]].concat());
-    assert_eq!((put.code, put.out.as_str()), (Some(0), "OK\n"), "{put:?}");
-    let mut by_variable = Command::new(Kind::Ours.program("etcdctl"));
-    by_variable.env_clear().env("ETCDCTL_ENDPOINTS", server.url()).args(["get", "k"]);
+    assert_eq!((put.code, put.stdout.as_str()), (Some(0), "OK\n"), "{put:?}");
+    let mut by_variable = Kind::Ours.command("etcdctl");
+    by_variable.env("ETCDCTL_ENDPOINTS", server.url()).args(["get", "k"]);
     by_variable.env("ETCDCTL_CACERT", &ca).env("ETCDCTL_CERT", &cert).env("ETCDCTL_KEY", &key);
-    assert_eq!(run(&mut by_variable).out, "k\nv\n");
+    assert_eq!(run(&mut by_variable).stdout, "k\nv\n");
     let unverified = ["--insecure-transport=false", "--insecure-skip-tls-verify"];
     let unverified = [&unverified[..], &pair[2..], &["get", "k"]].concat();
-    assert_eq!(ended(&server, &unverified).out, "k\nv\n");
+    assert_eq!(ended(&server, &unverified).stdout, "k\nv\n");
     let anonymous = ["--cacert", &ca, "--command-timeout=500ms", "get", "k"];
     let anonymous = ended(&server, &anonymous);
     assert_eq!(anonymous.code, Some(1), "{anonymous:?}");
@@ -91,8 +80,8 @@ fn mutual_tls_is_spoken_with_files_flags_and_variables() {
     let distrusting = ["--cacert", &stranger, "--command-timeout=3s", "get", "k"];
     let distrusting = ended(&server, &distrusting);
     assert_eq!(distrusting.code, Some(1));
-    assert!(distrusting.err.contains("UnknownIssuer"), "the cause is reported: {distrusting:?}");
-    assert!(distrusting.err.ends_with("Error: context deadline exceeded\n"), "{distrusting:?}");
+    assert!(distrusting.stderr.contains("UnknownIssuer"), "the cause is reported: {distrusting:?}");
+    assert!(distrusting.stderr.ends_with("Error: context deadline exceeded\n"), "{distrusting:?}");
     let health = ended(&server, &[&pair[..], &["endpoint", "health"]].concat());
     assert_eq!(health.code, Some(0), "{health:?}");
 }
@@ -121,10 +110,10 @@ fn exit_codes_distinguish_kinds_of_failure() {
     assert_eq!(none.code, Some(2), "{none:?}");
     let late = run(etcdctl(dead).args(["--command-timeout=2s", "get", "a"]));
     assert_eq!(late.code, Some(1));
-    assert!(late.err.contains("connect: connection refused"), "the cause is reported: {late:?}");
+    assert!(late.stderr.contains("connect: connection refused"), "the cause is reported: {late:?}");
     let sick = run(etcdctl(dead).args(["--command-timeout=200ms", "endpoint", "health"]));
     assert_eq!(sick.code, Some(1));
-    assert!(sick.err.ends_with("Error: unhealthy cluster\n"), "{sick:?}");
+    assert!(sick.stderr.ends_with("Error: unhealthy cluster\n"), "{sick:?}");
 }
 
 #[test]
@@ -134,14 +123,14 @@ fn keys_and_values_need_not_be_text() {
     let put = run(etcdctl(server.address()).arg("put").arg(key).arg("<&>\n"));
     assert_eq!(put.code, Some(0), "{put:?}");
     assert_eq!(
-        ended(&server, &["get", "k", "--prefix", "--hex", "--keys-only"]).out,
+        ended(&server, &["get", "k", "--prefix", "--hex", "--keys-only"]).stdout,
         "\\x6b\\xff\\x01\n\n"
     );
-    let fields = ended(&server, &["get", "k", "--prefix", "-w", "fields"]).out;
+    let fields = ended(&server, &["get", "k", "--prefix", "-w", "fields"]).stdout;
     assert!(fields.contains("\"Key\" : \"k\\xff\\x01\"\n\"CreateRevision\" : "), "{fields}");
     let piped = run_with(etcdctl(server.address()).args(["put", "piped"]), "two\nlines\n");
-    assert_eq!(piped.out, "OK\n");
-    let value = ended(&server, &["get", "piped", "--print-value-only"]).out;
+    assert_eq!(piped.stdout, "OK\n");
+    let value = ended(&server, &["get", "piped", "--print-value-only"]).stdout;
     assert_eq!(value, "two\nlines\n\n");
 }
 
@@ -175,7 +164,7 @@ fn watches_run_commands_with_the_event_in_the_environment() {
     failing.env("PATH", "/usr/bin:/bin").args(["watch", "w", "--rev=2", "--", "false"]);
     let failing = run(&mut failing);
     assert_eq!(failing.code, Some(1));
-    assert!(failing.err.ends_with("command [\"false\"] error (exit status 1)\n"), "{failing:?}");
+    assert!(failing.stderr.ends_with("command [\"false\"] error (exit status 1)\n"), "{failing:?}");
 }
 
 #[test]

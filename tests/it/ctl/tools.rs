@@ -8,6 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use etcd::types::version::Level;
 
+use crate::support::command::{err, out};
 use crate::support::pki::Pki;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
@@ -16,22 +17,13 @@ use crate::support::wait::eventually;
 use crate::support::{http, reference};
 
 fn etcdctl(server: &Server) -> Command {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().current_dir(server.home());
-    command.arg(format!("--endpoints={}", server.address()));
+    let mut command = super::etcdctl(server.address());
+    command.current_dir(server.home());
     command
 }
 
 fn run(server: &Server, words: &[&str]) -> Output {
     etcdctl(server).args(words).output().unwrap()
-}
-
-fn out(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 fn value(server: &Server, key: &str) -> String {

@@ -10,9 +10,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::{Ended, etcdctl, run, run_with};
+use super::{etcdctl, run, run_with};
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::{CommandOutput, TIMEOUTS};
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -30,7 +31,7 @@ impl Tool {
     }
 
     fn at(endpoints: String) -> Self {
-        let flags = ["--command-timeout=1m", "--dial-timeout=1m"].map(String::from).into();
+        let flags = TIMEOUTS.map(String::from).into();
         Self { endpoints, flags }
     }
 
@@ -41,19 +42,19 @@ impl Tool {
     }
 
     /// Runs a command whose words are separated by spaces.
-    fn run(&self, line: &str) -> Ended {
+    fn run(&self, line: &str) -> CommandOutput {
         run(self.command().args(line.split(' ')))
     }
 
     fn ok(&self, line: &str) -> String {
         let ended = self.run(line);
         assert_eq!(ended.code, Some(0), "{line}: {ended:?}");
-        ended.out
+        ended.stdout
     }
 
-    fn refused(&self, line: &str, code: i32, text: &str) -> Ended {
+    fn refused(&self, line: &str, code: i32, text: &str) -> CommandOutput {
         let ended = self.run(line);
-        assert!(ended.code == Some(code) && ended.err.contains(text), "{line}: {ended:?}");
+        assert!(ended.code == Some(code) && ended.stderr.contains(text), "{line}: {ended:?}");
         ended
     }
 
@@ -65,7 +66,7 @@ impl Tool {
     fn txn(&self, writes: &[impl AsRef<str>]) -> i64 {
         let writes: Vec<&str> = writes.iter().map(AsRef::as_ref).collect();
         let ended = run_with(self.command().arg("txn"), &format!("\n{}\n\n\n", writes.join("\n")));
-        assert!(ended.out.starts_with("SUCCESS"), "{ended:?}");
+        assert!(ended.stdout.starts_with("SUCCESS"), "{ended:?}");
         self.revision()
     }
 
@@ -125,7 +126,7 @@ fn undo_a_deletion(tool: &Tool) {
          \"/p/a\"\n  \"/p/b\"\n  \"/p/c\\n\\x1b\"\n  \"/p/d\"\n"
     );
     assert_eq!(tool.ok("undo /p/ --dry-run --yes"), preview);
-    assert_eq!(tool.refused("undo /p/", 128, "give --yes").out, preview);
+    assert_eq!(tool.refused("undo /p/", 128, "give --yes").stdout, preview);
     assert_eq!(tool.revision(), deletion + 1);
 
     assert_eq!(tool.ok("undo /p/ --yes"), preview + "Changed 4 keys.\n");
@@ -144,7 +145,7 @@ fn undo_to_a_revision(tool: &Tool) {
     let line = format!("undo /p/ --to-revision={target} --yes");
     let ended =
         tool.refused(&format!("{line} -w json"), 1, "left 1 key alone because of conflicts");
-    let lines: Vec<Value> = ended.out.lines().map(|line| line.parse().unwrap()).collect();
+    let lines: Vec<Value> = ended.stdout.lines().map(|line| line.parse().unwrap()).collect();
     for (list, key) in [("recreate", "a"), ("revert", "b"), ("conflicts", "c"), ("delete", "d")] {
         assert_eq!(lines[0]["plan"][list], json!([STANDARD.encode(format!("/p/{key}"))]), "{list}");
     }
@@ -264,7 +265,7 @@ async fn undo_needs_only_the_prefix_in_the_production_profile() {
     let before = tool.state();
     tool.ok("del /p/ --prefix");
     tool.flags.push("--user=p:password".to_owned());
-    assert!(tool.refused("undo /p/ --yes", 1, "left 1 key").out.ends_with("Changed 2 keys.\n"));
+    assert!(tool.refused("undo /p/ --yes", 1, "left 1 key").stdout.ends_with("Changed 2 keys.\n"));
     assert!(tool.ok("undo /p/ --yes --force").ends_with("Changed 1 key.\n"));
     assert_eq!(tool.state(), before);
     tool.refused("undo /q/ --yes", 1, "permission denied");
@@ -291,7 +292,7 @@ fn the_whole_revision_of_a_deletion_is_reverted_unless_written_since() {
     tool.txn(&["put /p/a 1", "put /p/b 1", "put /p/c 1", "put /p/d 1", "put /p/bb 1"]);
     tool.txn(&["del /p/a", "del /p/b", "put /p/c 2", "put /p/d 2", "put /p/e 2"]);
     tool.txn(&["put /p/b 3", "put /p/bb 3", "put /p/d 3"]);
-    let out = tool.refused("undo /p/ --yes", 1, "left 2 keys alone").out;
+    let out = tool.refused("undo /p/ --yes", 1, "left 2 keys alone").stdout;
     assert!(out.contains("(see --force):\n  \"/p/b\"\n  \"/p/d\"\nChanged 3 keys.\n"), "{out}");
     assert_eq!(tool.values(), "a=1 b=3 bb=3 c=1 d=3");
 }

@@ -1,8 +1,7 @@
 //! The commands that etcd's tools lack obey the variable of each of their flags, or refuse to run.
 
-use std::process::Command;
-
-use super::{Ended, etcdctl, run};
+use super::{etcdctl, run};
+use crate::support::command::{CommandOutput, TIMEOUTS};
 use crate::support::server::{Kind, Server};
 
 /// The commands of etcd's tools. Every other one is ours, also in one of their groups.
@@ -17,20 +16,20 @@ const OF_ETCDUTL: &str = "backup,check v2store,completion,defrag,hashkv,help,mig
     snapshot save,snapshot status,version";
 
 /// Runs a command in an empty directory, with an output format that ends it before it connects.
-fn attempt(tool: &str, line: &str, variable: Option<(&str, &str)>) -> Ended {
+fn attempt(tool: &str, line: &str, variable: Option<(&str, &str)>) -> CommandOutput {
     offline(tool, &format!("{line} --write-out=none"), variable)
 }
 
 /// Runs a command in an empty directory.
-pub(super) fn offline(tool: &str, line: &str, variable: Option<(&str, &str)>) -> Ended {
+pub(super) fn offline(tool: &str, line: &str, variable: Option<(&str, &str)>) -> CommandOutput {
     let home = tempfile::tempdir().unwrap();
-    let mut command = Command::new(Kind::Ours.program(tool));
-    command.env_clear().envs(variable).current_dir(home.path());
+    let mut command = Kind::Ours.command(tool);
+    command.envs(variable).current_dir(home.path());
     run(command.args(line.split_whitespace()))
 }
 
 fn help(tool: &str, path: &str) -> String {
-    attempt(tool, &format!("{path} --help"), None).out
+    attempt(tool, &format!("{path} --help"), None).stdout
 }
 
 /// The commands of our own at or below `path`.
@@ -82,12 +81,14 @@ fn every_command_of_our_own_obeys_or_refuses_the_variable_of_each_flag() {
             for flag in flags.iter().filter(|flag| !line.contains(&format!("--{flag}="))) {
                 let name = format!("{tool}_{flag}").to_uppercase().replace('-', "_");
                 let by_variable = attempt(tool, &line, Some((&name, "x")));
-                if by_variable.code == Some(128) && by_variable.err.contains(&format!("{name}: ")) {
+                if by_variable.code == Some(128)
+                    && by_variable.stderr.contains(&format!("{name}: "))
+                {
                     continue;
                 }
                 let by_flag = attempt(tool, &format!("{line} --{flag}=x"), None);
                 // A variable may be there for another form of the command.
-                if by_flag.err.contains(&format!("--{flag} has no effect")) {
+                if by_flag.stderr.contains(&format!("--{flag} has no effect")) {
                     continue;
                 }
                 assert_eq!(format!("{by_variable:?}"), format!("{by_flag:?}"), "{name} {line}");
@@ -101,7 +102,7 @@ fn variables_neither_choose_what_to_undo_nor_disturb_other_commands() {
     let server = Server::start(&Kind::Ours);
     let with = |variables: &[(&str, &str)], line: &str| {
         let mut command = etcdctl(server.address());
-        command.args(["--command-timeout=1m", "--dial-timeout=1m"]);
+        command.args(TIMEOUTS);
         run(command.envs(variables.iter().copied()).args(line.split(' ')))
     };
     let unrelated =
@@ -111,13 +112,13 @@ fn variables_neither_choose_what_to_undo_nor_disturb_other_commands() {
     }
     for variable in [("ETCDCTL_TO_REVISION", "2"), ("ETCDCTL_FORCE", "true")] {
         let refused = with(&[variable], "undo k --yes");
-        assert!(refused.code == Some(128) && refused.err.contains(variable.0), "{refused:?}");
+        assert!(refused.code == Some(128) && refused.stderr.contains(variable.0), "{refused:?}");
     }
     let dry = with(&[&unrelated[..], &[("ETCDCTL_FORCE", "false")]].concat(), "undo k --yes");
-    assert!(dry.out.contains("Recreate 1 key") && dry.err.is_empty(), "{dry:?}");
-    assert_eq!(with(&[], "get k").out, "");
+    assert!(dry.stdout.contains("Recreate 1 key") && dry.stderr.is_empty(), "{dry:?}");
+    assert_eq!(with(&[], "get k").stdout, "");
     assert_eq!(with(&unrelated, "undo k --yes --dry-run=false").code, Some(0));
-    assert_eq!(with(&[], "get k").out, "k\nv\n");
+    assert_eq!(with(&[], "get k").stdout, "k\nv\n");
 }
 
 #[test]
@@ -129,27 +130,34 @@ fn the_commands_of_etcd_obey_the_variables_of_keys() {
         ("etcdutl", "snapshot save file --data-dir=d", "ETCDUTL_ENCRYPT_TO"),
     ] {
         let flag = name[8..].to_lowercase().replace('_', "-");
-        let by_variable = offline(tool, line, Some((name, "x"))).err;
-        assert_eq!(by_variable, offline(tool, &format!("{line} --{flag}=x"), None).err, "{name}");
-        assert_ne!(by_variable, offline(tool, line, None).err, "{name}");
+        let by_variable = offline(tool, line, Some((name, "x"))).stderr;
+        assert_eq!(
+            by_variable,
+            offline(tool, &format!("{line} --{flag}=x"), None).stderr,
+            "{name}"
+        );
+        assert_ne!(by_variable, offline(tool, line, None).stderr, "{name}");
     }
 }
 
 #[test]
 fn the_warning_of_an_unknown_variable_shows_no_password() {
     let ended = attempt("etcdctl", "get k", Some(("ETCDCTL_V2_USER", "root:hidden")));
-    assert!(ended.err.contains("ETCDCTL_V2_USER") && !ended.err.contains("hidden"), "{ended:?}");
+    assert!(
+        ended.stderr.contains("ETCDCTL_V2_USER") && !ended.stderr.contains("hidden"),
+        "{ended:?}"
+    );
 }
 
 #[test]
 fn the_certificate_commands_obey_their_directory_and_warn_of_other_variables() {
-    let help = offline("etcd", "cert --help", None).out;
+    let help = offline("etcd", "cert --help", None).stdout;
     let (_, list) = help.split_once("Commands:\n\n").unwrap();
     let names = list.lines().map_while(|row| row.split_whitespace().next());
     let paths: Vec<_> = names.map(|name| format!("cert {name}")).chain(["rejoin".into()]).collect();
     assert!(paths.len() > 10, "{paths:?}");
     for path in paths {
-        let help = offline("etcd", &format!("{path} --help"), None).out;
+        let help = offline("etcd", &format!("{path} --help"), None).stdout;
         let flags = help.split_once("\nFlags:\n").unwrap().1.lines();
         let flags = flags.filter_map(|row| row.strip_prefix("  --")?.split(' ').next());
         for flag in flags.filter(|flag| !["data-dir", "help", "output", "pki-dir"].contains(flag)) {
@@ -157,9 +165,9 @@ fn the_certificate_commands_obey_their_directory_and_warn_of_other_variables() {
             // The output format ends the command before it acts.
             let line = format!("{path} --pki-dir=pki --output=none");
             let ended = offline("etcd", &line, Some((&name, "x")));
-            assert!(ended.err.contains(&format!("warning: {name} has no effect")), "{ended:?}");
+            assert!(ended.stderr.contains(&format!("warning: {name} has no effect")), "{ended:?}");
         }
     }
     let ended = offline("etcd", "cert export-trust", Some(("ETCD_PKI_DIR", "elsewhere")));
-    assert!(ended.err.contains("/elsewhere/ca.crt"), "{ended:?}");
+    assert!(ended.stderr.contains("/elsewhere/ca.crt"), "{ended:?}");
 }

@@ -171,8 +171,8 @@ fn a_full_log_file_is_rotated_and_compressed() {
     let log = dir.path().join("etcd.log");
     let full = "an old line\n".repeat(100_000);
     std::fs::write(&log, &full).unwrap();
-    let mut server = std::process::Command::new(Kind::Ours.program("etcd"));
-    server.current_dir(dir.path()).env_clear().args([
+    let mut server = Kind::Ours.command("etcd");
+    server.current_dir(dir.path()).args([
         "--listen-client-urls=http://127.0.0.1:0",
         "--advertise-client-urls=http://127.0.0.1:0",
         "--listen-peer-urls=http://127.0.0.1:0",

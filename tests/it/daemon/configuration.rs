@@ -2,27 +2,24 @@
 
 use std::io::Read;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use etcd::proto::etcdserverpb::StatusRequest;
 
+use crate::support::command::text;
 use crate::support::http;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
 use crate::support::wait::within;
 
 fn etcd(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
-    Command::new(Kind::Ours.program("etcd"))
+    Kind::Ours
+        .command("etcd")
         .current_dir(dir)
-        .env_clear()
         .envs(environment.iter().copied())
         .args(arguments)
         .output()
         .unwrap()
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! Passwords in URLs and on the command line reach no log and no output.
 
-use std::process::Command;
-
 use etcd::types::url::mask_logins;
 
 use crate::support::server::{Kind, Server};
@@ -41,8 +39,8 @@ fn no_command_prints_the_password_of_a_url() {
     let server = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
     let login = format!("u:SECRET@{}", server.address());
     let run = |api: &str, program: &str, line: &str| {
-        let mut command = Command::new(Kind::Ours.program(program));
-        command.current_dir(server.home()).env_clear().env("ETCDCTL_API", api);
+        let mut command = Kind::Ours.command(program);
+        command.current_dir(server.home()).env("ETCDCTL_API", api);
         let output = command.args(line.replace("LOGIN", &login).split(' ')).output().unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };

@@ -27,10 +27,9 @@ impl Starting {
         let home = tempfile::tempdir().unwrap();
         let client = format!("http://{}", address::reserve());
         let peer = format!("http://{}", address::reserve());
-        let mut command = Command::new(kind.program("etcd"));
+        let mut command = kind.command("etcd");
         command
             .current_dir(home.path())
-            .env_clear()
             .args(["--name", name, "--data-dir=data", "--logger=zap"])
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])

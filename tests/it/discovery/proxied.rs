@@ -1,6 +1,5 @@
 //! Servers beyond the discovered cluster size become proxies for v3 clients, also after a restart.
 
-use etcd::proto::etcdserverpb::RangeRequest;
 use serde_json::json;
 
 use super::members::{Starting, members, serving};
@@ -14,10 +13,7 @@ use crate::support::wait::{eventually, within};
 
 /// Reads a key through the server at `url`.
 async fn value(url: &str, key: &str) -> String {
-    let mut session = Session::connect(url).await;
-    let request = RangeRequest { key: key.as_bytes().to_vec().into(), ..RangeRequest::default() };
-    let found = within("a get", session.kv.range(request)).await.unwrap().into_inner();
-    String::from_utf8(found.kvs[0].value.to_vec()).unwrap()
+    Session::connect(url).await.value(key).await
 }
 
 /// The host and port of a server.

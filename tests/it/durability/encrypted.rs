@@ -5,7 +5,6 @@ use std::fs;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::process::Command;
 
 use etcd::proto::etcdserverpb::auth_client::AuthClient;
 use etcd::proto::etcdserverpb::{
@@ -234,8 +233,8 @@ async fn a_change_without_room_leaves_the_store_as_it_was() {
 
 /// Whether `etcdutl encryption status` finds all data under the key, and what it prints.
 fn status(subject: &Subject, key: u8) -> (bool, String) {
-    let mut command = Command::new(Kind::Ours.program("etcdutl"));
-    command.env_clear().current_dir(subject.home());
+    let mut command = Kind::Ours.command("etcdutl");
+    command.current_dir(subject.home());
     command.args(["encryption", "status", "--data-dir=data", "--encryption-key"]);
     let output = command.arg(key_file(subject.home(), key)).output().unwrap();
     (output.status.success(), String::from_utf8(output.stdout).unwrap())

@@ -3,14 +3,14 @@
 
 use std::path::Path;
 
-use etcd::proto::etcdserverpb::{MemberListRequest, RangeRequest, cluster_client::ClusterClient};
+use etcd::proto::etcdserverpb::MemberListRequest;
 use etcd::storage::datadir::DataDir;
 use etcd::storage::wal::{Wal, WalOptions};
 use etcd::types::ids::MemberId;
 use tempfile::TempDir;
 
 use crate::support::process::Process;
-use crate::support::server::Kind;
+use crate::support::server::{Kind, client_address};
 use crate::support::session::{Session, put};
 use crate::support::wait::within;
 
@@ -24,18 +24,8 @@ fn start(home: &Path) -> Process {
 
 /// Waits until the server serves.
 async fn serving(process: &mut Process) -> Session {
-    let address = process.wait_line("the client address", |line| {
-        let line: serde_json::Value = serde_json::from_str(line).ok()?;
-        let serves = line["msg"].as_str()?.starts_with("serving client traffic");
-        serves.then(|| line["address"].as_str().map(str::to_owned)).flatten()
-    });
+    let address = process.wait_line("the client address", client_address);
     Session::connect(&format!("http://{address}")).await
-}
-
-async fn value(session: &mut Session, key: &str) -> String {
-    let request = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
-    let response = within("a range", session.kv.range(request)).await.unwrap().into_inner();
-    String::from_utf8(response.kvs[0].value.to_vec()).unwrap()
 }
 
 /// Starts on the data in `home`, writes, crashes and restarts. Checks the data, and that the
@@ -47,7 +37,7 @@ async fn lives(home: &Path) {
     process.kill();
     let mut process = start(home);
     let mut session = serving(&mut process).await;
-    assert_eq!(value(&mut session, "k").await, "kept");
+    assert_eq!(session.value("k").await, "kept");
     let mut cluster = ClusterClient::new(session.channel());
     let list = cluster.member_list(MemberListRequest::default());
     let members = within("the members", list).await.unwrap().into_inner().members;

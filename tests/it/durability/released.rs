@@ -249,8 +249,8 @@ fn a_released_conversion_still_serves_its_v2_key_without_a_flag() {
 /// Asserts that `etcdutl wal` accepts the WAL of a store, and dumps it up to its last entry.
 fn inspect_wal(data: &Path, key: Option<&str>) {
     let run = |command: &str| -> Vec<serde_json::Value> {
-        let mut etcdutl = Command::new(Kind::Ours.program("etcdutl"));
-        etcdutl.env_clear().args(["wal", command, "-w", "json", "--data-dir"]).arg(data);
+        let mut etcdutl = Kind::Ours.command("etcdutl");
+        etcdutl.args(["wal", command, "-w", "json", "--data-dir"]).arg(data);
         etcdutl.args(key.map(|key| format!("--encryption-key={key}")));
         let ended = etcdutl.output().unwrap();
         assert!(ended.status.success(), "{}: {ended:?}", data.display());

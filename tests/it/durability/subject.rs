@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::shim;
 use crate::support::hardened;
 use crate::support::process::Process;
-use crate::support::server::Kind;
+use crate::support::server::{Kind, client_address};
 use crate::support::wait::eventually_for;
 
 /// Timeout for a start or a round of load, generous enough for a run under `nice -n 19`.
@@ -131,7 +131,7 @@ impl Subject {
 /// Waits until a daemon serves or has ended.
 pub(super) fn settle(mut process: Process) -> Start {
     let address = eventually_for(TIMEOUT, "the daemon to serve or to end", || {
-        let address = process.output().iter().find_map(|line| serving(line));
+        let address = process.output().iter().find_map(|line| client_address(line));
         address.map(Some).or_else(|| process.has_ended().then_some(None))
     });
     match address {
@@ -141,10 +141,4 @@ pub(super) fn settle(mut process: Process) -> Start {
             Start::Ended(status, process.output())
         }
     }
-}
-
-fn serving(line: &str) -> Option<String> {
-    let value: serde_json::Value = serde_json::from_str(line).ok()?;
-    let serves = value["msg"].as_str()?.starts_with("serving client traffic");
-    serves.then(|| value["address"].as_str().map(str::to_owned)).flatten()
 }

@@ -10,6 +10,7 @@ use fastrand::Rng;
 use super::power::Disk;
 use super::{shim, trace};
 use crate::support::allowed::own_disk;
+use crate::support::command::TIMEOUT_VARIABLES;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
@@ -23,8 +24,8 @@ const MEMBERS: &str =
     "--initial-cluster=default=http://127.0.0.1:0 --initial-advertise-peer-urls=http://127.0.0.1:0";
 
 fn run(program: &str, home: &Path, words: &str) -> Output {
-    let mut command = Command::new(Kind::Ours.program(program));
-    command.env_clear().envs([("ETCDCTL_DIAL_TIMEOUT", "1m"), ("ETCDCTL_COMMAND_TIMEOUT", "1m")]);
+    let mut command = Kind::Ours.command(program);
+    command.envs(TIMEOUT_VARIABLES);
     command.current_dir(home).args(words.split(' ')).output().unwrap()
 }
 
@@ -69,8 +70,8 @@ fn cut_power(home: &Path, program: &str, words: &str, last: usize, mut check: im
     let record = home.join("trace");
     let _absent = fs::remove_file(&record);
     let before = Disk::settled(&root);
-    let mut command = Command::new(Kind::Ours.program(program));
-    command.env_clear().current_dir(home).args(words.split(' '));
+    let mut command = Kind::Ours.command(program);
+    command.current_dir(home).args(words.split(' '));
     command.env("LD_PRELOAD", shim::library()).env("SHIM_ROOT", &root).env("SHIM_TRACE", &record);
     let ended = command.output().unwrap();
     assert!(ended.status.success(), "{words}: {ended:?}");

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::support::command::TIMEOUT_VARIABLES;
 use crate::support::hardened::files_with;
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind};
@@ -39,7 +40,7 @@ impl Home {
         let mut words = line.split_whitespace();
         let mut command = Command::new(Kind::Ours.program(words.next().unwrap()));
         command.env_clear().env("TMPDIR", self.0.path()).current_dir(self.0.path()).args(words);
-        command.envs([("ETCDCTL_DIAL_TIMEOUT", "1m"), ("ETCDCTL_COMMAND_TIMEOUT", "1m")]);
+        command.envs(TIMEOUT_VARIABLES);
         command
     }
 

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use super::fixture::Home;
 use crate::grpc_proxy::Proxy;
 use crate::support::cluster::{Cluster, Plan, address, requests};
+use crate::support::command::TIMEOUTS;
 use crate::support::process::Process;
 use crate::support::session::put;
 use crate::support::wait::comes_true;
@@ -135,10 +136,9 @@ async fn the_status_names_the_key_of_each_member_in_production() {
     cluster.launch_with(1, &[&format!("--encryption-key={}", home.path("a.key").display())]);
     cluster.wait_ready(1).await;
     let id = home.key_id(cluster.members[1].data().to_str().unwrap()).unwrap();
-    let timeouts = ["--dial-timeout=1m", "--command-timeout=1m"];
     for (member, expected) in [(0, "plaintext, -".to_owned()), (1, format!("encrypted, {id}"))] {
         let status =
-            cluster.etcdctl(member, &[&["endpoint", "encryption"][..], &timeouts].concat());
+            cluster.etcdctl(member, &[&["endpoint", "encryption"][..], &TIMEOUTS].concat());
         assert_eq!(status, format!("{}, {expected}\n", cluster.members[member].client_url()));
     }
     assert_eq!(requests::get(&cluster.client(1), "kept").await.as_deref(), Some("yes"));

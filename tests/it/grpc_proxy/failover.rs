@@ -1,6 +1,5 @@
 //! Failover of the proxy from members that are partitioned or paused.
 
-use std::process::Command;
 use std::time::Duration;
 
 use etcd::client::{Client, Options};
@@ -119,8 +118,8 @@ async fn a_server_in_proxy_mode_leaves_a_member_that_stands_still() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let home = tempfile::tempdir().unwrap();
     let url = format!("http://{}", address::reserve());
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.env_clear().current_dir(home.path()).args([
+    let mut command = Kind::Ours.command("etcd");
+    command.current_dir(home.path()).args([
         "--proxy=on".to_owned(),
         format!("--listen-client-urls={url}"),
         format!("--initial-cluster={}", cluster.entries(0..3)),

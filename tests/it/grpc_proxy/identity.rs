@@ -1,7 +1,6 @@
 //! No proxy lends the identity of its certificate to a client.
 
 use std::fs;
-use std::process::Command;
 
 use etcd::certs::Purpose;
 use etcd::client::{Client, Options};
@@ -11,11 +10,10 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use super::users::{enable_with, read, user, watch};
 use super::{Proxy, client};
 use crate::support::cluster::address;
-use crate::support::http;
 use crate::support::pki::{Pki, valid};
 use crate::support::process::Process;
-use crate::support::reference;
 use crate::support::server::{Kind, Server};
+use crate::support::{http, reference};
 
 const URI: &str = "spiffe://example.test/proxy";
 pub(super) const NO_LOGIN: &str = "user name is empty";
@@ -111,8 +109,8 @@ async fn the_certificate_of_a_server_in_proxy_mode_is_no_login() {
     let server = start(&Kind::Ours, &pki, &urls);
     enable_with(&direct(server.url(), &pki, "client"), &[]).await;
     let home = tempfile::tempdir().unwrap();
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.env_clear().current_dir(home.path()).args(["--proxy=on", &cluster]);
+    let mut command = Kind::Ours.command("etcd");
+    command.current_dir(home.path()).args(["--proxy=on", &cluster]);
     command.arg(format!("--listen-client-urls=http://{proxied}"));
     for (flag, file) in [("cert", "root.crt"), ("key", "root.key"), ("trusted-ca", "ca.crt")] {
         command.arg(format!("--{flag}-file={}", pki.file(file).display()));

@@ -10,7 +10,7 @@ use futures::future::join_all;
 
 use super::{Proxy, client, servers};
 use crate::cluster::renewals::distant;
-use crate::support::cluster::Plan;
+use crate::support::cluster::{Plan, requests};
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -19,18 +19,13 @@ use crate::support::wait::{comes_true, within};
 
 const FLAG: &str = "--experimental-leasing-prefix=owned/";
 
-fn get(key: &str) -> RangeRequest {
-    RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() }
-}
-
 async fn value(client: &Client, key: &str) -> Option<String> {
-    let read = within("a range", client.kv().range(get(key))).await.unwrap().into_inner();
-    read.kvs.first().map(|kv| String::from_utf8(kv.value.to_vec()).unwrap())
+    requests::value(&requests::rpc(client.kv().range(requests::one(key))).await.unwrap())
 }
 
 async fn revision(client: &Client) -> i64 {
     let header: Option<ResponseHeader> =
-        client.kv().range(get("nothing")).await.unwrap().into_inner().header;
+        client.kv().range(requests::one("nothing")).await.unwrap().into_inner().header;
     header.unwrap().revision
 }
 
@@ -131,7 +126,7 @@ async fn grpc_logging_logs_every_call_without_values() {
     );
     let client = proxy.client().await;
     client.kv().put(put("k", "secret")).await.unwrap();
-    let read = RangeRequest { serializable: true, ..get("k") };
+    let read = RangeRequest { serializable: true, ..requests::one("k") };
     assert_eq!(client.kv().range(read).await.unwrap().into_inner().count, 1);
     for (message, method) in [("gRPC request", "Put"), ("gRPC response", "Range")] {
         proxy.process.wait_line("a line", |line| {

@@ -36,8 +36,8 @@ fn servers() -> Vec<Kind> {
 
 fn command(flags: &[&str]) -> (Command, TempDir) {
     let home = tempfile::tempdir().unwrap();
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.env_clear().current_dir(home.path()).args(["grpc-proxy", "start"]).args(flags);
+    let mut command = Kind::Ours.command("etcd");
+    command.current_dir(home.path()).args(["grpc-proxy", "start"]).args(flags);
     (command, home)
 }
 

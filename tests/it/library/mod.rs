@@ -8,7 +8,6 @@ mod client_example;
 mod embedded_example;
 
 use std::ffi::OsString;
-use std::process::Command;
 
 use etcd::client::{Client, Options};
 use etcd::config::{self, Exit, Loaded};
@@ -70,8 +69,8 @@ fn the_example_of_an_embedded_member_runs() {
 async fn the_example_of_a_client_watches_over_mutual_tls() {
     let dir = TempDir::new().unwrap();
     let pki = dir.path().join("pki");
-    let mut init = Command::new(Kind::Ours.program("etcd"));
-    let made = init.env_clear().args(["cert", "init", "--pki-dir"]).arg(&pki).output().unwrap();
+    let mut init = Kind::Ours.command("etcd");
+    let made = init.args(["cert", "init", "--pki-dir"]).arg(&pki).output().unwrap();
     assert!(made.status.success(), "{made:?}");
     let file = |flag: &str, name: &str| format!("--{flag}={}", pki.join(name).display());
     let flags = [

@@ -1,7 +1,6 @@
 //! Quotas of prefixes, and the durability of limits.
 
 use std::path::Path;
-use std::process::Command;
 
 use etcd::client::{Client, Options};
 use etcd::proto::etcdserverpb::{AlarmRequest, HashKvRequest, LeaseLeasesRequest, TxnRequest};
@@ -14,6 +13,7 @@ use tonic::{Code, Status};
 use crate::support::cluster::requests::{delete, get, grant, put, put_op, refusal, rpc, try_put};
 use crate::support::cluster::retrying::{RetryingClient, is_transient};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::{CommandOutput, succeeds};
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::{LIMIT, comes_true};
 use crate::support::{http, reference, session};
@@ -71,9 +71,7 @@ async fn connect(server: &Server) -> Client {
 }
 
 fn run(kind: &Kind, program: &str, dir: &Path, words: &[&str]) {
-    let mut command = Command::new(kind.program(program));
-    let output = command.env_clear().current_dir(dir).args(words).output().unwrap();
-    assert!(output.status.success(), "{program} {words:?}: {output:?}");
+    succeeds(kind.command(program).current_dir(dir).args(words));
 }
 
 /// A folder with the data directory `data` of a single member, which `etcdutl` has made.
@@ -217,11 +215,8 @@ async fn retrying_put(client: &mut RetryingClient, key: &str, value: &str) -> Re
 
 /// The standard output and the standard error of `etcdctl`, which must succeed.
 fn etcdctl(server: &Server, line: &str) -> [String; 2] {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().args(["--dial-timeout=1m", "--command-timeout=1m", "--endpoints"]);
-    let output = command.arg(server.url()).args(line.split(' ')).output().unwrap();
-    assert!(output.status.success(), "{line}: {output:?}");
-    [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+    let output = CommandOutput::run(Kind::Ours.etcdctl(&server.url()).args(line.split(' '))).good();
+    [output.stdout, output.stderr]
 }
 
 #[test]

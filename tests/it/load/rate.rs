@@ -112,9 +112,7 @@ impl Member {
 }
 
 fn etcdctl(kind: &Kind, server: &Server, words: &[&str]) -> Output {
-    let mut command = Command::new(kind.program("etcdctl"));
-    command.env_clear().args(["--dial-timeout=60s", "--command-timeout=60s"]);
-    command.arg(format!("--endpoints={}", server.url())).args(words).output().unwrap()
+    kind.etcdctl(&server.url()).args(words).output().unwrap()
 }
 
 fn printed(output: Output) -> String {

@@ -2,7 +2,7 @@
 
 mod picture;
 
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::Duration;
 
 use etcd::client::{Client, Options};
@@ -39,7 +39,7 @@ fn on_terminal(arguments: &[String], variables: &[(&str, &str)]) -> Pty {
 }
 
 fn piped(arguments: &[String]) -> Output {
-    Command::new(Kind::Ours.program("etcdctl")).env_clear().args(arguments).output().unwrap()
+    Kind::Ours.command("etcdctl").args(arguments).output().unwrap()
 }
 
 /// The exit code and the error output.

@@ -18,29 +18,23 @@ use crate::audit;
 use crate::grpc_proxy::Proxy;
 use crate::support::cluster::requests::{self, put, put_op, refusal};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::stdout_of;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::{LIMIT, comes_true, within};
 use crate::support::{reference, session};
 
-const TIMEOUTS: [&str; 2] = ["--dial-timeout=60s", "--command-timeout=60s"];
 const DEFINITIONS: &str = "/registry/apiextensions.k8s.io/customresourcedefinitions/";
 
 fn etcdctl(address: &str, words: &str) -> Command {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().args(["--endpoints", address]).args(TIMEOUTS).args(words.split(' '));
+    let mut command = Kind::Ours.etcdctl(address);
+    command.args(words.split(' '));
     command
 }
 
 fn etcdutl(server: &Server, words: &str) -> Command {
-    let mut command = Command::new(Kind::Ours.program("etcdutl"));
-    command.env_clear().current_dir(server.home()).args(words.split(' '));
+    let mut command = Kind::Ours.command("etcdutl");
+    command.current_dir(server.home()).args(words.split(' '));
     command
-}
-
-fn printed(mut command: Command) -> String {
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{command:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
 }
 
 fn error(mut command: Command) -> String {
@@ -51,9 +45,7 @@ fn error(mut command: Command) -> String {
 
 /// Runs `etcdctl` in the server's directory.
 fn run(server: &Server, words: &str) -> String {
-    let mut command = etcdctl(server.address(), words);
-    command.current_dir(server.home());
-    printed(command)
+    stdout_of(etcdctl(server.address(), words).current_dir(server.home()))
 }
 
 fn parsed(text: &str) -> Value {
@@ -123,7 +115,7 @@ async fn du_shows_the_largest_resource_type_and_counts_history() {
 fn assert_same_usage(live: &Server, holder: &Server, file: &str) {
     for flags in ["-w simple", "/registry/p --depth=1 --limit=25", "--separator=e", "-w json"] {
         let online = run(live, &format!("du {flags}"));
-        let offline = printed(etcdutl(holder, &format!("du {file} {flags}")));
+        let offline = stdout_of(&mut etcdutl(holder, &format!("du {file} {flags}")));
         if flags == "-w json" {
             let mut online = parsed(&online);
             online["header"] = json!({"revision": online["header"]["revision"]});
@@ -315,8 +307,8 @@ async fn a_proxy_with_a_namespace_shows_only_that_namespace() {
         put(&direct, key, "v").await;
     }
     let proxy = Proxy::start(server.address(), &["--namespace=tenant/"]);
-    assert_eq!(printed(etcdctl(&proxy.address, "ls")), "a/\nb\n");
-    let text = printed(etcdctl(&proxy.address, "du"));
+    assert_eq!(stdout_of(&mut etcdctl(&proxy.address, "ls")), "a/\nb\n");
+    let text = stdout_of(&mut etcdctl(&proxy.address, "du"));
     assert!(text.contains(" 3  (all keys)\n") && text.contains("─ a/\n"), "{text}");
     assert!(text.contains("  a/2\n") && !text.contains("tenant") && !text.contains("other"));
     let client = connect(&proxy.address, None).await;
@@ -326,7 +318,7 @@ async fn a_proxy_with_a_namespace_shows_only_that_namespace() {
     assert_administration_is_denied(&client).await;
 
     let whole = Proxy::start(server.address(), &[]);
-    assert_eq!(printed(etcdctl(&whole.address, "du")), run(&server, "du"));
+    assert_eq!(stdout_of(&mut etcdctl(&whole.address, "du")), run(&server, "du"));
     let client = connect(&whole.address, None).await;
     requests::rpc(client.load().limit_list(LimitListRequest::default())).await.unwrap();
 }

@@ -1,8 +1,6 @@
 //! Locks and elections under load, and where ours guarantees more than etcd.
 
-use etcd::proto::etcdserverpb::{
-    DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest,
-};
+use etcd::proto::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest};
 use etcd::proto::v3electionpb::election_client::ElectionClient;
 use etcd::proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use etcd::proto::v3lockpb::lock_client::LockClient;
@@ -11,15 +9,10 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
+use crate::support::cluster::requests::prefix;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
 use crate::support::wait::{comes_true, eventually, within};
-
-async fn grant(session: &mut Session, leases: impl IntoIterator<Item = i64>) {
-    for id in leases {
-        session.lease.lease_grant(LeaseGrantRequest { id, ttl: 600 }).await.unwrap();
-    }
-}
 
 async fn lock(channel: Channel, lease: i64) -> Result<Response<LockResponse>, Status> {
     LockClient::new(channel).lock(LockRequest { name: "n".into(), lease }).await
@@ -27,9 +20,7 @@ async fn lock(channel: Channel, lease: i64) -> Result<Response<LockResponse>, St
 
 /// Keys of a queue, oldest first.
 async fn keys(session: &Session, name: &str) -> Vec<String> {
-    let key = format!("{name}/").into();
-    let range_end = format!("{name}0").into();
-    let request = RangeRequest { key, range_end, ..RangeRequest::default() };
+    let request = prefix(&format!("{name}/"));
     let mut kvs = session.kv.clone().range(request).await.unwrap().into_inner().kvs;
     kvs.sort_by_key(|kv| kv.create_revision);
     kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect()
@@ -44,7 +35,7 @@ async fn wait_for_keys(session: &Session, name: &str, count: usize) {
 async fn a_waiter_whose_lease_ends_gets_an_error() {
     let server = Server::start(&Kind::Ours);
     let mut session = Session::connect(&server.url()).await;
-    grant(&mut session, 1..=3).await;
+    session.grant(1..=3).await;
     lock(session.channel(), 1).await.unwrap();
     let mut waiters = JoinSet::new();
     waiters.spawn(lock(session.channel(), 2));
@@ -101,7 +92,7 @@ async fn a_crowd_gets_the_lock_one_after_the_other() {
     const CROWD: i64 = 100;
     let server = Server::start(&Kind::Ours);
     let mut session = Session::connect(&server.url()).await;
-    grant(&mut session, 1..=CROWD).await;
+    session.grant(1..=CROWD).await;
     let mut waiters = JoinSet::new();
     for lease in 1..=CROWD {
         waiters.spawn(lock(session.channel(), lease));
@@ -122,7 +113,7 @@ async fn a_crowd_gets_the_lock_one_after_the_other() {
 async fn a_retried_lock_call_keeps_its_new_key() {
     let server = Server::start(&Kind::Ours);
     let mut session = Session::connect(&server.url()).await;
-    grant(&mut session, 1..=2).await;
+    session.grant(1..=2).await;
     lock(session.channel(), 1).await.unwrap();
     for _ in 0..20 {
         let mut call = Box::pin(lock(session.channel(), 2));
@@ -145,7 +136,7 @@ async fn a_retried_lock_call_keeps_its_new_key() {
 async fn a_member_that_stops_sends_its_waiters_away() {
     let mut server = Server::start(&Kind::Ours);
     let mut session = Session::connect(&server.url()).await;
-    grant(&mut session, 1..=2).await;
+    session.grant(1..=2).await;
     lock(session.channel(), 1).await.unwrap();
     let mut waiters = JoinSet::new();
     waiters.spawn(lock(session.channel(), 2));
@@ -164,7 +155,7 @@ async fn a_member_that_stops_sends_its_waiters_away() {
 async fn a_repeated_campaign_finds_a_key_with_a_large_value() {
     let server = Server::start_with(&Kind::Ours, "http", &["--max-request-bytes=6000000"]);
     let mut session = Session::connect(&server.url()).await;
-    grant(&mut session, [1]).await;
+    session.grant([1]).await;
     let mut client = ElectionClient::new(session.channel());
     let mut leaders = Vec::new();
     for value in [vec![0; 5 << 20], vec![1]] {

@@ -8,12 +8,11 @@ use std::process::Command;
 use etcd::certs::Purpose;
 
 use crate::support::cluster::address;
-use crate::support::http;
 use crate::support::pki::{Pki, valid};
 use crate::support::process::Process;
-use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
+use crate::support::{http, reference};
 
 const RULES: &str = include_str!("../../../packaging/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../packaging/dashboard.json");
@@ -28,8 +27,8 @@ fn metrics(text: &str) -> BTreeSet<&str> {
 
 /// A member whose peer certificate has an issuer, which is down.
 fn member_with_an_issuer(dir: &Path) -> Server {
-    let mut init = Command::new(Kind::Ours.program("etcd"));
-    init.env_clear().args(["cert", "init", "--pki-dir"]).arg(dir);
+    let mut init = Kind::Ours.command("etcd");
+    init.args(["cert", "init", "--pki-dir"]).arg(dir);
     init.arg(format!("--issuer=https://{}", address::reserve()));
     assert!(init.output().unwrap().status.success());
     let flags = [("cert", "peer.crt"), ("key", "peer.key")]
@@ -51,15 +50,15 @@ fn every_metric_of_alerts_and_dashboard_is_exported() {
     for line in
         ["limit set user a --requests=1", "limit set prefix k --quota=1 --log-only", "put k v"]
     {
-        let mut etcdctl = Command::new(Kind::Ours.program("etcdctl"));
-        etcdctl.env_clear().arg(format!("--endpoints={}", server.url())).args(line.split(' '));
+        let mut etcdctl = Kind::Ours.command("etcdctl");
+        etcdctl.arg(format!("--endpoints={}", server.url())).args(line.split(' '));
         assert!(etcdctl.args(pki.client_flags("client")).output().unwrap().status.success());
     }
     http::request(server.address(), "GET", "/metrics");
     let archive = tempfile::tempdir().unwrap();
     let of_agent = address::reserve().to_string();
-    let mut agent = Command::new(Kind::Ours.program("etcdctl"));
-    agent.env_clear().args(["archive", "run"]).args(pki.client_flags("client"));
+    let mut agent = Kind::Ours.command("etcdctl");
+    agent.args(["archive", "run"]).args(pki.client_flags("client"));
     // The variables with which the packaged unit is configured.
     agent.env("ETCDCTL_ENDPOINTS", server.url()).env("ETCDCTL_LISTEN_METRICS", &of_agent);
     agent.env("ETCDCTL_ARCHIVE", archive.path()).env("ETCDCTL_SCRATCH_DIR", archive.path());

@@ -1,11 +1,12 @@
 //! Tests the log lines that operators search for, which have etcd's texts.
 
 use etcd::proto::etcdserverpb::{
-    CompactionRequest, Compare, DefragmentRequest, RangeRequest, RequestOp, TxnRequest,
-    WatchCreateRequest, WatchRequest, request_op, watch_request,
+    CompactionRequest, Compare, DefragmentRequest, RequestOp, TxnRequest, WatchCreateRequest,
+    WatchRequest, request_op, watch_request,
 };
 use serde_json::Value;
 
+use crate::support::cluster::requests::one;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
@@ -21,18 +22,14 @@ fn has_fields(line: &Value, fields: &[(&str, Value)]) -> bool {
     fields.iter().all(|(name, value)| line[name] == *value)
 }
 
-fn range(key: &str) -> RangeRequest {
-    RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_requests_are_logged_with_keys_and_without_values() {
     let flags = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"];
     let server = Server::start_with(&Kind::Ours, "http", &flags);
     let mut session = Session::connect(&server.url()).await;
     session.kv.put(put("written", "a secret")).await.unwrap();
-    session.kv.range(range("read")).await.unwrap();
-    let op = |key| RequestOp { request: Some(request_op::Request::RequestRange(range(key))) };
+    session.kv.range(one("read")).await.unwrap();
+    let op = |key| RequestOp { request: Some(request_op::Request::RequestRange(one(key))) };
     let compare = vec![Compare { key: "compared".into(), ..Compare::default() }];
     let reads = TxnRequest { compare, success: vec![op("then")], failure: vec![op("else")] };
     session.kv.txn(reads).await.unwrap();

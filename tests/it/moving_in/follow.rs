@@ -8,23 +8,13 @@ use etcd::proto::mvccpb::KeyValue;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, block_in_place};
 
-use crate::support::cluster::Cluster;
-use crate::support::cluster::Plan;
 use crate::support::cluster::address::reserve;
+use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::err;
 use crate::support::process::Process;
 use crate::support::reference;
-use crate::support::sample::compare;
-use crate::support::sample::follow;
-use crate::support::sample::populate;
-use crate::support::sample::query;
-use crate::support::sample::references;
-use crate::support::sample::run;
-use crate::support::sample::start;
-use crate::support::sample::start_all;
-use crate::support::server::ALONE;
-use crate::support::server::Kind;
-use crate::support::server::Server;
+use crate::support::sample::{compare, follow, populate, query, references, run, start, start_all};
+use crate::support::server::{ALONE, Kind, Server};
 use crate::support::session::{Session, opening, put};
 use crate::support::wait::{comes_true, eventually_for};
 

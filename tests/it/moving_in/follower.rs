@@ -1,7 +1,5 @@
 //! A running `etcdctl follow`, and the directory that it fills.
 
-use std::process::Command;
-
 use tempfile::TempDir;
 
 use super::serve;
@@ -30,8 +28,8 @@ impl Follower {
 
     fn launch(flags: &[String], cluster: &str, peer_url: &str) -> Self {
         let home = TempDir::new().unwrap();
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().current_dir(&home).args(["follow", "--data-dir=data"]);
+        let mut command = Kind::Ours.command("etcdctl");
+        command.current_dir(&home).args(["follow", "--data-dir=data"]);
         command.arg(format!("--initial-cluster={cluster}"));
         command.arg(format!("--initial-advertise-peer-urls={peer_url}"));
         Self { process: Process::start(command.args(flags)), home }

@@ -1,17 +1,11 @@
 //! `etcdctl follow` and `etcdctl freeze` when members and followers fail.
 
-use std::process::Command;
-
 use super::follower::Follower;
-use crate::support::cluster::Cluster;
-use crate::support::cluster::Plan;
+use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::err;
 use crate::support::reference;
-use crate::support::sample::query;
-use crate::support::sample::start;
-use crate::support::server::ALONE;
-use crate::support::server::Kind;
-use crate::support::server::Server;
+use crate::support::sample::{query, start};
+use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,8 +43,8 @@ async fn follow_outlasts_a_cluster_without_a_leader() {
 
 /// Whether `etcdctl freeze` has succeeded, and its standard error.
 fn freeze(old: &[String], flags: &[&str]) -> (bool, String) {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    let ended = command.env_clear().arg("freeze").args(old).args(flags).output().unwrap();
+    let mut command = Kind::Ours.command("etcdctl");
+    let ended = command.arg("freeze").args(old).args(flags).output().unwrap();
     (ended.status.success(), err(&ended))
 }
 

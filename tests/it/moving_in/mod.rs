@@ -26,17 +26,17 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::support::command::printed;
 use crate::support::server::{Kind, Server};
 
 /// Runs a command. Returns whether it succeeded, and its combined output.
 fn run(command: &mut Command) -> (bool, String) {
     let output = command.env_clear().output().unwrap();
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    (output.status.success(), said)
+    (output.status.success(), printed(&output))
 }
 
 fn try_etcdctl(address: &str, line: &str) -> (bool, String) {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
+    let mut command = Kind::Ours.command("etcdctl");
     let timeouts = ["--dial-timeout=30s", "--command-timeout=30s"];
     run(command.args(["--endpoints", address]).args(timeouts).args(line.split(' ')))
 }
@@ -48,7 +48,7 @@ fn etcdctl(address: &str, line: &str) -> String {
 }
 
 fn etcdutl(home: &Path, words: &[&str]) -> (bool, String) {
-    run(Command::new(Kind::Ours.program("etcdutl")).current_dir(home).args(words))
+    run(Kind::Ours.command("etcdutl").current_dir(home).args(words))
 }
 
 /// Imports into `data` in a new directory. Returns the tool's output, as `Err` if it refused.

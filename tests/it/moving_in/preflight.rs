@@ -51,8 +51,8 @@ impl Outcome {
 
 /// Every call has flags, `--pid` or a unit, so that none finds the server of another test.
 pub(super) fn preflight<S: AsRef<str>>(words: &[S], variables: &[(&str, &str)]) -> Outcome {
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.env_clear().envs(variables.iter().copied());
+    let mut command = Kind::Ours.command("etcd");
+    command.envs(variables.iter().copied());
     let output = command.arg("preflight").args(words.iter().map(S::as_ref)).output().unwrap();
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     Outcome { code: output.status.code(), said }

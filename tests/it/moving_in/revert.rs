@@ -20,8 +20,8 @@ fn releases() -> [PathBuf; 3] {
 }
 
 fn command(member: &Member, flags: &[&str]) -> Command {
-    let mut command = Command::new(Kind::Ours.program("etcdutl"));
-    command.env_clear().current_dir(member.home()).args(["revert", "--data-dir=data"]).args(flags);
+    let mut command = Kind::Ours.command("etcdutl");
+    command.current_dir(member.home()).args(["revert", "--data-dir=data"]).args(flags);
     command
 }
 

@@ -3,21 +3,12 @@
 use std::fs;
 
 use super::follow::documented;
-use crate::support::cluster::Cluster;
-use crate::support::cluster::Plan;
-use crate::support::command::err;
-use crate::support::command::etcdutl;
+use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::{err, etcdutl};
 use crate::support::http::send_form;
 use crate::support::reference;
-use crate::support::sample::compare;
-use crate::support::sample::populate;
-use crate::support::sample::query;
-use crate::support::sample::references;
-use crate::support::sample::run;
-use crate::support::sample::start;
-use crate::support::sample::start_all;
-use crate::support::server::Kind;
-use crate::support::server::Server;
+use crate::support::sample::{compare, populate, query, references, run, start, start_all};
+use crate::support::server::{Kind, Server};
 
 #[test]
 #[ignore = "needs real etcd"]

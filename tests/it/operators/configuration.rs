@@ -6,34 +6,15 @@ mod files;
 mod old_releases;
 mod service;
 
-use std::process::Command;
-
 use tempfile::TempDir;
 
+use crate::support::command::CommandOutput;
 use crate::support::server::Kind;
 
 /// The working directory of `etcd`, which is also its `SYSTEMD_UNIT_PATH`.
 struct Host(TempDir);
 
-/// The exit code and output of a program.
-#[derive(Debug)]
-struct Ended {
-    code: Option<i32>,
-    stdout: String,
-    stderr: String,
-}
-
-impl Ended {
-    fn of(command: &mut Command) -> Self {
-        let output = command.output().unwrap();
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Self {
-            code: output.status.code(),
-            stdout: text(&output.stdout),
-            stderr: text(&output.stderr),
-        }
-    }
-
+impl CommandOutput {
     /// Value and origin of a setting in the table of `etcd config show`.
     fn row(&self, name: &str) -> String {
         let row = self.stdout.lines().find_map(|line| line.strip_prefix(&format!("{name} ")));
@@ -70,20 +51,20 @@ impl Host {
         path.display().to_string()
     }
 
-    fn etcd(&self, arguments: &[&str], variables: &[(&str, &str)]) -> Ended {
-        let mut command = Command::new(Kind::Ours.program("etcd"));
-        command.current_dir(self.0.path()).env_clear().env("SYSTEMD_UNIT_PATH", self.0.path());
-        Ended::of(command.envs(variables.iter().copied()).args(arguments))
+    fn etcd(&self, arguments: &[&str], variables: &[(&str, &str)]) -> CommandOutput {
+        let mut command = Kind::Ours.command("etcd");
+        command.current_dir(self.0.path()).env("SYSTEMD_UNIT_PATH", self.0.path());
+        CommandOutput::run(command.envs(variables.iter().copied()).args(arguments))
     }
 
     /// `etcd config show` of a file with this content.
-    fn show(&self, content: impl AsRef<[u8]>, variables: &[(&str, &str)]) -> Ended {
+    fn show(&self, content: impl AsRef<[u8]>, variables: &[(&str, &str)]) -> CommandOutput {
         self.write("etcd.yml", content);
         self.etcd(&["config", "show", "--config-file=etcd.yml"], variables)
     }
 
     /// Runs `etcd config check` on the file that [`Self::show`] wrote last.
-    fn check(&self, variables: &[(&str, &str)]) -> Ended {
+    fn check(&self, variables: &[(&str, &str)]) -> CommandOutput {
         self.etcd(&["config", "check", "etcd.yml"], variables)
     }
 }

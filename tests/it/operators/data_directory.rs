@@ -17,6 +17,7 @@ use tokio::task::block_in_place;
 
 use crate::support::cluster::requests::{put, rpc, try_get};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::TIMEOUTS;
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind};
 use crate::support::wait::comes_true;
@@ -79,8 +80,8 @@ impl Host {
     }
 
     fn etcdutl(&self, words: &str) -> Output {
-        let mut command = Command::new(Kind::Ours.program("etcdutl"));
-        command.env_clear().current_dir(self.0.path()).args(words.split(' ')).output().unwrap()
+        let mut command = Kind::Ours.command("etcdutl");
+        command.current_dir(self.0.path()).args(words.split(' ')).output().unwrap()
     }
 
     #[track_caller]
@@ -123,8 +124,8 @@ impl Host {
 
 impl Running {
     fn etcdctl(&self, words: &str) -> String {
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().args(["--command-timeout=60s", "--dial-timeout=60s"]);
+        let mut command = Kind::Ours.command("etcdctl");
+        command.args(TIMEOUTS);
         let ended = command.args(["--endpoints", &self.address]).args(words.split(' ')).output();
         let ended = ended.unwrap();
         assert!(ended.status.success(), "{words}: {ended:?}");

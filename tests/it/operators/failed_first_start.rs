@@ -7,8 +7,9 @@ use std::process::Command;
 use etcd::storage::datadir::DataDir;
 use tempfile::TempDir;
 
-use super::image::{in_image, run};
+use super::image::in_image;
 use crate::support::cluster::address;
+use crate::support::command::succeeds;
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{ALONE, Kind, Server};
@@ -41,16 +42,8 @@ fn fails_with(root: &Path, flags: &[&str], words: &str) {
     assert!(process.output().iter().any(|line| line.contains(words)), "no {words:?}");
 }
 
-fn succeeds(command: &mut Command) -> String {
-    let (code, output) = run(command);
-    assert_eq!(code, Some(0), "{output}");
-    output
-}
-
 fn etcdctl(server: &Server, words: &[&str]) -> String {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().args(["--dial-timeout=1m", "--command-timeout=1m"]);
-    succeeds(command.args(["--endpoints", server.address()]).args(words))
+    succeeds(Kind::Ours.etcdctl(server.address()).args(words))
 }
 
 /// Two roots of an image: after a failed start, and with what such a start of 0.7.0 has left.
@@ -99,8 +92,8 @@ fn a_store_that_is_restored_after_a_failed_first_start_serves() {
     etcdctl(&source, &["snapshot", "save", file.to_str().unwrap()]);
     for root in roots_after_a_failed_start() {
         let volume = root.path().join("volume");
-        let mut restore = Command::new(Kind::Ours.program("etcdutl"));
-        restore.env_clear().current_dir(&volume).args(["snapshot", "restore"]).arg(&file);
+        let mut restore = Kind::Ours.command("etcdutl");
+        restore.current_dir(&volume).args(["snapshot", "restore"]).arg(&file);
         succeeds(restore.args(founder_flags()));
         assert!(volume.join("default.etcd/member").exists());
         serves_the_key(root);

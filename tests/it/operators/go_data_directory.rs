@@ -11,8 +11,8 @@ use crate::support::server::Kind;
 /// A daemon as a package starts it: in the parent of the data directory, configured by environment
 /// variables.
 fn service(home: &Path, variables: &[(&str, &str)]) -> Command {
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.current_dir(home).env_clear().envs(variables.iter().copied()).args([
+    let mut command = Kind::Ours.command("etcd");
+    command.current_dir(home).envs(variables.iter().copied()).args([
         "--listen-client-urls=http://127.0.0.1:0",
         "--advertise-client-urls=http://127.0.0.1:0",
         "--listen-peer-urls=http://127.0.0.1:0",

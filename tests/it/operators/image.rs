@@ -48,8 +48,8 @@ fn the_entrypoint_takes_a_program_or_the_arguments_of_the_daemon() {
 pub(super) fn in_image(root: &Path) -> Command {
     let volume = root.join("volume");
     fs::create_dir_all(&volume).unwrap();
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.env_clear().env("ETCD_DEFAULT_DATA_DIR", volume.join("data")).current_dir(volume);
+    let mut command = Kind::Ours.command("etcd");
+    command.env("ETCD_DEFAULT_DATA_DIR", volume.join("data")).current_dir(volume);
     command
 }
 

@@ -10,8 +10,8 @@ use crate::support::cluster::Cluster;
 use crate::support::server::Kind;
 
 fn etcdctl() -> Command {
-    let mut command = Command::new(Kind::Ours.program("etcdctl"));
-    command.env_clear().env("ETCDCTL_API", "2").args(["--timeout=60s", "--total-timeout=60s"]);
+    let mut command = Kind::Ours.command("etcdctl");
+    command.env("ETCDCTL_API", "2").args(["--timeout=60s", "--total-timeout=60s"]);
     command
 }
 
@@ -25,8 +25,4 @@ fn run_at(cluster: &Cluster, member: usize, words: &[&str]) -> Output {
     });
     let url = cluster.members[member].client_url();
     etcdctl().args(flags).args(["-C", &url]).args(words).output().unwrap()
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }

@@ -2,21 +2,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use etcd::storage::bbolt::read::Bolt;
 use serde_json::Value;
 
-use super::save;
-use super::snapshot;
-use crate::support::command::err;
-use crate::support::command::etcdutl;
-use crate::support::command::out;
-use crate::support::sample::populate;
-use crate::support::sample::query;
-use crate::support::sample::references;
-use crate::support::sample::run;
-use crate::support::sample::start;
+use super::{save, snapshot};
+use crate::support::command::{err, etcdutl, out};
+use crate::support::sample::{populate, query, references, run, start};
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::eventually;
 use crate::support::{http, reference};
@@ -33,8 +26,8 @@ fn names(folder: &Path) -> Vec<String> {
 /// Runs real `etcdutl`, then ours at the same level.
 fn run_both(real: &Kind, words: &[&str]) -> [Output; 2] {
     let level = reference::level_of(real.program("etcd").parent().unwrap());
-    let mut ours = Command::new(Kind::Ours.program("etcdutl"));
-    ours.env_clear().env("ETCDUTL_EMULATED_VERSION", level.minor()).args(words);
+    let mut ours = Kind::Ours.command("etcdutl");
+    ours.env("ETCDUTL_EMULATED_VERSION", level.minor()).args(words);
     [run(real, "etcdutl", words), ours.output().unwrap()]
 }
 

@@ -2,18 +2,16 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use etcd::client::Options;
-use etcd::proto::etcdserverpb::request_op::Request;
-use etcd::proto::etcdserverpb::{RequestOp, TxnRequest};
+use etcd::proto::etcdserverpb::TxnRequest;
 use tokio::task::block_in_place;
 
+use crate::support::cluster::requests::put_op;
 use crate::support::command::err;
 use crate::support::process::memory;
 use crate::support::sample::run;
-use crate::support::server::Kind;
-use crate::support::server::Server;
+use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
 use crate::support::{preload, reference};
 
@@ -29,8 +27,8 @@ const MARGIN: usize = 5 << 20;
 /// Runs a tool, and returns its peak resident memory.
 fn peak(library: &Path, home: &Path, program: &str, words: &str) -> usize {
     let output = home.join("peak");
-    let mut command = Command::new(Kind::Ours.program(program));
-    command.env_clear().env("LD_PRELOAD", library).env("PEAK", &output);
+    let mut command = Kind::Ours.command(program);
+    command.env("LD_PRELOAD", library).env("PEAK", &output);
     let ended = command.current_dir(home).args(words.split(' ')).output().unwrap();
     assert!(ended.status.success(), "{words}: {}", err(&ended));
     memory(&fs::read_to_string(output).unwrap(), "VmHWM")
@@ -40,10 +38,8 @@ async fn fill(server: &Server, keys: usize) {
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(300);
     for first in (0..keys).step_by(TOGETHER) {
-        let puts = (first..first + TOGETHER).map(|number| {
-            let request = Some(Request::RequestPut(put(&format!("key/{number:08}"), &value)));
-            RequestOp { request }
-        });
+        let puts =
+            (first..first + TOGETHER).map(|number| put_op(&format!("key/{number:08}"), &value));
         let request = TxnRequest { success: puts.collect(), ..TxnRequest::default() };
         session.kv.txn(request).await.unwrap();
     }

@@ -5,8 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Output};
 
 use crate::support::allowed::skip;
-use crate::support::command::err;
-use crate::support::command::out;
+use crate::support::command::{err, out};
 use crate::support::server::{Kind, Server};
 
 /// The daemon owns `lib`, with a stopped member in `lib/data`. Root has a snapshot and a copy of that

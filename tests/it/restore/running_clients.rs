@@ -13,21 +13,13 @@ use tokio::task::block_in_place;
 
 use super::save;
 use crate::auth::lifetimes::{add_user, begin, grant_role, login, stranger};
-use crate::support::cluster::Cluster;
-use crate::support::cluster::Plan;
 use crate::support::cluster::requests::{get, move_leader, put, refusal, rpc, try_get};
-use crate::support::command::err;
-use crate::support::command::etcdutl;
-use crate::support::http;
-use crate::support::reference;
-use crate::support::sample::follow;
-use crate::support::sample::references;
-use crate::support::sample::run;
-use crate::support::sample::start;
-use crate::support::server::ALONE;
-use crate::support::server::Kind;
-use crate::support::server::Server;
+use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::{err, etcdutl};
+use crate::support::sample::{follow, references, run, start};
+use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::comes_true;
+use crate::support::{http, reference};
 
 /// How far Raft has come, as a member's status tells it.
 #[derive(Clone, Copy, Debug)]

@@ -2,17 +2,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
-use crate::support::command::err;
-use crate::support::command::etcdutl;
+use crate::support::command::{err, etcdutl};
 use crate::support::process::Process;
-use crate::support::sample::follow;
-use crate::support::sample::query;
-use crate::support::sample::start;
-use crate::support::server::ALONE;
-use crate::support::server::Kind;
-use crate::support::server::Server;
+use crate::support::sample::{follow, query, start};
+use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::eventually;
 
 fn alone() -> [String; 2] {
@@ -72,9 +66,9 @@ fn a_restore_that_is_stopped_or_killed_leaves_a_directory_that_only_a_tool_accep
     let words = [&words[..], &alone.each_ref().map(String::as_str)].concat();
     let homes = ["TERM", "KILL"].map(|signal| {
         let home = tempfile::tempdir().unwrap();
-        let mut command = Command::new(Kind::Ours.program("etcdutl"));
+        let mut command = Kind::Ours.command("etcdutl");
         // The restore waits for the lock of the running member.
-        let mut restore = Process::start(command.env_clear().current_dir(&home).args(&words));
+        let mut restore = Process::start(command.current_dir(&home).args(&words));
         eventually("its start", || home.path().join("data.unfinished").exists().then_some(()));
         restore.signal(signal);
         assert!(!restore.wait_end().success());

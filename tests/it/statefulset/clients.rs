@@ -19,6 +19,7 @@ use super::api::ROOT_SECRET;
 use super::kubelet::SERVER_NAME;
 use super::set::{StatefulSet, status, until};
 use crate::support::cluster::requests::{one, rpc_briefly};
+use crate::support::command::TIMEOUT_VARIABLES;
 use crate::support::server::Kind;
 use crate::support::session;
 
@@ -68,11 +69,11 @@ impl StatefulSet {
 
     pub(super) fn etcdctl(&self, ordinal: usize) -> Command {
         let address = self.kubelet.address(ordinal, self.kubelet.ports.client);
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().env("ETCDCTL_ENDPOINTS", format!("https://{address}"));
+        let mut command = Kind::Ours.command("etcdctl");
+        command.env("ETCDCTL_ENDPOINTS", format!("https://{address}"));
         // The certificate names 127.0.0.1, at which only a real pod can listen.
         command.arg("--insecure-skip-tls-verify");
-        command.envs([("ETCDCTL_DIAL_TIMEOUT", "1m"), ("ETCDCTL_COMMAND_TIMEOUT", "1m")]);
+        command.envs(TIMEOUT_VARIABLES);
         for (name, file) in [("CACERT", "ca.crt"), ("CERT", "client.crt"), ("KEY", "client.key")] {
             command.env(format!("ETCDCTL_{name}"), self.kubelet.pki_file(ordinal, file));
         }

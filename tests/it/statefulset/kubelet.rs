@@ -116,9 +116,9 @@ impl Kubelet {
     fn command(&self, ordinal: usize, host: Ipv4Addr, scratch: &Path) -> Command {
         let Ports { client, peer, metrics } = self.ports;
         let name = pod_name(ordinal);
-        let mut command = Command::new(Kind::Ours.program("etcd"));
+        let mut command = Kind::Ours.command("etcd");
         // With no attempts, glibc sends no query: only the API can resolve the names of pods.
-        command.current_dir(scratch).env_clear().env("RES_OPTIONS", "attempts:0");
+        command.current_dir(scratch).env("RES_OPTIONS", "attempts:0");
         command.args([
             format!("--name={name}"),
             format!("--data-dir={}", self.volume(ordinal).join("data").display()),

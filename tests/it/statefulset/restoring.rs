@@ -1,7 +1,6 @@
 //! The keys `restore` and `recover-from` on a cluster whose members still have their stores.
 
 use std::path::Path;
-use std::process::Command;
 
 use super::api::RECORD;
 use super::set::{StatefulSet, until};
@@ -10,8 +9,8 @@ use crate::support::server::Kind;
 /// Does what the chart's Job does, from a snapshot.
 pub(super) fn run_job(set: &StatefulSet, snapshot: &Path, id: &str) {
     let url = set.kubelet.peer_url(0);
-    let mut command = Command::new(Kind::Ours.program("etcdutl"));
-    command.env_clear().args(["snapshot", "restore", "--name=etcd-0"]).arg(snapshot);
+    let mut command = Kind::Ours.command("etcdutl");
+    command.args(["snapshot", "restore", "--name=etcd-0"]).arg(snapshot);
     command.arg("--data-dir").arg(set.kubelet.volume(0).join(format!("restore-{id}")));
     command.arg(format!("--initial-cluster=etcd-0={url}"));
     command.arg(format!("--initial-advertise-peer-urls={url}"));

@@ -6,6 +6,7 @@ use std::process::Command;
 use etcd::types::version::Level;
 use tempfile::TempDir;
 
+use crate::support::command::TIMEOUTS;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 use crate::support::{http, reference};
@@ -33,11 +34,25 @@ impl Kind {
         }
     }
 
+    /// A program with an empty environment.
+    pub(crate) fn command(&self, name: &str) -> Command {
+        let mut command = Command::new(self.program(name));
+        command.env_clear();
+        command
+    }
+
+    /// `etcdctl` for one endpoint, with [`TIMEOUTS`].
+    pub(crate) fn etcdctl(&self, endpoint: &str) -> Command {
+        let mut command = self.command("etcdctl");
+        command.args(["--endpoints", endpoint]).args(TIMEOUTS);
+        command
+    }
+
     /// The command for a daemon with its data in `home`, on ephemeral ports. `scheme` is that of
     /// its client URL, and `peer` its advertised peer URL.
     pub(crate) fn daemon(&self, home: &Path, scheme: &str, peer: &str) -> Command {
-        let mut command = Command::new(self.program("etcd"));
-        command.current_dir(home).env_clear().args([
+        let mut command = self.command("etcd");
+        command.current_dir(home).args([
             "--data-dir=data",
             &format!("--listen-client-urls={scheme}://127.0.0.1:0"),
             &format!("--advertise-client-urls={scheme}://127.0.0.1:0"),
@@ -96,8 +111,8 @@ impl Server {
     /// Starts a subcommand of `etcd` that takes the server's flags.
     pub(crate) fn start_command(words: &[&str], scheme: &'static str, extra: &[&str]) -> Self {
         let home = tempfile::tempdir().unwrap();
-        let mut command = Command::new(Kind::Ours.program("etcd"));
-        command.current_dir(home.path()).env_clear().args(words).args([
+        let mut command = Kind::Ours.command("etcd");
+        command.current_dir(home.path()).args(words).args([
             "--data-dir=data",
             &format!("--listen-client-urls={scheme}://127.0.0.1:0"),
             &format!("--advertise-client-urls={scheme}://127.0.0.1:0"),
@@ -166,11 +181,14 @@ impl Server {
 
 fn launch(command: &mut Command) -> (Process, String) {
     let mut process = Process::start(command);
-    let address = process.wait_line("the client address", |line| {
-        let value: serde_json::Value = serde_json::from_str(line).ok()?;
-        let serving = value["msg"].as_str()?.starts_with("serving client traffic");
-        let serving = serving && value["traffic"] != "http";
-        serving.then(|| value["address"].as_str().map(str::to_owned)).flatten()
-    });
+    let address = process.wait_line("the client address", client_address);
     (process, address)
+}
+
+/// The address for gRPC clients, if this line of a server's log announces it.
+pub(crate) fn client_address(line: &str) -> Option<String> {
+    let value: serde_json::Value = serde_json::from_str(line).ok()?;
+    let serving = value["msg"].as_str()?.starts_with("serving client traffic");
+    let serving = serving && value["traffic"] != "http";
+    serving.then(|| value["address"].as_str().map(str::to_owned)).flatten()
 }

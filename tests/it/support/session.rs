@@ -10,11 +10,14 @@ use etcd::proto::etcdserverpb::lease_client::LeaseClient;
 use etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use etcd::proto::etcdserverpb::watch_client::WatchClient;
 use etcd::proto::etcdserverpb::watch_request::RequestUnion;
-use etcd::proto::etcdserverpb::{PutRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use etcd::proto::etcdserverpb::{
+    LeaseGrantRequest, PutRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
+use crate::support::cluster::requests::{one, rpc, value};
 use crate::support::wait::{LIMIT, within};
 
 const MAX_MESSAGE: usize = 64 << 20;
@@ -58,6 +61,18 @@ impl Session {
     /// The channel, for clients of other services.
     pub(crate) fn channel(&self) -> Channel {
         self.channel.clone()
+    }
+
+    /// Reads a key that must exist, in one attempt that is not recorded.
+    pub(crate) async fn value(&mut self, key: &str) -> String {
+        value(&rpc(self.kv.range(one(key))).await.unwrap()).unwrap()
+    }
+
+    /// Grants leases with these IDs that outlast a test. Nothing is recorded.
+    pub(crate) async fn grant(&mut self, ids: impl IntoIterator<Item = i64>) {
+        for id in ids {
+            self.lease.lease_grant(LeaseGrantRequest { id, ttl: 600 }).await.unwrap();
+        }
     }
 
     /// Writes a line into the record.

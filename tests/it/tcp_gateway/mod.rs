@@ -20,8 +20,8 @@ fn address_in(gateway: &mut Process, message: &str) -> String {
 }
 
 fn start(flags: &[String]) -> Process {
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    Process::start(command.env_clear().args(["gateway", "start"]).args(flags))
+    let mut command = Kind::Ours.command("etcd");
+    Process::start(command.args(["gateway", "start"]).args(flags))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

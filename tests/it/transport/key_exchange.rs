@@ -1,7 +1,6 @@
 //! The post-quantum key exchange `X25519MLKEM768` on client, peer and issuer connections.
 
 use std::path::Path;
-use std::process::Command;
 
 use etcd::certs::CertificateInfo;
 use etcd::transport::{Pin, pinned};
@@ -182,8 +181,8 @@ async fn members_and_our_clients_use_only_the_hybrid_group_in_production() {
 async fn the_issuer_and_its_pinned_client_use_the_hybrid_group() {
     let dir = tempfile::tempdir().unwrap();
     let cert = |words: &[&str]| {
-        let mut command = Command::new(Kind::Ours.program("etcd"));
-        command.current_dir(dir.path()).env_clear().arg("cert").args(words).arg("--pki-dir=pki");
+        let mut command = Kind::Ours.command("etcd");
+        command.current_dir(dir.path()).arg("cert").args(words).arg("--pki-dir=pki");
         Process::start(&mut command)
     };
     assert!(cert(&["init"]).wait_end().success());

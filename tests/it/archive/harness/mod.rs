@@ -9,7 +9,7 @@ pub(super) mod state;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 
 use etcd::client::Client;
 use serde_json::Value;
@@ -22,6 +22,7 @@ use crate::durability::power::walk;
 use crate::durability::shim;
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::{printed, succeeds};
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::eventually;
 use state::{History, State, connect};
@@ -257,12 +258,6 @@ pub(super) async fn write(client: &Client, label: &str, count: usize) -> i64 {
     revision
 }
 
-pub(super) fn succeeds(command: &mut Command) -> String {
-    let ended = command.output().unwrap();
-    assert!(ended.status.success(), "{command:?}: {}", printed(&ended));
-    printed(&ended)
-}
-
 /// Asserts that a command ends with an error, and not by a panic or a signal.
 pub(super) fn fails(command: &mut Command) -> String {
     let ended = command.output().unwrap();
@@ -270,10 +265,6 @@ pub(super) fn fails(command: &mut Command) -> String {
     assert!(ended.status.code().is_some_and(|code| code != 0), "{command:?}: {printed}");
     assert!(printed.contains("Error: "), "{command:?}: {printed}");
     printed
-}
-
-fn printed(ended: &Output) -> String {
-    String::from_utf8_lossy(&[&ended.stdout[..], &ended.stderr].concat()).into_owned()
 }
 
 #[track_caller]

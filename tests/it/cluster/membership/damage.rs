@@ -1,6 +1,5 @@
 //! Members whose files are damaged: they turn unhealthy, give up the lead, and are repaired.
 
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -167,13 +166,8 @@ async fn a_damaged_leader_is_unhealthy_and_gives_up_the_lead_until_the_damage_is
     eventually("the metric", || cluster.metric(0, "etcd_rs_store_damaged").filter(|it| *it == 1.0));
     comes_true("another leader", async || (cluster.leader().await != 0).then_some(())).await;
     logs(&cluster, 0, TABLES);
-    let mut health = Command::new(Kind::Ours.program("etcdctl"));
-    health.env_clear().args([
-        "endpoint",
-        "health",
-        "--endpoints",
-        &cluster.members[0].client_url(),
-    ]);
+    let mut health = Kind::Ours.command("etcdctl");
+    health.args(["endpoint", "health", "--endpoints", &cluster.members[0].client_url()]);
     let health = health.output().unwrap();
     let said = String::from_utf8_lossy(&health.stderr);
     assert!(!health.status.success() && said.contains("NOT_SERVING"), "{health:?}");

@@ -23,7 +23,6 @@ mod two_accidents;
 mod unverified;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use etcd::client::Client;
 use etcd::proto::etcdserverpb::{
@@ -148,8 +147,8 @@ fn save_snapshot(cluster: &Cluster, member: usize) -> PathBuf {
 /// Restores a snapshot for a founder that has no data, under the IDs that its flags give.
 fn restore(cluster: &Cluster, member: usize, file: &Path) {
     let member = &cluster.members[member];
-    let mut restore = Command::new(Kind::Ours.program("etcdutl"));
-    restore.env_clear().args(["snapshot", "restore"]).arg(file).args(&member.bootstrap[..2]);
+    let mut restore = Kind::Ours.command("etcdutl");
+    restore.args(["snapshot", "restore"]).arg(file).args(&member.bootstrap[..2]);
     restore.args(["--name", &member.name, "--initial-advertise-peer-urls", &member.peer_url()]);
     let restored = restore.arg("--data-dir").arg(member.data()).output().unwrap();
     assert!(restored.status.success(), "{restored:?}");

@@ -19,10 +19,9 @@ use std::process::Command;
 
 use etcd::types::version::Level;
 use runner::{Record, Runner, mismatches, query_both};
-use script::Table;
+use script::{Line, Table, line, words};
 
 use mask::{errors as mask_errors, mask_field, output as mask_output};
-use script::{Line, line, words};
 
 use crate::compat::assert_same;
 use crate::support::pki::Pki;
@@ -33,8 +32,8 @@ use crate::support::server::{Kind, Server};
 /// An `etcdctl` command whose only variable is `PATH`, where etcdctl 3.7 finds `stty`.
 /// Ours emulates the release of the reference.
 fn etcdctl(program: &Kind, server: &Server) -> Command {
-    let mut command = Command::new(program.program("etcdctl"));
-    command.env_clear().env("PATH", "/usr/bin:/bin").current_dir(server.home());
+    let mut command = program.command("etcdctl");
+    command.env("PATH", "/usr/bin:/bin").current_dir(server.home());
     command.args(level_flag(program)).arg(format!("--endpoints={}", server.address()));
     command
 }

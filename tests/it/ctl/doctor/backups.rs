@@ -68,7 +68,7 @@ async fn an_encrypted_member_is_not_saved_in_plaintext_by_default() {
     cluster.launch_with(0, &[&format!("--encryption-key={}", operator.path("key").display())]);
     cluster.wait_ready(0).await;
     let refused = operator.run(&service());
-    assert_has(&refused.err, "BACKUP_ENCRYPT_TO");
+    assert_has(&refused.stderr, "BACKUP_ENCRYPT_TO");
     assert!(refused.code == Some(1) && !operator.path("backups").exists());
     let advice = advised(&operator.finds("backup", "no key"), "keygen");
     operator.succeed(&advice.replace("/etc/etcd/", ""));
@@ -103,7 +103,7 @@ fn backups_keep_their_share_and_never_fill_the_disk() {
         );
         operator.write("disk.sh", &script);
         let ended = operator.run("unshare -m sh -e disk.sh | xargs");
-        assert_eq!(ended.out.trim(), left, "{ended:?}");
+        assert_eq!(ended.stdout.trim(), left, "{ended:?}");
     }
 }
 

@@ -28,7 +28,7 @@ async fn each_release_gets_the_truth_or_is_listed_as_not_checked() {
 
         eventually("the alarm", || {
             let ended = operator.run("head -c 600000 /dev/urandom | etcdctl put key");
-            ended.err.contains("space exceeded").then_some(())
+            ended.stderr.contains("space exceeded").then_some(())
         });
         if shows_alarms {
             operator.finds("alarm", "NOSPACE");

@@ -98,7 +98,7 @@ fn a_default_installation_a_stopped_issuer_and_a_stale_snapshot() {
     save("etcd-3.db");
 
     let stopped = operator.finds("issuer-down", "");
-    let text = operator.run("etcdctl doctor").out;
+    let text = operator.run("etcdctl doctor").stdout;
     assert_has(&text.lines().next().unwrap(), "machine");
     operator.follow_to_systemd(&stopped, "systemctl", "restart etcd-issuer");
     let _issuer = machine.start(&machine.issuer);
@@ -165,7 +165,7 @@ async fn the_machine_of_a_dead_member_shows_the_cluster_and_its_lost_data() {
     let data = member.data();
     // As on the first machine of a packaged cluster, only the member file knows the others.
     let list = eventually("the member list", || {
-        serde_json::from_str::<Value>(&operator.run("etcdctl member list -w json").out).ok()
+        serde_json::from_str::<Value>(&operator.run("etcdctl member list -w json").stdout).ok()
     });
     let hex = |id: &Value| format!("{:x}", id.as_u64().unwrap());
     let members = list["members"].as_array().unwrap().iter();

@@ -58,7 +58,7 @@ async fn dead_members_broken_links_and_a_lost_quorum_in_production() {
     cluster.pause(other);
     let begun = Instant::now();
     let ended = operator.run("ETCDCTL_COMMAND_TIMEOUT= etcdctl doctor --dial-timeout=10m");
-    assert!(begun.elapsed() < LIMIT / 2 && ended.out.contains("machine"), "{ended:?}");
+    assert!(begun.elapsed() < LIMIT / 2 && ended.stdout.contains("machine"), "{ended:?}");
     let report = operator.until("no quorum", |report| finding(report, "no-quorum", "").is_some());
     assert_eq!(report["findings"][0]["id"], "no-quorum");
     assert_has(&report["summary"], "the quorum is lost");

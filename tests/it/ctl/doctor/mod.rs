@@ -22,8 +22,9 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Ended, run, run_with};
+use super::{run, run_with};
 use crate::support::cluster::Cluster;
+use crate::support::command::CommandOutput;
 use crate::support::process::install;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
@@ -114,7 +115,7 @@ impl Operator {
         shell
     }
 
-    fn run(&self, line: &str) -> Ended {
+    fn run(&self, line: &str) -> CommandOutput {
         run(&mut self.shell(line))
     }
 
@@ -123,7 +124,7 @@ impl Operator {
     fn succeed(&self, line: &str) -> String {
         eventually(line, || {
             let ended = run_with(&mut self.shell(line), "secret\nsecret\n");
-            (ended.code == Some(0)).then(|| ended.out.trim().to_owned()).or_else(|| {
+            (ended.code == Some(0)).then(|| ended.stdout.trim().to_owned()).or_else(|| {
                 eprintln!("{line}: {ended:?}");
                 None
             })
@@ -146,11 +147,11 @@ impl Operator {
     fn report(&self) -> Value {
         let ended = self.run("etcdctl doctor -w json");
         let report: Value =
-            serde_json::from_str(&ended.out).unwrap_or_else(|_| panic!("{ended:?}"));
+            serde_json::from_str(&ended.stdout).unwrap_or_else(|_| panic!("{ended:?}"));
         let code =
             ["ok", "warning", "critical", "unknown"].iter().position(|it| report["status"] == *it);
         assert_eq!(ended.code, code.map(|code| i32::try_from(code).unwrap()), "{ended:?}");
-        assert!(!ended.err.contains("panicked"), "{ended:?}");
+        assert!(!ended.stderr.contains("panicked"), "{ended:?}");
         eprintln!("{report}");
         report
     }

@@ -121,6 +121,6 @@ async fn a_bundle_holds_no_key_value_password_or_token() {
         assert_has(&bundle, words);
     }
     let again = operator.run("etcdctl doctor --bundle bundle.json");
-    assert!(again.code == Some(128) && again.err.contains("a new file"), "{again:?}");
+    assert!(again.code == Some(128) && again.stderr.contains("a new file"), "{again:?}");
     assert_eq!(fs::read_to_string(&path).unwrap(), bundle);
 }

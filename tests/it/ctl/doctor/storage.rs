@@ -16,7 +16,7 @@ const LARGE_PUT: &str = "head -c 100000 /dev/urandom | etcdctl put key";
 /// Overwrites one key until the quota is used up, and follows the advice.
 fn overflow_and_mend(operator: &Operator) {
     eventually("a full store", || {
-        operator.run(LARGE_PUT).err.contains("space exceeded").then_some(())
+        operator.run(LARGE_PUT).stderr.contains("space exceeded").then_some(())
     });
     let report = operator.until("three findings", |report| {
         ["quota", "alarm", "history"].iter().all(|id| finding(report, id, "").is_some())

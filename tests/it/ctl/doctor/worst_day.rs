@@ -47,7 +47,7 @@ async fn the_last_survivor_has_rebooted() {
     assert_has(&report["summary"], "the quorum is lost");
     for _ in 0..20 {
         let ended = operator.run("ETCDCTL_COMMAND_TIMEOUT=200ms etcdctl doctor");
-        assert_eq!((ended.code, ended.err.as_str()), (Some(2), ""));
+        assert_eq!((ended.code, ended.stderr.as_str()), (Some(2), ""));
     }
     elsewhere.set("ETCDCTL_COMMAND_TIMEOUT", TIMEOUT);
     assert_lacks(&elsewhere.finds("no-response", "waits for a quorum"), "firewall");

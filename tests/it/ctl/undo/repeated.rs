@@ -10,7 +10,7 @@ fn twice(tool: &Tool, flags: &str, code: i32) -> String {
     let revision = tool.revision();
     let second = tool.run(line.trim());
     assert_eq!([first.code, second.code], [Some(code); 2], "{first:?} {second:?}");
-    assert!(second.out.ends_with(" to change.\n"), "{second:?}");
+    assert!(second.stdout.ends_with(" to change.\n"), "{second:?}");
     assert_eq!(tool.revision(), revision, "{second:?}");
     tool.values()
 }

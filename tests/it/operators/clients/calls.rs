@@ -7,8 +7,7 @@ use std::io::Write;
 
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::{
-    LeaseKeepAliveRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest,
-    WatchResponse,
+    LeaseKeepAliveRequest, PutRequest, RangeResponse, WatchCreateRequest, WatchResponse,
 };
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -23,6 +22,7 @@ use tokio::net::TcpStream;
 use tonic::{Code, Status};
 
 use crate::grpc_proxy::Proxy;
+use crate::support::cluster::requests::one;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{opening, put};
@@ -116,12 +116,8 @@ fn compressed(message: &impl Message) -> Vec<u8> {
     framed(1, &gzip(&message.encode_to_vec()))
 }
 
-fn range(key: &str) -> RangeRequest {
-    RangeRequest { key: key.to_owned().into(), ..Default::default() }
-}
-
 async fn value(address: &str, key: &str) -> Option<Bytes> {
-    let call = Call::new(RANGE, Header::encoding("identity"), plain(&range(key)));
+    let call = Call::new(RANGE, Header::encoding("identity"), plain(&one(key)));
     let (_, status, body) = call.finish(address).await;
     assert_eq!(status.code(), Code::Ok, "{status}");
     RangeResponse::decode(body.slice(5..)).unwrap().kvs.pop().map(|kv| kv.value)
@@ -169,7 +165,7 @@ async fn requests_may_be_compressed() {
     let (server, proxy) = ours();
     for address in [server.address(), &proxy.address] {
         compressed_puts_are_served_within_the_limits(address).await;
-        let (_, _, body) = Call::new(RANGE, GZIP, compressed(&range("k"))).finish(address).await;
+        let (_, _, body) = Call::new(RANGE, GZIP, compressed(&one("k"))).finish(address).await;
         assert_eq!(RangeResponse::decode(body.slice(5..)).unwrap().count, 1);
         let zstd = Call::new(PUT, Header::encoding("zstd"), plain(&put("no", "")));
         assert_eq!(zstd.code(address).await, Code::Unimplemented);

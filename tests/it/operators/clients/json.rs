@@ -1,7 +1,5 @@
 //! JSON streams for clients that decode each chunk by itself, as OpenStack's etcd3gw does.
 
-use std::process::Command;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -33,8 +31,8 @@ async fn one_watch_message_is_one_chunk_also_through_the_proxy() {
     let cluster = Cluster::start(Plan::of(1)).await;
     let home = tempfile::tempdir().unwrap();
     let proxied = address::reserve().to_string();
-    let mut command = Command::new(Kind::Ours.program("etcd"));
-    command.env_clear().current_dir(home.path()).args([
+    let mut command = Kind::Ours.command("etcd");
+    command.current_dir(home.path()).args([
         "--proxy=on".to_owned(),
         format!("--listen-client-urls=http://{proxied}"),
         format!("--initial-cluster={}", cluster.entries([0])),

@@ -1,7 +1,8 @@
 //! What Helm charts and operators pass to etcd.
 
-use super::{Ended, Host};
+use super::Host;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::CommandOutput;
 use crate::support::server::{ALONE, Kind, Server};
 
 fn bracketed(url: &str) -> String {
@@ -55,7 +56,7 @@ fn a_member_without_data_refuses_a_malformed_initial_cluster() {
     for dir in ["data", "data/member"] {
         std::fs::create_dir(host.0.path().join(dir)).unwrap();
         let mut command = Kind::Ours.daemon(host.0.path(), "http", ALONE);
-        let ended = Ended::of(command.arg("--initial-cluster=default"));
+        let ended = CommandOutput::run(command.arg("--initial-cluster=default"));
         ended.assert(1, &["error setting up initial cluster"]);
         assert!(!ended.stderr.contains("couldn't find local name"), "{ended:?}");
     }

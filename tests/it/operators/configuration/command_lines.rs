@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::{Ended, Host};
+use super::Host;
+use crate::support::command::{CommandOutput, TIMEOUTS};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
@@ -11,8 +12,9 @@ use crate::support::wait::eventually;
 #[test]
 fn help_begins_with_the_usage() {
     let mut command = Command::new("sh");
-    let ended =
-        Ended::of(command.args(["-c", "\"$0\" --help 2>&1"]).arg(Kind::Ours.program("etcd")));
+    let ended = CommandOutput::run(
+        command.args(["-c", "\"$0\" --help 2>&1"]).arg(Kind::Ours.program("etcd")),
+    );
     assert!(
         ended.stdout.starts_with("Usage:\n") && ended.stdout.contains("--data-dir"),
         "{ended:?}"
@@ -56,9 +58,7 @@ fn get_with_each_spelling(etcdctl: &Path) {
     let server = Server::start(&Kind::Ours);
     let run = |words: &[&str]| {
         let mut command = Command::new(etcdctl);
-        Ended::of(
-            command.env_clear().args(["--dial-timeout=60s", "--command-timeout=60s"]).args(words),
-        )
+        CommandOutput::run(command.env_clear().args(TIMEOUTS).args(words))
     };
     let address = server.address();
     for key in ["a", "b", "c"] {

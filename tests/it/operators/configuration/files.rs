@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-use super::{Ended, Host};
+use super::Host;
+use crate::support::command::CommandOutput;
 use crate::support::pki::Pki;
 use crate::support::process::Process;
 use crate::support::reference;
@@ -80,9 +81,10 @@ fn a_server_with_an_ignored_ca_file_demands_certificates_with_the_allowed_name()
     let is_warning = |line: &str| line.contains(r#""level":"warn""#) && line.contains("etcd.yml:4");
     server.process.wait_line("the warning", |line| is_warning(line).then_some(()));
     let get = |flags: &[String], timeout: &str| {
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().args(["--endpoints", &server.url(), "get", "a"]).args(flags);
-        Ended::of(command.args(["--dial-timeout", timeout, "--command-timeout", timeout])).code
+        let mut command = Kind::Ours.command("etcdctl");
+        command.args(["--endpoints", &server.url(), "get", "a"]).args(flags);
+        CommandOutput::run(command.args(["--dial-timeout", timeout, "--command-timeout", timeout]))
+            .code
     };
     assert_eq!(get(&pki.client_flags("client"), "60s"), Some(0));
     assert_eq!(get(&pki.client_flags("other"), "500ms"), Some(1));

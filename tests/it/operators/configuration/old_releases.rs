@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-use super::{Ended, Host};
+use super::Host;
+use crate::support::command::CommandOutput;
 use crate::support::pki::Pki;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -12,7 +13,7 @@ use crate::support::server::{Kind, Server};
 fn every_flag_in_their_help_is_known_as_a_flag_and_as_a_variable() {
     let host = Host::new();
     for release in [reference::oldest()].into_iter().chain(reference::others()) {
-        let help = Ended::of(Command::new(release.join("etcd")).arg("--help"));
+        let help = CommandOutput::run(Command::new(release.join("etcd")).arg("--help"));
         let help = help.stdout + &help.stderr;
         let flags =
             help.lines().filter_map(|line| line.split_whitespace().next()?.strip_prefix("--"));
@@ -62,9 +63,10 @@ fn the_old_variable_for_the_ca_demands_client_certificates() {
     let variables = [("ETCD_CERT_FILE", &*cert), ("ETCD_KEY_FILE", &key), ("ETCD_CA_FILE", &ca)];
     let mut server = Server::start_in(&Kind::Ours, "https", &[], &variables);
     let get = |flags: &[String], timeout: &str| {
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().args(["--endpoints", &server.url(), "get", "a"]).args(flags);
-        Ended::of(command.args(["--dial-timeout", timeout, "--command-timeout", timeout])).code
+        let mut command = Kind::Ours.command("etcdctl");
+        command.args(["--endpoints", &server.url(), "get", "a"]).args(flags);
+        CommandOutput::run(command.args(["--dial-timeout", timeout, "--command-timeout", timeout]))
+            .code
     };
     assert_eq!(get(&pki.client_flags("client"), "60s"), Some(0));
     assert_eq!(get(&[format!("--cacert={ca}")], "2s"), Some(1));

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Output;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use super::{etcdctl, text};
+use super::etcdctl;
+use crate::support::command::text;
 use crate::support::http::{request, send_form};
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;

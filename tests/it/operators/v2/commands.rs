@@ -2,9 +2,10 @@
 
 use std::process::{Command, Stdio};
 
-use super::{etcdctl, run_at, text};
+use super::{etcdctl, run_at};
 use crate::support::cluster::address::reserve;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::text;
 use crate::support::http::{post, request};
 use crate::support::process::restore_sigint;
 use crate::support::reference;

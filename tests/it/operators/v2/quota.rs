@@ -5,9 +5,10 @@ use std::process::Command;
 
 use etcd::proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
 
-use super::{run_at, text};
+use super::run_at;
 use crate::support::cluster::requests::{local, one, try_put, value};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::{stdout_of, text};
 use crate::support::http::{request, send_form};
 use crate::support::server::{Kind, Server};
 use crate::support::wait::{comes_true, eventually};
@@ -24,14 +25,7 @@ fn set(server: &Server, key: &str, value: &str) -> i64 {
 }
 
 fn run(program: &str, home: &Path, words: &[&str]) -> String {
-    let ended = Command::new(Kind::Ours.program(program))
-        .env_clear()
-        .current_dir(home)
-        .args(words)
-        .output()
-        .unwrap();
-    assert!(ended.status.success(), "{words:?}: {ended:?}");
-    text(&ended.stdout)
+    stdout_of(Kind::Ours.command(program).current_dir(home).args(words))
 }
 
 fn v3(server: &Server, words: &[&str]) -> String {

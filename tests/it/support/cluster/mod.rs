@@ -11,7 +11,6 @@ pub(crate) mod production;
 pub(crate) mod requests;
 pub(crate) mod retrying;
 
-use std::process::Command;
 use std::time::Duration;
 
 use etcd::certs::Purpose;
@@ -26,6 +25,7 @@ pub(crate) use member::{Member, State};
 pub(crate) use network::{Network, Path};
 pub(crate) use plan::Plan;
 
+use crate::support::command::TIMEOUT_VARIABLES;
 use crate::support::pki::{Pki, valid};
 use crate::support::process::Process;
 use crate::support::server::Kind;
@@ -237,9 +237,9 @@ impl Cluster {
 
     /// Runs `etcdctl` against a member and returns its output; panics if it fails.
     pub(crate) fn etcdctl(&self, member: usize, words: &[&str]) -> String {
-        let mut command = Command::new(Kind::Ours.program("etcdctl"));
-        command.env_clear().arg("--endpoints").arg(self.members[member].client_url());
-        command.envs([("ETCDCTL_DIAL_TIMEOUT", "1m"), ("ETCDCTL_COMMAND_TIMEOUT", "1m")]);
+        let mut command = Kind::Ours.command("etcdctl");
+        command.arg("--endpoints").arg(self.members[member].client_url());
+        command.envs(TIMEOUT_VARIABLES);
         command.args(self.client_flags());
         let ended = command.args(words).output().unwrap();
         assert!(ended.status.success(), "{words:?}: {ended:?}");

@@ -1,7 +1,6 @@
 //! What the production profile adds to a cluster: certificates from `etcd cert`, and users.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use etcd::config::Tls;
 use etcd::proto::authpb::{Permission, permission};
@@ -73,8 +72,8 @@ impl Certificates {
     }
 
     fn run(&self, words: &[&str]) {
-        let mut command = Command::new(Kind::Ours.program("etcd"));
-        command.env_clear().arg("cert").args(words).arg("--pki-dir").arg(&self.0);
+        let mut command = Kind::Ours.command("etcd");
+        command.arg("cert").args(words).arg("--pki-dir").arg(&self.0);
         let output = command.output().unwrap();
         assert!(output.status.success(), "etcd cert {words:?}: {output:?}");
     }

@@ -109,9 +109,14 @@ pub(crate) async fn txn(client: &Client, request: TxnRequest) -> TxnResponse {
     rpc(client.kv().txn(request)).await.unwrap()
 }
 
+/// A request as an operation of a transaction.
+pub(crate) fn op(request: Request) -> RequestOp {
+    RequestOp { request: Some(request) }
+}
+
 /// A put as an operation of a transaction.
 pub(crate) fn put_op(key: &str, value: &str) -> RequestOp {
-    RequestOp { request: Some(Request::RequestPut(session::put(key, value))) }
+    op(Request::RequestPut(session::put(key, value)))
 }
 
 /// Grants a lease with this TTL in seconds.
