@@ -13,6 +13,7 @@ use crate::cert::enrol::{IssuerProcess, serve, token};
 use crate::cert::machines::assert_refused;
 use crate::support::allowed::skip;
 use crate::support::command::CommandOutput;
+use crate::support::home::Home;
 use crate::support::server::Kind;
 
 /// The application's user and group. Only root can give files to another user.
@@ -26,7 +27,7 @@ fn chmod(path: &Path, mode: u32) {
 
 /// An application's machine, and an issuer elsewhere.
 struct Host {
-    home: CertDir,
+    certs: CertDir,
     cas: CertDir,
     issuer: IssuerProcess,
 }
@@ -35,13 +36,13 @@ impl Host {
     fn new() -> Self {
         let cas = CertDir::ready();
         // Another user cannot enter a private TMPDIR.
-        let home = CertDir { dir: tempfile::tempdir_in("/tmp").unwrap() };
-        chmod(home.dir.path(), 0o755);
-        Self { home, issuer: serve(&cas, &[]), cas }
+        let certs = CertDir { home: Home::below("/tmp") };
+        chmod(certs.home.dir(), 0o755);
+        Self { certs, issuer: serve(&cas, &[]), cas }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.home.dir.path().join(name)
+        self.certs.home.dir().join(name)
     }
 
     fn token(&self, name: &str) -> String {
@@ -54,7 +55,7 @@ impl Host {
         let command =
             format!("cd '{}' && test ! -e down && echo {dir} >>reloads", self.path("").display());
         let owner = format!("--owner={uid}:{gid}");
-        self.home.run(&[
+        self.certs.run(&[
             "join",
             token,
             "--pki-dir",
@@ -67,7 +68,7 @@ impl Host {
     }
 
     fn renew(&self, more: &[&str]) -> CommandOutput {
-        self.home.run(&[&["renew", "--applications", "--applications-dir=apps"], more].concat())
+        self.certs.run(&[&["renew", "--applications", "--applications-dir=apps"], more].concat())
     }
 
     fn reloads(&self) -> String {
@@ -82,18 +83,18 @@ fn the_command_runs_once_for_each_renewal_and_is_repeated_until_it_succeeds() {
     host.renew(&[]).good();
     assert_eq!(host.reloads(), "");
 
-    let before = host.home.read("clients/app.crt");
-    chmod(&host.home.path("clients/app.key"), 0o640);
+    let before = host.certs.read("clients/app.crt");
+    chmod(&host.certs.path("clients/app.key"), 0o640);
     fs::write(host.path("down"), "").unwrap();
     assert_refused(&host.renew(&["--force"]), "the next run repeats it");
-    assert_ne!(host.home.read("clients/app.crt"), before);
+    assert_ne!(host.certs.read("clients/app.crt"), before);
     fs::remove_file(host.path("down")).unwrap();
     for changed in [true, false] {
         assert_eq!(host.renew(&["--output=json"]).good().json()["changed"], changed);
         assert_eq!(host.reloads(), "pki\n");
     }
-    assert_eq!(host.home.mode("clients/app.key"), 0o640);
-    for (path, _) in host.home.contents() {
+    assert_eq!(host.certs.mode("clients/app.key"), 0o640);
+    for (path, _) in host.certs.contents() {
         assert_eq!(path.metadata().unwrap().uid(), user().0, "{}", path.display());
     }
 
@@ -107,7 +108,7 @@ fn the_command_runs_once_for_each_renewal_and_is_repeated_until_it_succeeds() {
             .read("client-ca.crt")
             .lines()
             .take(4)
-            .all(|line| host.home.read("clients/app.crt").contains(line))
+            .all(|line| host.certs.read("clients/app.crt").contains(line))
     );
 }
 

@@ -37,9 +37,9 @@ fn a_revocation_and_its_effects_are_in_the_audit_log() {
 fn the_issuer_records_what_it_signs_and_refuses() {
     let certs = CertDir::ready();
     let issuer = enrol::serve(&certs, &["--audit-log-output=audit.log"]);
-    let log = certs.dir.path().join("audit.log");
+    let log = certs.home.path("audit.log");
     let token = enrol::token(&certs, &issuer, "client", "app", &[]);
-    let [first, second] = ["first", "second"].map(|name| certs.dir.path().join(name));
+    let [first, second] = ["first", "second"].map(|name| certs.home.dir().join(name));
     enrol::join(&first, &token, &[]).good();
     assert_ne!(enrol::join(&second, &token, &[]).code, Some(0));
     let serial = serial(&fs::read_to_string(first.join("pki/clients/app.crt")).unwrap());

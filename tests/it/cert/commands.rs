@@ -62,7 +62,7 @@ fn file_modes_do_not_depend_on_the_umask() {
     for (umask, command) in [("077", "init"), ("000", "init"), ("077", "csr"), ("000", "csr")] {
         let certs = CertDir::new();
         let mut run = std::process::Command::new("sh");
-        run.current_dir(certs.dir.path());
+        run.current_dir(certs.home.dir());
         run.args([
             "-c",
             &format!("umask {umask}; exec \"$0\" cert {command} --pki-dir=pki \"$@\""),
@@ -88,7 +88,7 @@ fn file_modes_do_not_depend_on_the_umask() {
 fn names_come_from_the_urls_of_the_server() {
     let certs = CertDir::new();
     std::fs::write(
-        certs.dir.path().join("etcd.yml"),
+        certs.home.path("etcd.yml"),
         "listen-client-urls: https://0.0.0.0:2379\nadvertise-client-urls: https://from.file:2379\n",
     )
     .unwrap();
@@ -267,7 +267,7 @@ fn a_pem_bundle_holds_certificate_issuer_and_key() {
     assert!(refused.stderr.contains("differs from"), "{}", refused.stderr);
     assert!(other.contents() == before, "another authority's directory was written to");
     certs.run(&["issue", "client", "app2", "--out", "elsewhere"]).good();
-    assert!(certs.dir.path().join("elsewhere/ca.crt").is_file());
+    assert!(certs.home.path("elsewhere/ca.crt").is_file());
     for bad in [
         &["issue", "client", "x", "--san", "https://a:1"][..],
         &["issue", "client", "../x"],

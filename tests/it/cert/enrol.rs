@@ -23,7 +23,7 @@ pub(super) struct IssuerProcess {
 /// Starts the issuer of a directory, on a port of the system's choice.
 pub(super) fn serve(certs: &CertDir, more: &[&str]) -> IssuerProcess {
     let mut command = Kind::Ours.command("etcd");
-    command.current_dir(certs.dir.path());
+    command.current_dir(certs.home.dir());
     command.args(["cert", "serve", "--pki-dir=pki", "--listen=https://127.0.0.1:0"]).args(more);
     let mut process = Process::start(&mut command);
     let url = process.wait_line("the issuer's address", |line| {
@@ -82,7 +82,7 @@ pub(super) fn found(certs: &CertDir, at: Addresses) -> Process {
             &format!("--initial-advertise-peer-urls={peer}"),
         ])
         .good();
-    start(certs.dir.path())
+    start(certs.home.dir())
 }
 
 pub(super) fn three_voters(certs: &CertDir, addresses: &[Addresses]) {
@@ -107,7 +107,7 @@ fn two_tokens_and_two_joins_make_three_voters() {
     let client = format!("https://{}", addresses[0].0);
     let mut members = vec![found(&certs, addresses[0])];
     let mut issuer = serve(&certs, &["--endpoints", &client]);
-    let homes: Vec<PathBuf> = ["m2", "m3"].iter().map(|name| certs.dir.path().join(name)).collect();
+    let homes: Vec<PathBuf> = ["m2", "m3"].iter().map(|name| certs.home.dir().join(name)).collect();
     let tokens = ["m2", "m3"].map(|name| token(&certs, &issuer, "member", name, &[]));
     eventually("a write", || {
         (etcdctl(&certs, addresses[0].0, &["put", "k", "1"]).code == Some(0)).then_some(())
@@ -122,7 +122,7 @@ fn two_tokens_and_two_joins_make_three_voters() {
     // A join can be repeated with the same keys, but a spent token is refused for other keys.
     let again = joins(0).good();
     assert!(again.stdout.contains("kept"), "{}", again.stdout);
-    let thief = join(&certs.dir.path().join("thief"), &tokens[0], &[]);
+    let thief = join(&certs.home.path("thief"), &tokens[0], &[]);
     assert!(thief.stderr.contains("was used already"), "{}", thief.stderr);
     std::thread::scope(|scope| {
         // The second join waits until the first new member has been promoted.
@@ -165,7 +165,7 @@ fn a_member_that_replaces_another_joins_with_a_token() {
     command.args(certs.client_flags("admin"));
     command.args(["member", "replace", id, &format!("--peer-urls=https://{}", new.1)]);
     CommandOutput::of(&command.output().unwrap()).good();
-    let home = certs.dir.path().join("new");
+    let home = certs.home.path("new");
     let text = token(&certs, &issuer, "member", "m1", &[]);
     join(&home, &text, &[&urls[0], &urls[1], "--timeout=60s"]).good();
     let _second = start(&home);
@@ -185,7 +185,7 @@ fn a_client_joins_as_often_as_its_token_says() {
         certs.contents().iter().any(|(_, bytes)| String::from_utf8_lossy(bytes).contains(&text));
     assert!(!secret_kept, "the token is on the issuer's disk");
     for name in ["one", "two"] {
-        let home = certs.dir.path().join(name);
+        let home = certs.home.dir().join(name);
         join(&home, &text, &[]).good();
         let again = join(&home, &text, &[]).good();
         // If the issuer does not know the client URLs, the printed command uses the issuer's host.
@@ -199,7 +199,7 @@ fn a_client_joins_as_often_as_its_token_says() {
         files.sort();
         assert_eq!(files, ["app.crt", "app.key"]);
     }
-    let third = join(&certs.dir.path().join("three"), &text, &[]);
+    let third = join(&certs.home.path("three"), &text, &[]);
     assert_eq!(third.code, Some(1));
     assert!(third.stderr.contains("was used already"), "{}", third.stderr);
     let revoked = token(&certs, &issuer, "client", "late", &[]);
@@ -207,7 +207,7 @@ fn a_client_joins_as_often_as_its_token_says() {
     let ids = listed["tokens"].as_array().unwrap().iter();
     let id = ids.filter(|one| one["name"] == "late").find_map(|one| one["id"].as_str()).unwrap();
     certs.run(&["token", "revoke", id]).good();
-    let refused = join(&certs.dir.path().join("late"), &revoked, &[]);
+    let refused = join(&certs.home.path("late"), &revoked, &[]);
     assert!(refused.stderr.contains("not known here, or was revoked"), "{}", refused.stderr);
 }
 
@@ -223,7 +223,7 @@ fn a_join_that_broke_off_goes_on_with_its_keys_and_a_refused_one_changes_nothing
     // The issuer's cluster is unreachable, so no member can be admitted.
     let issuer = serve(&certs, &["--endpoints", &format!("https://{}", address::reserve())]);
     let [own, used] = [(); 2].map(|()| token(&certs, &issuer, "member", "m2", &[]));
-    let home = certs.dir.path().join("m2");
+    let home = certs.home.path("m2");
     let fails = |home: &Path, token: &str, more: &[&str], why: &str| {
         let refused = join(home, token, &[&["--timeout=0s"][..], more].concat());
         assert_eq!(refused.code, Some(1));
@@ -238,7 +238,7 @@ fn a_join_that_broke_off_goes_on_with_its_keys_and_a_refused_one_changes_nothing
         assert!(pairs(&home)[..2] == first[..2], "other keys with {more:?}");
     }
     let before = pairs(&home);
-    fails(&certs.dir.path().join("thief"), &used, &[], "the cluster did not admit this member");
+    fails(&certs.home.path("thief"), &used, &[], "the cluster did not admit this member");
     fails(&home, &used, &["--force"], "was used already");
     assert!(pairs(&home) == before, "a refused attempt replaced something");
 }
@@ -250,10 +250,10 @@ fn a_token_is_not_spent_in_the_directory_of_another_ca() {
     let issuer = serve(&certs, &[]);
     let text = token(&certs, &issuer, "client", "app", &[]);
     let before = other.contents();
-    let refused = join(other.dir.path(), &text, &[]);
+    let refused = join(other.home.dir(), &text, &[]);
     assert!(refused.stderr.contains("is of another CA"), "{}", refused.stderr);
     assert!(other.contents() == before, "something was changed there");
-    join(&certs.dir.path().join("app"), &text, &[]).good();
+    join(&certs.home.path("app"), &text, &[]).good();
 }
 
 #[test]
@@ -263,14 +263,14 @@ fn join_refuses_an_issuer_that_does_not_match_the_pin() {
     let mut issuer = serve(&certs, &[]);
     let impostor = serve(&other, &[]);
     let text = token(&certs, &impostor, "client", "app", &[]);
-    let refused = join(&certs.dir.path().join("one"), &text, &[]);
+    let refused = join(&certs.home.path("one"), &text, &[]);
     assert_eq!(refused.code, Some(1));
     assert!(refused.stderr.contains("is not the issuer that is known"), "{}", refused.stderr);
     // A server certificate from the same root does not pass as the issuer's.
     let server = certs.server();
     let words = ["token", "create", "--role=client", "--name=app", "--issuer", &server.url()];
     let text = certs.run(&words).good().stdout;
-    let refused = join(&certs.dir.path().join("two"), text.trim(), &[]);
+    let refused = join(&certs.home.path("two"), text.trim(), &[]);
     assert_eq!(refused.code, Some(1));
     assert!(refused.stderr.contains("is not the issuer that is known"), "{}", refused.stderr);
     issuer.process.signal("TERM");
@@ -291,7 +291,7 @@ fn a_dead_member_is_replaced_by_the_commands_that_are_printed() {
         let refused = etcdctl(certs, first.0, &["member", "add", "x", "--learner", &taken]);
         refused.stderr.contains("unhealthy cluster").then_some(())
     });
-    let home = certs.dir.path().join("new");
+    let home = certs.home.path("new");
     let at = (address::reserve(), address::reserve());
     // The replacement may reuse the name of the dead member.
     let token = token(certs, &cluster.issuer, "member", "m3", &[]);

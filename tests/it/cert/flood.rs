@@ -82,7 +82,7 @@ async fn ten_bad_tokens_rate_limit_only_their_address() {
     let refused = guesser.follow(FollowRequest::default()).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted);
     assert_eq!(refused.message(), "too many failed attempts; wait a minute");
-    join(&certs.dir.path().join("app"), &known, &[]).good();
+    join(&certs.home.path("app"), &known, &[]).good();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -126,7 +126,7 @@ fn handshakes_that_never_end_keep_nobody_out() {
         stream.write_all(&[0x16, 3, 1, 2, 0, 1]).unwrap();
         flood.push(stream);
     }
-    join(&certs.dir.path().join("app"), &text, &[]).good();
+    join(&certs.home.path("app"), &text, &[]).good();
     for mut stream in flood {
         stream.set_read_timeout(Some(LIMIT)).unwrap();
         // The issuer must close or reset each stalled connection.
@@ -169,7 +169,7 @@ async fn connections_beyond_the_limit_are_closed_until_others_end() {
     // The connections within the limit are served: the server's SETTINGS frame arrives.
     within("the settings", first.read_u8()).await.unwrap();
     drop((first, open));
-    let home = certs.dir.path().join("app");
+    let home = certs.home.path("app");
     crate::support::wait::eventually("a place", || {
         (join(&home, &text, &[]).code == Some(0)).then_some(())
     });

@@ -17,7 +17,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const CAN_ISSUE: &[&str] = &["--can-issue"];
 
 pub(super) fn has_file(machine: &Machine, name: &str) -> bool {
-    machine.certs.dir.path().join("pki-issuer").join(name).exists()
+    machine.certs.home.path("pki-issuer").join(name).exists()
 }
 
 /// A client on a machine of its own, which has joined at the issuer of `at`.
@@ -25,7 +25,7 @@ pub(super) fn client(at: &Machine, name: &str) -> CertDir {
     let words =
         format!("cert token create --role=client --name={name} --issuer={}", url(at.issuer_at));
     let certs = CertDir::new();
-    enrol::join(certs.dir.path(), at.etcd(&words).good().stdout.trim(), &[]).good();
+    enrol::join(certs.home.dir(), at.etcd(&words).good().stdout.trim(), &[]).good();
     certs
 }
 
@@ -102,7 +102,7 @@ fn revocations_at_issuers_that_cannot_reach_each_other_are_merged() {
         (!third.admits(&first.certs, "a") && !third.admits(&second.certs, "b")).then_some(())
     });
     eventually("both revocations at its issuer", || {
-        let text = std::fs::read(third.certs.dir.path().join("pki-issuer/client.crl")).unwrap();
+        let text = std::fs::read(third.certs.home.path("pki-issuer/client.crl")).unwrap();
         (RevocationList::from_pem("", &text).unwrap().revoked.len() == 2).then_some(())
     });
     // The name of a member also covers the administrator's certificate that it got, and no other.
@@ -175,7 +175,7 @@ fn the_root_key_is_enough_to_go_on_and_clients_keep_their_certificates() {
     let [mut first, mut second, third] = Machine::three(&[]);
     let app = client(&first, "app");
     let stolen = client(&first, "stolen");
-    let key = first.certs.dir.path().join("pki-issuer/ca/root.key").display().to_string();
+    let key = first.certs.home.path("pki-issuer/ca/root.key").display().to_string();
     let recover = format!("cert recover {key} --issuer={}", url(first.issuer_at));
     assert_refused(&second.etcd(&recover), "nothing needs recovering");
     first.power_off();
@@ -252,7 +252,7 @@ fn an_issuer_that_is_down_shows_in_the_metrics() {
 
 /// Runs `etcd cert setup` for a unit whose certificates are those of `certs`.
 pub(super) fn setup(machine: &Machine) -> CommandOutput {
-    let dir = machine.certs.dir.path();
+    let dir = machine.certs.home.dir();
     let unit = format!(
         "[Service]\nEnvironment=ETCD_PKI_DIR={}/pki\nExecStart=/usr/bin/etcd\n",
         dir.display()
@@ -279,7 +279,7 @@ fn setup_makes_the_first_cas_in_the_issuers_directory() {
 fn setup_moves_the_cas_and_renews_only_expired_certificates_that_are_genuine() {
     let machine = Machine::new("m1");
     let certs = &machine.certs;
-    let own = machine.certs.dir.path().join("pki-issuer");
+    let own = machine.certs.home.path("pki-issuer");
     std::fs::remove_dir(&own).unwrap();
     certs.run(&["init"]).good();
     let then = unix_time() - 100 * DAY;
@@ -332,7 +332,7 @@ fn setup_moves_the_cas_and_renews_only_expired_certificates_that_are_genuine() {
 fn setup_sets_aside_the_keys_of_a_ca_that_the_machine_has_left() {
     let machine = Machine::new("m1");
     let left = CertDir::ready();
-    let own = machine.certs.dir.path().join("pki-issuer");
+    let own = machine.certs.home.path("pki-issuer");
     std::fs::remove_dir(&own).unwrap();
     machine.certs.run(&["init"]).good();
     std::fs::remove_dir_all(machine.certs.path("ca")).unwrap();

@@ -99,7 +99,7 @@ fn an_issuer_leaves_without_its_keys_and_keeps_its_data() {
     for name in ["ca", "peer.key", "server.key", "clients/admin.key"] {
         assert!(!first.certs.path(name).exists(), "{name}");
     }
-    assert!(first.certs.dir.path().join("m1.etcd/member").is_dir());
+    assert!(first.certs.home.path("m1.etcd/member").is_dir());
     eventually("the other client", || third.admits(&first.certs, "app").then_some(()));
     first.etcd("cert leave m1").good();
 }

@@ -40,7 +40,7 @@ impl Cluster {
             (put.code == Some(0)).then_some(())
         });
         for (addr, name) in addresses[1..].iter().zip(["m2", "m3"]) {
-            let home = certs.dir.path().join(name);
+            let home = certs.home.dir().join(name);
             let token = enrol::token(&certs, &issuer, "member", name, &[]);
             let urls = [
                 format!("--client-url={}", url(addr.0)),
@@ -51,7 +51,7 @@ impl Cluster {
             members.push(enrol::start(&home));
         }
         enrol::three_voters(&certs, &addresses);
-        let app = certs.dir.path().join("app");
+        let app = certs.home.path("app");
         let token = enrol::token(&certs, &issuer, "client", "app", &[]);
         enrol::join(&app, &token, &[]).good();
         Self { certs, addresses, members, issuer, app: app.join("pki") }

@@ -25,7 +25,7 @@ impl Machine {
     /// A machine with the issuer's directory that the package makes.
     pub(super) fn new(name: &'static str) -> Self {
         let certs = CertDir::new();
-        std::fs::create_dir(certs.dir.path().join("pki-issuer")).unwrap();
+        std::fs::create_dir(certs.home.path("pki-issuer")).unwrap();
         let at = (address::reserve(), address::reserve());
         let issuer_at = address::reserve();
         Self { certs, name, at, issuer_at, member: None, issuer: None }
@@ -58,7 +58,7 @@ impl Machine {
     }
 
     pub(super) fn start(&mut self) {
-        self.member = Some(enrol::start(self.certs.dir.path()));
+        self.member = Some(enrol::start(self.certs.home.dir()));
     }
 
     pub(super) fn start_issuer(&mut self) {
@@ -77,8 +77,8 @@ impl Machine {
     }
 
     pub(super) fn command(&self, words: &str) -> Command {
-        let mut command = Kind::Ours.command("etcd");
-        command.current_dir(self.certs.dir.path()).args(words.split_whitespace());
+        let mut command = self.certs.home.program("etcd");
+        command.args(words.split_whitespace());
         command
     }
 

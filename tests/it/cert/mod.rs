@@ -38,19 +38,19 @@ use etcd::certs::{
     Ca, CertificateInfo, Key, Leaf, Purpose, Validity, write_certificate, write_key,
 };
 use etcd::client::Options;
-use tempfile::TempDir;
 
 use crate::support::command::CommandOutput;
+use crate::support::home::Home;
 use crate::support::server::{Kind, Server};
 
 /// A temporary certificate directory in which `etcd cert` commands run.
 struct CertDir {
-    dir: TempDir,
+    home: Home,
 }
 
 impl CertDir {
     fn new() -> Self {
-        Self { dir: tempfile::tempdir().unwrap() }
+        Self { home: Home::new() }
     }
 
     /// A directory in which `etcd cert init` has run.
@@ -63,9 +63,9 @@ impl CertDir {
     /// Runs `etcd cert …` on this directory.
     fn run(&self, words: &[&str]) -> CommandOutput {
         let (name, rest) = words.split_first().unwrap();
-        let output = Kind::Ours
-            .command("etcd")
-            .current_dir(self.dir.path())
+        let output = self
+            .home
+            .program("etcd")
             .args(["cert", name, "--pki-dir", "pki"])
             .args(rest)
             .output()
@@ -91,7 +91,7 @@ impl CertDir {
 
     /// The path of a file in the certificate directory.
     fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join("pki").join(name)
+        self.home.path("pki").join(name)
     }
 
     fn read(&self, name: &str) -> String {

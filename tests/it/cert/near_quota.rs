@@ -9,7 +9,7 @@ use crate::cert::machines::Machine;
 const LINE: &str = "compact-near-quota: true\n";
 
 fn file(machine: &Machine) -> PathBuf {
-    machine.certs.dir.path().join("etcd.conf.yml")
+    machine.certs.home.path("etcd.conf.yml")
 }
 
 fn settings(machine: &Machine) -> String {

@@ -69,9 +69,9 @@ fn trust_is_exported_with_its_fingerprints() {
     }
     certs.run(&["export-trust", "--out", "trust.crt"]).good();
     certs.run(&["export-trust", "--out", "trust.crt"]).good();
-    std::fs::write(certs.dir.path().join("trust.crt"), "another").unwrap();
+    std::fs::write(certs.home.path("trust.crt"), "another").unwrap();
     assert_eq!(certs.run(&["export-trust", "--out", "trust.crt"]).code, Some(1));
     certs.run(&["export-trust", "--out", "trust.crt", "--force"]).good();
-    let copy = std::fs::read_to_string(certs.dir.path().join("trust.crt")).unwrap();
+    let copy = std::fs::read_to_string(certs.home.path("trust.crt")).unwrap();
     assert_eq!(copy, certs.read("ca.crt"));
 }

@@ -80,7 +80,7 @@ fn every_command_has_json_output() {
     let left = made["expires"].as_i64().unwrap() - unix_time().as_secs().cast_signed();
     assert!((1700..=1800).contains(&left), "{left} seconds are not half an hour");
     let text = token(&certs, &issuer, "client", "app3", &[]);
-    let joined = join(&certs.dir.path().join("app3"), &text, &["--output=json"]).good();
+    let joined = join(&certs.home.path("app3"), &text, &["--output=json"]).good();
     assert_eq!(joined.json()["name"], "app3");
     let tokens = certs.run(&["token", "list", "--output=json"]).good().json();
     let id = tokens["tokens"][0]["id"].as_str().unwrap().to_owned();

@@ -27,7 +27,7 @@ fn packaged() -> Option<Machine> {
 }
 
 fn beside(machine: &Machine, name: &str) -> PathBuf {
-    machine.certs.dir.path().join(name)
+    machine.certs.home.dir().join(name)
 }
 
 /// The texts of the regular files below `dir`.

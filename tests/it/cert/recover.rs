@@ -15,7 +15,7 @@ const BUMP: i64 = 1_000_000_000;
 
 impl Machine {
     fn file(&self, name: &str) -> PathBuf {
-        self.certs.dir.path().join(name)
+        self.certs.home.dir().join(name)
     }
 
     fn settings(&self) -> String {

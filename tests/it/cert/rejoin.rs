@@ -15,20 +15,17 @@ use crate::support::cluster::address;
 const SETTING: &str = "# The operator's own.\nquota-backend-bytes: 3000000000\n";
 
 fn add_setting(machine: &Machine) {
-    let file =
-        std::fs::File::options().append(true).open(machine.certs.dir.path().join("etcd.conf.yml"));
+    let file = std::fs::File::options().append(true).open(machine.certs.home.path("etcd.conf.yml"));
     file.unwrap().write_all(SETTING.as_bytes()).unwrap();
 }
 
 fn has_setting(machine: &Machine) -> bool {
-    std::fs::read_to_string(machine.certs.dir.path().join("etcd.conf.yml"))
-        .unwrap()
-        .contains(SETTING)
+    std::fs::read_to_string(machine.certs.home.path("etcd.conf.yml")).unwrap().contains(SETTING)
 }
 
 fn wipe(machine: &mut Machine) {
     machine.member.take().unwrap().kill();
-    std::fs::remove_dir_all(machine.certs.dir.path().join(format!("{}.etcd", machine.name)))
+    std::fs::remove_dir_all(machine.certs.home.dir().join(format!("{}.etcd", machine.name)))
         .unwrap();
 }
 
@@ -58,7 +55,7 @@ fn the_first_member_rejoins_after_a_lost_disk_with_authentication_on() {
 #[test]
 fn a_member_that_cannot_start_for_damage_rejoins_and_keeps_that_store() {
     let [first, mut second, _third] = Machine::three(&[]);
-    let data = second.certs.dir.path().join("m2.etcd");
+    let data = second.certs.home.path("m2.etcd");
     for (round, kind) in ["member/format", ".wal"].into_iter().enumerate() {
         let old = second.id_in(&first.wait_for_voters(3));
         second.put("k", kind);

@@ -180,7 +180,7 @@ fn the_first_reachable_issuer_is_used() {
     let before = certs.read("server.crt");
     let _server = certs.server();
     renewed(&certs, &before);
-    let home = certs.dir.path().join("app");
+    let home = certs.home.path("app");
     let text = certs.run(&["token", "create", "--role=client", "--name=app", &both]).good().stdout;
     join(&home, text.trim(), &[]).good();
     let known = std::fs::read_to_string(home.join("pki/issuer.json")).unwrap();
@@ -193,7 +193,7 @@ fn the_first_reachable_issuer_is_used() {
 fn an_expired_certificate_keeps_no_other_from_renewal_and_its_machine_from_no_join() {
     let certs = CertDir::ready();
     let issuer = serve(&certs, &[]);
-    let home = certs.dir.path().join("home");
+    let home = certs.home.path("home");
     join(&home, &token(&certs, &issuer, "client", "late", &[]), &[]).good();
     let pki = Pki::open(Layout::of(&certs.path("")), unix_time() - 100 * DAY).unwrap();
     let files = Layout::of(&home.join("pki")).pair(Purpose::Client, "app");

@@ -99,7 +99,7 @@ fn revocation_closes_connections_opened_before_a_ca_rotation() {
     point_at(&certs, &issuer);
     let at = addr.0.to_string();
     eventually("a write", || put(&certs, &at, "admin", "first").then_some(()));
-    let home = certs.dir.path().join("app");
+    let home = certs.home.path("app");
     let token = enrol::token(&certs, &issuer, "client", "app", &[]);
     let joined = enrol::join(&home, &token, &[]).good().stdout;
     // The etcdctl command that `join` prints works unchanged.

@@ -26,7 +26,7 @@ fn subjects(path: &Path) -> Vec<String> {
 /// Copies the root and the admin certificate, as a client would hold them that ignores the
 /// rotation.
 fn keep(certs: &CertDir) -> PathBuf {
-    let kept = certs.dir.path().join("kept");
+    let kept = certs.home.path("kept");
     std::fs::create_dir(&kept).unwrap();
     for (from, to) in [
         ("ca.crt", "ca.crt"),
@@ -83,7 +83,7 @@ async fn cas_are_rotated_under_load_and_no_client_fails() {
     comes_true("every member to go by the new CAs alone", async || all_ready(&cluster)).await;
     // The daemons run under umask 077, yet the certificates that they wrote are readable by
     // clients.
-    for home in ["m2/pki", "m3/pki"].map(|home| certs.dir.path().join(home)) {
+    for home in ["m2/pki", "m3/pki"].map(|home| certs.home.dir().join(home)) {
         for (file, mode) in [("ca.crt", 0o644), ("server.crt", 0o644), ("server.key", 0o600)] {
             let found = std::fs::metadata(home.join(file)).unwrap().permissions().mode() & 0o777;
             assert_eq!(found, mode, "{file}: {found:o}");
@@ -97,7 +97,7 @@ async fn cas_are_rotated_under_load_and_no_client_fails() {
     refused.unwrap_err();
     assert!(!certs.path("ca/rotation").exists());
     // A machine that joins now gets only the new root.
-    let home = certs.dir.path().join("late");
+    let home = certs.home.path("late");
     let token = enrol::token(certs, &cluster.issuer, "client", "late", &[]);
     enrol::join(&home, &token, &[]).good();
     assert_eq!(subjects(&home.join("pki/ca.crt")), new);
@@ -124,7 +124,7 @@ fn a_member_that_is_down_blocks_a_rotation_unless_it_is_forced() {
         (put.code == Some(0)).then_some(())
     });
     // The old CAs are still trusted, so the member can come back and catch up with the rotation.
-    let home = cluster.certs.dir.path().join("m3");
+    let home = cluster.certs.home.path("m3");
     cluster.members[2] = enrol::start(&home);
     enrol::three_voters(&cluster.certs, &cluster.addresses);
     eventually("everybody to be done with the old ones", || all_ready(&cluster));
@@ -239,7 +239,7 @@ fn a_client_with_the_first_root_gets_in_after_two_replacements_that_went_as_prin
     };
     // With the root key moved away, as `init` advises, the error names the path where it is needed.
     let key = certs.path("ca/root.key");
-    let safe = certs.dir.path().join("safe");
+    let safe = certs.home.path("safe");
     std::fs::rename(&key, &safe).unwrap();
     let refused = rotate("start", "60s");
     assert!(refused.stderr.contains(key.to_str().unwrap()), "{}", refused.stderr);

@@ -39,7 +39,7 @@ fn a_refused_join_spends_nothing_and_a_token_adds_its_member_once() {
     second.enter("cert join", &later).good();
     remove(&second, &first, 2);
     second.power_off();
-    fs::remove_dir_all(second.certs.dir.path().join("m2.etcd")).unwrap();
+    fs::remove_dir_all(second.certs.home.path("m2.etcd")).unwrap();
     for token in [token, later] {
         assert_refused(&second.enter("cert join", &token), "was used already, for member");
     }
@@ -99,7 +99,7 @@ fn a_token_comes_from_a_file_or_from_standard_input() {
     fs::write(&file, format!("\u{feff}\r\n {text}\r\n")).unwrap();
     CertDir::new().run(&["join", "--token-file", file.to_str().unwrap()]).good();
     let mut piped = Kind::Ours.command("etcd");
-    piped.args(["cert", "join", "-", "--pki-dir"]).arg(certs.dir.path().join("app"));
+    piped.args(["cert", "join", "-", "--pki-dir"]).arg(certs.home.path("app"));
     CommandOutput::of(&piped.stdin(fs::File::open(file).unwrap()).output().unwrap()).good();
     let mistaken = CertDir::new().run(&["join", "--token-file", &text]);
     assert!(mistaken.code == Some(2) && !mistaken.stderr.contains(&text), "{}", mistaken.stderr);
@@ -109,7 +109,7 @@ fn a_token_comes_from_a_file_or_from_standard_input() {
 fn advice_can_be_pasted_whatever_a_client_is_called() {
     let certs = CertDir::ready();
     let issuer = serve(&certs, &[]);
-    let home = certs.dir.path().join("my home");
+    let home = certs.home.path("my home");
     for name in ["q$(touch X)", "a b", "it's;`touch X`"] {
         let joined = join(&home, &token(&certs, &issuer, "client", name, &[]), &[]).good();
         for advice in [joined, certs.run(&["issue", "client", name]).good()] {
@@ -128,7 +128,7 @@ fn advice_can_be_pasted_whatever_a_client_is_called() {
 fn a_revoked_client_joins_again_as_the_refusal_advises() {
     let certs = CertDir::ready();
     let issuer = serve(&certs, &[]);
-    let home = certs.dir.path().join("app");
+    let home = certs.home.path("app");
     join(&home, &token(&certs, &issuer, "client", "app", &[]), &[]).good();
     certs.run(&["revoke", "app"]).good();
     let text = token(&certs, &issuer, "client", "app", &[]);

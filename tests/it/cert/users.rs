@@ -165,7 +165,7 @@ fn members_join_after_the_printed_commands_and_the_cas_are_replaced() {
     let issuer = enrol::serve(&certs, &["--endpoints", &users.url]);
     point_at(&certs, &issuer);
     for (name, addr) in ["m2", "m3"].into_iter().zip(&addresses[1..]) {
-        let home = certs.dir.path().join(name);
+        let home = certs.home.dir().join(name);
         let token = enrol::token(&certs, &issuer, "member", name, &[]);
         let urls = [format!("--client-url={}", url(addr.0)), format!("--peer-url={}", url(addr.1))];
         let join = || enrol::join(&home, &token, &[&urls[0], &urls[1], "--timeout=2m"]);
@@ -185,7 +185,7 @@ fn members_join_after_the_printed_commands_and_the_cas_are_replaced() {
     });
 
     // A client certificate on a member's machine, as used for backups.
-    let home = certs.dir.path().join("m2");
+    let home = certs.home.path("m2");
     enrol::join(&home, &enrol::token(&certs, &issuer, "client", "backup", &[]), &[]).good();
     users.rotate(|| {
         let mut renew = Kind::Ours.command("etcd");

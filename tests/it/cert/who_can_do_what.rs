@@ -311,7 +311,7 @@ fn the_daemon() {
         return skip("only root gives files away");
     }
     let machine = Machine::new("m1");
-    let home = machine.certs.dir.path();
+    let home = machine.certs.home.dir();
     fs::set_permissions(home, fs::Permissions::from_mode(0o755)).unwrap();
     fs::create_dir(home.join("pki")).unwrap();
     chown(home.join("pki"), Some(DAEMON), Some(DAEMON)).unwrap();

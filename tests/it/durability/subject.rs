@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use tempfile::TempDir;
-
 use super::shim;
 use crate::support::hardened;
+use crate::support::home::Home;
 use crate::support::process::Process;
 use crate::support::server::{Kind, client_address};
 use crate::support::wait::eventually_for;
@@ -35,7 +34,7 @@ impl Start {
 
 /// The working directory of one member; its data directory is `data` inside it.
 pub(super) struct Subject {
-    home: TempDir,
+    home: Home,
     flags: Vec<String>,
 }
 
@@ -43,26 +42,25 @@ impl Subject {
     /// Creates an empty working directory; `flags` are passed to every daemon started in it.
     pub(super) fn new(flags: &[&str]) -> Self {
         let flags = flags.iter().map(ToString::to_string).collect();
-        Self { home: tempfile::tempdir().unwrap(), flags }
+        Self { home: Home::new(), flags }
     }
 
     pub(super) fn home(&self) -> &Path {
-        self.home.path()
+        self.home.dir()
     }
 
     pub(super) fn data(&self) -> PathBuf {
-        self.home().join("data")
+        self.home.path("data")
     }
 
     /// The path of the shim's rules file.
     pub(super) fn rules(&self) -> PathBuf {
-        self.home().join("rules")
+        self.home.path("rules")
     }
 
     /// Atomically replaces the shim's rules.
     pub(super) fn set_rules(&self, rules: &str) {
-        let draft = self.home().join("rules.new");
-        std::fs::write(&draft, rules).unwrap();
+        let draft = self.home.write("rules.new", rules);
         std::fs::rename(&draft, self.rules()).unwrap();
     }
 

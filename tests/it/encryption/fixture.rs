@@ -1,93 +1,37 @@
-//! A folder with key files and a data directory `data`, and the programs run inside it.
+//! Adds master keys, marked data and the search for its plaintext to [`Home`].
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use tempfile::TempDir;
-
-use crate::support::command::TIMEOUT_VARIABLES;
 use crate::support::hardened::files_with;
+use crate::support::home::{Home, Member};
 use crate::support::process::Process;
-use crate::support::server::{ALONE, Kind};
 
 /// Part of every key name and value that [`Member::fill`] writes.
 pub(super) const SECRET: &str = "s3cr3t-marker";
 
-pub(super) struct Home(TempDir);
-
-/// A server that runs in a [`Home`].
-pub(super) struct Member<'a> {
-    home: &'a Home,
-    pub(super) process: Process,
-    pub(super) address: String,
-}
-
 impl Home {
     /// Makes the master keys `a.key` and `b.key`.
-    pub(super) fn new() -> Self {
-        let home = Self(tempfile::tempdir().unwrap());
+    pub(super) fn with_keys() -> Self {
+        let home = Self::new();
         home.ok("etcdutl encryption keygen a.key");
         home.ok("etcdutl encryption keygen b.key");
         home
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
-    }
-
-    /// A program and its arguments, separated by spaces.
-    pub(super) fn command(&self, line: &str) -> Command {
-        let mut words = line.split_whitespace();
-        let mut command = Command::new(Kind::Ours.program(words.next().unwrap()));
-        command.env_clear().env("TMPDIR", self.0.path()).current_dir(self.0.path()).args(words);
-        command.envs(TIMEOUT_VARIABLES);
-        command
-    }
-
-    /// The standard output of a command that must succeed.
-    pub(super) fn ok(&self, line: &str) -> String {
-        let output = self.command(line).output().unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    }
-
-    /// The error of a command that must fail, which must be its last line.
-    pub(super) fn error(&self, line: &str) -> String {
-        let output = self.command(line).output().unwrap();
-        assert!(!output.status.success(), "{line}: {output:?}");
-        let text = String::from_utf8(output.stderr).unwrap();
-        let last = text.lines().last().unwrap_or_default();
-        assert!(last.starts_with("Error: "), "{line}: {text}");
-        last.to_owned()
-    }
-
-    /// The flags with which a tool makes a data directory that [`Self::start`] can serve.
-    pub(super) fn alone() -> String {
-        format!("--initial-cluster=default={ALONE} --initial-advertise-peer-urls={ALONE}")
-    }
-
-    pub(super) fn daemon(&self, flags: &str) -> Command {
-        let mut command = Kind::Ours.daemon(self.0.path(), "http", ALONE);
+    pub(super) fn daemon_with(&self, flags: &str) -> Command {
+        let mut command = self.daemon();
         command.arg("--bcrypt-cost=4").args(flags.split_whitespace());
         command
     }
 
     pub(super) fn start(&self, flags: &str) -> Member<'_> {
-        self.serving(Process::start(&mut self.daemon(flags)))
-    }
-
-    pub(super) fn serving(&self, mut process: Process) -> Member<'_> {
-        let address = process.wait_line("the client address", |line| {
-            let line: serde_json::Value = serde_json::from_str(line).ok()?;
-            let is_serving = line["msg"].as_str()?.starts_with("serving client traffic");
-            line["address"].as_str().filter(|_| is_serving).map(str::to_owned)
-        });
-        Member { home: self, process, address }
+        self.serving(Process::start(&mut self.daemon_with(flags)))
     }
 
     /// The one error with which the server refuses to start.
     pub(super) fn refusal(&self, flags: &str) -> String {
-        let mut process = Process::start(&mut self.daemon(flags));
+        let mut process = Process::start(&mut self.daemon_with(flags));
         assert_eq!(process.wait_end().code(), Some(1), "{flags}");
         let lines = process.output();
         let lines =
@@ -118,10 +62,6 @@ pub(super) fn exposes(path: &Path) -> bool {
 }
 
 impl Member<'_> {
-    pub(super) fn etcdctl(&self, words: &str) -> String {
-        self.home.ok(&format!("etcdctl --endpoints={} {words}", self.address))
-    }
-
     /// Writes keys whose values span several blocks of every kind of encrypted file.
     pub(super) fn fill(self) -> Self {
         for number in 0..3 {

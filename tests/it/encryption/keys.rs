@@ -3,17 +3,17 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use super::fixture::Home;
 use crate::grpc_proxy::Proxy;
 use crate::support::cluster::{Cluster, Plan, address, requests};
 use crate::support::command::TIMEOUTS;
+use crate::support::home::Home;
 use crate::support::process::Process;
 use crate::support::session::put;
 use crate::support::wait::comes_true;
 
 #[test]
 fn keygen_makes_a_private_file_and_never_replaces_one() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let printed = home.ok("etcdutl encryption keygen c.key");
     let key = fs::read_to_string(home.path("c.key")).unwrap();
     assert_eq!(fs::metadata(home.path("c.key")).unwrap().permissions().mode() & 0o777, 0o600);
@@ -34,7 +34,7 @@ fn keygen_makes_a_private_file_and_never_replaces_one() {
 
 #[test]
 fn the_status_names_what_it_finds_beside_the_store() {
-    let home = Home::new();
+    let home = Home::with_keys();
     drop(home.start("").fill());
     let kept = etcd::storage::datadir::set_aside(&home.path("data"), None).unwrap().unwrap();
     let kept = kept.strip_prefix(home.path("")).unwrap().to_str().unwrap();
@@ -56,7 +56,7 @@ fn the_status_names_what_it_finds_beside_the_store() {
 
 #[test]
 fn an_endpoint_names_its_key_without_serving_metrics_and_a_proxy_names_its_member() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let grpc = address::reserve().to_string();
     let urls = format!(
         "--listen-client-urls=http://{grpc} --listen-client-http-urls=http://{}",
@@ -76,7 +76,7 @@ fn an_endpoint_names_its_key_without_serving_metrics_and_a_proxy_names_its_membe
 
 #[test]
 fn an_unusable_key_is_one_line_and_no_member_is_begun() {
-    let home = Home::new();
+    let home = Home::with_keys();
     fs::write(home.path("short.key"), "c2VjcmV0\n").unwrap();
     fs::set_permissions(home.path("b.key"), Permissions::from_mode(0o644)).unwrap();
     for (flags, expected) in [
@@ -95,7 +95,7 @@ fn an_unusable_key_is_one_line_and_no_member_is_begun() {
 
 #[test]
 fn a_misspelt_setting_starts_no_member_in_plaintext() {
-    let home = Home::new();
+    let home = Home::with_keys();
     fs::write(home.path("etcd.yml"), "encryptoin-key: a.key\n").unwrap();
     let output = home.command("etcd config check etcd.yml").output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
@@ -104,7 +104,7 @@ fn a_misspelt_setting_starts_no_member_in_plaintext() {
 
 #[test]
 fn a_setting_that_encrypts_nothing_gets_a_warning() {
-    let home = Home::new();
+    let home = Home::with_keys();
     for (flag, warning) in [
         ("--encryption-old-keys=a.key", "so the data will be in plaintext"),
         ("--encryption-kms-timeout=1m", "--encryption-kms-timeout changes nothing"),
@@ -116,8 +116,8 @@ fn a_setting_that_encrypts_nothing_gets_a_warning() {
 
 #[test]
 fn a_credential_is_the_same_key_as_its_file() {
-    let home = Home::new();
-    let mut command = home.daemon("");
+    let home = Home::with_keys();
+    let mut command = home.daemon_with("");
     command
         .env("CREDENTIALS_DIRECTORY", home.path(""))
         .env("ETCD_ENCRYPTION_KEY", "credential:a.key");
@@ -128,7 +128,7 @@ fn a_credential_is_the_same_key_as_its_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_names_the_key_of_each_member_in_production() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let mut cluster = Cluster::start(Plan::production()).await;
     let client = cluster.client(0);
     comes_true("a put", async || requests::try_put(&client, put("kept", "yes")).await.ok()).await;

@@ -15,7 +15,7 @@ use tokio::net::UnixListener;
 use tokio::runtime::Runtime;
 use tonic::{Request, Response, Status};
 
-use super::fixture::Home;
+use crate::support::home::Home;
 use crate::support::process::Process;
 
 const KEY: &str = "--encryption-key=kms:kms.sock";
@@ -113,10 +113,10 @@ impl Plugin {
 
 #[test]
 fn a_member_waits_for_its_key_service_and_follows_its_rotation() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let plugin = Plugin::new();
     let mut process =
-        Process::start(&mut home.daemon(&format!("{KEY} --encryption-kms-timeout=5m")));
+        Process::start(&mut home.daemon_with(&format!("{KEY} --encryption-kms-timeout=5m")));
     process.wait_line("the wait", |line| line.contains("waits for the key service").then_some(()));
     let serving = plugin.serve(&home.path("kms.sock"));
     drop(home.serving(process).fill());
@@ -142,7 +142,7 @@ fn a_member_waits_for_its_key_service_and_follows_its_rotation() {
 
 #[test]
 fn a_key_service_on_an_abstract_socket_is_called_again_while_it_is_unavailable() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let plugin = Plugin::new();
     let name = home.path("kms").display().to_string();
     let _serving = plugin.serve(Path::new(&format!("\0{name}")));
@@ -160,7 +160,7 @@ fn a_key_service_on_an_abstract_socket_is_called_again_while_it_is_unavailable()
 
 #[test]
 fn a_change_to_a_key_file_and_back_gives_a_new_data_key() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let plugin = Plugin::new();
     let _serving = plugin.serve(&home.path("kms.sock"));
     drop(home.start(KEY).fill());
@@ -177,7 +177,7 @@ fn a_change_to_a_key_file_and_back_gives_a_new_data_key() {
 
 #[test]
 fn a_key_service_that_is_down_or_silent_is_one_line() {
-    let home = Home::new();
+    let home = Home::with_keys();
     drop(home.start(""));
     let silent = std::os::unix::net::UnixListener::bind(home.path("silent.sock")).unwrap();
     let error = home.refusal("--encryption-key=kms:silent.sock --encryption-kms-timeout=100ms");
@@ -190,7 +190,7 @@ fn a_key_service_that_is_down_or_silent_is_one_line() {
 
 #[test]
 fn a_key_service_that_would_lose_the_data_is_refused() {
-    let home = Home::new();
+    let home = Home::with_keys();
     home.start("").fill().etcdctl("snapshot save s.db");
     let faults: [(Fault, &str); 4] = [
         (|state| state.status.version = "v1beta1".into(), "use a plugin for KMS v2"),
@@ -214,7 +214,7 @@ fn a_key_service_that_would_lose_the_data_is_refused() {
 #[test]
 #[ignore = "needs the programs of tests/clients/build"]
 fn a_go_plugin_on_the_server_of_kubernetes_holds_the_key() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let clients = PathBuf::from(std::env::var_os("ETCD_CLIENTS_DIR").expect("ETCD_CLIENTS_DIR"));
     let socket = home.path("kms.sock");
     let _plugin = Process::start(Command::new(clients.join("go-kms")).arg(&socket));

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use super::fixture::Home;
+use crate::support::home::Home;
 use crate::support::pki::Pki;
 use crate::support::process::Process;
 
@@ -28,7 +28,7 @@ fn assert_refuses(command: &mut Command, secret: &str) {
 
 #[test]
 fn the_server_shows_no_key_from_a_flag_a_variable_or_its_file() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let [master, pem, _] = &secrets(&home);
     let jwt = |method: &str, key: &str| format!("jwt,sign-method={method},priv-key={key}");
     for (flag, value, secret) in [
@@ -44,19 +44,19 @@ fn the_server_shows_no_key_from_a_flag_a_variable_or_its_file() {
         ("auth-token", jwt("HS256", "correct horse"), "correct horse"),
     ] {
         let variable = format!("ETCD_{flag}").to_uppercase().replace('-', "_");
-        assert_refuses(home.daemon("").env(&variable, &value), secret);
-        assert_refuses(home.daemon("").arg(format!("--{flag}={value}")), secret);
+        assert_refuses(home.daemon_with("").env(&variable, &value), secret);
+        assert_refuses(home.daemon_with("").arg(format!("--{flag}={value}")), secret);
         assert_refuses(home.command("etcd config show").env(&variable, &value), secret);
     }
     fs::write(home.path("etcd.yml"), format!("encryption-key: {master:?}\n")).unwrap();
-    assert_refuses(&mut home.daemon("--config-file=etcd.yml"), master);
+    assert_refuses(&mut home.daemon_with("--config-file=etcd.yml"), master);
     assert_refuses(&mut home.command("etcd config check etcd.yml"), master);
     assert!(!home.path("data").exists());
 }
 
 #[test]
 fn the_tools_show_no_key_from_a_flag_or_a_variable() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let [master, pem, identity] = &secrets(&home);
     // A socket that does not exist, so that no command could reach a server.
     let etcdctl = "etcdctl --endpoints=unix://none.sock:0";

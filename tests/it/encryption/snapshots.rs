@@ -1,8 +1,7 @@
 //! Snapshot files in the age format.
 
+use crate::support::home::Home;
 use std::fs;
-
-use super::fixture::Home;
 
 /// Makes an identity file, and returns its public key.
 fn recipient(home: &Home, file: &str) -> String {
@@ -12,7 +11,7 @@ fn recipient(home: &Home, file: &str) -> String {
 
 #[test]
 fn an_encrypted_snapshot_holds_what_a_plain_one_does() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let to = format!("--encrypt-to={},{}", recipient(&home, "one"), recipient(&home, "two"));
     let member = home.start("--encryption-key=a.key").fill();
     member.etcdctl("snapshot save plain.db");
@@ -38,7 +37,7 @@ fn an_encrypted_snapshot_holds_what_a_plain_one_does() {
 
 #[test]
 fn a_plain_snapshot_of_an_encrypted_member_gets_a_warning() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let to = format!("--encrypt-to={}", recipient(&home, "identity"));
     let encrypted = home.start("--encryption-key=a.key");
     let plain = home.start("--data-dir=plain");
@@ -58,7 +57,7 @@ fn a_plain_snapshot_of_an_encrypted_member_gets_a_warning() {
 
 #[test]
 fn a_wrong_identity_is_no_damage_and_damage_restores_nothing() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let to = recipient(&home, "right");
     recipient(&home, "wrong");
     let member = home.start("").fill();
@@ -92,7 +91,7 @@ fn a_wrong_identity_is_no_damage_and_damage_restores_nothing() {
 
 #[test]
 fn the_backup_timer_encrypts_and_counts_both_kinds_of_files() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let member = home.start("").fill();
     fs::create_dir(home.path("backups")).unwrap();
     for name in [

@@ -4,7 +4,8 @@ use std::fs;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-use super::fixture::{Home, SECRET, exposes};
+use super::fixture::{SECRET, exposes};
+use crate::support::home::Home;
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -15,7 +16,7 @@ const B: &str = "--encryption-key=b.key";
 
 #[test]
 fn every_command_on_a_data_directory_needs_its_key() {
-    let home = Home::new();
+    let home = Home::with_keys();
     drop(home.start(A).fill());
     let id = home.key_id("data").unwrap();
     for command in [
@@ -48,7 +49,7 @@ fn every_command_on_a_data_directory_needs_its_key() {
 
 #[test]
 fn a_key_in_a_variable_is_obeyed_by_the_commands_that_etcd_has_too() {
-    let home = Home::new();
+    let home = Home::with_keys();
     home.start("").fill().etcdctl("snapshot save s.db");
     for tool in ["etcdutl", "etcdctl"] {
         let mut restore = home.command(&format!("{tool} snapshot restore s.db --data-dir={tool}"));
@@ -61,7 +62,7 @@ fn a_key_in_a_variable_is_obeyed_by_the_commands_that_etcd_has_too() {
 
 #[test]
 fn a_running_member_is_copied_under_its_key() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let _member = home.start(A).fill();
     let mut backup = home.command(&format!("etcdctl backup --data-dir=data --backup-dir=copy {A}"));
     let output = backup.env("ETCDCTL_API", "2").output().unwrap();
@@ -72,7 +73,7 @@ fn a_running_member_is_copied_under_its_key() {
 
 #[test]
 fn a_stopped_member_is_restored_under_another_key() {
-    let home = Home::new();
+    let home = Home::with_keys();
     drop(home.start(A).fill());
     let restore = format!("etcdutl snapshot restore data --data-dir=new {}", Home::alone());
     home.ok(&format!("{restore} {B} --encryption-old-keys=a.key"));
@@ -87,7 +88,7 @@ fn scratch_name(descriptor: &Path) -> Option<PathBuf> {
 
 #[test]
 fn follow_writes_no_plaintext_even_to_unlinked_files() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let source = home.start("--data-dir=old").fill();
     let follow = format!("etcdctl follow --endpoints={} --data-dir=data {A}", source.address);
     let mut follower = Process::start(&mut home.command(&format!("{follow} {}", Home::alone())));
@@ -124,7 +125,7 @@ fn follow_writes_no_plaintext_even_to_unlinked_files() {
 #[test]
 #[ignore = "needs real etcd"]
 fn an_import_is_encrypted_from_the_start() {
-    let home = Home::new();
+    let home = Home::with_keys();
     let mut old = Server::start(&Kind::Reference(reference::folder()));
     let endpoints = format!("--endpoints={}", old.address());
     home.ok(&format!("etcdctl {endpoints} put {SECRET} {SECRET}"));

@@ -6,13 +6,11 @@ mod files;
 mod old_releases;
 mod service;
 
-use tempfile::TempDir;
-
 use crate::support::command::CommandOutput;
-use crate::support::server::Kind;
+use crate::support::home::Home;
 
 /// The working directory of `etcd`, which is also its `SYSTEMD_UNIT_PATH`.
-struct Host(TempDir);
+struct Host(Home);
 
 impl CommandOutput {
     /// Value and origin of a setting in the table of `etcd config show`.
@@ -40,20 +38,17 @@ impl CommandOutput {
 
 impl Host {
     fn new() -> Self {
-        Self(tempfile::tempdir().unwrap())
+        Self(Home::new())
     }
 
     /// Writes a file and returns its absolute path.
     fn write(&self, name: &str, content: impl AsRef<[u8]>) -> String {
-        let path = self.0.path().join(name);
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(&path, content).unwrap();
-        path.display().to_string()
+        self.0.write(name, content).display().to_string()
     }
 
     fn etcd(&self, arguments: &[&str], variables: &[(&str, &str)]) -> CommandOutput {
-        let mut command = Kind::Ours.command("etcd");
-        command.current_dir(self.0.path()).env("SYSTEMD_UNIT_PATH", self.0.path());
+        let mut command = self.0.program("etcd");
+        command.env("SYSTEMD_UNIT_PATH", self.0.dir());
         CommandOutput::run(command.envs(variables.iter().copied()).args(arguments))
     }
 

@@ -11,30 +11,22 @@ use std::process::{Command, Output};
 
 use etcd::proto::members::ReplaceRequest;
 use etcd::storage::datadir::DataDir;
-use serde_json::Value;
-use tempfile::TempDir;
 use tokio::task::block_in_place;
 
 use crate::support::cluster::requests::{put, rpc, try_get};
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::command::TIMEOUTS;
+use crate::support::home::{Home, Member};
 use crate::support::process::Process;
-use crate::support::server::{ALONE, Kind};
 use crate::support::wait::comes_true;
 
 const WAL: &str = "--wal-dir=wal";
 
 /// A working directory for commands. The data directory is `data`, unless a flag overrides it.
-struct Host(TempDir);
-
-struct Running {
-    process: Process,
-    address: String,
-}
+struct Host(Home);
 
 impl Host {
     fn new() -> Self {
-        Self(tempfile::tempdir().unwrap())
+        Self(Home::new())
     }
 
     /// A host with a stopped member that holds `k=new`, and its snapshot `s.db` with `k=old`.
@@ -49,26 +41,20 @@ impl Host {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
+        self.0.path(name)
     }
 
     fn daemon(&self, flags: &[&str]) -> Process {
-        Process::start(Kind::Ours.daemon(self.0.path(), "http", ALONE).args(flags))
+        Process::start(self.0.daemon().args(flags))
     }
 
-    fn start(&self, flags: &[&str]) -> Running {
-        let mut process = self.daemon(flags);
-        let address = process.wait_line("the client address", |line| {
-            let line: Value = serde_json::from_str(line).ok()?;
-            let serves = line["msg"].as_str()?.starts_with("serving client traffic");
-            serves.then(|| line["address"].as_str().map(str::to_owned)).flatten()
-        });
-        Running { process, address }
+    fn start(&self, flags: &[&str]) -> Member<'_> {
+        self.0.serving(self.daemon(flags))
     }
 
     /// Starts the member, and returns the value of `k`.
     fn serves(&self, flags: &[&str]) -> String {
-        self.start(flags).etcdctl("get k --print-value-only")
+        self.start(flags).etcdctl("get k --print-value-only").trim().to_owned()
     }
 
     #[track_caller]
@@ -80,8 +66,7 @@ impl Host {
     }
 
     fn etcdutl(&self, words: &str) -> Output {
-        let mut command = Kind::Ours.command("etcdutl");
-        command.current_dir(self.0.path()).args(words.split(' ')).output().unwrap()
+        self.0.program("etcdutl").args(words.split(' ')).output().unwrap()
     }
 
     #[track_caller]
@@ -99,14 +84,12 @@ impl Host {
 
     #[track_caller]
     fn restore(&self, words: &str) {
-        let cluster =
-            format!("--initial-cluster=default={ALONE} --initial-advertise-peer-urls={ALONE}");
-        self.succeeds(&format!("snapshot restore {words} {cluster}"));
+        self.succeeds(&format!("snapshot restore {words} {}", Home::alone()));
     }
 
     #[track_caller]
     fn shell(&self, script: &str) {
-        let status = Command::new("sh").args(["-ec", script]).current_dir(self.0.path()).status();
+        let status = Command::new("sh").args(["-ec", script]).current_dir(self.0.dir()).status();
         assert!(status.unwrap().success(), "{script}");
     }
 
@@ -119,22 +102,6 @@ impl Host {
         let checksum = crc32c::crc32c(body.as_bytes());
         fs::write(header, format!("{body}checksum: {checksum:08x}\n")).unwrap();
         self.shell(&format!("rm {data}/member/format {wal}/STORE"));
-    }
-}
-
-impl Running {
-    fn etcdctl(&self, words: &str) -> String {
-        let mut command = Kind::Ours.command("etcdctl");
-        command.args(TIMEOUTS);
-        let ended = command.args(["--endpoints", &self.address]).args(words.split(' ')).output();
-        let ended = ended.unwrap();
-        assert!(ended.status.success(), "{words}: {ended:?}");
-        String::from_utf8(ended.stdout).unwrap().trim().to_owned()
-    }
-
-    fn stop(mut self) {
-        self.process.signal("TERM");
-        self.process.wait_end();
     }
 }
 
@@ -172,7 +139,7 @@ fn a_directory_without_a_member_is_empty() {
 #[test]
 fn a_first_start_that_failed_under_an_earlier_release_begins_anew() {
     let host = Host::new();
-    let mut command = Kind::Ours.daemon(host.0.path(), "http", ALONE);
+    let mut command = host.0.daemon();
     let mut failed = Process::start(command.env("FAIL_POINT", "start-unmarked:1"));
     failed.wait_end();
     host.make_earlier("data", "data/member/wal");

@@ -6,6 +6,7 @@ pub(crate) mod clock;
 pub(crate) mod cluster;
 pub(crate) mod command;
 pub(crate) mod hardened;
+pub(crate) mod home;
 pub(crate) mod http;
 pub(crate) mod manager;
 pub(crate) mod own_network;

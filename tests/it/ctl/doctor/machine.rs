@@ -31,7 +31,7 @@ impl Machine {
             "etcd cert init --pki-dir pki --san {} --issuer {issuer}",
             address::host()
         ));
-        let home = operator.home.path().display().to_string();
+        let home = operator.home.dir().display().to_string();
         let server = format!(
             "etcd --pki-dir={home}/pki --member-file={home}/pki/member.json --data-dir=data \
              --listen-client-urls={client} --advertise-client-urls={client} --listen-peer-urls={peer} \

@@ -20,11 +20,11 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::Value;
-use tempfile::TempDir;
 
 use super::{run, run_with};
 use crate::support::cluster::Cluster;
 use crate::support::command::CommandOutput;
+use crate::support::home::Home;
 use crate::support::process::install;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
@@ -43,14 +43,14 @@ const SERVING: &str = "ActiveState=active\nSubState=running\nStatusText=serving\
 
 /// An operator's shell, on a machine whose units are the files in its directory.
 struct Operator {
-    home: TempDir,
+    home: Home,
     variables: Vec<(String, String)>,
 }
 
 impl Operator {
     /// `flags` are those of the connection, as `--NAME=VALUE`.
     fn new(endpoint: &str, flags: &[String]) -> Self {
-        let mut operator = Self { home: tempfile::tempdir().unwrap(), variables: Vec::new() };
+        let mut operator = Self { home: Home::new(), variables: Vec::new() };
         let script = operator.write("script", SYSTEMD);
         fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
         for name in ["systemctl", "journalctl"] {
@@ -94,14 +94,11 @@ impl Operator {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.home.path().join(name)
+        self.home.path(name)
     }
 
     fn write(&self, name: &str, text: &str) -> PathBuf {
-        let path = self.path(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, text).unwrap();
-        path
+        self.home.write(name, text)
     }
 
     fn shell(&self, line: &str) -> Command {
@@ -110,7 +107,7 @@ impl Operator {
         shell
             .env_clear()
             .envs(self.variables.clone())
-            .current_dir(self.home.path())
+            .current_dir(self.home.dir())
             .args(["-c", &line]);
         shell
     }

@@ -26,7 +26,7 @@ impl Host {
         let files =
             ["--cacert=pki/ca.crt", "--cert=pki/clients/admin.crt", "--key=pki/clients/admin.key"];
         let operator = Operator::new(&client, &files.map(String::from));
-        let home = operator.home.path().display();
+        let home = operator.home.dir().display();
         let unit = format!(
             "[Service]\nEnvironmentFile=-{home}/etcd.conf\nExecStart=etcd --config-file={home}/etcd.conf.yml\n"
         );
@@ -173,7 +173,7 @@ fn after_a_refused_join_no_start_is_advised() {
         .run(&format!("etcd cert token create --role=member --name=m2 --issuer={}", first.issuer));
     let Host { operator, client, peer, .. } = &second;
     let joined = fs::read_to_string(operator.path("etcd.service")).unwrap();
-    let home = operator.home.path().display();
+    let home = operator.home.dir().display();
     let unit = format!(
         "[Service]\nExecStart=etcd --pki-dir={home}/pki --data-dir={home}/data --listen-client-urls={client} \
          --advertise-client-urls={client} --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}\n"

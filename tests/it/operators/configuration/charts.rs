@@ -3,7 +3,7 @@
 use super::Host;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::CommandOutput;
-use crate::support::server::{ALONE, Kind, Server};
+use crate::support::server::{Kind, Server};
 
 fn bracketed(url: &str) -> String {
     let (start, port) = url.rsplit_once(':').unwrap();
@@ -54,8 +54,8 @@ async fn a_member_with_data_starts_with_a_malformed_initial_cluster() {
 fn a_member_without_data_refuses_a_malformed_initial_cluster() {
     let host = Host::new();
     for dir in ["data", "data/member"] {
-        std::fs::create_dir(host.0.path().join(dir)).unwrap();
-        let mut command = Kind::Ours.daemon(host.0.path(), "http", ALONE);
+        std::fs::create_dir(host.0.dir().join(dir)).unwrap();
+        let mut command = host.0.daemon();
         let ended = CommandOutput::run(command.arg("--initial-cluster=default"));
         ended.assert(1, &["error setting up initial cluster"]);
         assert!(!ended.stderr.contains("couldn't find local name"), "{ended:?}");

@@ -24,14 +24,14 @@ fn help_begins_with_the_usage() {
 #[test]
 fn a_log_output_may_be_a_file_url() {
     let host = Host::new();
-    let folder = host.0.path().display();
+    let folder = host.0.dir().display();
     let outputs = format!(
         "--log-outputs=stderr,file://{folder}/a%20b,file://localhost{folder}/c,FILE:{folder}/d"
     );
     let _server = Server::start_with(&Kind::Ours, "http", &[&outputs]);
     for name in ["a b", "c", "d"] {
         eventually(name, || {
-            let text = std::fs::read_to_string(host.0.path().join(name)).ok()?;
+            let text = std::fs::read_to_string(host.0.dir().join(name)).ok()?;
             text.contains("serving client traffic").then_some(())
         });
     }

@@ -148,7 +148,7 @@ fn real_etcd_reads_the_same_yaml() {
         let host = Host::new();
         let mut command = Command::new(reference::folder().join("etcd"));
         command
-            .current_dir(host.0.path())
+            .current_dir(host.0.dir())
             .env_clear()
             .arg("--config-file")
             .arg(host.write("etcd.yml", &file));

@@ -8,7 +8,7 @@ fn installed(variables: &str) -> (Host, String) {
     let unit =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/systemd/etcd.service"))
             .unwrap();
-    let folder = host.0.path().display().to_string();
+    let folder = host.0.dir().display().to_string();
     host.write(
         "etcd.service",
         unit.replace("/etc/etcd", &folder).replace("/var/lib/etcd", &folder),

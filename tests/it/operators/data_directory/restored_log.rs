@@ -1,6 +1,6 @@
 //! A restore without `--wal-dir`, followed by a start with it.
 
-use super::{ALONE, Host, Kind, Process, WAL};
+use super::{Host, Process, WAL};
 
 fn restore(host: &Host) {
     host.shell("rm -rf data wal");
@@ -14,7 +14,7 @@ fn the_first_start_moves_the_log_and_later_ones_miss_it() {
     host.succeeds("defrag --data-dir=data");
     host.shell("mkdir -p wal/lost+found; cp -a data unstarted");
     let member = host.start(&[WAL]);
-    assert_eq!(member.etcdctl("get k --print-value-only"), "old");
+    assert_eq!(member.etcdctl("get k --print-value-only"), "old\n");
     member.etcdctl("put k newer");
     drop(member);
     assert_eq!(host.serves(&[WAL]), "newer");
@@ -41,7 +41,7 @@ fn an_interrupted_move_continues() {
     let host = Host::used(&[]);
     for point in ["header-written:1", "header-renamed:1", "header-written:2", "header-renamed:2"] {
         restore(&host);
-        let mut command = Kind::Ours.daemon(host.0.path(), "http", ALONE);
+        let mut command = host.0.daemon();
         Process::start(command.arg(WAL).env("FAIL_POINT", point)).wait_end();
         assert_eq!(host.serves(&[WAL]), "old", "{point}");
         host.shell("rmdir data/member/wal");

@@ -57,7 +57,7 @@ fn a_dump_shows_requests_by_raft_index_with_escaped_keys_and_values_only_on_requ
     let raft_index =
         status["raftIndex"].as_u64().unwrap() - status["header"]["revision"].as_u64().unwrap();
     member.stop();
-    let before = checksums(host.0.path());
+    let before = checksums(host.0.dir());
     let dump = |flags: &str| output(&host, &format!("dump --data-dir=data {WAL} {flags}"));
 
     let lines = json_lines(&dump("-w json"));
@@ -86,7 +86,7 @@ fn a_dump_shows_requests_by_raft_index_with_escaped_keys_and_values_only_on_requ
     let summary = json_lines(&output(&host, &format!("verify --data-dir=data {WAL} -w json")));
     assert_eq!(summary[0]["last_index"], lines.last().unwrap()["index"]);
     assert_eq!((&summary[0]["first_index"], &summary[0]["torn_tail"]), (&json!(1), &Value::Null));
-    assert_eq!(checksums(host.0.path()), before);
+    assert_eq!(checksums(host.0.dir()), before);
 }
 
 #[test]
@@ -127,12 +127,12 @@ fn verify_accepts_a_killed_member_and_a_torn_tail_and_erases_nothing() {
     bytes[(at + 8192).next_multiple_of(512)..][..512].fill(7);
     fs::write(&path, bytes).unwrap();
     fs::write(host.path("data/member/wal/new.tmp"), "left over").unwrap();
-    let before = checksums(host.0.path());
+    let before = checksums(host.0.dir());
     let verdict = output(&host, "verify --data-dir=data");
     let name = path.file_name().unwrap().to_str().unwrap();
     assert!(verdict.starts_with("torn tail of ") && verdict.contains(name), "{verdict}");
     assert!(output(&host, "dump --data-dir=data --values").contains("last-value"));
-    assert_eq!(checksums(host.0.path()), before);
+    assert_eq!(checksums(host.0.dir()), before);
     assert_eq!(host.serves(&[]), "last-value");
 }
 
@@ -150,7 +150,7 @@ fn damage_is_named_by_file_offset_and_index_and_the_entries_before_it_are_dumped
     bytes[at] ^= 1;
     fs::write(&path, &bytes).unwrap();
     let frame = bytes[..at].windows(4).rposition(|it| it == 0xE7CD_106F_u32.to_le_bytes()).unwrap();
-    let before = checksums(host.0.path());
+    let before = checksums(host.0.dir());
 
     let name = path.file_name().unwrap().to_str().unwrap();
     let location = format!("{name} is damaged at byte {frame}");
@@ -164,7 +164,7 @@ fn damage_is_named_by_file_offset_and_index_and_the_entries_before_it_are_dumped
         assert_eq!(stdout.contains("key=\"first\""), command == "dump", "{stdout}");
         assert!(!stdout.contains("third"), "{stdout}");
     }
-    assert_eq!(checksums(host.0.path()), before);
+    assert_eq!(checksums(host.0.dir()), before);
     host.refuses(&[], &location);
 
     bytes.truncate(100);
