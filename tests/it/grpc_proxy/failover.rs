@@ -24,6 +24,7 @@ use crate::support::process::Process;
 use crate::support::server::Kind;
 use crate::support::session;
 use crate::support::wait::{comes_true, within};
+use crate::support::writer::{PREFIX, Writer, assert_no_put_was_repeated};
 
 /// Far longer than a failover takes, and far shorter than the keepalive timeout of a connection.
 const FAILOVER: Duration = Duration::from_secs(15);
@@ -46,22 +47,23 @@ fn held_open<T: Send + 'static>(first: T) -> impl Stream<Item = T> + Send + 'sta
     stream::iter([first]).chain(stream::pending())
 }
 
-/// Puts a new key at each attempt, so that a put which is applied twice shows as version 2.
-struct Writer {
+/// Writes through the proxy, and learns which member is behind it.
+struct ProxyClient {
     client: Client,
     member_ids: Vec<u64>,
-    attempts: usize,
+    writer: Writer,
 }
 
-impl Writer {
+impl ProxyClient {
+    fn new(client: Client, member_ids: Vec<u64>) -> Self {
+        Self { client, member_ids, writer: Writer::default() }
+    }
+
     /// Returns the key that was acknowledged, and the member that did so.
     async fn put(&mut self) -> (String, usize) {
         let put = comes_true("a put", async || {
-            self.attempts += 1;
-            let key = format!("key-{}", self.attempts);
-            let header =
-                self.client.kv().put(session::put(&key, "v")).await.ok()?.into_inner().header;
-            Some((key, self.member(header.unwrap().member_id)))
+            let (key, id) = self.writer.try_put(&self.client).await?;
+            Some((key, self.member(id)))
         });
         timeout(FAILOVER, put)
             .await
@@ -70,11 +72,6 @@ impl Writer {
 
     fn member(&self, id: u64) -> usize {
         self.member_ids.iter().position(|one| *one == id).unwrap()
-    }
-
-    async fn assert_no_put_was_repeated(&self) {
-        let all = range(&self.client, prefix("key-")).await.kvs;
-        assert!(!all.is_empty() && all.iter().all(|kv| kv.version == 1), "{all:?}");
     }
 }
 
@@ -99,7 +96,7 @@ async fn puts_leave_a_member_that_is_cut_off_or_stands_still_and_none_is_repeate
     let mut cluster = Cluster::start(Plan::of(3).on_a_network().flags(&["--bcrypt-cost=4"])).await;
     let member_ids = member_ids(&cluster).await;
     let proxy = proxy_of(&cluster, &[0, 1, 2]);
-    let mut writer = Writer { client: root_through(&proxy).await, member_ids, attempts: 0 };
+    let mut writer = ProxyClient::new(root_through(&proxy).await, member_ids);
     let (_, first) = writer.put().await;
     cluster.network().part(&[first], &others(first));
     let (key, second) = writer.put().await;
@@ -110,7 +107,7 @@ async fn puts_leave_a_member_that_is_cut_off_or_stands_still_and_none_is_repeate
     assert!(value(&local(&writer.client, one(&key)).await).is_some());
     cluster.resume(second);
     writer.put().await;
-    writer.assert_no_put_was_repeated().await;
+    assert_no_put_was_repeated(&writer.client).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -127,13 +124,13 @@ async fn a_server_in_proxy_mode_leaves_a_member_that_stands_still() {
     let mut proxy = Process::start(&mut command);
     proxy.wait_line("the proxy to serve", |line| line.contains("ready to serve").then_some(()));
     let member_ids = member_ids(&cluster).await;
-    let mut writer = Writer { client: client(&url).await, member_ids, attempts: 0 };
+    let mut writer = ProxyClient::new(client(&url).await, member_ids);
     let (_, member) = writer.put().await;
     cluster.pause(member);
     writer.put().await;
     cluster.resume(member);
     writer.put().await;
-    writer.assert_no_put_was_repeated().await;
+    assert_no_put_was_repeated(&writer.client).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -142,10 +139,10 @@ async fn watches_move_and_keep_alive_streams_end_when_their_member_is_cut_off() 
     let proxy = proxy_of(&cluster, &[0, 1, 2]);
     let client = proxy.client().await;
     let member_ids = member_ids(&cluster).await;
-    let mut writer = Writer { client: client.clone(), member_ids, attempts: 0 };
+    let mut writer = ProxyClient::new(client.clone(), member_ids);
     let renewal = LeaseKeepAliveRequest { id: grant(&client, 600).await };
     let mut renewals = rpc(client.lease().lease_keep_alive(held_open(renewal))).await.unwrap();
-    let RangeRequest { key, range_end, .. } = prefix("key-");
+    let RangeRequest { key, range_end, .. } = prefix(PREFIX);
     let create = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let mut watch = rpc(client.watch().watch(held_open(create))).await.unwrap();

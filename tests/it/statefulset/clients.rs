@@ -22,6 +22,7 @@ use crate::support::cluster::requests::{one, rpc_briefly};
 use crate::support::command::TIMEOUT_VARIABLES;
 use crate::support::server::Kind;
 use crate::support::session;
+use crate::support::writer::Writer;
 
 /// The timeout of a request that is repeated, with the handshake before it.
 const ATTEMPT: Duration = Duration::from_secs(6);
@@ -150,14 +151,6 @@ impl StatefulSet {
     }
 }
 
-/// A client that writes new keys while something else happens, and remembers those that were
-/// acknowledged.
-#[derive(Default)]
-pub(super) struct Writer {
-    attempts: usize,
-    acknowledged: BTreeSet<String>,
-}
-
 impl Writer {
     /// Writes through `client` until `event` is over and one more put has succeeded.
     pub(super) async fn during<T>(&mut self, client: Client, event: impl Future<Output = T>) -> T {
@@ -173,18 +166,13 @@ impl Writer {
     }
 
     async fn put(&mut self, client: &Client) -> Option<()> {
-        self.attempts += 1;
-        let key = format!("write-{}", self.attempts);
-        attempt(client.kv().put(session::put(&key, "v"))).await?;
-        self.acknowledged.insert(key);
-        Some(())
+        tokio::time::timeout(ATTEMPT, self.try_put(client)).await.ok()?.map(drop)
     }
 
     /// Checks that each of the first `count` pods has every acknowledged key.
     pub(super) async fn lost_nothing(&self, set: &StatefulSet, count: usize) {
         for ordinal in 0..count {
-            let keys = set.keys(ordinal).await;
-            let lost: Vec<_> = self.acknowledged.difference(&keys).collect();
+            let lost = self.lost(&set.keys(ordinal).await);
             assert!(lost.is_empty(), "pod {ordinal} lacks {lost:?}");
         }
     }

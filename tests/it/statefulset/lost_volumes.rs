@@ -1,10 +1,10 @@
 //! Pods that come back on empty volumes.
 
 use super::api::{APP_SECRET, RECORD};
-use super::clients::Writer;
 use super::set::{StatefulSet, until};
 use crate::durability::damage::flip_all;
 use crate::support::cluster::requests::try_get;
+use crate::support::writer::Writer;
 
 /// What the line of a pod that cannot join must hold: the cause, and both remedies.
 const NO_QUORUM: [&str; 3] = ["has no quorum", "recover-from", "restore"];

@@ -5,8 +5,9 @@ use std::net::Ipv4Addr;
 use etcd::proto::etcdserverpb::StatusRequest;
 
 use super::api::RECORD;
-use super::clients::{Writer, attempt};
+use super::clients::attempt;
 use super::set::{StatefulSet, until};
+use crate::support::writer::Writer;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_rolling_restart_loses_no_write_and_peers_are_known_by_the_addresses_in_the_api() {

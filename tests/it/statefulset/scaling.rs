@@ -1,7 +1,7 @@
 //! Changes of `replicas`.
 
-use super::clients::Writer;
 use super::set::StatefulSet;
+use crate::support::writer::Writer;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn members_follow_the_replicas_up_and_down_also_on_old_volumes_and_with_a_dead_pod() {

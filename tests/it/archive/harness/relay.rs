@@ -9,10 +9,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
+use crate::support::relay;
 use crate::support::wait::within;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,7 @@ pub(in crate::archive) struct Relay {
     fault: watch::Sender<Fault>,
     /// Counts the requests that met a fault.
     hits: watch::Sender<usize>,
+    _relay: relay::Relay,
     _tasks: JoinSet<()>,
 }
 
@@ -45,15 +47,18 @@ type Call = (Vec<u8>, oneshot::Sender<io::Result<Vec<u8>>>);
 
 impl Relay {
     pub(in crate::archive) async fn start(server: SocketAddr) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
         let fault = watch::Sender::new(Fault::None);
         let hits = watch::Sender::new(0);
         let (calls, queue) = mpsc::unbounded_channel();
         let mut tasks = JoinSet::new();
         tasks.spawn(forward_in_turn(queue, server));
-        tasks.spawn(listen(listener, calls, fault.subscribe(), hits.clone()));
-        Self { address, fault, hits, _tasks: tasks }
+        let faults = fault.subscribe();
+        let counter = hits.clone();
+        let hook = move |client| {
+            serve_until_the_fault_changes(client, calls.clone(), faults.clone(), counter.clone())
+        };
+        let relay = relay::Relay::start(hook).await;
+        Self { address: relay.address, fault, hits, _relay: relay, _tasks: tasks }
     }
 
     /// Closes all connections; new ones meet this fault.
@@ -69,26 +74,16 @@ impl Relay {
     }
 }
 
-async fn listen(
-    listener: TcpListener,
+async fn serve_until_the_fault_changes(
+    client: TcpStream,
     calls: mpsc::UnboundedSender<Call>,
-    fault: watch::Receiver<Fault>,
+    mut fault: watch::Receiver<Fault>,
     hits: watch::Sender<usize>,
 ) {
-    let mut connections = JoinSet::new();
-    loop {
-        let (client, _) = listener.accept().await.unwrap();
-        let mut fault = fault.clone();
-        let hits = hits.clone();
-        let calls = calls.clone();
-        connections.spawn(async move {
-            let present = *fault.borrow_and_update();
-            tokio::select! {
-                _ = serve(client, &calls, present, || hits.send_modify(|hits| *hits += 1)) => {}
-                _ = fault.changed() => {}
-            }
-        });
-        while connections.try_join_next().is_some() {}
+    let present = *fault.borrow_and_update();
+    tokio::select! {
+        _ = serve(client, &calls, present, || hits.send_modify(|hits| *hits += 1)) => {}
+        _ = fault.changed() => {}
     }
 }
 

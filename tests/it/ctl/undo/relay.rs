@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
+
+use crate::support::relay;
 
 /// Stops when dropped.
 pub(super) struct Relay {
     pub(super) address: String,
+    _relay: relay::Relay,
     _runtime: Runtime,
 }
 
@@ -18,22 +21,20 @@ impl Relay {
     pub(super) fn holding_responses_until_repeated(server: &str, marker: &'static str) -> Self {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).enable_all().build().unwrap();
-        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-        let address = listener.local_addr().unwrap().to_string();
         let server = server.to_owned();
         let count = Arc::new(watch::channel(0).0);
-        let handle = runtime.handle().clone();
-        runtime.spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                let server = TcpStream::connect(&server).await.unwrap();
-                handle.spawn(relay(client, server, marker, Arc::clone(&count)));
+        let relay = runtime.block_on(relay::Relay::start(move |client| {
+            let connecting = TcpStream::connect(server.clone());
+            let count = Arc::clone(&count);
+            async move {
+                let _closed = forward(client, connecting.await.unwrap(), marker, count).await;
             }
-        });
-        Self { address, _runtime: runtime }
+        }));
+        Self { address: relay.address.to_string(), _relay: relay, _runtime: runtime }
     }
 }
 
-async fn relay(
+async fn forward(
     mut client: TcpStream,
     mut server: TcpStream,
     marker: &str,

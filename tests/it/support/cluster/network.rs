@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::owner::{self, Caller};
 use crate::support::random::RngExt;
+use crate::support::relay;
 
 const CHUNK: usize = 64 << 10;
 /// Chunk size on a throttled link, so that connections share it fairly.
@@ -220,35 +221,30 @@ impl Link {
         let to = self.to;
         let mut connections = JoinSet::new();
         loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => Some(accepted),
-                Some(_ended) = connections.join_next() => continue,
-                () = refusal(self.rules.clone(), [to, to]) => None,
-            };
-            let Some(accepted) = accepted else {
-                drop(listener);
-                if self.rules.wait_for(|rules| !rules.refused.contains(&to)).await.is_err() {
-                    return;
-                }
-                // Another test may hold the port for a moment, while it searches for a free one.
-                listener = loop {
-                    match tokio::net::TcpListener::bind(address).await {
-                        Ok(listener) => break listener,
-                        Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+            let hook = |stream| {
+                let serving = self.clone().serve(stream, Arc::clone(&processes));
+                let mut broken = broken.subscribe();
+                async move {
+                    tokio::select! {
+                        () = serving => {}
+                        _ = broken.changed() => {}
                     }
-                };
-                continue;
-            };
-            let Ok((stream, _)) = accepted else { continue };
-            let link = self.clone();
-            let mut broken = broken.subscribe();
-            let processes = Arc::clone(&processes);
-            connections.spawn(async move {
-                tokio::select! {
-                    () = link.serve(stream, processes) => {}
-                    _ = broken.changed() => {}
                 }
-            });
+            };
+            tokio::select! {
+                () = relay::accept(listener, &mut connections, hook) => {}
+                () = refusal(self.rules.clone(), [to, to]) => {}
+            }
+            if self.rules.wait_for(|rules| !rules.refused.contains(&to)).await.is_err() {
+                return;
+            }
+            // Another test may hold the port for a moment, while it searches for a free one.
+            listener = loop {
+                match tokio::net::TcpListener::bind(address).await {
+                    Ok(listener) => break listener,
+                    Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+                }
+            };
         }
     }
 
