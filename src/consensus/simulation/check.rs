@@ -8,9 +8,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::checker;
-use super::client::{Acknowledged, ClientHistory, name, number};
+use super::client::name;
 use super::member::{HEARTBEAT, Running};
 use super::operation::{Operation, Value};
+use super::recording::{Acknowledged, History, number};
 use super::run::LEADER;
 use super::world::World;
 use crate::lifecycle::Finding;
@@ -104,7 +105,7 @@ pub(super) fn stored_history(members: &[Arc<Running>]) -> Result<Vec<Event>, Str
 }
 
 /// Checks that the clients' history is linearizable and that no acknowledged write was lost.
-pub(super) fn check_history(clients: &ClientHistory, history: &[Event]) -> Result<(), String> {
+pub(super) fn check_history(clients: &History, history: &[Event]) -> Result<(), String> {
     for written in &clients.acknowledged {
         is_there(written, history)?;
     }

@@ -8,60 +8,31 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::member::Running;
-use super::operation::{Action, Operation, Outcome, Value};
+use super::operation::{Action, Operation, Outcome};
+use super::recording::{History, LastRead, Reply, choose, delete, get, put, swap};
 use super::world::World;
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
-};
 use crate::proto::internal::request::Op;
 use crate::state::Response;
 
 /// How many keys the simulation uses; few, so that its clients contend for each.
 pub(super) const KEYS: usize = 4;
+const GETS_IN_100: u64 = 45;
 /// How long a simulated client waits for a response before it gives up.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The simulation's running members, by their index in the cluster.
 pub(super) type Members = Arc<Mutex<BTreeMap<usize, Arc<Running>>>>;
 
-/// A write that was acknowledged, with its revision.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Acknowledged {
-    pub(super) key: usize,
-    pub(super) value: Option<Value>,
-    pub(super) revision: i64,
-}
-
-/// The operations of all clients and their results.
-#[derive(Default)]
-pub(super) struct ClientHistory {
-    pub(super) operations: Vec<Operation>,
-    pub(super) acknowledged: Vec<Acknowledged>,
-}
-
 /// The state shared by all simulated clients.
 pub(super) struct Clients {
     pub(super) world: Arc<World>,
     pub(super) members: Members,
-    pub(super) history: Mutex<ClientHistory>,
+    pub(super) history: Mutex<History>,
     /// A logical clock that orders calls and returns; exact, since the simulation has one thread.
     moments: AtomicU64,
     values: AtomicU64,
     pub(super) stop: AtomicBool,
 }
-
-/// The value and mod revision of a key when a client last read it.
-#[derive(Clone, Copy, Default)]
-struct LastRead {
-    value: Option<Value>,
-    revision: i64,
-}
-
-/// The outcome of an operation, the store revision, and the value written (`Some(None)` for a
-/// delete).
-type Reply = (Outcome, i64, Option<Option<Value>>);
 
 impl Clients {
     pub(super) fn new(world: &Arc<World>, members: &Members) -> Self {
@@ -94,7 +65,8 @@ impl Clients {
             tokio::time::sleep(pause).await;
             let Some(member) = self.member() else { continue };
             let key = self.world.below(KEYS);
-            let action = self.choose(seen[key]);
+            let value = self.values.fetch_add(1, Ordering::Relaxed);
+            let action = choose(self.world.below(100) as u64, GETS_IN_100, value, seen[key]);
             let called = self.moment();
             let response = tokio::select! {
                 biased;
@@ -104,9 +76,8 @@ impl Clients {
             };
             let returned = self.moment();
             self.world.note(format_args!("client {client}: {action:?} {key}: {response:?}"));
-            let outcome = response.map_or(Outcome::Unknown, |response| response.0);
-            let mut history = self.history.lock();
-            if let Some((_, revision, written)) = response {
+            let outcome = response.map_or(Outcome::Unknown, |response| response.outcome);
+            if let Some(Reply { revision, .. }) = response {
                 // With the injected read bug, leave stale reads for the linearizability checker to
                 // find.
                 if revision < newest && !self.world.is_broken("reads") {
@@ -114,35 +85,15 @@ impl Clients {
                     self.world.fail(what);
                 }
                 newest = revision;
-                let acknowledged = |value| Acknowledged { key, value, revision };
-                history.acknowledged.extend(written.map(acknowledged));
             }
-            // A read without a response constrains nothing, so it is not recorded.
-            if outcome != Outcome::Unknown || action != Action::Get {
-                let operation = Operation { client, key, action, outcome, called, returned };
-                history.operations.push(operation);
-            }
-        }
-    }
-
-    fn choose(&self, seen: LastRead) -> Action {
-        let value = self.values.fetch_add(1, Ordering::Relaxed);
-        match self.world.below(100) {
-            0..45 => Action::Get,
-            45..75 => Action::Put(value),
-            75..95 => Action::Swap { from: seen.value, to: value },
-            _ => Action::Delete,
+            let operation = Operation { client, key, action, outcome, called, returned };
+            self.history.lock().record(operation, response);
         }
     }
 }
 
 pub(super) fn name(key: usize) -> String {
     format!("key{key}")
-}
-
-/// Parses a stored value as the number that a client wrote.
-pub(super) fn number(bytes: &[u8]) -> Value {
-    std::str::from_utf8(bytes).unwrap().parse().unwrap()
 }
 
 async fn execute(
@@ -154,26 +105,17 @@ async fn execute(
 ) -> Option<Reply> {
     let op = match action {
         Action::Get => return read(world, member, key, seen).await,
-        Action::Put(value) => Op::Put(put(key, value)),
-        Action::Delete => {
-            Op::DeleteRange(DeleteRangeRequest { key: name(key).into(), ..Default::default() })
-        }
-        Action::Swap { to, .. } => Op::Txn(TxnRequest {
-            compare: vec![unchanged(key, *seen)],
-            success: vec![RequestOp { request: Some(Request::RequestPut(put(key, to))) }],
-            failure: Vec::new(),
-        }),
+        Action::Put(value) => Op::Put(put(&name(key), value)),
+        Action::Delete => Op::DeleteRange(delete(&name(key))),
+        Action::Swap { to, .. } => Op::Txn(swap(&name(key), *seen, to)),
     };
     let outcome = member.node.proposer().propose(op).await.ok()?;
     let revision = outcome.revision;
     Some(match (outcome.result.ok()?, action) {
-        (Response::Put(_), Action::Put(value)) => (Outcome::Done, revision, Some(Some(value))),
-        (Response::DeleteRange(response), _) => {
-            (Outcome::Done, revision, (response.deleted == 1).then_some(None))
-        }
+        (Response::Put(_), Action::Put(value)) => Reply::of_put(value, revision),
+        (Response::DeleteRange(response), _) => Reply::of_delete(response.deleted, revision),
         (Response::Txn(response), Action::Swap { to, .. }) => {
-            let written = response.succeeded.then_some(Some(to));
-            (Outcome::Swapped(response.succeeded), revision, written)
+            Reply::of_swap(to, response.succeeded, revision)
         }
         (other, _) => panic!("{action:?} got the response {other:?}"),
     })
@@ -183,33 +125,5 @@ async fn read(world: &World, member: &Running, key: usize, seen: &mut LastRead) 
     if !world.is_broken("reads") {
         member.node.linear().read_index().await.ok()?;
     }
-    let request = RangeRequest { key: name(key).into(), ..Default::default() };
-    let response = member.reader.range(&request).unwrap();
-    let kv = response.kvs.first();
-    let value = kv.map(|kv| number(&kv.value));
-    *seen = LastRead { value, revision: kv.map_or(0, |kv| kv.mod_revision) };
-    Some((Outcome::Read(value), response.header?.revision, None))
-}
-
-fn put(key: usize, value: Value) -> PutRequest {
-    PutRequest { key: name(key).into(), value: value.to_string().into(), ..Default::default() }
-}
-
-/// A comparison that the key is unchanged since it was read: by value, by mod revision, or still
-/// absent.
-fn unchanged(key: usize, seen: LastRead) -> Compare {
-    let (target, union) = match seen.value {
-        None => (CompareTarget::Create, TargetUnion::CreateRevision(0)),
-        Some(value) if value % 2 == 0 => {
-            (CompareTarget::Value, TargetUnion::Value(value.to_string().into()))
-        }
-        Some(_) => (CompareTarget::Mod, TargetUnion::ModRevision(seen.revision)),
-    };
-    Compare {
-        result: CompareResult::Equal.into(),
-        target: target.into(),
-        key: name(key).into(),
-        target_union: Some(union),
-        ..Compare::default()
-    }
+    Some(Reply::of_get(&member.reader.range(&get(&name(key))).unwrap(), seen))
 }

@@ -29,6 +29,8 @@
 mod checker;
 #[path = "../../../tests/it/cluster/linearizability/operation.rs"]
 mod operation;
+#[path = "../../../tests/it/cluster/linearizability/recording.rs"]
+mod recording;
 
 mod accidents;
 mod check;
@@ -64,6 +66,7 @@ pub(crate) use network::SimulatedDialer;
 
 use std::sync::atomic::Ordering;
 
+use crate::proto::etcdserverpb;
 use crate::tasks::blocking::IS_SIMULATED;
 
 /// Whether this process runs a simulation, in which nothing may wait for another thread.

@@ -3,11 +3,14 @@
 mod checker;
 mod client;
 mod operation;
+mod recording;
 mod report;
 mod watcher;
 mod workload;
 
 pub(super) use workload::{PACE, Workload};
+
+use etcd::proto::etcdserverpb;
 
 use crate::support::cluster::{Cluster, Plan};
 

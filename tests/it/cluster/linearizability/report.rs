@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::checker;
-use super::client::{Acknowledged, History, number};
 use super::operation::{Operation, Value};
+use super::recording::{Acknowledged, History, number};
 use super::watcher::Event;
 use crate::support::cluster::Cluster;
 use crate::support::cluster::requests::{local, one};

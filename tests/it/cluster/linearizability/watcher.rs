@@ -12,8 +12,8 @@ use futures::{FutureExt, StreamExt, stream};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::client::number;
 use super::operation::Value;
+use super::recording::number;
 use super::workload::Shared;
 use crate::support::cluster::requests::end;
 use crate::support::cluster::retrying::RetryingClient;

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use tokio::task::JoinSet;
 
-use super::client::{History, Worker};
+use super::client::Worker;
+use super::recording::History;
 use super::report::Report;
 use super::watcher::{self, Event};
 use crate::support::cluster::Cluster;
