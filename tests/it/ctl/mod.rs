@@ -3,6 +3,7 @@
 
 mod auth_apply;
 mod cluster;
+mod completion;
 mod connect;
 mod doctor;
 mod emulated_version;
