@@ -38,13 +38,13 @@ const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(100);
 /// Errors of a member that cannot serve at the moment. They are matched by text, because cancelled
 /// watches, locks and maintenance calls lose the code.
 const UNAVAILABLE_TEXTS: [&str; 7] = [
-    "etcdserver: no leader",
-    "etcdserver: leader changed",
-    "etcdserver: server stopped",
-    "etcdserver: request timed out",
-    "etcdserver: request canceled",
-    "etcdserver: request cancelled",
-    "auth: revision in header is old",
+    "no leader",
+    "leader changed",
+    "server stopped",
+    "request timed out",
+    "request canceled",
+    "request cancelled",
+    "revision in header is old",
 ];
 
 /// Why a call failed, as far as that matters for a retry.
@@ -107,7 +107,7 @@ pub fn is_transient(status: &Status) -> bool {
 
 /// Whether the error's text shows that a member has responded.
 pub fn is_from_member(status: &Status) -> bool {
-    status.message().contains("etcdserver: ") || status.message().starts_with("auth: ")
+    status.message().contains("etcdserver") || status.message().starts_with("auth: ")
 }
 
 /// Whether the error is that of a connection that could not be made, broke or stayed silent.
