@@ -11,6 +11,7 @@ use tonic::Status;
 use crate::client::retry::is_connection_failure;
 use crate::client::{Client, Endpoint, Failed};
 use crate::transport::{DialError, HandshakeFailure, VerifyFailure, probe, speaks_plaintext};
+use crate::types::pki_files::DEFAULT_DIR;
 
 /// Timeout for probing whether a server speaks TLS or plaintext.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -67,10 +68,12 @@ fn of_connection(error: &DialError) -> (String, String) {
 }
 
 fn encrypted() -> (String, String) {
-    let packaged = std::fs::read_dir("/etc/etcd/pki");
+    let packaged = std::fs::read_dir(DEFAULT_DIR);
     if packaged.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
         return hint(
-            "the server expects TLS, and this user may not read the certificates in /etc/etcd/pki",
+            &format!(
+                "the server expects TLS, and this user may not read the certificates in {DEFAULT_DIR}"
+            ),
             "use sudo, or get a certificate once, after which no flags are needed: \
              etcd cert join $(sudo etcd cert token create --role client --name $USER)",
         );

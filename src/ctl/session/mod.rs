@@ -9,7 +9,6 @@ use std::io::{BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
 use http::HeaderValue;
 use tonic::{Response, Status};
 
@@ -17,6 +16,7 @@ use crate::args::{Flag, Values};
 use crate::cli::command::failure::as_go_prints;
 use crate::cli::command::failure::{Exit, Failure, describe};
 use crate::cli::command::output::show;
+use crate::cli::command::runtime;
 use crate::cli::print::{Format, KvResponse, Output, render};
 use crate::cli::srv_endpoints::discover;
 use crate::client::{Client, ClientError, Options, parse_endpoints};
@@ -217,18 +217,7 @@ impl Session {
 pub(in crate::ctl) fn block_on(
     command: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
-    block_on_boxed(Box::pin(command))
-}
-
-// Not generic: tokio's scheduler would be compiled again for every command.
-fn block_on_boxed(command: LocalBoxFuture<'_, Result<(), Failure>>) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime
-        .map_err(|error| Failure::new(Exit::Error, format!("cannot start the runtime: {error}")))?;
-    let ended = runtime.block_on(command);
-    // Do not wait for blocking threads: one may still be reading standard input.
-    runtime.shutdown_background();
-    ended
+    runtime::block_on(command).map_err(|text| Failure::new(Exit::Error, text))?
 }
 
 /// Removes malformed endpoints from the options and returns their errors. As in etcd, one valid
