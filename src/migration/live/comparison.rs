@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::FollowError;
 use super::POLL_INTERVAL;
 use super::replay::Replay;
 use super::retry::Retry;
-use crate::backup::BackupError;
 use crate::backup::blocking;
 
 /// How long an unstable hash must stay the same before its mismatch counts. The Go etcd changes
@@ -30,7 +30,7 @@ impl Comparison {
         &mut self,
         retry: &Retry<'_>,
         mut replay: Replay,
-    ) -> Result<(Replay, bool), BackupError> {
+    ) -> Result<(Replay, bool), FollowError> {
         let revision = replay.revision();
         let compacted = replay.compacted();
         let is_stable;
@@ -55,7 +55,7 @@ impl Comparison {
         }
         if is_stable || self.has_settled(expected, Instant::now()) {
             let why = format!("the hash up to there is {got}, expected {expected}");
-            return Err(BackupError::Differs { revision, why });
+            return Err(FollowError::Differs { revision, why });
         }
         tokio::time::sleep(MISMATCH_INTERVAL).await;
         Ok((replay, false))

@@ -2,6 +2,7 @@
 //! later change, and completes shortly after an operator freezes the old cluster.
 
 mod comparison;
+mod error;
 mod old_cluster;
 mod replay;
 mod retry;
@@ -42,6 +43,7 @@ use retry::Retry;
 use roll_call::{Announcement, is_announcement};
 use v2_reader::V2Reader;
 
+pub use error::FollowError;
 pub use old_cluster::freeze;
 pub use roll_call::{ANNOUNCEMENT_TTL, Followers, RollCall};
 pub use v2_reader::V2Options;
@@ -121,7 +123,7 @@ struct Follower<'a, T> {
     begun: i64,
     spool: &'a Spool,
     /// The error that ended the watch on the old cluster.
-    failed: &'a Mutex<Option<BackupError>>,
+    failed: &'a Mutex<Option<FollowError>>,
     new: Arc<NewDataDir>,
     stop: Arc<AtomicBool>,
     progress: T,
@@ -138,7 +140,7 @@ pub async fn follow(
     stop: &Arc<AtomicBool>,
     progress: impl FnMut(Step),
     warn: &dyn Fn(&str),
-) -> Result<Followed, BackupError> {
+) -> Result<Followed, FollowError> {
     let identity = founding.identity;
     let old = Cluster { client };
     let retry = &Retry::new(&old, stop, warn);
@@ -148,7 +150,7 @@ pub async fn follow(
     let announcement = &Announcement::new(identity, &founding.members);
     let without_v2 = V2Options::default();
     let v2 = V2Reader::new(if may_serve_v2 { v2 } else { &without_v2 });
-    let spool = Spool::new(new.scratch()?);
+    let spool = Spool::new(new.scratch().map_err(BackupError::from)?);
     let failed = Mutex::new(None);
     let new = Arc::new(new);
     let stop = Arc::clone(stop);
@@ -172,7 +174,7 @@ pub async fn follow(
     let following = async {
         announcement.publish(retry).await?;
         let (replay, users, remainder) = follower.follow_until_frozen().await?;
-        follower.complete(replay, users, remainder, founding).await
+        follower.complete(replay, users, remainder, founding).await.map_err(FollowError::from)
     };
     let followed = tokio::select! {
         followed = following => followed?,
@@ -186,7 +188,8 @@ pub async fn follow(
     let identity = Identity { cluster, ..identity };
     if let Some(new) = Arc::into_inner(follower.new) {
         // The new cluster has members of its own, of which none has served.
-        new.finish_from(Origin::Converted { cluster: source, served: BTreeSet::new() }, identity)?;
+        let origin = Origin::Converted { cluster: source, served: BTreeSet::new() };
+        new.finish_from(origin, identity).map_err(BackupError::from)?;
     }
     Ok(followed)
 }
@@ -208,7 +211,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
     }
 
     /// Builds the new member's state from a snapshot of the old cluster.
-    async fn build(&mut self) -> Result<(Replay, Users), BackupError> {
+    async fn build(&mut self) -> Result<(Replay, Users), FollowError> {
         // Fail early if the old cluster is too old to report its auth status.
         let retry = self.retry;
         retry.run(async || self.old.auth_state().await).await?;
@@ -233,13 +236,13 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         let expected = replay.revision() + 1;
         let got = self.begun + 1;
         if expected < got {
-            return Err(BackupError::Gap { expected, got });
+            return Err(FollowError::Gap { expected, got });
         }
         replay.check_v2(&v2)?;
         Ok((replay, users))
     }
 
-    async fn follow_until_frozen(&mut self) -> Result<(Replay, Users, Remainder), BackupError> {
+    async fn follow_until_frozen(&mut self) -> Result<(Replay, Users, Remainder), FollowError> {
         let retry = self.retry;
         let (mut replay, mut users) = self.build().await?;
         let mut comparison = Comparison::default();
@@ -247,14 +250,14 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         let mut polls = 0;
         loop {
             if self.stop.load(Ordering::Relaxed) {
-                return Err(BackupError::Interrupted);
+                return Err(BackupError::Interrupted.into());
             }
             if let Some(error) = self.failed.lock().take() {
                 return Err(error);
             }
-            let responses = self.spool.take(BATCH_BYTES).map_err(BackupError::Spool)?;
+            let responses = self.spool.take(BATCH_BYTES).map_err(FollowError::Spool)?;
             if !responses.is_empty() {
-                replay = blocking(move || replay.write(responses).map(|()| replay)).await?;
+                replay = blocking(move || Ok(replay.write(responses).map(|()| replay))).await??;
                 continue;
             }
             if !is_compared {
@@ -290,7 +293,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
 
     /// Reads the rest of the frozen cluster, and renews `users`; `None` if its v2 store still
     /// changes.
-    async fn remainder(&mut self, users: &mut Users) -> Result<Option<Remainder>, BackupError> {
+    async fn remainder(&mut self, users: &mut Users) -> Result<Option<Remainder>, FollowError> {
         let old = self.old;
         let retry = self.retry;
         let Some(v2) = retry.run(async || self.v2.read_if_quiet().await).await? else {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
+use super::FollowError;
 use super::retry::is_transient;
 use crate::backup::BackupError;
 use crate::backup::cluster::{Cluster, into_body};
@@ -31,7 +32,7 @@ pub(super) struct ClusterStatus {
 ///
 /// The Go etcd's only means for this is the `CORRUPT` alarm, under which it still serves reads and
 /// watches, and expires no leases.
-pub async fn freeze(client: &Client) -> Result<i64, BackupError> {
+pub async fn freeze(client: &Client) -> Result<i64, FollowError> {
     let action = AlarmAction::Activate.into();
     let alarm = AlarmType::Corrupt.into();
     let request = AlarmRequest { action, member_id: TAKEOVER, alarm };
@@ -41,20 +42,20 @@ pub async fn freeze(client: &Client) -> Result<i64, BackupError> {
 
 /// Whether a status response shows the `CORRUPT` alarm by which a migration blocks writes. Fails on
 /// a real `CORRUPT` alarm, because the data being copied may be the corrupt data.
-fn is_frozen(errors: &[String]) -> Result<bool, BackupError> {
+fn is_frozen(errors: &[String]) -> Result<bool, FollowError> {
     let sign = format!("memberID:{TAKEOVER} ");
     let mut corrupt = errors.iter().filter(|error| error.contains("alarm:CORRUPT")).peekable();
     let is_any = corrupt.peek().is_some();
     if corrupt.all(|error| error.starts_with(&sign)) {
         Ok(is_any)
     } else {
-        Err(BackupError::Corrupt)
+        Err(FollowError::Corrupt)
     }
 }
 
 impl Cluster {
     /// Polls the old cluster's revision: from one member, or linearizably once writes are blocked.
-    pub(super) async fn status(&self) -> Result<ClusterStatus, BackupError> {
+    pub(super) async fn status(&self) -> Result<ClusterStatus, FollowError> {
         let response = self.client.maintenance().status(StatusRequest {}).await;
         let found = into_body("get the status", response)?;
         if is_frozen(&found.errors)? {
@@ -113,7 +114,7 @@ impl Cluster {
 
     /// Watches all keys after revision `read` and spools the events. Returns only on an
     /// unrecoverable error.
-    pub(super) async fn record(&self, mut read: i64, spool: &Spool) -> BackupError {
+    pub(super) async fn record(&self, mut read: i64, spool: &Spool) -> FollowError {
         loop {
             // If the member goes away, resume the watch on another member, or on the same one
             // later.
@@ -126,25 +127,25 @@ impl Cluster {
     }
 
     /// Spools the events of one watch stream until it breaks.
-    async fn record_stream(&self, read: &mut i64, spool: &Spool) -> Result<(), BackupError> {
+    async fn record_stream(&self, read: &mut i64, spool: &Spool) -> Result<(), FollowError> {
         let Ok(mut watch) = self.watch_all(*read + 1, false).await else {
             return Ok(());
         };
         while let Ok(Some(response)) = watch.responses.message().await {
             if response.compact_revision > 0 {
                 let compacted = response.compact_revision;
-                return Err(BackupError::Overtaken { compacted, read: *read });
+                return Err(FollowError::Overtaken { compacted, read: *read });
             }
             if response.canceled {
                 let status = Box::new(Status::cancelled(response.cancel_reason));
                 if is_transient(&status, &self.client) {
                     break;
                 }
-                return Err(BackupError::Rpc { what: "watch the keys", status });
+                return Err(BackupError::Rpc { what: "watch the keys", status }.into());
             }
             let last = response.events.last().and_then(|event| event.kv.as_ref());
             if let Some(last) = last.map(|kv| kv.mod_revision) {
-                spool.add(&response).map_err(BackupError::Spool)?;
+                spool.add(&response).map_err(FollowError::Spool)?;
                 *read = last;
             }
         }

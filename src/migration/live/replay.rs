@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::FollowError;
 use crate::backup::BackupError;
 use crate::backup::appender::Appender;
 use crate::backup::offline::{self, Purpose};
@@ -53,7 +54,7 @@ impl Replay {
     }
 
     /// Applies the events of a watch of all keys, skipping revisions that the snapshot already has.
-    pub(super) fn write(&mut self, responses: Vec<WatchResponse>) -> Result<(), BackupError> {
+    pub(super) fn write(&mut self, responses: Vec<WatchResponse>) -> Result<(), FollowError> {
         let known = self.revision();
         let events = responses.into_iter().flat_map(|response| response.events);
         let events: Vec<Event> = events.filter(|event| revision(event) > known).collect();
@@ -62,14 +63,14 @@ impl Replay {
         revisions.chunks(BATCH_REVISIONS).try_for_each(|some| self.write_revisions(some))
     }
 
-    fn write_revisions(&mut self, revisions: &[&[Event]]) -> Result<(), BackupError> {
+    fn write_revisions(&mut self, revisions: &[&[Event]]) -> Result<(), FollowError> {
         let before = self.revision();
         let mut granted = BTreeSet::new();
         let mut requests = Vec::with_capacity(revisions.len());
         for (expected, events) in (before + 1..).zip(revisions) {
             let got = events.first().map_or(0, revision);
             if got != expected {
-                return Err(BackupError::Gap { expected, got });
+                return Err(FollowError::Gap { expected, got });
             }
             let leases = events.iter().filter_map(|event| Some(event.kv.as_ref()?.lease));
             let unknown = leases.filter(|id| {
@@ -85,14 +86,15 @@ impl Replay {
         self.apply(requests)?;
         let limits = Limits { revisions: usize::MAX, bytes: usize::MAX, records: usize::MAX };
         let all = KeyRange::From(Bytes::new());
-        let written = self.reader.history(&all, before + 1, i64::MAX - 1, limits)?.revisions;
+        let history = self.reader.history(&all, before + 1, i64::MAX - 1, limits);
+        let written = history.map_err(BackupError::from)?.revisions;
         let mut written = written.iter();
         for expected in revisions {
             let got = written.next().map_or(&[][..], |one| &one.events);
             if got != *expected {
                 let revision = expected.first().map_or(0, revision);
                 let why = "its changes led to others here".to_owned();
-                return Err(BackupError::Differs { revision, why });
+                return Err(FollowError::Differs { revision, why });
             }
         }
         Ok(())

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tonic::Status;
 
+use super::FollowError;
 use super::POLL_INTERVAL;
 use crate::backup::BackupError;
 use crate::backup::cluster::Cluster;
@@ -38,14 +39,14 @@ impl<'a> Retry<'a> {
     }
 
     /// Runs `calls` until they succeed, fail for a lasting reason, or the migration is interrupted.
-    pub(super) async fn run<T>(
+    pub(super) async fn run<T, E: Into<FollowError>>(
         &self,
-        mut calls: impl AsyncFnMut() -> Result<T, BackupError>,
-    ) -> Result<T, BackupError> {
+        mut calls: impl AsyncFnMut() -> Result<T, E>,
+    ) -> Result<T, FollowError> {
         loop {
-            let result = tokio::select! {
-                result = calls() => result,
-                () = self.interrupted() => return Err(BackupError::Interrupted),
+            let result: Result<T, FollowError> = tokio::select! {
+                result = calls() => result.map_err(E::into),
+                () = self.interrupted() => return Err(BackupError::Interrupted.into()),
             };
             match result {
                 Ok(done) => {
@@ -58,7 +59,7 @@ impl<'a> Retry<'a> {
             self.old.client.move_on();
             tokio::time::sleep(POLL_INTERVAL).await;
             if self.stop.load(Ordering::Relaxed) {
-                return Err(BackupError::Interrupted);
+                return Err(BackupError::Interrupted.into());
             }
         }
     }
@@ -76,9 +77,10 @@ impl<'a> Retry<'a> {
         }
     }
 
-    fn passes(&self, error: &BackupError) -> bool {
-        let (BackupError::Rpc { status, .. } | BackupError::Download(DownloadError::Call(status))) =
-            error
+    fn passes(&self, error: &FollowError) -> bool {
+        let FollowError::Backup(
+            BackupError::Rpc { status, .. } | BackupError::Download(DownloadError::Call(status)),
+        ) = error
         else {
             return false;
         };

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
+use super::FollowError;
 use super::retry::Retry;
 use crate::backup::BackupError;
 use crate::backup::cluster::{Cluster, into_body};
@@ -69,11 +70,12 @@ impl Announcement {
     }
 
     /// Announces the follower. A cluster that grants no lease can still be followed.
-    pub(super) async fn publish(&self, retry: &Retry<'_>) -> Result<(), BackupError> {
+    pub(super) async fn publish(&self, retry: &Retry<'_>) -> Result<(), FollowError> {
         match retry.run(async || self.renew(&retry.old.client).await).await {
             // The cluster is frozen already.
-            Err(BackupError::Rpc { status, .. }) if status.code() == Code::DataLoss => {}
-            Err(error @ BackupError::Rpc { .. }) => {
+            Err(FollowError::Backup(BackupError::Rpc { status, .. }))
+                if status.code() == Code::DataLoss => {}
+            Err(error @ FollowError::Backup(BackupError::Rpc { .. })) => {
                 (retry.warn)(&format!("{error}; `etcdctl freeze` cannot check this follower"));
             }
             result => return result,
@@ -126,11 +128,11 @@ pub struct RollCall {
 impl RollCall {
     /// Finds the announced followers, and revokes the leases of those that were ready. `None` if the
     /// cluster refuses writes already, so that no follower could respond.
-    pub async fn begin(client: &Client) -> Result<Option<Self>, BackupError> {
+    pub async fn begin(client: &Client) -> Result<Option<Self>, FollowError> {
         let old = Cluster { client: client.clone() };
         match old.status().await {
             Ok(status) if status.is_frozen => return Ok(None),
-            Err(BackupError::Corrupt) => return Ok(None),
+            Err(FollowError::Corrupt) => return Ok(None),
             status => status?,
         };
         // A member lists its own leases, so let it catch up first.
@@ -149,7 +151,7 @@ impl RollCall {
     }
 
     /// Waits until all followers are ready, at most for `limit`. Returns those of each new cluster.
-    pub async fn end(mut self, limit: Duration) -> Result<Vec<Followers>, BackupError> {
+    pub async fn end(mut self, limit: Duration) -> Result<Vec<Followers>, FollowError> {
         timeout(limit, self.wait_for_all()).await.unwrap_or(Ok(()))?;
         let followers = |&cluster: &i64| {
             let is_ready = |number: &u8| self.ready.contains(&(cluster | i64::from(*number)));

@@ -7,6 +7,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 use tonic::Status;
 
+use super::FollowError;
 use crate::backup::BackupError;
 use crate::client::{Client, v2};
 use crate::transport::http_client;
@@ -32,7 +33,7 @@ pub(super) struct V2Api<'a> {
 
 impl<'a> V2Api<'a> {
     /// Finds the first member that serves a v2 store; `None` if the reachable ones do not.
-    pub(super) async fn find(members: &'a [Client]) -> Result<Option<Self>, BackupError> {
+    pub(super) async fn find(members: &'a [Client]) -> Result<Option<Self>, FollowError> {
         let mut result = Err(failed("/version", "there is no endpoint"));
         for client in members {
             let api = Self { client, credentials: None };
@@ -47,7 +48,7 @@ impl<'a> V2Api<'a> {
         result
     }
 
-    async fn is_served(&self) -> Result<bool, BackupError> {
+    async fn is_served(&self) -> Result<bool, FollowError> {
         // Only this program and etcd 3.6 or later report a storage version, and neither has a v2
         // store.
         if self.json("/version").await?.get("storage").is_some() {
@@ -57,11 +58,11 @@ impl<'a> V2Api<'a> {
     }
 
     /// Sends a GET and returns its JSON body; fails unless the status is a success.
-    pub(super) async fn json(&self, target: &str) -> Result<Value, BackupError> {
+    pub(super) async fn json(&self, target: &str) -> Result<Value, FollowError> {
         self.get(target).await?.success(target)
     }
 
-    pub(super) async fn get(&self, target: &str) -> Result<Reply, BackupError> {
+    pub(super) async fn get(&self, target: &str) -> Result<Reply, FollowError> {
         self.poll(target, REQUEST_TIMEOUT).await
     }
 
@@ -70,7 +71,7 @@ impl<'a> V2Api<'a> {
         &self,
         target: &str,
         body_timeout: Duration,
-    ) -> Result<Reply, BackupError> {
+    ) -> Result<Reply, FollowError> {
         let reply = timeout(REQUEST_TIMEOUT, self.send(target, body_timeout)).await;
         reply.map_err(|_| unavailable(target, "timeout"))?.map_err(|why| unavailable(target, &why))
     }
@@ -93,10 +94,10 @@ impl Reply {
     }
 
     /// The body of a successful JSON response; an error for any other response.
-    pub(super) fn success(self, target: &str) -> Result<Value, BackupError> {
+    pub(super) fn success(self, target: &str) -> Result<Value, FollowError> {
         match self.body {
             Some(body) if self.status.is_success() && body.is_object() => Ok(body),
-            _ if self.status == StatusCode::UNAUTHORIZED => Err(BackupError::V2Unauthorized),
+            _ if self.status == StatusCode::UNAUTHORIZED => Err(FollowError::V2Unauthorized),
             None => Err(unavailable(target, "timeout")),
             _ if self.status.is_server_error() => {
                 Err(unavailable(target, &format!("status {}", self.status)))
@@ -106,12 +107,12 @@ impl Reply {
     }
 }
 
-pub(super) fn failed(target: &str, why: &str) -> BackupError {
-    BackupError::V2Request { target: target.to_owned(), why: why.to_owned() }
+pub(super) fn failed(target: &str, why: &str) -> FollowError {
+    FollowError::V2Request { target: target.to_owned(), why: why.to_owned() }
 }
 
 /// A failure that may pass, and is retried like that of an RPC.
-pub(super) fn unavailable(target: &str, why: &str) -> BackupError {
+pub(super) fn unavailable(target: &str, why: &str) -> FollowError {
     let status = Box::new(Status::unavailable(format!("GET {target}: {why}")));
-    BackupError::Rpc { what: "read API version 2", status }
+    BackupError::Rpc { what: "read API version 2", status }.into()
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
+use super::FollowError;
 use super::v2_api::{V2Api, failed, unavailable};
 use crate::backup::BackupError;
-use crate::client::Client;
-use crate::client::v2;
+use crate::client::{Client, v2};
 use crate::migration::go::v2::{V2Auth, V2Content, V2Node, parse_expiry};
 
 /// How long the v2 index must stay unchanged before the contents count as final.
@@ -74,18 +74,18 @@ impl<'a> V2Reader<'a> {
 
     /// Reads the v2 store once, so that data that cannot be migrated is reported long before the
     /// freeze.
-    pub(super) async fn inspect(&mut self) -> Result<V2Content, BackupError> {
+    pub(super) async fn inspect(&mut self) -> Result<V2Content, FollowError> {
         let Some(api) = self.connect().await? else { return Ok(V2Content::default()) };
         let content = self.read(&api).await?;
         let mut named = self.options.hidden.iter().flatten();
         match named.find(|path| !content.nodes.contains_key(path.trim_end_matches('/'))) {
-            Some(path) => Err(BackupError::V2HiddenNotFound { path: path.clone() }),
+            Some(path) => Err(FollowError::V2HiddenNotFound { path: path.clone() }),
             None => Ok(content),
         }
     }
 
     /// Reads the whole v2 store; `None` if clients are still writing to it.
-    pub(super) async fn read_if_quiet(&mut self) -> Result<Option<V2Content>, BackupError> {
+    pub(super) async fn read_if_quiet(&mut self) -> Result<Option<V2Content>, FollowError> {
         let api = if self.was_served { self.connect().await? } else { None };
         let Some(api) = api else { return Ok(Some(V2Content::default())) };
         let content = self.read(&api).await?;
@@ -99,13 +99,13 @@ impl<'a> V2Reader<'a> {
         Ok((index == Some(content.index)).then_some(content))
     }
 
-    async fn connect(&mut self) -> Result<Option<V2Api<'a>>, BackupError> {
+    async fn connect(&mut self) -> Result<Option<V2Api<'a>>, FollowError> {
         if self.options.members.is_empty() {
             return Ok(None);
         }
         let found = V2Api::find(&self.options.members).await.map_err(|error| match error {
             // An endpoint that has never responded is more likely wrong than down.
-            BackupError::Rpc { status, .. } if !self.was_served => {
+            FollowError::Backup(BackupError::Rpc { status, .. }) if !self.was_served => {
                 let text = status.message().trim_start_matches("GET ");
                 let (target, why) = text.split_once(": ").unwrap_or(("/version", text));
                 failed(target, why)
@@ -119,12 +119,12 @@ impl<'a> V2Reader<'a> {
         self.was_served = true;
         if api.json("/v2/auth/enable").await?["enabled"] == true {
             api.credentials =
-                Some(self.options.credentials.as_ref().ok_or(BackupError::V2Unauthorized)?);
+                Some(self.options.credentials.as_ref().ok_or(FollowError::V2Unauthorized)?);
         }
         Ok(Some(api))
     }
 
-    async fn read(&mut self, api: &V2Api<'_>) -> Result<V2Content, BackupError> {
+    async fn read(&mut self, api: &V2Api<'_>) -> Result<V2Content, FollowError> {
         let users = api.json("/v2/auth/users").await?;
         let roles = api.json("/v2/auth/roles").await?;
         let roles = roles["roles"].as_array().into_iter().flatten();
@@ -134,7 +134,7 @@ impl<'a> V2Reader<'a> {
             enabled: api.credentials.is_some(),
         };
         if !auth.is_empty() && !self.options.drop_auth {
-            return Err(BackupError::V2Auth(auth.to_string()));
+            return Err(BackupError::V2Auth(auth.to_string()).into());
         }
         let mut nodes = BTreeMap::new();
         let index = list(api, "/", &mut nodes).await?;
@@ -150,13 +150,13 @@ impl<'a> V2Reader<'a> {
 
     /// Collects hidden nodes from past events, which unlike listings and live events include them.
     /// The Go etcd keeps the last 1000 events.
-    async fn search_history(&mut self, api: &V2Api<'_>, index: i64) -> Result<(), BackupError> {
+    async fn search_history(&mut self, api: &V2Api<'_>, index: i64) -> Result<(), FollowError> {
         while self.searched < index {
             let next = self.searched + 1;
             let target = format!("/v2/keys/?wait=true&recursive=true&waitIndex={next}");
             let reply = api.poll(&target, EVENT_TIMEOUT).await?;
             if reply.error_code() == Some(HISTORY_CLEARED) {
-                return Err(BackupError::V2HiddenUnknown);
+                return Err(FollowError::V2HiddenUnknown);
             }
             if reply.status.is_success() && reply.body.is_none() {
                 self.searched = index;
@@ -179,7 +179,7 @@ async fn list(
     api: &V2Api<'_>,
     path: &str,
     nodes: &mut BTreeMap<String, V2Node>,
-) -> Result<i64, BackupError> {
+) -> Result<i64, FollowError> {
     let target = v2::target(path.as_bytes(), &["recursive=true&quorum=true".to_owned()]);
     let reply = api.get(&target).await?;
     let index = reply.index.ok_or_else(|| failed(&target, "the response has no index"));

@@ -22,7 +22,7 @@ use crate::ctl::progress::Progress;
 use crate::ctl::session::{Environment, Session, block_on};
 use crate::files::Reading;
 use crate::migration::live;
-use crate::migration::live::{Followed, Step, V2Options};
+use crate::migration::live::{FollowError, Followed, Step, V2Options};
 use crate::storage::StorageError;
 use crate::storage::datadir::as_owner;
 use crate::storage::new_data_dir::NewDataDir;
@@ -131,10 +131,13 @@ fn summarize(followed: &Followed, data_dir: &Path) -> Result<(), Failure> {
     )
 }
 
-pub(super) fn failed(error: BackupError) -> Failure {
+pub(super) fn failed(error: FollowError) -> Failure {
     match error {
-        BackupError::Interrupted => Failure::new(Exit::Interrupted, error.to_string()),
-        error => backup_failure(error),
+        FollowError::Backup(BackupError::Interrupted) => {
+            Failure::new(Exit::Interrupted, error.to_string())
+        }
+        FollowError::Backup(error) => backup_failure(error),
+        error => Failure::new(Exit::Error, error.to_string()),
     }
 }
 
