@@ -29,9 +29,28 @@ pub async fn stored_members(
 ) -> Result<Vec<Member>, ConsensusError> {
     let mut log = LogStore::new(wal.clone(), recovered, id).map_err(ConsensusError::Log)?;
     let applied = applied_state(machine).map_err(ConsensusError::Log)?.membership;
-    let last = log.last().map_err(ConsensusError::Log)?;
-    let logged = newest(&mut log, last).await.map_err(ConsensusError::Log)?;
-    Ok(members_of(&logged.filter(|it| it.log_id() > applied.log_id()).unwrap_or(applied)))
+    let logged = unapplied(&mut log, &applied).await.map_err(ConsensusError::Log)?;
+    Ok(members_of(&logged.unwrap_or(applied)))
+}
+
+/// Whether a forced start takes `id` away from other members. Both the state and the log count: the
+/// state may lack an addition, and a removal in the log may not be committed.
+pub(super) async fn has_others(
+    log: &mut LogStore,
+    applied: &StoredMembership,
+    id: MemberId,
+) -> io::Result<bool> {
+    let lists_others = |members: &StoredMembership| members.nodes().any(|(it, _)| *it != id.0);
+    Ok(lists_others(applied) || unapplied(log, applied).await?.as_ref().is_some_and(lists_others))
+}
+
+/// The last membership entry in the log, if it is newer than `applied`.
+async fn unapplied(
+    log: &mut LogStore,
+    applied: &StoredMembership,
+) -> io::Result<Option<StoredMembership>> {
+    let last = log.last()?;
+    Ok(newest(log, last).await?.filter(|it| it.log_id() > applied.log_id()))
 }
 
 /// The term and the index at which a stored log ends, as a running member would report them.
@@ -113,6 +132,30 @@ mod tests {
         };
         let nodes: BTreeMap<u64, Peer> = ids.iter().map(|id| (*id, peer(id))).collect();
         Membership::new(vec![ids.iter().copied().collect()], nodes).unwrap()
+    }
+
+    #[tokio::test]
+    async fn other_members_count_whether_the_state_or_the_rest_of_the_log_lists_them() {
+        let id = MemberId(2);
+        let dir = tempfile::tempdir().unwrap();
+        let (wal, recovered) = Wal::open(dir.path(), WalOptions::default()).unwrap();
+        let mut log = LogStore::new(wal, &recovered, id).unwrap();
+        let entry = |index, ids: &[u64]| LogEntry {
+            log_id: ID(index),
+            payload: EntryPayload::Membership(configuration(ids)),
+        };
+        let state = |index, ids: &[u64]| StoredMembership::new(Some(ID(index)), configuration(ids));
+        log.append_durably(entry(0, &[2])).await.unwrap();
+        assert!(!has_others(&mut log, &StoredMembership::default(), id).await.unwrap());
+
+        log.append_durably(entry(1, &[1, 2])).await.unwrap();
+        assert!(has_others(&mut log, &StoredMembership::default(), id).await.unwrap());
+        assert!(has_others(&mut log, &state(0, &[2]), id).await.unwrap());
+        assert!(!has_others(&mut log, &state(5, &[2]), id).await.unwrap(), "a later snapshot");
+
+        log.append_durably(entry(2, &[2])).await.unwrap();
+        assert!(has_others(&mut log, &state(1, &[1, 2]), id).await.unwrap());
+        assert!(!has_others(&mut log, &state(2, &[2]), id).await.unwrap());
     }
 
     #[tokio::test]

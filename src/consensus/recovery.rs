@@ -23,8 +23,13 @@ pub(super) async fn open_log(
     }
     let state = applied_state(&parts.machine).map_err(ConsensusError::Log)?;
     check_log_covers(&log, &state, parts.machine.received().as_deref())?;
-    let history = HistoryGuard::open(parts, &state)?;
-    if parts.bootstrap == Bootstrap::Alone {
+    let is_forced = parts.bootstrap == Bootstrap::Alone;
+    let leaves_others = is_forced
+        && force_new_cluster::has_others(&mut log, &state.membership, id)
+            .await
+            .map_err(ConsensusError::Log)?;
+    let history = HistoryGuard::open(parts, &state, leaves_others)?;
+    if is_forced {
         force_new_cluster::forget_others(&mut log, &state, id)
             .await
             .map_err(ConsensusError::Log)?;

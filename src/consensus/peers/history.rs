@@ -68,9 +68,14 @@ struct Kept {
 
 impl HistoryGuard {
     /// Reads or begins the record of a starting member. Fails if the member has lost data.
-    pub(crate) fn open(parts: &Parts, state: &Durable) -> Result<Self, ConsensusError> {
+    /// `leaves_others` says whether `--force-new-cluster` is about to remove other members.
+    pub(crate) fn open(
+        parts: &Parts,
+        state: &Durable,
+        leaves_others: bool,
+    ) -> Result<Self, ConsensusError> {
         let stored = parts.history.read()?;
-        let record = record_at_start(parts, state, stored.clone())?;
+        let record = record_at_start(parts, state, stored.clone(), leaves_others)?;
         let is_saved = Some(&record) == stored.as_ref()
             || match parts.history.write(&record) {
                 Err(error) if error.is_no_space() => false,
@@ -357,17 +362,17 @@ fn record_at_start(
     parts: &Parts,
     state: &Durable,
     stored: Option<HistoryRecord>,
+    leaves_others: bool,
 ) -> Result<HistoryRecord, ConsensusError> {
     let identity = Identity { member: parts.identity.member, cluster: parts.identity.cluster };
     let before = stored.as_ref().map_or(History::Blank, |record| record.lineage.history);
-    let has_others = state.membership.nodes().any(|(id, _)| *id != identity.member.0);
     let beginning = Beginning {
         identity,
         is_new: matches!(parts.bootstrap, Bootstrap::Found(_) | Bootstrap::Join),
         witness: parts.identity.witness.as_ref(),
         is_sole_founder: matches!(&parts.bootstrap, Bootstrap::Found(all) if all.len() == 1),
         is_forced: parts.bootstrap == Bootstrap::Alone,
-        has_others,
+        has_others: leaves_others,
         has_applied: state.applied.is_some(),
         committed: parts.reader.members().history(),
         incarnation: random()?,
