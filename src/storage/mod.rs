@@ -16,6 +16,7 @@ pub mod disk_space;
 pub mod encryption;
 pub mod engine;
 mod error;
+mod file_ops;
 mod filesystem_quota;
 mod fjall_workarounds;
 mod format;

@@ -4,8 +4,7 @@
 //! empty store there. Only a run that completes removes a mark that it has found.
 
 use std::fs::{self, DirBuilder, File};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +15,7 @@ use super::datadir::{
 };
 use super::encryption::{Cipher, MasterKeys};
 use super::error::StorageError;
+use super::file_ops::{copy_owner, create_durably, remove, rename};
 use super::format;
 use super::history_file::HistoryFile;
 use super::scratch::ScratchFile;
@@ -60,9 +60,8 @@ impl NewDataDir {
         if !is_vacant(target, wal) {
             return Ok(());
         }
-        datadir::create_private(&target.join(STAGING))?;
-        format::sync_dir(target)?;
-        sync_parent(target)
+        create_durably(&target.join(STAGING))?;
+        format::sync_dir(files::parent(target))
     }
 
     /// Leaves the target marked as unfinished if this is dropped after `interrupted` was set.
@@ -227,11 +226,11 @@ impl NewDataDir {
                 format::sync_dir(&self.target)?;
             }
             self.is_finished = true;
-            fs::remove_dir_all(&self.staging).map_err(StorageError::io("remove", &self.staging))?;
+            remove(&self.staging)?;
         } else {
             rename(&self.staging, &self.target)?;
             self.is_finished = true;
-            sync_parent(&self.target)?;
+            format::sync_dir(files::parent(&self.target))?;
         }
         match &self.wal {
             Some((wal, _)) => {
@@ -343,7 +342,7 @@ fn clear_killed_run(staging: &Path, target: &Path, wal: Option<&Path>) -> Result
         // Undo a tool of an older release, killed after moving `member/` but before `format`.
         let is_complete = format::read(&header)?.is_some_and(|header| header.identity().is_some());
         if is_complete && !staging.join(MEMBER).exists() && moved.exists() {
-            fs::remove_dir_all(&moved).map_err(StorageError::io("remove", &moved))?;
+            remove(&moved)?;
         }
         if let Some(wal) = wal.filter(|wal| wal.join(MARK).exists()) {
             let _idle = datadir::claim(wal, "wal-dir")?;
@@ -362,32 +361,16 @@ fn clear_killed_run(staging: &Path, target: &Path, wal: Option<&Path>) -> Result
 }
 
 fn clear(staging: &Path) -> Result<(), StorageError> {
-    list(staging)?.iter().try_for_each(|path| {
-        let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-        removed.map_err(StorageError::io("remove", path))
-    })
-}
-
-fn sync_parent(path: &Path) -> Result<(), StorageError> {
-    let above = path.parent().filter(|above| !above.as_os_str().is_empty());
-    format::sync_dir(above.unwrap_or(Path::new(".")))
-}
-
-fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
-    fs::rename(from, to).map_err(StorageError::io("rename to", to))
+    list(staging)?.iter().try_for_each(|path| remove(path))
 }
 
 /// Gives a directory tree the user and group of `model`. Does nothing without the privilege to do
 /// so.
 fn chown_tree(path: &Path, model: &fs::Metadata) -> Result<(), StorageError> {
     let own = fs::symlink_metadata(path).map_err(StorageError::io("inspect", path))?;
-    if (own.uid(), own.gid()) != (model.uid(), model.gid()) {
-        match lchown(path, Some(model.uid()), Some(model.gid())) {
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
-            given => given.map_err(StorageError::io("change the owner of", path))?,
-        }
-    }
-    if own.is_dir() {
+    let is_given =
+        copy_owner(path, model).map_err(StorageError::io("change the owner of", path))?;
+    if is_given && own.is_dir() {
         list(path)?.iter().try_for_each(|inner| chown_tree(inner, model))?;
     }
     Ok(())

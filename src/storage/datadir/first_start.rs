@@ -6,6 +6,7 @@ use std::path::Path;
 use super::headers::{self, headless};
 use super::layout::{Layout, is_within};
 use super::{StorageError, claim_wal, clear_log, holds_files, is_ignored, list};
+use crate::storage::file_ops::remove;
 use crate::storage::format::{self, Phase};
 use crate::storage::wal;
 
@@ -70,9 +71,7 @@ fn clear_folder(folder: &Path, wal: &Path) -> Result<(), StorageError> {
         if is_ignored(&path) || is_within(wal, &path) {
             continue;
         }
-        let removed =
-            if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
-        removed.map_err(StorageError::io("remove", &path))?;
+        remove(&path)?;
     }
     Ok(())
 }

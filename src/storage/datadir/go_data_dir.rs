@@ -13,12 +13,13 @@ use std::path::{Path, PathBuf};
 use super::layout::{Layout, is_same, resolve};
 use super::log_owner::{STORE, STORE_UNFINISHED};
 use super::set_aside::{target, unused_number};
-use super::{
-    FORMAT, LOCK, Lock, MEMBER, StorageError, claim, create_private, headers, holds_files, list,
-};
+use super::{FORMAT, LOCK, Lock, MEMBER, StorageError, claim, headers, holds_files, list};
 use crate::failpoint::{self, Point};
 use crate::files;
 use crate::storage::encryption::MasterKeys;
+use crate::storage::file_ops::{
+    create_durably, remove, remove_durably, rename_durably, same_name_in,
+};
 use crate::storage::new_data_dir::NewDataDir;
 use crate::storage::{format, go_etcd_data};
 
@@ -126,7 +127,6 @@ impl GoDataDir {
 
     /// Completes the exchange if it is committed, and otherwise undoes it.
     fn recover(&self) -> Result<(), StorageError> {
-        let member = &self.layout.member;
         let marker = self.layout.member.join(MARKER);
         if marker.exists() {
             let header = format::read(&self.layout.header())?;
@@ -138,8 +138,7 @@ impl GoDataDir {
                 let refusal = || StorageError::InterruptedExchange { marker: marker.clone() };
                 self.undo(&self.kept(number.ok_or_else(refusal)?))?;
             }
-            remove(&marker)?;
-            format::sync_dir(member)?;
+            remove_durably(&marker)?;
             failpoint::hit(Point::Exchange);
         }
         self.remove_built()
@@ -273,30 +272,11 @@ fn files(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>
 /// Moves each path into `target`, and makes that durable before the next one moves.
 fn move_all(paths: impl IntoIterator<Item = PathBuf>, target: &Path) -> Result<(), StorageError> {
     for path in paths {
-        create_durably(target)?;
-        let moved = same_name_in(target, &path);
-        fs::rename(&path, &moved).map_err(StorageError::io("rename to", &moved))?;
-        format::sync_dir(target)?;
-        path.parent().map_or(Ok(()), format::sync_dir)?;
+        if !target.exists() {
+            create_durably(target)?;
+        }
+        rename_durably(&path, &same_name_in(target, &path))?;
         failpoint::hit(Point::Exchange);
     }
     Ok(())
-}
-
-fn create_durably(folder: &Path) -> Result<(), StorageError> {
-    let Some(parent) = folder.parent().filter(|_| !folder.exists()) else { return Ok(()) };
-    create_durably(parent)?;
-    create_private(folder)?;
-    format::sync_dir(parent)
-}
-
-fn same_name_in(folder: &Path, file: &Path) -> PathBuf {
-    folder.join(file.file_name().unwrap_or_default())
-}
-
-fn remove(path: &Path) -> Result<(), StorageError> {
-    match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(StorageError::io("remove", path)),
-    }
 }

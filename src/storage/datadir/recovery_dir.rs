@@ -4,7 +4,6 @@
 //! as its successor. From then on it does not start, and the next run completes the exchange.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::layout::Layout;
@@ -14,6 +13,7 @@ use super::{Lock, MEMBER, RECOVERING, StorageError, as_owner, claim, create_priv
 use crate::failpoint::{self, Point};
 use crate::files::{self, AsOwner, Reading};
 use crate::lifecycle::HistoryRecord;
+use crate::storage::file_ops::{create_durably, remove, rename};
 use crate::storage::format;
 use crate::storage::history_file::HistoryFile;
 use crate::storage::new_data_dir::STAGING;
@@ -110,8 +110,7 @@ impl RecoveryDir {
     /// Keeps a server from beginning an empty store, until [`Self::exchange`] ends.
     pub fn forbid_empty_start(&self) -> Result<(), StorageError> {
         let _owner = self.as_owner()?;
-        create_private(&self.root.join(STAGING))?;
-        format::sync_dir(&self.root)
+        create_durably(&self.root.join(STAGING))
     }
 
     /// Replaces the present store by the data directory `new`, which begins `history` with the data of
@@ -126,8 +125,7 @@ impl RecoveryDir {
         self.exchange()?;
         let lock = lock_if_used(&self.root)?;
         copy_defaults_3_3(&self.root, new)?;
-        let staged = self.staged();
-        fs::rename(new, &staged).map_err(StorageError::io("rename to", &staged))?;
+        rename(new, &self.staged())?;
         format::write_atomically(&self.request(), format!("{history} {source}").as_bytes())?;
         format::sync_dir(&self.root)?;
         failpoint::hit(Point::Exchange);
@@ -197,11 +195,4 @@ impl Drop for RecoveryDir {
 
 fn history_in(data_dir: &Path) -> Option<HistoryId> {
     HistoryFile::of(data_dir).verified().ok()??.lineage.history.id()
-}
-
-fn remove(dir: &Path) -> Result<(), StorageError> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(StorageError::io("remove", dir)),
-    }
 }

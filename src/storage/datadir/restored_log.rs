@@ -4,7 +4,6 @@
 //! that this one is a stale copy. So a WAL moves only while a mark shows that no server has opened
 //! the data directory since a tool made it.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use tracing::info;
@@ -12,6 +11,7 @@ use tracing::info;
 use super::layout::{Layout, is_same, resolve};
 use super::{DataDir, StorageError, clear_log, log_owner, segments};
 use crate::files;
+use crate::storage::file_ops::{remove_durably, same_name_in};
 use crate::storage::format::{self, Header};
 use crate::storage::generations::UNSTARTED;
 
@@ -37,8 +37,7 @@ pub(super) fn unmark(layout: &Layout) -> Result<(), StorageError> {
     if !mark.exists() {
         return Ok(());
     }
-    fs::remove_file(&mark).map_err(StorageError::io("remove", &mark))?;
-    format::sync_dir(&layout.indexes())
+    remove_durably(&mark)
 }
 
 /// Moves a marked member's WAL from `member/wal` to `--wal-dir`, unless that holds another one. This
@@ -76,10 +75,6 @@ fn holds_only_copies(folder: &Path, original: &Path) -> Result<bool, StorageErro
         }
     }
     Ok(true)
-}
-
-fn same_name_in(folder: &Path, file: &Path) -> PathBuf {
-    folder.join(file.file_name().unwrap_or_default())
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, StorageError> {

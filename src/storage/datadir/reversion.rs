@@ -6,19 +6,17 @@
 //! open. All other files move meanwhile, and the segment gets its real name last.
 
 use std::fs;
-use std::io;
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::layout::{Layout, is_same, is_within, resolve};
 use super::log_owner::STORE;
-use super::{
-    GoDataDir, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, create_private, list, lock_file,
-};
+use super::set_aside::{lock_if_used, target, unused_number};
+use super::{GoDataDir, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, create_private, list};
 use crate::failpoint::{self, Point};
 use crate::files;
+use crate::storage::file_ops::{copy_owner, remove, rename_durably, same_name_in};
 use crate::storage::{format, go_etcd_data, wal};
-use crate::types::clock::unix_time;
 
 /// The names of the Go etcd's WAL segment while it is written, while the files move, and at the end.
 const STAGED: &str = "reverting.tmp";
@@ -61,12 +59,7 @@ impl Reversion {
     /// Undoes an interrupted conversion first. Fails while a process holds the data directory.
     pub fn lock(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
         GoDataDir::clean_up(root, wal_dir)?;
-        // The lock file is not created, because root may run this and the member could not open it.
-        let path = root.join(LOCK);
-        let lock = match files::open(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            file => Some(lock_file(file.map_err(StorageError::io("open", &path))?, &path)?),
-        };
+        let lock = lock_if_used(root)?;
         Ok(Self { layout: Layout::new(root, wal_dir), _lock: lock })
     }
 
@@ -87,7 +80,7 @@ impl Reversion {
         if let Some(reserved) = reserved.into_iter().find(|path| is_within(&layout.wal, path)) {
             return Err(StorageError::ReservedName { wal: layout.wal.clone(), reserved });
         }
-        remove_folder(&self.staging())?;
+        remove(&self.staging())?;
         let staging = Staging { reversion: self };
         self.create(&staging.snap())?;
         Ok(staging)
@@ -106,27 +99,27 @@ impl Reversion {
         let (number, report) = match (read(NUMBER), read(REPORT)) {
             (Ok(number), Ok(report)) => (number, report),
             (Err(error), _) | (_, Err(error)) if pending.exists() => return Err(error),
-            _ => return remove_folder(&staging).map(|()| None),
+            _ => return remove(&staging).map(|()| None),
         };
-        if number.parse::<u64>().is_err() {
+        let Ok(number) = number.parse::<u64>() else {
             return Err(StorageError::Damaged {
                 path: staging.join(NUMBER),
                 why: "not a number".to_owned(),
             });
-        }
-        let (store, log) = self.destinations(&number)?;
+        };
+        let (store, log) = self.destinations(number)?;
         if pending.exists() {
             let mut segments = wal::segments(&layout.wal)?;
             segments.retain(|path| *path != pending);
             segments.push(layout.wal.join(STORE));
-            self.move_all(vec![layout.outer_header()], &aside(&layout.root, &number))?;
+            self.move_all(vec![layout.outer_header()], &target(&layout.root, number))?;
             self.move_all(segments, &log)?;
             self.move_all(self.store_files()?, &store.join(MEMBER))?;
             format::write_atomically(&store.join(REVERTED), b"")?;
             self.move_all(list(&staging.join(SNAP))?, &layout.member.join(SNAP))?;
             rename(&pending, &layout.wal.join(SEGMENT))?;
         }
-        remove_folder(&staging)?;
+        remove(&staging)?;
         let log = Some(log).filter(|log| *log != store.join(MEMBER).join("wal"));
         Ok(Some(Reverted { report, store, log }))
     }
@@ -137,13 +130,13 @@ impl Reversion {
 
     /// The data directory and the WAL directory of the store once it is set aside. Each is on the
     /// disk that its files are on now.
-    fn destinations(&self, number: &str) -> Result<(PathBuf, PathBuf), StorageError> {
+    fn destinations(&self, number: u64) -> Result<(PathBuf, PathBuf), StorageError> {
         let Layout { root, member, wal } = &self.layout;
         let disk = |path: &Path| inspect(path).map(|found| found.dev());
-        let store = aside(if disk(root)? == disk(member)? { root } else { member }, number);
+        let store = target(if disk(root)? == disk(member)? { root } else { member }, number);
         let log = match resolve(wal).strip_prefix(resolve(member)) {
             Ok(inside) if disk(wal)? == disk(member)? => store.join(MEMBER).join(inside),
-            _ => aside(wal, number),
+            _ => target(wal, number),
         };
         Ok((store, log))
     }
@@ -161,7 +154,7 @@ impl Reversion {
     fn move_all(&self, paths: Vec<PathBuf>, target: &Path) -> Result<(), StorageError> {
         for path in paths.into_iter().filter(|path| path.symlink_metadata().is_ok()) {
             self.create(target)?;
-            rename(&path, &target.join(path.file_name().unwrap_or_default()))?;
+            rename(&path, &same_name_in(target, &path))?;
         }
         Ok(())
     }
@@ -185,11 +178,7 @@ impl Reversion {
     /// Gives a file the owner of `member`.
     fn give(&self, path: &Path) -> Result<(), StorageError> {
         let owner = inspect(&self.layout.member)?;
-        match lchown(path, Some(owner.uid()), Some(owner.gid())) {
-            // Only root can give a file away, and only root's would be in the member's way.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            given => given.map_err(StorageError::io("change the owner of", path)),
-        }
+        copy_owner(path, &owner).map(drop).map_err(StorageError::io("change the owner of", path))
     }
 }
 
@@ -220,12 +209,8 @@ impl Staging<'_> {
     pub fn commit(self, report: &str) -> Result<(), StorageError> {
         let Reversion { layout, .. } = self.reversion;
         let staging = self.reversion.staging();
-        remove_folder(&self.scratch())?;
-        let is_taken = |number: &u64| {
-            let folders = [&layout.root, &layout.member, &layout.wal];
-            folders.iter().any(|folder| aside(folder, &number.to_string()).exists())
-        };
-        let number = (unix_time().as_secs()..).find(|number| !is_taken(number)).unwrap_or_default();
+        remove(&self.scratch())?;
+        let number = unused_number(layout);
         let mut staged = list(&self.snap())?;
         for (name, text) in [(NUMBER, number.to_string().as_str()), (REPORT, report)] {
             let path = staging.join(name);
@@ -252,26 +237,13 @@ impl Drop for Staging<'_> {
     }
 }
 
-fn aside(folder: &Path, number: &str) -> PathBuf {
-    folder.join(SET_ASIDE).join(number)
-}
-
 fn inspect(path: &Path) -> Result<fs::Metadata, StorageError> {
     fs::metadata(path).map_err(StorageError::io("inspect", path))
 }
 
-/// Renames a file durably.
+/// One durable step of the exchange.
 fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
-    fs::rename(from, to).map_err(StorageError::io("rename to", to))?;
-    format::sync_dir(files::parent(to))?;
-    format::sync_dir(files::parent(from))?;
+    rename_durably(from, to)?;
     failpoint::hit(Point::Exchange);
     Ok(())
-}
-
-fn remove_folder(folder: &Path) -> Result<(), StorageError> {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(StorageError::io("remove", folder)),
-    }
 }

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 use super::layout::{Layout, is_within};
@@ -11,7 +10,8 @@ use super::{
     DEFAULTS_3_3, FORMAT, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private,
     list, lock_file,
 };
-use crate::files::{Resolved, parent};
+use crate::files::{self, Resolved, parent};
+use crate::storage::file_ops::{copy_owner, create_durably, remove, rename_durably, same_name_in};
 use crate::storage::{format, wal};
 use crate::types::clock::unix_time;
 
@@ -50,28 +50,27 @@ pub fn replace_store(
     let _lock = lock_if_used(new)?;
     copy_defaults_3_3(root, new)?;
     match set_aside(root, wal_dir)? {
-        Some(old) if is_within(&old, root) && !kept.exists() => rename(&old, kept)?,
-        _ => create_private(kept).and_then(|()| format::sync_dir(parent(kept)))?,
+        Some(old) if is_within(&old, root) && !kept.exists() => rename_durably(&old, kept)?,
+        _ => create_durably(kept)?,
     }
     move_store(new, root)
-}
-
-fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
-    fs::rename(from, to).map_err(StorageError::io("rename to", to))?;
-    [from, to].into_iter().try_for_each(|path| format::sync_dir(parent(path)))
 }
 
 /// Moves the store of the data directory `new` into `root`, which has none, and removes `new`.
 pub(super) fn move_store(new: &Path, root: &Path) -> Result<(), StorageError> {
     create_private(root)?;
-    [MEMBER, FORMAT].into_iter().try_for_each(|name| rename(&new.join(name), &root.join(name)))?;
-    fs::remove_dir_all(new).map_err(StorageError::io("remove", new))
+    [MEMBER, FORMAT]
+        .into_iter()
+        .try_for_each(|name| rename_durably(&new.join(name), &root.join(name)))?;
+    remove(new)
 }
 
 /// The lock file is not created, because root may run this and the member could not open it.
 pub(super) fn lock_if_used(root: &Path) -> Result<Option<Lock>, StorageError> {
     let lock = root.join(LOCK);
-    match Resolved::open(&lock) {
+    // `files::open` checks links only for a command of root, and a daemon may run as root too.
+    let opened = if files::is_roots_command() { files::open(&lock) } else { Resolved::open(&lock) };
+    match opened {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         file => lock_file(file.map_err(StorageError::io("open", &lock))?, &lock).map(Some),
     }
@@ -84,7 +83,8 @@ pub(super) fn target(dir: &Path, number: u64) -> PathBuf {
 /// The Unix time, or the next number under which nothing is set aside yet.
 pub(super) fn unused_number(layout: &Layout) -> u64 {
     let mut number = unix_time().as_secs();
-    while target(&layout.root, number).exists() || target(&layout.wal, number).exists() {
+    let dirs = [&layout.root, &layout.member, &layout.wal];
+    while dirs.iter().any(|dir| target(dir, number).exists()) {
         number += 1;
     }
     number
@@ -153,17 +153,14 @@ fn move_into(
     for made in [&all, &target] {
         let above = resolve(parent(made))?;
         create_private(&above.entry(made))?;
-        match lchown(above.entry(made), Some(owner.uid()), Some(owner.gid())) {
-            // Only root can give a directory away, and only root's would be in the member's way.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-            given => given.map_err(StorageError::io("change the owner of", made))?,
-        }
+        copy_owner(&above.entry(made), &owner)
+            .map_err(StorageError::io("change the owner of", made))?;
     }
     format::sync_dir(&all)?;
     format::sync_dir(dir)?;
     let destination = resolve(&target)?;
     for path in paths {
-        let moved = target.join(path.file_name().unwrap_or_default());
+        let moved = same_name_in(&target, &path);
         fs::rename(source.entry(&path), destination.entry(&path))
             .map_err(StorageError::io("rename to", &moved))?;
     }
