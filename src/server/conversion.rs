@@ -5,6 +5,7 @@
 //! then, starting the Go etcd undoes the move.
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,8 +26,10 @@ use crate::consensus::{Member, Node};
 use crate::migration::conversion::{self, Converted, Progress, convert};
 use crate::migration::go::directory::lock;
 use crate::migration::v2_pending::V2Pending;
+use crate::storage::StorageError;
 use crate::storage::datadir::{GoDataDir, Kept, inherit_defaults_3_3};
 use crate::storage::encryption::MasterKeys;
+use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::Credentials;
 use crate::types::ids::MemberId;
 use crate::types::range::{KeyRange, V2_PREFIX};
@@ -177,28 +180,24 @@ async fn report_progress(progress: &Progress, reporter: &StatusReporter) -> Infa
 
 /// Logs whom the member waits for when that changes, and again from time to time.
 fn report_missing(reporter: &StatusReporter) -> impl FnMut(Missing) {
-    let mut logged: Option<(Missing, Instant)> = None;
-    move |missing| {
-        if logged.as_ref().is_some_and(|(last, at)| *last == missing && at.elapsed() < REPEAT_AFTER)
-        {
-            return;
-        }
-        let count = missing.count;
-        let go = missing.go.join(", ");
-        tracing::warn!(
-            "more-voters-needed" = count,
-            "go-members" = go,
-            "other-members" = missing.others.join("; "),
-            "waiting for a majority of the voters to run this program, since it does not speak the \
-             peer protocol of the Go etcd; exchange it on the next member, or start the Go etcd \
-             here again to go back"
-        );
-        let go = if go.is_empty() { go } else { format!("; the Go etcd runs on {go}") };
-        reporter.set_phase(Phase::AmongGo(format!(
-            "{count} more of the voters must run this program{go}"
-        )));
-        logged = Some((missing, Instant::now()));
-    }
+    let quiet = RateLimitedLog::once_in(REPEAT_AFTER);
+    move |missing| quiet.log_text(&format!("{missing:?}"), |_| warn_of_missing(&missing, reporter))
+}
+
+fn warn_of_missing(missing: &Missing, reporter: &StatusReporter) {
+    let count = missing.count;
+    let go = missing.go.join(", ");
+    tracing::warn!(
+        "more-voters-needed" = count,
+        "go-members" = go,
+        "other-members" = missing.others.join("; "),
+        "waiting for a majority of the voters to run this program, since it does not speak the \
+         peer protocol of the Go etcd; exchange it on the next member, or start the Go etcd \
+         here again to go back"
+    );
+    let go = if go.is_empty() { go } else { format!("; the Go etcd runs on {go}") };
+    reporter
+        .set_phase(Phase::AmongGo(format!("{count} more of the voters must run this program{go}")));
 }
 
 fn log_result(kept: &Kept, is_frozen: bool) {
@@ -216,11 +215,8 @@ fn log_result(kept: &Kept, is_frozen: bool) {
     }
 }
 
-fn refusal(config: &Config, error: impl Display) -> ServerError {
-    let dir = config.member.data_dir.display();
-    ServerError::Failed(format!(
-        "cannot convert the data directory of the Go etcd {dir}, which that program can still use: {error}"
-    ))
+fn refusal(config: &Config, error: impl Into<Box<dyn Error + Send + Sync>>) -> ServerError {
+    StorageError::Conversion { dir: config.member.data_dir.clone(), source: error.into() }.into()
 }
 
 /// Runs `start`, and while that lacks a leader, says which of the other members run the Go etcd.
@@ -249,7 +245,7 @@ async fn report_go_peers(
     reporter: &StatusReporter,
 ) -> Infallible {
     let joining = reporter.phase();
-    let mut logged = None;
+    let quiet = RateLimitedLog::once_in(REPEAT_AFTER);
     loop {
         sleep(config.member.election_timeout * 2).await;
         let mut members = node.members();
@@ -267,14 +263,13 @@ async fn report_go_peers(
         }
         node.set_among_go(true);
         reporter.set_phase(Phase::AmongGo(format!("no quorum; the Go etcd runs on {go}")));
-        if logged.is_none_or(|at: Instant| at.elapsed() >= REPEAT_AFTER) {
-            logged = Some(Instant::now());
+        quiet.log_text(&go, |_| {
             tracing::warn!(
                 "go-members" = go,
                 "this member has no quorum, because other members run the Go etcd, whose peer \
                  protocol it does not speak; exchange the program on those too, or go back here \
                  with `etcdutl revert`"
             );
-        }
+        });
     }
 }

@@ -143,7 +143,7 @@ async fn serve(
                 let first = Some(members);
                 return proxy_mode::run(config, first, spare, &mut signals, &log, &notifier).await;
             }
-            let hint = service_hint(&error, &notifier);
+            let hint = error.service_hint().filter(|_| notifier.is_connected());
             tracing::error!(severity = "fatal", %error, hint, "failed to start etcd");
             stop::before_serving(&supervisor, config).await;
             let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
@@ -166,24 +166,6 @@ async fn serve(
         notifier.last_status("removed from the cluster; `etcd rejoin` makes it a member again");
     }
     Ok(ending)
-}
-
-/// The usual cause of an operating system's error under systemd, and its remedy.
-fn service_hint(error: &ServerError, notifier: &Notifier) -> Option<&'static str> {
-    let text = error.to_string().to_lowercase();
-    let hints = [
-        (
-            "read-only file system",
-            "the unit lets the service write only to its own directories; for another one, give it to the \
-             user etcd, run `systemctl edit etcd`, and add [Service] ReadWriteDirectories=DIRECTORY",
-        ),
-        (
-            "cannot assign requested address",
-            "if this machine's address has changed, run `etcd rejoin`",
-        ),
-    ];
-    let found = hints.into_iter().find(|(cause, _)| text.contains(cause));
-    found.map(|(_, hint)| hint).filter(|_| notifier.is_connected())
 }
 
 /// Waits for a stop signal, the member's removal or a failure, and reloads on SIGHUP meanwhile.

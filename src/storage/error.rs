@@ -39,6 +39,11 @@ pub enum StorageError {
     )]
     InterruptedExchange { marker: PathBuf },
     #[error(
+        "cannot convert the data directory of the Go etcd {}, which that program can still use: {source}",
+        dir.display()
+    )]
+    Conversion { dir: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
+    #[error(
         "{} has contents but no format header {}: copy the file `format` that lay beside this folder to there, or make a new member of its data with `etcdutl snapshot restore`, or move the folder away", dir.display(), header.display()
     )]
     Headless { dir: PathBuf, header: PathBuf },
