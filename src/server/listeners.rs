@@ -302,7 +302,7 @@ impl Listeners {
         config: &Config,
         supervisor: &Supervisor,
     ) -> Result<(), ServerError> {
-        tracing::info!("ready to serve client requests");
+        tracing::info!("current-rev" = backend.reader.revision(), "ready to serve client requests");
         if config.member.discovery_only {
             return self.serve_discovery(backend, supervisor);
         }
