@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost::Message;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -22,6 +23,8 @@ use crate::storage::encryption::{KeyError, MasterKey, WrappedKey};
 
 /// Sets the IDs of a key service apart from those of key files.
 const ID_PREFIX: &str = "kms:";
+/// The ASCII characters that are escaped in a key ID.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'"').add(b'\\');
 /// The protocol's limit for a key ID.
 const MAX_KEY_ID_BYTES: usize = 1024;
 /// The protocol allows 1 KiB each for ciphertext and key ID, and 32 KiB for annotations.
@@ -160,11 +163,7 @@ impl KeyService {
             let text = format!("sent a key ID of {got} bytes, expected 1 to {MAX_KEY_ID_BYTES}");
             return Err(self.error(&text));
         }
-        let escaped = key_id.bytes().map(|byte| match byte {
-            b'!'..=b'~' if !b"%\"\\".contains(&byte) => char::from(byte).to_string(),
-            _ => format!("%{byte:02X}"),
-        });
-        Ok(format!("{ID_PREFIX}{}", escaped.collect::<String>()))
+        Ok(format!("{ID_PREFIX}{}", utf8_percent_encode(key_id, ESCAPED)))
     }
 
     fn error(&self, text: &str) -> KeyError {

@@ -1,58 +1,48 @@
-//! A slab: a vector whose freed slots are reused.
+//! A slab with 32-bit keys, which take half the space in the indexes of watchers.
 
-/// A slab: stores values under small integer keys, and reuses freed keys.
 #[derive(Debug)]
-pub(super) struct Slab<T> {
-    entries: Vec<Option<T>>,
-    free: Vec<u32>,
-}
+pub(super) struct Slab<T>(slab::Slab<T>);
 
 impl<T> Default for Slab<T> {
     fn default() -> Self {
-        Self { entries: Vec::new(), free: Vec::new() }
+        Self(slab::Slab::new())
     }
 }
 
 impl<T> Slab<T> {
     /// Stores a value and returns its slab key; `None` when all 2^32 keys are taken.
     pub(super) fn insert(&mut self, value: T) -> Option<u32> {
-        if let Some(number) = self.free.pop() {
-            *self.entries.get_mut(number as usize)? = Some(value);
-            return Some(number);
-        }
-        let number = u32::try_from(self.entries.len()).ok()?;
-        self.entries.push(Some(value));
+        let number = u32::try_from(self.0.vacant_key()).ok()?;
+        self.0.insert(value);
         Some(number)
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&T> {
-        self.entries.get(number as usize)?.as_ref()
+        self.0.get(number as usize)
     }
 
     pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut T> {
-        self.entries.get_mut(number as usize)?.as_mut()
+        self.0.get_mut(number as usize)
     }
 
     pub(super) fn remove(&mut self, number: u32) -> Option<T> {
-        let value = self.entries.get_mut(number as usize)?.take()?;
-        self.free.push(number);
-        Some(value)
+        self.0.try_remove(number as usize)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.entries.len() - self.free.len()
+        self.0.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.0.is_empty()
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &T> {
-        self.entries.iter().flatten()
+        self.0.iter().map(|(_, value)| value)
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
-        (0..).zip(&mut self.entries).filter_map(|(number, entry)| Some((number, entry.as_mut()?)))
+        self.0.iter_mut().map(|(number, value)| (number as u32, value))
     }
 }
 

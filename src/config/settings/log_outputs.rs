@@ -1,5 +1,6 @@
 //! Log outputs and their rotation, in the spellings that etcd's zap and lumberjack take.
 
+use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
 const ROTATION_KEYS: [&str; 5] = ["maxsize", "maxage", "maxbackups", "localtime", "compress"];
@@ -31,15 +32,12 @@ pub(super) fn output(text: &str) -> Result<String, String> {
     percent_decode(path).map_or_else(|| error("invalid URL escape; write % as %25"), Ok)
 }
 
+/// Refuses a malformed escape, as Go does.
 fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (code, rest) = part.split_at_checked(2).filter(|(code, _)| !code.starts_with('+'))?;
-        bytes.push(u8::from_str_radix(code, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    let decoded = percent_decode_str(text).decode_utf8().ok()?;
+    // The crate leaves a malformed escape as it is, and a valid one becomes two bytes shorter.
+    let is_valid = decoded.len() + 2 * text.matches('%').count() == text.len();
+    is_valid.then(|| decoded.into_owned())
 }
 
 /// Normalizes the rotation JSON as Go's decoder would: keys ignore case, and nulls and unknown keys
@@ -56,4 +54,17 @@ pub(in crate::config) fn rotation(json: String) -> (String, Vec<String>) {
         .map(|(key, value)| (key.to_ascii_lowercase(), value))
         .partition(|(key, _)| ROTATION_KEYS.contains(&key.as_str()));
     (Value::Object(known).to_string(), unknown.into_iter().map(|(key, _)| key).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_escape_has_two_hex_digits_and_is_decoded_once() {
+        assert_eq!(percent_decode("/a%20b%2541%c3%A9+").as_deref(), Some("/a b%41é+"));
+        for text in ["%", "%4", "%+1", "%zz", "%%41", "%ff"] {
+            assert_eq!(percent_decode(text), None, "{text}");
+        }
+    }
 }
