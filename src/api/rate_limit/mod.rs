@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
+pub(in crate::api) use bucket::Bucket;
 pub(in crate::api) use limited::{Limited, Pacer};
 pub(in crate::api) use limiter::MAX_WAIT;
 use subject::{Kind, Subject};

@@ -112,7 +112,7 @@ async fn create(State(service): State<Service>, request: Request) -> Response {
 }
 
 /// Charges the client's rate limit. Returns the 429 response if it is exhausted.
-fn spend(rate_limit: &RateLimiter, request: &Request, price: f64) -> Option<Response> {
+fn spend(rate_limit: &RateLimiter, request: &Request, price: usize) -> Option<Response> {
     let remote = request.extensions().get::<Identity>().map(|client| client.remote.as_ref());
     let seconds = rate_limit.spend(remote.unwrap_or_default(), price).err()?;
     let text = format!("too many requests from this address; try again in {seconds} seconds\n");

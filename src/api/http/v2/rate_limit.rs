@@ -4,48 +4,47 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
-use crate::types::clock::unix_time;
 use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::api::rate_limit::Bucket;
 
 /// The cost of creating a discovery token; a member's entry costs one.
-pub(super) const TOKEN: f64 = 100.0;
-pub(super) const ENTRY: f64 = 1.0;
+pub(super) const TOKEN: usize = 100;
+pub(super) const ENTRY: usize = 1;
 /// The bucket holds 20 discovery tokens and refills by one every 100 seconds, so one address cannot
 /// use up the server's limit of tokens.
-const BURST: f64 = 20.0 * TOKEN;
-const PER_SECOND: f64 = 1.0;
+const BURST: usize = 20 * TOKEN;
+const PER_SECOND: u64 = 1;
 /// Beyond this many client addresses, the rate limiter forgets those with a full token bucket.
 const MAX_ADDRESSES: usize = 100_000;
 
-/// Each client address's token bucket: its balance and last update. Clones share the state.
+/// Each client address's token bucket. Clones share the state.
 #[derive(Clone, Default)]
-pub(super) struct RateLimiter(Arc<Mutex<HashMap<IpAddr, (f64, Duration)>>>);
+pub(super) struct RateLimiter(Arc<Mutex<HashMap<IpAddr, Bucket>>>);
 
 impl RateLimiter {
     /// Charges `price` to an address. The error is the number of seconds until its balance
     /// suffices.
-    pub(super) fn spend(&self, remote: &str, price: f64) -> Result<(), u64> {
+    pub(super) fn spend(&self, remote: &str, price: usize) -> Result<(), u64> {
         // Only local users can reach a Unix socket, so its clients are not rate-limited.
         let Ok(address) = remote.parse::<SocketAddr>() else { return Ok(()) };
-        self.spend_at(network(address.ip()), price, unix_time())
+        self.spend_at(network(address.ip()), price, Instant::now())
     }
 
-    fn spend_at(&self, address: IpAddr, price: f64, now: Duration) -> Result<(), u64> {
+    fn spend_at(&self, address: IpAddr, price: usize, now: Instant) -> Result<(), u64> {
         let mut all = self.0.lock();
-        let left = |(left, then): &(f64, Duration)| {
-            (left + now.saturating_sub(*then).as_secs_f64() * PER_SECOND).min(BURST)
-        };
         if all.len() >= MAX_ADDRESSES {
-            all.retain(|_, spent| left(spent) < BURST);
+            all.retain(|_, bucket| !bucket.delay(BURST, now).is_zero());
         }
-        let have = all.get(&address).map_or(BURST, left);
-        if have < price {
-            let wait = Duration::from_secs_f64((price - have) / PER_SECOND);
+        let full = || Bucket::with_capacity(PER_SECOND, BURST as u64, now);
+        let bucket = all.entry(address).or_insert_with(full);
+        let wait = bucket.delay(price, now);
+        if !wait.is_zero() {
             return Err(wait.as_secs() + u64::from(wait.subsec_nanos() > 0));
         }
-        all.insert(address, (have - price, now));
+        bucket.take(price);
         Ok(())
     }
 }
@@ -60,12 +59,14 @@ fn network(address: IpAddr) -> IpAddr {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
     fn an_empty_bucket_refills_over_time() {
         let rate_limit = RateLimiter::default();
-        let now = Duration::from_secs(1000);
+        let now = Instant::now();
         let one = IpAddr::from([10, 0, 0, 1]);
         let other = IpAddr::from([10, 0, 0, 2]);
         assert!((0..20).all(|_| rate_limit.spend_at(one, TOKEN, now).is_ok()));
