@@ -15,13 +15,12 @@ use super::carried::Carried;
 use super::go::alarms::cleared_after;
 use super::go::v2::V2Content;
 use super::go::v2_writes;
-use super::replay::{
-    Translated, check_grants, may_fail, open_machine, rehearse, replay, skip_applied,
-};
+use super::replay::{Translated, check_grants, may_fail, rehearse, replay, skip_applied};
 use super::source::Source;
 use crate::backup::BackupError;
 use crate::backup::appender::Appender;
 use crate::backup::fill::{fill, metadata, open};
+use crate::backup::offline::{self, Purpose};
 use crate::consensus::{Member, RestorePoint, term_after};
 use crate::export::schema::TAKEOVER;
 use crate::lifecycle::HistoryRecord;
@@ -157,7 +156,8 @@ pub(super) fn build(
     }
     fill(&open(new)?, contents, &metadata, stop).map_err(with_advice)?;
     // Opening the state builds its index, and closing it saves that for the first start.
-    let (mut machine, reader) = open_machine(open(new)?, new.checkpoint())?;
+    let (mut machine, reader) =
+        offline::open_machine(open(new)?, Purpose::Replay { checkpoint: new.checkpoint() })?;
     replay(&mut machine, &reader, applied, &mut origin)?;
     check_grants(&reader, tail)?;
     check(&reader)?;

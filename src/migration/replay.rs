@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -16,6 +16,7 @@ use super::go::log::Entry;
 use crate::backup::BackupError;
 use crate::backup::contents::Contents;
 use crate::backup::fill::{fill, open_at};
+use crate::backup::offline::{self, Purpose};
 use crate::consensus::RestorePoint;
 use crate::proto::authpb::{Permission, Role};
 use crate::proto::etcdserverpb::TxnRequest;
@@ -25,8 +26,6 @@ use crate::proto::internal::{ProposalBatch, Request};
 use crate::state::auth::{Caller, ROOT};
 use crate::state::{self, ApplyError, Demand, Machine, Payload, Reader, StateMetadata};
 use crate::storage::encryption::Cipher;
-use crate::storage::engine::Engine;
-use crate::telemetry::metrics::Registry;
 
 /// Number of WAL entries applied per batch.
 const BATCH_ENTRIES: usize = 256;
@@ -129,15 +128,6 @@ pub(super) fn check_grants(reader: &Reader, tail: &[Translated]) -> Result<(), B
     Ok(())
 }
 
-/// Opens a state for a replay. The quota is off: the WAL's own alarms say which writes it refused.
-pub(super) fn open_machine(
-    engine: Engine,
-    checkpoint: Option<PathBuf>,
-) -> Result<(Machine, Reader), BackupError> {
-    let options = state::Options { quota: -1, checkpoint, ..state::Options::default() };
-    Ok(Machine::open(engine, &options, &Registry::new())?)
-}
-
 /// Applies `entries`, and advances `origin` to the last of them.
 pub(super) fn replay(
     machine: &mut Machine,
@@ -198,7 +188,9 @@ pub(super) fn rehearse(
     DirBuilder::new().mode(0o700).create(scratch).map_err(BackupError::io("create", scratch))?;
     let mut run = || {
         fill(&open_at(scratch, cipher.cloned())?, contents, metadata, stop)?;
-        let (mut machine, reader) = open_machine(open_at(scratch, cipher.cloned())?, None)?;
+        let engine = open_at(scratch, cipher.cloned())?;
+        let (mut machine, reader) =
+            offline::open_machine(engine, Purpose::Replay { checkpoint: None })?;
         replay(&mut machine, &reader, entries, &mut origin)
     };
     let outcome = run();

@@ -35,9 +35,9 @@ pub(in crate::migration) struct Record {
 
 pub(in crate::migration) const METADATA: i64 = 1;
 pub(in crate::migration) const ENTRY: i64 = 2;
-const STATE: i64 = 3;
+pub(in crate::migration) const STATE: i64 = 3;
 pub(in crate::migration) const CRC: i64 = 4;
-const SNAPSHOT: i64 = 5;
+pub(in crate::migration) const SNAPSHOT: i64 = 5;
 
 /// `etcdserverpb.Metadata`: the member and cluster that wrote the WAL.
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -50,11 +50,23 @@ pub(in crate::migration) struct Metadata {
 
 /// `walpb.Snapshot`: the entry at which a `.snap` file was taken.
 #[derive(Clone, PartialEq, Message)]
-struct Mark {
+pub(in crate::migration) struct Mark {
     #[prost(uint64, tag = "1")]
-    index: u64,
+    pub(in crate::migration) index: u64,
     #[prost(uint64, tag = "2")]
-    term: u64,
+    pub(in crate::migration) term: u64,
+    /// Releases before 3.5 do not write this.
+    #[prost(message, optional, tag = "3")]
+    pub(in crate::migration) members: Option<ConfState>,
+}
+
+/// `raftpb.ConfState`.
+#[derive(Clone, PartialEq, Message)]
+pub(in crate::migration) struct ConfState {
+    #[prost(uint64, repeated, packed = "false", tag = "1")]
+    pub(in crate::migration) voters: Vec<u64>,
+    #[prost(uint64, repeated, packed = "false", tag = "2")]
+    pub(in crate::migration) learners: Vec<u64>,
 }
 
 /// `raftpb.HardState`.

@@ -16,16 +16,14 @@ use time::format_description::well_known::Rfc3339;
 use super::{RevertError, entries};
 use crate::backup::BackupError;
 use crate::consensus::{CastVote, Configuration, Member};
-use crate::migration::go::log::{CRC, ENTRY, Entry, HardState, METADATA, Metadata, Record};
+use crate::migration::go::log::{
+    CRC, ConfState, ENTRY, Entry, HardState, METADATA, Mark, Metadata, Record, SNAPSHOT, STATE,
+};
 use crate::migration::go::snapshot::Checked;
 use crate::migration::go::v2::V2Content;
 use crate::migration::go::v2_tree::REVERTED;
 use crate::state::membership::Members;
 use crate::types::identity::Identity;
-
-/// The types of the WAL records that hold a [`HardState`] and a [`Mark`].
-const STATE: i64 = 3;
-const SNAPSHOT: i64 = 5;
 
 /// An entry of the Go etcd's log.
 #[derive(Clone, Copy, Debug)]
@@ -34,32 +32,12 @@ pub(super) struct Position {
     pub(super) index: u64,
 }
 
-/// `raftpb.ConfState`.
-#[derive(Clone, PartialEq, Message)]
-struct ConfState {
-    #[prost(uint64, repeated, packed = "false", tag = "1")]
-    voters: Vec<u64>,
-    #[prost(uint64, repeated, packed = "false", tag = "2")]
-    learners: Vec<u64>,
-}
-
 impl ConfState {
     fn of(configuration: &Configuration) -> Self {
         let learners = configuration.members.iter().filter(|member| member.is_learner);
         let voters = configuration.voters.iter().map(|id| id.0).collect();
         Self { voters, learners: learners.map(|member| member.id.0).collect() }
     }
-}
-
-/// `walpb.Snapshot`.
-#[derive(Clone, PartialEq, Message)]
-struct Mark {
-    #[prost(uint64, tag = "1")]
-    index: u64,
-    #[prost(uint64, tag = "2")]
-    term: u64,
-    #[prost(message, required, tag = "3")]
-    members: ConfState,
 }
 
 /// `raftpb.Snapshot`.
@@ -104,7 +82,7 @@ impl GoWal {
         let mut wal = Self { file, path: path.to_owned(), crc: 0, committed: index, last: base };
         wal.write(CRC, &())?;
         wal.write(METADATA, &Metadata { node: identity.member.0, cluster: identity.cluster.0 })?;
-        wal.write(SNAPSHOT, &Mark { index, term, members: ConfState::of(configuration) })?;
+        wal.write(SNAPSHOT, &Mark { index, term, members: Some(ConfState::of(configuration)) })?;
         Ok(wal)
     }
 

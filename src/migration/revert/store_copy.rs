@@ -8,16 +8,15 @@ use std::time::Instant;
 use super::go_files::Position;
 use super::{RevertError, check_stop, entries};
 use crate::backup::BackupError;
+use crate::backup::offline::{self, Purpose};
 use crate::backup::own_data::{copy_folder, copy_log};
 use crate::consensus::{CastVote, Configuration, ConsensusError, Unapplied, term_of};
 use crate::files;
-use crate::state::{self, Entry, Machine, Maintenance, Payload, Reader};
+use crate::state::{Entry, Machine, Maintenance, Payload, Reader};
 use crate::storage::datadir::{StoreFiles, list, segments};
 use crate::storage::disk_space::Space;
 use crate::storage::encryption::MasterKeys;
-use crate::storage::engine::{self, Engine};
 use crate::storage::wal::{Wal, WalOptions};
-use crate::telemetry::metrics::Registry;
 use crate::types::ids::MemberId;
 
 /// Bytes that must stay free, for what opening the copy and applying its log write.
@@ -48,11 +47,8 @@ impl StoreCopy {
         let wal = folder.join("wal");
         copy_folder(&store.state, &state)?;
         copy_log(&store.wal, &wal)?;
-        let options = engine::Options { cipher: cipher.clone(), ..engine::Options::default() };
-        let engine = Engine::open(&state, &options)?;
-        // Disable the quota, which affects only responses and never the stored state.
-        let options = state::Options { quota: -1, ..state::Options::default() };
-        let (machine, reader) = Machine::open(engine, &options, &Registry::new())?;
+        let (machine, reader) =
+            offline::open(&state, cipher.clone(), Purpose::Replay { checkpoint: None })?;
         let options =
             WalOptions { must_exist: true, fsync: false, cipher, ..WalOptions::default() };
         let (wal, recovered) = Wal::open(&wal, options).map_err(ConsensusError::from)?;
