@@ -31,10 +31,7 @@ impl Node {
                     tokio::time::timeout(until_tick(self.shared.limits.election), changed).await;
             }
         };
-        tokio::select! {
-            () = stop.stopped() => {}
-            () = naming => {}
-        }
+        stop.until(naming).await;
     }
 
     async fn commit_history(&self, reader: &Reader, term: u64, candidate: HistoryId) {

@@ -140,13 +140,9 @@ impl Lessor {
         inner.catch_up();
         let mut leadership = inner.node.leadership();
         inner.lead(*leadership.borrow_and_update());
-        let stop = parts.supervisor.stop_token(Stage::Maintenance);
         let keeper = Arc::clone(&inner);
-        parts.supervisor.spawn("lessor", Stage::Maintenance, async move {
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = keeper.run(events, leadership) => {}
-            }
+        parts.supervisor.spawn_until_stop("lessor", Stage::Maintenance, async move {
+            keeper.run(events, leadership).await;
         });
         Self { inner }
     }

@@ -33,13 +33,7 @@ impl QuotaWatch {
         if self.compacts_near_quota {
             return;
         }
-        let stop = supervisor.stop_token(Stage::Maintenance);
-        supervisor.spawn("quota", Stage::Maintenance, async move {
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = self.run() => {}
-            }
-        });
+        supervisor.spawn_until_stop("quota", Stage::Maintenance, self.run());
     }
 
     async fn run(self) {

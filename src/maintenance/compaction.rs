@@ -40,12 +40,8 @@ impl AutoCompaction {
             Retention::Revision(keep) if keep > 0 => Plan::Number(ByNumber { keep, last: 0 }),
             Retention::Periodic(_) | Retention::Revision(_) => return,
         };
-        let stop = supervisor.stop_token(Stage::Maintenance);
-        supervisor.spawn("auto-compaction", Stage::Maintenance, async move {
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = self.run(plan) => {}
-            }
+        supervisor.spawn_until_stop("auto-compaction", Stage::Maintenance, async move {
+            self.run(plan).await;
         });
     }
 

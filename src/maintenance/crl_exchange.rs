@@ -54,17 +54,10 @@ impl CrlExchange {
             quiet: RateLimitedLog::default(),
         };
         if !credentials.is_empty() {
-            let stop = supervisor.stop_token(Stage::Maintenance);
-            supervisor.spawn("revocation lists", Stage::Maintenance, async move {
+            supervisor.spawn_until_stop("revocation lists", Stage::Maintenance, async move {
                 loop {
-                    tokio::select! {
-                        () = stop.stopped() => return,
-                        () = poller.round() => {}
-                    }
-                    tokio::select! {
-                        () = stop.stopped() => return,
-                        () = tokio::time::sleep(until_tick(POLL_INTERVAL)) => {}
-                    }
+                    poller.round().await;
+                    tokio::time::sleep(until_tick(POLL_INTERVAL)).await;
                 }
             });
         }

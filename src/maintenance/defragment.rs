@@ -14,13 +14,14 @@ use crate::state::reader::Sizes;
 use crate::state::{Reader, StateError};
 use crate::storage::StorageError;
 use crate::storage::disk_space::Space;
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Backoff, Stage, Supervisor};
 use crate::telemetry::metrics::{Histogram, IntGauge, Registry, buckets};
 
 /// How often to check whether deleted records take up most of the store's disk space.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum interval between checks for defragmentation, reached when it frees no space.
 const LONGEST_PAUSE: Duration = Duration::from_secs(3600);
+const CHECKS: Backoff = Backoff::new(CHECK_INTERVAL, LONGEST_PAUSE);
 /// Stop waiting for a compaction that deletes nothing for this long.
 const COMPACTION_STALL: Duration = Duration::from_secs(2);
 /// More patience for each record in the index, which a compaction searches before it deletes.
@@ -81,23 +82,20 @@ impl Defragmenter {
             registry.gauge("etcd_disk_defrag_inflight", "1 while a defragmentation is under way.");
         let turn = Arc::default();
         let own = Self { reader, space, supervisor, turn, took, in_flight };
-        let stop = own.supervisor.stop_token(Stage::Maintenance);
         let background = own.clone();
-        own.supervisor.spawn("defragment", Stage::Maintenance, async move {
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = background.run_periodically() => {}
-            }
+        own.supervisor.spawn_until_stop("defragment", Stage::Maintenance, async move {
+            background.run_periodically().await;
         });
         own
     }
 
     async fn run_periodically(&self) {
-        let mut pause = CHECK_INTERVAL;
+        let mut backoff = CHECKS;
+        let mut pause = backoff.next_pause();
         loop {
             tokio::time::sleep(pause).await;
             let is_waste = is_mostly_waste(self.reader.sizes());
-            pause = next_pause(pause, is_waste);
+            pause = next_pause(&mut backoff, is_waste);
             if is_waste && let Err(error) = self.run().await {
                 tracing::debug!(%error, "deleted records keep their space");
             }
@@ -110,15 +108,9 @@ impl Defragmenter {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         let (done, defragmented) = oneshot::channel();
         let own = self.clone();
-        let stop = self.supervisor.stop_token(Stage::Maintenance);
-        self.supervisor.spawn("defragment now", Stage::Maintenance, async move {
-            tokio::select! {
-                () = stop.stopped() => {}
-                result = own.in_turn(turn) => {
-                    // Sending fails only if the caller has given up.
-                    let _ = done.send(result);
-                }
-            }
+        self.supervisor.spawn_until_stop("defragment now", Stage::Maintenance, async move {
+            // Sending fails only if the caller has given up.
+            let _ = done.send(own.in_turn(turn).await);
         });
         defragmented.await.unwrap_or(Err(DefragmentError::Stopped))
     }
@@ -224,8 +216,11 @@ fn refusal(error: StateError, sizes: Sizes) -> Result<DefragmentError, StateErro
 
 /// The interval until the next defragmentation check. It doubles while reclaimable space remains,
 /// since merging tables frees nothing as long as an older view of the store is being read.
-fn next_pause(pause: Duration, is_waste: bool) -> Duration {
-    if is_waste { (2 * pause).min(LONGEST_PAUSE) } else { CHECK_INTERVAL }
+fn next_pause(backoff: &mut Backoff, is_waste: bool) -> Duration {
+    if !is_waste {
+        backoff.reset();
+    }
+    backoff.next_pause()
 }
 
 /// Whether defragmenting frees enough: the files exceed the live data, or much was deleted since
@@ -277,14 +272,14 @@ mod tests {
 
     #[test]
     fn ineffective_defragmentation_backs_off() {
-        let mut pause = CHECK_INTERVAL;
+        let mut backoff = CHECKS;
+        assert_eq!(backoff.next_pause(), CHECK_INTERVAL);
         let mut pauses = Vec::new();
         for _ in 0..10 {
-            pause = next_pause(pause, true);
-            pauses.push(pause.as_secs());
+            pauses.push(next_pause(&mut backoff, true).as_secs());
         }
         assert_eq!(pauses, [20, 40, 80, 160, 320, 640, 1280, 2560, 3600, 3600]);
-        assert_eq!(next_pause(pause, false), CHECK_INTERVAL);
+        assert_eq!(next_pause(&mut backoff, false), CHECK_INTERVAL);
     }
 
     #[test]

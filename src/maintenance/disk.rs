@@ -56,10 +56,8 @@ impl DiskWatch {
         let watch = Self { space, wal, slow: Arc::default() };
         let own = watch.clone();
         let supervisor = parts.supervisor.clone();
-        let stop = supervisor.stop_token(Stage::Maintenance);
-        supervisor.spawn("disk", Stage::Maintenance, async move {
+        supervisor.spawn_until_stop("disk", Stage::Maintenance, async move {
             tokio::select! {
-                () = stop.stopped() => {}
                 () = own.run(&parts) => {}
                 () = own.transfer_while_low(&parts) => {}
                 () = own.transfer_while_hung(&parts) => {}

@@ -102,8 +102,7 @@ pub async fn cluster_version(
     if leadership.borrow_and_update().is_leader {
         return decide_version(&proposer).await;
     }
-    let stop = supervisor.stop_token(Stage::Maintenance);
-    supervisor.spawn("cluster-version", Stage::Maintenance, async move {
+    supervisor.spawn_until_stop("cluster-version", Stage::Maintenance, async move {
         let decided = async {
             while reader.members().cluster_version().is_none() {
                 if leadership.borrow_and_update().is_leader {
@@ -115,11 +114,8 @@ pub async fn cluster_version(
             }
             Ok(())
         };
-        tokio::select! {
-            () = stop.stopped() => {}
-            // Setting the cluster version fails only if the member stops, so ignore the result.
-            _ = decided => {}
-        }
+        // Setting the cluster version fails only if the member stops, so ignore the result.
+        let _ = decided.await;
     });
     Ok(())
 }

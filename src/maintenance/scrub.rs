@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::state::Reader;
 use crate::storage::damage::DamageRecord;
@@ -69,7 +69,7 @@ impl Scrubber {
             let mut last = Instant::now();
             let damage = self.reader.damage();
             let poll = if self.interval.is_zero() { RECHECK } else { self.interval.min(RECHECK) };
-            while timeout(poll, stop.stopped()).await.is_err() {
+            while !stop.sleep(poll).await {
                 if !due.is_zero() && last.elapsed() >= due || damage.is_recorded() {
                     last = Instant::now();
                     due = self.interval;

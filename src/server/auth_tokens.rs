@@ -47,13 +47,10 @@ impl Authenticators {
     /// Starts the task that reloads the JWT keys when their files change.
     pub(super) fn watch_key_files(&self, supervisor: &Supervisor) {
         let Some(keys) = self.keys().cloned() else { return };
-        let stop = supervisor.stop_token(Stage::Maintenance);
-        supervisor.spawn("token-keys", Stage::Maintenance, async move {
+        supervisor.spawn_until_stop("token-keys", Stage::Maintenance, async move {
             loop {
-                tokio::select! {
-                    () = stop.stopped() => return,
-                    () = tokio::time::sleep(until_tick(POLL_INTERVAL)) => keys.refresh(),
-                }
+                tokio::time::sleep(until_tick(POLL_INTERVAL)).await;
+                keys.refresh();
             }
         });
     }

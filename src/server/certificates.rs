@@ -56,9 +56,8 @@ pub(super) fn start(
             }
             was_expired = expired.is_some();
             reporter.set_problem(expired.or_else(|| issuers.problem()));
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = tokio::time::sleep(until_tick(POLL_INTERVAL)) => {}
+            if stop.sleep(until_tick(POLL_INTERVAL)).await {
+                return;
             }
         }
     });

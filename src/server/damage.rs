@@ -49,11 +49,9 @@ impl DamageWatch {
             interval: self.config.member.scrub_interval,
         };
         scrubber.start(&supervisor, &self.registry).await;
-        let stop = supervisor.stop_token(Stage::Maintenance);
         let metrics = self.keep_metrics();
-        supervisor.spawn("damage", Stage::Maintenance, async move {
+        supervisor.spawn_until_stop("damage", Stage::Maintenance, async move {
             tokio::select! {
-                () = stop.stopped() => {}
                 () = metrics => {}
                 () = self.give_up_the_lead() => {}
                 () = self.stop_for_repair(), if is_repaired(&self.config, self.is_pod) => {}

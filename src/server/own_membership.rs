@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::bootstrap::{Identity, keep_member_file, peer_url_mismatch};
 use crate::config::Config;
@@ -47,13 +47,7 @@ fn keep_contact_mark(config: &Config, node: &Node, supervisor: &Supervisor) {
             sleep(CONTACT_INTERVAL).await;
         }
     };
-    let stop = supervisor.stop_token(Stage::Maintenance);
-    supervisor.spawn("contact-mark", Stage::Maintenance, async move {
-        tokio::select! {
-            () = stop.stopped() => {}
-            () = keep => {}
-        }
-    });
+    supervisor.spawn_until_stop("contact-mark", Stage::Maintenance, keep);
 }
 
 /// Has the leader record this learner as a standby, as soon as a leader accepts that.
@@ -63,10 +57,8 @@ fn record_standby(config: &Config, node: Node, supervisor: &Supervisor) {
     supervisor.spawn("standby", Stage::Maintenance, async move {
         let quiet = RateLimitedLog::default();
         while !node.changes().is_standby(node.id()) {
-            let changed = tokio::select! {
-                changed = node.changes().change(Change::Standby(node.id())) => changed,
-                () = stop.stopped() => return,
-            };
+            let changed = stop.until(node.changes().change(Change::Standby(node.id()))).await;
+            let Some(changed) = changed else { return };
             match changed {
                 Ok(_) => break,
                 Err(ChangeError::NotLearner) => {
@@ -77,7 +69,7 @@ fn record_standby(config: &Config, node: Node, supervisor: &Supervisor) {
                     tracing::warn!(%error, hidden, "failed to record this member as a standby; the leader must run 0.11.0 or later");
                 }),
             }
-            let _ = timeout(pause, stop.stopped()).await;
+            stop.sleep(pause).await;
         }
         stop.stopped().await;
     });

@@ -69,12 +69,8 @@ impl StatusReporter {
         let (problem, problems) = watch::channel(None);
         if notifier.is_connected() {
             let own = Arc::clone(&notifier);
-            let stop = supervisor.stop_token(Stage::Maintenance);
-            supervisor.spawn("status", Stage::Maintenance, async move {
-                tokio::select! {
-                    () = stop.stopped() => {}
-                    () = report_changes(&own, changes, problems) => {}
-                }
+            supervisor.spawn_until_stop("status", Stage::Maintenance, async move {
+                report_changes(&own, changes, problems).await;
             });
         }
         Self { notifier, phase, problem }

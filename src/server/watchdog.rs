@@ -23,17 +23,11 @@ pub(super) struct Parts {
 pub(super) fn start(notifier: &Arc<Notifier>, parts: Parts, supervisor: &Supervisor) {
     let Some(interval) = notifier.watchdog_interval() else { return };
     let notifier = Arc::clone(notifier);
-    let stop = supervisor.stop_token(Stage::Maintenance);
-    supervisor.spawn("watchdog", Stage::Maintenance, async move {
+    supervisor.spawn_until_stop("watchdog", Stage::Maintenance, async move {
         loop {
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = parts.alive(interval) => notifier.ping(),
-            }
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = tokio::time::sleep(pause(interval)) => {}
-            }
+            parts.alive(interval).await;
+            notifier.ping();
+            tokio::time::sleep(pause(interval)).await;
         }
     });
 }

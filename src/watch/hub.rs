@@ -85,16 +85,10 @@ impl Hub {
             let stop = stop.clone();
             async move { inner.run_transfers(requests, &stop).await }
         });
-        supervisor.spawn("watch-held-history", Stage::Watching, {
+        supervisor.spawn_until_stop("watch-held-history", Stage::Watching, {
             let inner = Arc::clone(&inner);
-            let stop = stop.clone();
             let (hold, compactions) = inner.source.hold();
-            async move {
-                tokio::select! {
-                    () = stop.stopped() => {}
-                    () = held_history::follow(&inner, hold, compactions) => {}
-                }
-            }
+            async move { held_history::follow(&inner, hold, compactions).await }
         });
         supervisor.spawn("watch-catch-up", Stage::Watching, {
             let inner = Arc::clone(&inner);
@@ -187,11 +181,7 @@ impl Inner {
     }
 
     async fn run_catch_up(&self, stop: &Stop) {
-        loop {
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = self.catch_up.notified() => {}
-            }
+        while stop.until(self.catch_up.notified()).await.is_some() {
             while !stop.is_stopped() && self.catch_up_round().await {
                 // Yield: catching up watchers may have kept this tokio worker for milliseconds.
                 tokio::task::yield_now().await;
@@ -236,10 +226,7 @@ impl Inner {
     /// large deletion reaches all streams at once, and they would take every blocking thread.
     async fn run_transfers(&self, mut requests: mpsc::UnboundedReceiver<PageRequest>, stop: &Stop) {
         loop {
-            let request = tokio::select! {
-                () = stop.stopped() => None,
-                request = requests.recv() => request,
-            };
+            let request = stop.until(requests.recv()).await.flatten();
             let Some((mut transfer, fragment_bytes, reply)) = request else { return };
             let source = Arc::clone(&self.source);
             let read = run_blocking(move || {

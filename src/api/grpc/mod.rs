@@ -331,11 +331,7 @@ async fn monitor_member(
 ) {
     let pause = backend.settings.election_timeout.max(Duration::from_millis(10));
     let mut misses = 0;
-    loop {
-        tokio::select! {
-            () = stop.stopped() => return,
-            () = tokio::time::sleep(pause) => {}
-        }
+    while !stop.sleep(pause).await {
         let leaderless = backend.node.status().leader.is_none();
         misses = if leaderless { misses + 1 } else { 0 };
         let long = misses >= LEADERLESS_CHECKS;

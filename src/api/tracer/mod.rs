@@ -192,7 +192,7 @@ impl Export {
             }
             was_failing = error.is_some();
             if count < MAX_BATCH {
-                let _elapsed = timeout(BATCH_INTERVAL, stop.stopped()).await;
+                stop.sleep(BATCH_INTERVAL).await;
             }
         }
     }

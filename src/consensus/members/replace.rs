@@ -30,11 +30,7 @@ impl Changes {
     /// Advances pending member replacements whenever this member leads, until `stop`.
     pub(crate) async fn run_replacements(self, stop: Stop) {
         let pause = self.inner.shared.limits.election;
-        loop {
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = tokio::time::sleep(pause) => {}
-            }
+        while !stop.sleep(pause).await {
             if let Err(error) = self.advance_replacement().await {
                 tracing::debug!(%error, "the replacement of a member waits");
             }

@@ -7,6 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::tasks;
+
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
@@ -20,6 +22,7 @@ struct Pause {
     length: Duration,
     end: Instant,
     reason: String,
+    following: tasks::Backoff,
 }
 
 impl Backoff {
@@ -32,7 +35,7 @@ impl Backoff {
     /// Fails with the last connection error while the backoff for this peer lasts.
     pub(super) fn check(&self) -> io::Result<()> {
         match &*self.last.lock() {
-            Some(Pause { length, end, reason }) if Instant::now() < *end => {
+            Some(Pause { length, end, reason, .. }) if Instant::now() < *end => {
                 Err(io::Error::other(format!("{reason}; not tried again for {length:?}")))
             }
             _ => Ok(()),
@@ -42,9 +45,12 @@ impl Backoff {
     /// Starts the next pause after a failed connection attempt. Returns whether the reason is new.
     pub(super) fn begin(&self, reason: &str) -> bool {
         let mut last = self.last.lock();
-        let length = last.as_ref().map_or(MIN_PAUSE, |last| (2 * last.length).min(self.longest));
         let is_known = last.as_ref().is_some_and(|last| last.reason == reason);
-        *last = Some(Pause { length, end: Instant::now() + length, reason: reason.to_owned() });
+        let first = tasks::Backoff::new(MIN_PAUSE, self.longest);
+        let mut following = last.take().map_or(first, |last| last.following);
+        let length = following.next_pause();
+        let end = Instant::now() + length;
+        *last = Some(Pause { length, end, reason: reason.to_owned(), following });
         !is_known
     }
 

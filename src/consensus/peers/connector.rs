@@ -18,7 +18,7 @@ use tower::service_fn;
 
 use super::admission::PeerIdentity;
 use super::backoff::Backoff;
-use super::counted_stream::Counted;
+use super::counted_stream::{Counted, counted};
 use super::metrics::{PeerMetrics, Presence, Traffic};
 use super::tunnel::Tunnel;
 use crate::tasks::joined::FutureSet;
@@ -161,13 +161,9 @@ impl Connector {
     pub(super) async fn connect_in_task(self: Arc<Self>) -> io::Result<Counted> {
         self.backoff.check()?;
         let (made, connection) = oneshot::channel();
-        let stop = self.supervisor.stop_token(Stage::Consensus);
-        self.supervisor.clone().spawn("dial", Stage::Consensus, async move {
-            tokio::select! {
-                () = stop.stopped() => {}
-                // Nobody awaits the connection if the gRPC channel was dropped meanwhile.
-                connected = self.connect() => drop(made.send(connected)),
-            }
+        self.supervisor.clone().spawn_until_stop("dial", Stage::Consensus, async move {
+            // Nobody awaits the connection if the gRPC channel was dropped meanwhile.
+            drop(made.send(self.connect().await));
         });
         connection.await.unwrap_or_else(|_| Err(io::Error::other("the member is stopping")))
     }
@@ -203,7 +199,7 @@ impl Connector {
 
     fn connected(&self, connection: Connection) -> Counted {
         self.backoff.end();
-        Counted::new(connection, self.traffic.clone(), self.presence.connected())
+        counted(connection, self.traffic.clone(), self.presence.connected())
     }
 
     /// Uses the tunnel that the peer has opened as the connection, if there is one and it still

@@ -410,9 +410,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        let pauses =
-            std::iter::successors(Some(FIRST_PAUSE), |pause| Some((*pause * 2).min(LONGEST_PAUSE)));
-        Some(Backoff::new(pauses))
+        let mut pauses = crate::tasks::Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        Some(Backoff::new(std::iter::repeat_with(move || pauses.next_pause())))
     }
 }
 

@@ -50,13 +50,11 @@ impl Network {
         loop {
             let round =
                 self.links.all().into_iter().map(|(id, channel)| self.probe_peer(id, channel));
-            tokio::select! {
-                () = stop.stopped() => return,
-                _ = join_all(round) => {}
+            if stop.until(join_all(round)).await.is_none() {
+                return;
             }
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = tokio::time::sleep(until_tick(INTERVAL)) => {}
+            if stop.sleep(until_tick(INTERVAL)).await {
+                return;
             }
         }
     }

@@ -98,10 +98,7 @@ impl SnapshotReceiver {
                 tracing::warn!(error = status.message(), "receiving database snapshot broke off");
                 let _ = responses.send(Err(status)).await;
                 drop(responses);
-                tokio::select! {
-                    () = stop.stopped() => {}
-                    () = self.slot.clear(number, RESUME_TIMEOUT) => {}
-                }
+                stop.until(self.slot.clear(number, RESUME_TIMEOUT)).await;
             }
         }
     }

@@ -138,10 +138,7 @@ pub(super) async fn open_tunnels(
     let ping_timeout = links.identity().ping_timeout;
     drop(links);
     loop {
-        let link = tokio::select! {
-            () = stop.stopped() => return,
-            link = new_links.recv() => link,
-        };
+        let link = stop.until(new_links.recv()).await.flatten();
         let Some(NewLink { to, channel, end }) = link else { return };
         let services = services.clone();
         let owner = supervisor.clone();
@@ -169,13 +166,7 @@ async fn keep_open(
         match open(members, channel.clone(), ping_timeout).await {
             Ok(tunnel) => {
                 let services = services.clone();
-                let stop = supervisor.stop_token(Stage::Consensus);
-                supervisor.spawn("tunnel", Stage::Consensus, async move {
-                    tokio::select! {
-                        () = stop.stopped() => {}
-                        () = serve(tunnel, services) => {}
-                    }
-                });
+                supervisor.spawn_until_stop("tunnel", Stage::Consensus, serve(tunnel, services));
             }
             Err(status) if REFUSALS.contains(&status.code()) => sleep(RETRY_AFTER_REFUSAL).await,
             Err(_) => sleep(ping_timeout / 4).await,

@@ -187,6 +187,8 @@ impl Batcher {
     }
 }
 
+/// Unlike [`Supervisor::spawn_until_stop`], this allocates the task once and polls it before the stop
+/// token, because it runs for every batch that a follower forwards.
 fn spawn_until_stop(
     supervisor: &Supervisor,
     name: &'static str,

@@ -16,6 +16,7 @@ use super::proposer::Shared;
 use crate::consensus::peers::Links;
 use crate::consensus::raft::types::Proposal;
 use crate::proto::peer::ForwardRequest;
+use crate::tasks::Backoff;
 use crate::types::clock::unix_time;
 use crate::types::ids::MemberId;
 
@@ -117,10 +118,9 @@ impl Forwarder {
             return self.note_support(term, last);
         }
         // From here on a refusal proves nothing: an earlier call may have arrived, or still arrive.
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, self.shared.limits.election / 4);
         while matches!(last, Some(Forwarded::MayBe | Forwarded::NotTaken)) {
-            tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(self.shared.limits.election / 4);
+            tokio::time::sleep(backoff.next_pause()).await;
             if !self.shared.waiters.is_awaited(proposal.batch().id) {
                 return Some(Forwarded::MayBe);
             }

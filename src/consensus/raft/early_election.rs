@@ -67,10 +67,7 @@ pub(crate) async fn watch_leader(core: Core, network: Network, election: Duratio
             }
         }
     };
-    tokio::select! {
-        () = stop.stopped() => {}
-        () = watch => {}
-    }
+    stop.until(watch).await;
 }
 
 async fn campaign_if_lost(core: &Core, network: &Network, election: Duration) {

@@ -23,11 +23,8 @@ pub(crate) async fn run_election_timer(
     settings: Settings,
     stop: Stop,
 ) {
-    tokio::select! {
-        () = stop.stopped() => {}
-        // The leadership task reports why openraft has stopped.
-        _ = campaign_on_silence(&core, &network, settings) => {}
-    }
+    // The leadership task reports why openraft has stopped.
+    stop.until(campaign_on_silence(&core, &network, settings)).await;
 }
 
 /// The election timer's loop; returns only when openraft has stopped.

@@ -31,16 +31,12 @@ pub(crate) async fn run_heartbeats(
     let mut acked = None;
     loop {
         while !core.server_metrics().borrow_watched().state.is_leader() {
-            tokio::select! {
-                () = stop.stopped() => return,
-                changed = role.changed() => if changed.is_err() { return },
-            }
+            let Some(Ok(())) = stop.until(role.changed()).await else { return };
             last = Instant::now();
             heard_at = last;
         }
-        tokio::select! {
-            () = stop.stopped() => return,
-            _ = next.tick() => {}
+        if stop.until(next.tick()).await.is_none() {
+            return;
         }
         let leads = shared.leadership.borrow().is_leader;
         let unacknowledged = {

@@ -14,6 +14,7 @@ use crate::consensus::peers::Links;
 use crate::consensus::propose::proposer::Shared;
 use crate::state::Reader;
 use crate::tasks::Stop;
+use crate::telemetry::rate_limited_log::RateLimitedLog;
 
 /// Election timeouts between two checks for a quorum; long enough for an ordinary election.
 const CHECK_EVERY: u32 = 2;
@@ -31,20 +32,17 @@ pub(crate) struct QuorumWarning {
 
 impl QuorumWarning {
     pub(crate) async fn run(self, stop: Stop) {
-        tokio::select! {
-            () = stop.stopped() => {}
-            () = self.watch() => {}
-        }
+        stop.until(self.watch()).await;
     }
 
     async fn watch(&self) {
         let mut lost_at = None;
-        let mut warned_at = None;
+        let quiet = RateLimitedLog::once_in(REPEAT_AFTER);
         loop {
             sleep(CHECK_EVERY * self.shared.limits.election).await;
             let Some(unreachable) = self.missing_quorum().await else {
                 lost_at = None;
-                warned_at = None;
+                quiet.reset();
                 continue;
             };
             let now = Instant::now();
@@ -52,9 +50,10 @@ impl QuorumWarning {
                 lost_at = Some(now);
                 continue;
             };
-            let is_due = warned_at.is_none_or(|warned| now - warned >= REPEAT_AFTER);
-            if is_due && !self.shared.is_among_go.load(Ordering::Relaxed) {
-                warned_at = Some(now);
+            if self.shared.is_among_go.load(Ordering::Relaxed) {
+                continue;
+            }
+            quiet.log(|_| {
                 tracing::warn!(
                     "local-member-id" = %self.links.identity().member,
                     "unreachable-members" = unreachable.join(", "),
@@ -62,7 +61,7 @@ impl QuorumWarning {
                     duration = ?(now - since),
                     "this member has no quorum; start the unreachable members, or repair the network to them"
                 );
-            }
+            });
         }
     }
 

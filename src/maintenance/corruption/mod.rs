@@ -82,13 +82,9 @@ impl CorruptionChecker {
         let CorruptionCheckerParts { node, reader, proposer, checks, supervisor } = parts;
         let corruption_checker = Self { peers: HashPeers { node, reader }, proposer };
         let start = |name, what, pause: Duration| {
-            let stop = supervisor.stop_token(Stage::Maintenance);
             let own = corruption_checker.clone();
-            supervisor.spawn(name, Stage::Maintenance, async move {
-                tokio::select! {
-                    () = stop.stopped() => {}
-                    () = own.repeat(what, pause) => {}
-                }
+            supervisor.spawn_until_stop(name, Stage::Maintenance, async move {
+                own.repeat(what, pause).await;
             });
         };
         if !checks.everything.is_zero() {
@@ -98,13 +94,9 @@ impl CorruptionChecker {
             start("compare-kept", Scope::CompactHash, checks.kept_pause);
         }
         if checks.is_periodic() {
-            let stop = supervisor.stop_token(Stage::Maintenance);
             let own = corruption_checker.clone();
-            supervisor.spawn("dissent", Stage::Maintenance, async move {
-                tokio::select! {
-                    () = stop.stopped() => {}
-                    () = own.raise_on_dissent() => {}
-                }
+            supervisor.spawn_until_stop("dissent", Stage::Maintenance, async move {
+                own.raise_on_dissent().await;
             });
         }
         corruption_checker

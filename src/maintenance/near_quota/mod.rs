@@ -64,13 +64,7 @@ impl NearQuota {
         let demand = Arc::<Demand>::default();
         let (sender, rounds) = watch::channel(None);
         let task = Task::new(parts).run(Arc::clone(&demand), sender);
-        let stop = supervisor.stop_token(Stage::Maintenance);
-        supervisor.spawn("near-quota", Stage::Maintenance, async move {
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = task => {}
-            }
-        });
+        supervisor.spawn_until_stop("near-quota", Stage::Maintenance, task);
         Self { reader, demand, rounds }
     }
 

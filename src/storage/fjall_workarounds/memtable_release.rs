@@ -13,6 +13,7 @@ use fjall::{AbstractTree, Keyspace};
 use parking_lot::Mutex;
 
 use crate::storage::keyspace::Space;
+use crate::tasks::Backoff;
 
 /// First interval for polling whether fjall has dropped a memtable. The interval doubles, because a
 /// reader can keep a memtable alive for long.
@@ -50,10 +51,9 @@ impl Memtables {
 /// Frees a memtable once this is its last reference. If no thread can be spawned, fjall frees it.
 fn free(memtable: Memtable) {
     let wait = move || {
-        let mut pause = FIRST_POLL;
+        let mut backoff = Backoff::new(FIRST_POLL, MAX_POLL);
         while Arc::strong_count(&memtable) > 1 {
-            thread::park_timeout(pause);
-            pause = (2 * pause).min(MAX_POLL);
+            thread::park_timeout(backoff.next_pause());
         }
     };
     let _ = thread::Builder::new().name("free-buffer".into()).spawn(wait);
