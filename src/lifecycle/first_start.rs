@@ -11,7 +11,7 @@ use super::record::Witness;
 use super::refusal::{JoinError, MemberFileError, Refusal};
 use super::step::{Step, Wait};
 use crate::types::identity::Identity;
-use crate::types::ids::{ClusterId, MemberId};
+use crate::types::ids::MemberId;
 
 type Lists = Survey<ListedCluster>;
 
@@ -111,13 +111,13 @@ fn bootstrap(identity: Identity, lists: &Lists) -> Step {
     if let Some((url, failure)) = refusal.filter(|_| !clusters.clone().any(ListedCluster::exists)) {
         return Step::Wait(Wait::PeerRefuses { url: url.clone(), reason: failure.reason.clone() });
     }
-    Step::Bootstrap { identity, witness: best_witness(lists, identity.cluster) }
+    Step::Bootstrap { identity, witness: best_witness(lists, identity) }
 }
 
-/// The member of a cluster with this ID that knows most of data.
-fn best_witness(lists: &Lists, id: ClusterId) -> Option<Witness> {
-    let clusters = lists.views.iter().map(|(_, cluster)| cluster).filter(|it| it.id == id);
-    clusters.filter_map(|it| it.witness.as_ref()).max_by_key(|witness| witness.weight()).cloned()
+/// The member with the same cluster ID that knows most of data.
+fn best_witness(lists: &Lists, own: Identity) -> Option<Witness> {
+    let clusters = lists.views.iter().map(|(_, cluster)| cluster).filter(|it| it.id == own.cluster);
+    clusters.filter_map(|it| it.witness_for(own.member)).max_by_key(Witness::weight)
 }
 
 fn join(facts: &Facts, lists: &Lists) -> Rule<Step> {
@@ -146,7 +146,7 @@ fn join(facts: &Facts, lists: &Lists) -> Rule<Step> {
     let mut cluster = cluster.clone();
     // Founders that wait for each other may not have heard of the data that another member has.
     if !cluster.exists() {
-        cluster.witness = best_witness(lists, cluster.id);
+        cluster.witness = best_witness(lists, Identity { member, cluster: cluster.id });
     }
     Continue(Step::Join { member, url: url.clone(), cluster })
 }

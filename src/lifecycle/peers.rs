@@ -52,6 +52,18 @@ impl ListedCluster {
         self.members.iter().any(|member| self.has_served(member))
     }
 
+    /// What a new store of `member` may take over. With the ID of a history that does not list it, it
+    /// would no longer count as blank, and would pass that ID on to the restored or converted stores
+    /// that the history has left behind. A history that began empty has no such stores, and only its
+    /// ID keeps the new one from electing an empty log.
+    pub(super) fn witness_for(&self, member: MemberId) -> Option<Witness> {
+        let mut witness = self.witness.clone()?;
+        if self.get(member).is_none() && witness.origin.as_ref().is_some_and(Origin::has_data) {
+            witness.lineage.history = History::Blank;
+        }
+        Some(witness)
+    }
+
     pub(super) fn get(&self, id: MemberId) -> Option<&ListedMember> {
         self.members.iter().find(|member| member.id == id.0)
     }

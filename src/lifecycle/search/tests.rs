@@ -97,19 +97,87 @@ fn the_rules_that_lost_data_or_accused_a_member_are_found_out() {
     }
 }
 
+fn strike(accident: Accident, machine: usize) -> Event {
+    Event::Strike(accident, machine, Group(0))
+}
+
+fn gather(bits: u8) -> Event {
+    Event::Gather(Group(bits), Proposal::Nothing)
+}
+
+/// Plays a story in which no property may be violated.
+fn after(mut world: World, events: &[Event]) -> World {
+    for event in events {
+        assert_eq!(world.play(*event), Ok(()), "{event}");
+    }
+    world
+}
+
+#[test]
+fn a_wiped_founder_that_has_reached_a_forced_member_makes_no_quorum_with_a_converted_one() {
+    let forced_once = [
+        Event::Gather(Group(0b011), Proposal::Write),
+        strike(Accident::Copy, 0),
+        strike(Accident::Wipe, 0),
+        strike(Accident::Force, 1),
+        gather(0b011),
+        gather(0b101),
+    ];
+    let forced_twice = [
+        Event::GoWrite(Group(0b011)),
+        strike(Accident::Force, 2),
+        gather(0b101),
+        Event::Rejoin(0, Grain::Coarse),
+        strike(Accident::Force, 0),
+        strike(Accident::Wipe, 2),
+        gather(0b101),
+        gather(0b111),
+    ];
+    for (story, wiped) in [(forced_once.as_slice(), 0), (forced_twice.as_slice(), 2)] {
+        let world = after(World::of_go_etcd(Setup::Flags, 3), story);
+        assert!(world.store(wiped).record.lost);
+        assert_eq!(world.find_way_back(), Ok(()));
+    }
+}
+
+#[test]
+fn a_wiped_founder_does_not_pass_the_id_of_a_forced_history_to_a_restored_member() {
+    let story = [
+        strike(Accident::RestoreAll, 0),
+        strike(Accident::Wipe, 0),
+        strike(Accident::Force, 1),
+        gather(0b011),
+        gather(0b101),
+    ];
+    let world = after(World::new(Setup::Flags, 3), &story);
+    assert_ne!(world.store(2).record.lineage.history, world.store(1).record.lineage.history);
+}
+
+#[test]
+fn a_converted_copy_from_before_its_forced_start_catches_up() {
+    let story = [
+        gather(0b001),
+        strike(Accident::Copy, 0),
+        strike(Accident::Force, 0),
+        gather(0b011),
+        gather(0b011),
+        Event::UseSpare(0),
+        gather(0b011),
+    ];
+    let world = after(World::of_go_etcd(Setup::AutoRejoin, 3), &story);
+    assert_eq!(world.quorum_of(0, world.running()), Some(Group(0b011)));
+}
+
 /// Three pods that have a write, after these events.
 fn pods_after(events: &[Event]) -> World {
     let mut world = World::new(Setup::Pods, 3);
     world.grow();
     world.play(Event::Gather(world.all(), Proposal::Write)).unwrap();
-    events.iter().for_each(|event| world.play(*event).unwrap());
-    world
+    after(world, events)
 }
 
 #[test]
 fn pods_that_fill_an_emptied_object_without_the_others_are_found_out() {
-    let strike = |accident, machine| Event::Strike(accident, machine, Group(0));
-    let gather = |bits| Event::Gather(Group(bits), Proposal::Nothing);
     let recovered = [strike(Accident::Outage, 0), strike(Accident::Force, 1), gather(0b010)];
     let restored = [strike(Accident::RestoreAll, 0), gather(0b111), strike(Accident::Wipe, 0)];
     let mut rotated = World::with_cas(3);
