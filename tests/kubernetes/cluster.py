@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 import time
 
+from waiting import poll
 from writer import ERRORS, Client, Writer
 
 SOURCE = pathlib.Path(__file__).resolve().parents[2]
@@ -32,15 +33,8 @@ def run(*command, text=None, folder=None):
 
 def eventually(what, probe, seconds=180):
     """Repeats `probe` until it neither raises nor returns False."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            result = probe()
-            check(result is not False, "it is not so")
-            return result
-        except (Failed, *ERRORS) as error:
-            check(time.monotonic() < deadline, f"waited {seconds} s until {what}: {error}")
-        time.sleep(1)
+    retried = (Failed, *ERRORS)
+    return poll(what, probe, seconds, pause=1, failure=Failed, retried=retried, accepts=lambda got: got is not False)
 
 
 def new_folder():

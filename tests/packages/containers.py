@@ -11,7 +11,8 @@ import shlex
 import signal
 import subprocess
 import tempfile
-import time
+
+from waiting import poll
 
 TIMEOUT = 180
 
@@ -22,11 +23,7 @@ def system(*words):
 
 def eventually(what, attempt):
     """Returns the first result of `attempt` that is true."""
-    end = time.monotonic() + TIMEOUT
-    while not (result := attempt()):
-        assert time.monotonic() < end, f"never: {what}"
-        time.sleep(0.2)
-    return result
+    return poll(what, attempt, TIMEOUT, pause=0.2)
 
 
 class Image:

@@ -32,14 +32,9 @@ journal() { # PATTERN
 refused() { # COMMAND...
   if "$@" >/dev/null 2>&1; then echo "this was not to succeed: $*"; return 1; fi
 }
+. /guest/waiting.sh
 eventually() { # COMMAND...
-  local tries
-  for tries in $(seq 600); do
-    if "$@" >/dev/null 2>&1; then return 0; fi
-    sleep 0.1
-  done
-  echo "never became true: $*"
-  return 1
+  poll 60 600 0.1 /dev/null "$@" || { echo "never became true: $*"; return 1; }
 }
 # As root's shell would, with nothing in the environment.
 bare() { env -u ETCDCTL_ENDPOINTS -u ETCDCTL_CACERT -u ETCDCTL_CERT -u ETCDCTL_KEY "$@"; }

@@ -100,13 +100,11 @@ run_on() { # NUMBER COMMAND-LINE
   play_on "$1" "$work/hosts/block"
 }
 
+keep_output() { output=$("$@" 2>&1); } # COMMAND...
 eventually() { # WHAT COMMAND...
-  local what=$1 output end=$((SECONDS + 150))
+  local what=$1 output
   shift
-  until output=$("$@" 2>&1); do
-    ((SECONDS < end)) || { tell_hosts; fail "$what"$'\n'"$* said at last: $output"; }
-    sleep 0.3
-  done
+  poll 150 1 0.3 /dev/null keep_output "$@" || { tell_hosts; fail "$what"$'\n'"$* said at last: $output"; }
   say "ok: $what"
 }
 tell_hosts() {

@@ -5,7 +5,7 @@ copy_guest_scripts() { # ROOT
   local script
   rm -rf "$1/guest"
   mkdir "$1/guest"
-  cp -r "$here"/{guest*.sh,play.sh} "$blocks" "$1/guest/"
+  cp -r "$here"/{guest*.sh,play.sh,../support/waiting.sh} "$blocks" "$1/guest/"
   # CentOS has them, since yum needs them.
   cp /usr/bin/rpm2cpio "$(command -v cpio)" "$1/usr/bin/"
   for script in POSTIN PREUN POSTUN; do rpm -qp --qf "%{$script}" "$rpm" >"$1/guest/$script" 2>/dev/null; done

@@ -5,6 +5,8 @@ import shlex
 import subprocess
 import time
 
+from waiting import poll
+
 WORK = pathlib.Path.cwd()
 TIMEOUT = 120
 
@@ -40,16 +42,7 @@ def fails(command):
 
 def eventually(what, attempt):
     """Repeats the attempt until it returns something true, and returns that."""
-    deadline = time.monotonic() + TIMEOUT
-    while True:
-        try:
-            if result := attempt():
-                return result
-            error = ""
-        except (Failure, OSError) as failure:
-            error = f"\n{failure}"
-        require(time.monotonic() < deadline, f"timed out waiting until {what}{error}")
-        time.sleep(0.5)
+    return poll(what, attempt, TIMEOUT, pause=0.5, failure=Failure, retried=(Failure, OSError))
 
 
 class Daemon(subprocess.Popen):

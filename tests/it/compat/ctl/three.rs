@@ -12,7 +12,8 @@ fn play(program: &Kind, server: &Kind) -> Option<String> {
     let level = reference::level();
     let variables =
         format!("export ETCD_EMULATED_VERSION={level} ETCDCTL_EMULATED_VERSION={level}\n");
-    own_network::run(&(variables + include_str!("three.sh")), &programs)
+    let script = concat!(include_str!("../../../support/waiting.sh"), include_str!("three.sh"));
+    own_network::run(&(variables + script), &programs)
 }
 
 /// Separates the lines to compare from those of commands on which etcd's `etcdctl` panics.

@@ -53,12 +53,7 @@ cells() { sed 's/│/|/g' | tr -d ' ' | grep '^|' | cut -d'|' -f"$1" | mask; }
 ids() { etcdctl $all endpoint status --cluster | grep "$1" | cut -d, -f2 | tr -d ' '; }
 # Repeats a command until it succeeds, for at least a minute.
 eventually() {
-  tries=600
-  until "$@" > waited 2>&1; do
-    tries=$((tries - 1))
-    if [ $tries = 0 ]; then echo "waited in vain for: $*" >&2; cat waited >&2; exit 1; fi
-    sleep 0.1
-  done
+  poll 60 600 0.1 waited "$@" || { echo "waited in vain for: $*" >&2; cat waited >&2; exit 1; }
 }
 # Waits until all three members have applied what is committed. `$all` may reach any of them.
 applied() { for n in 1 2 3; do eventually etcdctl --endpoints=127.0.0.1:${n}2379 get foo; done; }
