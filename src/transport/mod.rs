@@ -47,6 +47,7 @@ pub use socket::dialer::{
 pub(crate) use socket::forward::{forward_ends, forward_writes};
 pub use socket::inherited::Inherited;
 pub use socket::listener::{BindOptions, Bound, bind, bind_all, bind_or_take, keep_alive};
+pub(crate) use socket::observed::{Observed, Observer};
 pub use socket::stream::Duplex;
 pub use tls::credentials::{Credentials, Live};
 pub use tls::crl::{ListRefused, MAX_LIST_BYTES, RevocationList, Signed};

@@ -28,9 +28,10 @@ use super::authority::AnyAuthority;
 use super::inbox::{Filler, Inbox};
 use super::keepalive_pings::PingPolicy;
 use super::response::{self, Revocation};
-use super::server_pings::{LastRead, ReadTimer};
+use super::server_pings::LastRead;
 use super::write_coalescing::{Coalescing, Outbox, gather};
 use crate::tasks::FairShare;
+use crate::transport::Observed;
 use crate::transport::limits::Limits;
 use crate::transport::refusals::Closure;
 use crate::transport::request_body::RequestBody;
@@ -49,7 +50,7 @@ const MAX_STREAMS: u32 = 32_768;
 const MAX_BACKLOG: usize = 2048;
 
 /// A client's socket, wrapped in the adapters that its incoming bytes pass before h2 parses them.
-type Reads = ReadTimer<AnyAuthority<Prefixed<Stream>>>;
+type Reads = Observed<AnyAuthority<Prefixed<Stream>>, LastRead>;
 
 /// An established HTTP/2 connection. Dropping it drops its requests in flight.
 pub(crate) struct Http2Connection {
@@ -79,7 +80,8 @@ impl Http2Connection {
         account: Account,
         ping_interval: Option<Duration>,
     ) -> Result<Self, h2::Error> {
-        let (stream, last_read) = ReadTimer::of(AnyAuthority::of(stream));
+        let last_read = LastRead::now();
+        let stream = Observed::new(AnyAuthority::of(stream), last_read.clone());
         let (stream, outbox) = gather(stream);
         let (stream, pacer) = pace(PingPolicy::new(stream, ping_interval), MAX_BACKLOG);
         let last_stream = LastStream::default();

@@ -4,4 +4,5 @@ pub(super) mod dialer;
 pub(super) mod forward;
 pub(super) mod inherited;
 pub(super) mod listener;
+pub(super) mod observed;
 pub(super) mod stream;
