@@ -91,7 +91,7 @@ impl Ca {
             return Err(to_error("the CA's key belongs to another certificate"));
         }
         let secret = key.secret();
-        let issuer = Issuer::from_ca_cert_pem(certificate, key)
+        let issuer = Issuer::from_ca_cert_der(&info.der.as_slice().into(), key)
             .map_err(|source| CertError::Generate { subject: what.to_owned(), source })?;
         let until = Duration::from_secs(info.not_after.max(0).cast_unsigned());
         let name = info.common_name.clone();

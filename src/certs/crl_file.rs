@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use x509_parser::pem::Pem;
-
 use super::{Ca, CertError, CertificateInfo, Validity};
 use crate::types::certificate::without_leading_zeros;
+use crate::types::pem;
 use crate::types::signatures::signed_by;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,16 +30,15 @@ pub struct RevocationList {
 
 impl RevocationList {
     /// Parses the first CRL of a PEM text; `what` names the file in errors.
-    pub fn from_pem(what: &str, pem: &[u8]) -> Result<Self, CertError> {
-        let (_, block) = x509_parser::pem::parse_x509_pem(pem).map_err(|_| none(what))?;
-        Self::from_der(what, &block.contents)
+    pub fn from_pem(what: &str, text: &[u8]) -> Result<Self, CertError> {
+        let der = pem::decode(text, pem::CRL).next().and_then(Result::ok);
+        Self::from_der(what, &der.ok_or_else(|| none(what))?)
     }
 
     /// Parses every CRL of a PEM text; during a CA rotation there are two.
-    pub fn all_from_pem(what: &str, pem: &[u8]) -> Result<Vec<Self>, CertError> {
-        let blocks = Pem::iter_from_buffer(pem);
-        let lists =
-            blocks.map(|block| Self::from_der(what, &block.map_err(|_| none(what))?.contents));
+    pub fn all_from_pem(what: &str, text: &[u8]) -> Result<Vec<Self>, CertError> {
+        let lists = pem::decode(text, pem::CRL)
+            .map(|der| Self::from_der(what, &der.map_err(|_| none(what))?));
         let lists: Vec<Self> = lists.collect::<Result<_, _>>()?;
         if lists.is_empty() { Err(none(what)) } else { Ok(lists) }
     }

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use x509_parser::pem::Pem;
-
 use super::issue::name_of;
 use super::{CertError, CertificateInfo, Purpose};
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
+use crate::types::pem;
 use crate::types::schedule::Schedule;
 use crate::types::signatures::signed_by;
 
@@ -24,14 +23,12 @@ pub fn member_mark(name: &str) -> String {
 impl CertificateInfo {
     /// Parses every certificate of a PEM text and fails if there is none; `what` names the file in
     /// errors.
-    pub fn from_pem(what: &str, pem: &str) -> Result<Vec<Self>, CertError> {
+    pub fn from_pem(what: &str, text: &str) -> Result<Vec<Self>, CertError> {
         let to_error = |detail: String| CertError::Content { what: what.to_owned(), detail };
         let mut found = Vec::new();
-        for block in Pem::iter_from_buffer(pem.as_bytes()) {
-            let block = block.map_err(|error| to_error(format!("malformed PEM: {error}")))?;
-            if block.label == "CERTIFICATE" {
-                found.push(Self::from_der(what, &block.contents)?);
-            }
+        for der in pem::decode(text.as_bytes(), pem::CERTIFICATE) {
+            let der = der.map_err(|error| to_error(error.to_string()))?;
+            found.push(Self::from_der(what, &der)?);
         }
         if found.is_empty() {
             let detail = "it holds no PEM certificate (-----BEGIN CERTIFICATE-----)";
@@ -79,8 +76,7 @@ impl CertificateInfo {
     }
 
     pub fn to_pem(&self) -> String {
-        let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
-        pem::encode_config(&pem::Pem::new("CERTIFICATE", self.der.clone()), config)
+        pem::encode(pem::CERTIFICATE, &self.der)
     }
 
     pub fn schedule(&self) -> Schedule {

@@ -4,15 +4,14 @@ use std::fmt;
 use std::path::Path;
 
 use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm, SigningKey};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::PrivatePkcs8KeyDer;
 use zeroize::Zeroize;
 
 use super::CertError;
 use super::store::read;
 use crate::types::hash::sha1;
 use crate::types::hex::hex;
-use crate::types::keys;
+use crate::types::{keys, pem};
 
 /// A private key in PEM; hidden from `Debug` and zeroized on drop.
 #[derive(Clone)]
@@ -75,8 +74,8 @@ impl Key {
     }
 
     /// Parses a PEM key (ECDSA, Ed25519 or RSA); `what` names the file in errors.
-    pub fn from_pem(what: &str, pem: &str) -> Result<Self, CertError> {
-        let read = PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok().and_then(|mut key| {
+    pub fn from_pem(what: &str, text: &str) -> Result<Self, CertError> {
+        let read = pem::private_key(text.as_bytes()).ok().flatten().and_then(|mut key| {
             let pkcs8 = keys::to_pkcs8(&key);
             key.zeroize();
             KeyPair::try_from(&PrivatePkcs8KeyDer::from(pkcs8.as_slice())).ok().map(Box::new)

@@ -9,6 +9,7 @@ use super::CertError;
 use super::issue::Leaf;
 use super::key::Key;
 use crate::types::certificate::san_host;
+use crate::types::pem;
 use crate::types::signatures::{FIPS, signed_by_strong_key};
 
 /// A parsed CSR, whose signature has proved possession of the key.
@@ -31,15 +32,18 @@ impl Request {
 
     /// Parses a PEM CSR and verifies its signature; `what` names the file in errors. Extensions
     /// other than the SANs are ignored, since other tools request more and the CA decides.
-    pub fn read(what: &str, pem: &str) -> Result<Self, CertError> {
+    pub fn read(what: &str, text: &str) -> Result<Self, CertError> {
         let to_error = |detail: String| CertError::Content { what: what.to_owned(), detail };
-        let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|error| {
-            to_error(format!("not a usable certificate signing request: not PEM: {error}"))
+        let not_pem = |why: &str| {
+            to_error(format!("not a usable certificate signing request: not PEM: {why}"))
+        };
+        // Tools disagree on the label of a CSR.
+        let block = pem::blocks(text.as_bytes()).next().ok_or_else(|| not_pem("missing header"))?;
+        let der =
+            block.and_then(|block| block.decode()).map_err(|error| not_pem(&error.to_string()))?;
+        let (_, request) = X509CertificationRequest::from_der(&der).map_err(|error| {
+            to_error(format!("not a usable certificate signing request: {error}"))
         })?;
-        let (_, request) =
-            X509CertificationRequest::from_der(&block.contents).map_err(|error| {
-                to_error(format!("not a usable certificate signing request: {error}"))
-            })?;
         if !is_signed(&request) {
             let why = "its signature is not good, or of a kind not known here";
             return Err(to_error(format!("not a usable certificate signing request: {why}")));

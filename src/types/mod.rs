@@ -17,6 +17,7 @@ pub mod ids;
 pub mod keys;
 pub mod method;
 pub mod origin;
+pub mod pem;
 pub mod pki_files;
 pub mod range;
 pub mod revision;

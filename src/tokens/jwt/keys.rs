@@ -5,10 +5,7 @@ use std::str::FromStr;
 
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation, decode, encode};
 use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{
-    CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, SubjectPublicKeyInfoDer,
-};
+use rustls::pki_types::PrivatePkcs8KeyDer;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 use zeroize::Zeroizing;
 
@@ -16,7 +13,7 @@ use super::Claims;
 use crate::config::Jwt;
 use crate::files;
 use crate::files::loose_mode;
-use crate::types::{der, keys};
+use crate::types::{der, keys, pem};
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
@@ -216,8 +213,10 @@ fn private_in(text: Zeroizing<Vec<u8>>, path: &Path, kind: Kind) -> Result<Priva
         }
         return Ok(Private { secret: text, public: Vec::new() });
     }
-    let key = PrivateKeyDer::from_pem_slice(&text)
-        .map_err(|_| wrong_key(WHAT, path, kind, "no private key in PEM, or half of one"))?;
+    let key = pem::private_key(&text)
+        .ok()
+        .flatten()
+        .ok_or_else(|| wrong_key(WHAT, path, kind, "no private key in PEM, or half of one"))?;
     let secret = keys::to_pkcs8(&key);
     let pkcs8 = PrivatePkcs8KeyDer::from(secret.as_slice());
     let pair = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, kind.family())
@@ -235,11 +234,11 @@ fn public(path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> {
 fn public_in(text: &[u8], path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> {
     let wrong = |got| wrong_key("public key", path, kind, got);
     let other = "another kind of key";
-    if let Ok(key) = SubjectPublicKeyInfoDer::from_pem_slice(text) {
+    if let Some(Ok(key)) = pem::decode(text, pem::PUBLIC_KEY).next() {
         let (_, info) = SubjectPublicKeyInfo::from_der(&key).map_err(|_| wrong("a damaged key"))?;
         return bits(&info, kind).ok_or_else(|| wrong(other));
     }
-    if let Ok(certificate) = CertificateDer::from_pem_slice(text) {
+    if let Some(Ok(certificate)) = pem::decode(text, pem::CERTIFICATE).next() {
         let (_, parsed) =
             X509Certificate::from_der(&certificate).map_err(|_| wrong("a damaged certificate"))?;
         return bits(parsed.public_key(), kind).ok_or_else(|| wrong(other));

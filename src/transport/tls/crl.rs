@@ -6,7 +6,6 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::{fs, io};
 
-use ::pem::{EncodeConfig, LineEnding, Pem};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::FromDer;
@@ -18,6 +17,7 @@ use crate::files::{self, Access, Replacement};
 use crate::transport::error::TlsError;
 use crate::types::certificate::without_leading_zeros;
 use crate::types::hex::hex;
+use crate::types::pem::{CRL, encode};
 use crate::types::signatures::{FIPS, signed_by};
 
 /// The largest CRL that members exchange, about 100,000 entries. A larger one is enforced only on
@@ -327,8 +327,7 @@ fn kept(path: &Path) -> Vec<RevocationList> {
 }
 
 fn to_pem(der: &[u8]) -> String {
-    let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
-    ::pem::encode_config(&Pem::new("X509 CRL", der), config)
+    encode(CRL, der)
 }
 
 /// Replaces a file atomically and durably, and creates its directory if necessary.

@@ -2,18 +2,16 @@
 
 use std::path::Path;
 
-use rustls::pki_types::pem::{Error as PemError, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
 use crate::files;
 use crate::transport::error::TlsError;
+use crate::types::pem::{self, PemError};
 
 /// The size limit of a PEM file: larger than any real chain or bundle, it keeps a wrong path, such
 /// as a log file, from filling memory.
 const MAX_FILE_BYTES: u64 = 16 << 20;
-
-const CUT: &str = "a PEM block has no END line; the file is cut short, write it again in one go";
 
 /// The certificates in a file, in order; fails if there is none.
 pub(crate) fn certificates(
@@ -23,11 +21,11 @@ pub(crate) fn certificates(
     let bytes = read(what, path)?;
     let to_error = |detail: String| TlsError::Content { what, path: path.to_owned(), detail };
     let mut found = Vec::new();
-    for item in CertificateDer::pem_slice_iter(&bytes) {
-        found.push(item.map_err(|error| to_error(explain(&error)))?);
+    for item in pem::decode(&bytes, pem::CERTIFICATE) {
+        found.push(item.map_err(|error| to_error(error.to_string()))?.into());
     }
     if is_cut(&bytes) {
-        return Err(to_error(CUT.to_owned()));
+        return Err(to_error(PemError::Truncated.to_string()));
     }
     if found.is_empty() {
         let hint = if contains(&bytes, b"PRIVATE KEY-----") {
@@ -45,10 +43,10 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsErro
     let what = "private key";
     let bytes = Zeroizing::new(read(what, path)?);
     let to_error = |detail: String| TlsError::Content { what, path: path.to_owned(), detail };
-    match PrivateKeyDer::from_pem_slice(&bytes) {
-        Ok(key) => Ok(key),
-        Err(PemError::NoItemsFound) => Err(to_error(missing_key(&bytes).to_owned())),
-        Err(error) => Err(to_error(explain(&error))),
+    match pem::private_key(&bytes) {
+        Ok(Some(key)) => Ok(key),
+        Ok(None) => Err(to_error(missing_key(&bytes).to_owned())),
+        Err(error) => Err(to_error(error.to_string())),
     }
 }
 
@@ -60,8 +58,8 @@ pub(crate) fn revocation_lists(
     let bytes = read(what, path)?;
     let to_error = |detail: String| TlsError::Content { what, path: path.to_owned(), detail };
     let mut lists = Vec::new();
-    for item in CertificateRevocationListDer::pem_slice_iter(&bytes) {
-        lists.push(item.map_err(|error| to_error(explain(&error)))?);
+    for item in pem::decode(&bytes, pem::CRL) {
+        lists.push(item.map_err(|error| to_error(error.to_string()))?.into());
     }
     if lists.is_empty() {
         lists.push(CertificateRevocationListDer::from(bytes));
@@ -87,16 +85,6 @@ fn missing_key(bytes: &[u8]) -> &'static str {
         "it holds a certificate; are the certificate and key paths swapped?"
     } else {
         concat!("it holds no PEM private key (-----BEGIN ", "PRIVATE KEY-----)")
-    }
-}
-
-fn explain(error: &PemError) -> String {
-    match error {
-        PemError::MissingSectionEnd { .. } => CUT.to_owned(),
-        PemError::IllegalSectionStart { line } => {
-            format!("malformed PEM line {:?}", String::from_utf8_lossy(line))
-        }
-        other => format!("malformed PEM: {other}"),
     }
 }
 
