@@ -8,12 +8,12 @@ use std::{fmt, fs, io};
 use rustix::process::{getegid, geteuid};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use x509_parser::pem::Pem;
 use zeroize::Zeroizing;
 
 use super::key::Secret;
 use super::{CertError, CertificateInfo};
-use crate::files::{Access, Replacement, Resolved, parent, replace};
+use crate::files::{Access, Replacement, Resolved, parent, replace, sync_dir};
+use crate::types::pem;
 
 const PUBLIC: u32 = 0o644;
 const PRIVATE: u32 = 0o600;
@@ -136,6 +136,33 @@ pub fn write_key(path: &Path, key: &Secret) -> Result<(), CertError> {
     write_all(&[New::private(path, key.expose(), None)])
 }
 
+/// Renames a file or a directory durably.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    let source = Resolved::new(parent(from))?;
+    let target = Resolved::new(parent(to))?;
+    fs::rename(source.entry(from), target.entry(to))?;
+    sync_dir(parent(to))?;
+    if parent(from) == parent(to) { Ok(()) } else { sync_dir(parent(from)) }
+}
+
+/// Deletes a file durably, and returns whether it existed.
+pub fn remove_file(path: &Path) -> Result<bool, CertError> {
+    sync_removal(path, Resolved::remove_file(path))
+}
+
+/// Like [`remove_file`], for a directory and all that is in it.
+pub fn remove_tree(path: &Path) -> Result<bool, CertError> {
+    sync_removal(path, Resolved::remove_dir_all(path))
+}
+
+fn sync_removal(path: &Path, removal: io::Result<()>) -> Result<bool, CertError> {
+    match removal.and_then(|()| sync_dir(parent(path))) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(source) => Err(CertError::Write { path: path.to_owned(), source }),
+    }
+}
+
 /// Reads a text file; `None` if it does not exist.
 pub fn read(path: &Path) -> Result<Option<String>, CertError> {
     match Resolved::open(path).and_then(io::read_to_string) {
@@ -188,8 +215,9 @@ pub fn lock_dir(dir: &Path) -> Result<fs::File, CertError> {
 pub(super) fn read_public(path: &Path) -> Result<Option<String>, CertError> {
     let Some(text) = read(path)?.filter(|text| !text.trim().is_empty()) else { return Ok(None) };
     let mut blocks = 0;
-    for block in Pem::iter_from_buffer(text.as_bytes()) {
-        if !block.is_ok_and(|block| matches!(&*block.label, "CERTIFICATE" | "X509 CRL")) {
+    for block in pem::blocks(text.as_bytes()) {
+        let public = block.ok().filter(|block| block.is(pem::CERTIFICATE) || block.is(pem::CRL));
+        if public.is_none_or(|block| block.decode().is_err()) {
             return Err(not_public(path));
         }
         blocks += 1;
@@ -219,6 +247,22 @@ mod tests {
         assert_eq!(fs::read_to_string(&path).unwrap(), "two");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_removal_says_whether_anything_was_there() {
+        let dir = tempfile::tempdir().unwrap();
+        let tree = dir.path().join("tree");
+        let old = dir.path().join("old");
+        let new = tree.join("new");
+        fs::create_dir(&tree).unwrap();
+        fs::write(&old, "").unwrap();
+        rename(&old, &new).unwrap();
+        assert!(!remove_file(&old).unwrap());
+        assert!(remove_file(&new).unwrap());
+        assert!(remove_file(&tree).is_err());
+        assert!(remove_tree(&tree).unwrap());
+        assert!(!remove_file(&new).unwrap());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::certs::{CertError, New, Pki, read, write_all};
+use crate::certs::{CertError, New, Pki, read, remove_file, write_all};
 use crate::types::hash::sha256;
 use crate::types::hex::hex;
 
@@ -156,11 +156,7 @@ impl Tokens {
     /// Deletes a join token's record; returns whether it existed.
     pub fn remove(&self, _pki: &Pki, id: &str) -> Result<bool, CertError> {
         let Some(path) = self.path(id) else { return Ok(false) };
-        match std::fs::remove_file(&path) {
-            Ok(()) => Ok(true),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-            Err(source) => Err(CertError::Write { path, source }),
-        }
+        remove_file(&path)
     }
 
     /// Deletes the records that expired over a week ago, unless their member still awaits

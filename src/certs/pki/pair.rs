@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::Files;
-use crate::certs::store::{New, Owner, certificates_in, lock_dir, read, write_all};
+use crate::certs::store::{New, Owner, certificates_in, lock_dir, read, rename, write_all};
 use crate::certs::{CertError, CertificateInfo, Key, Secret};
-use crate::files::{Resolved, parent};
+use crate::files::parent;
 
 impl Files {
     /// The leaf certificate and its key, both of which must exist.
@@ -50,8 +50,7 @@ impl Files {
             return Ok(false);
         }
         let path = &self.certificate;
-        let renamed = Resolved::new(parent(path))
-            .and_then(|dir| std::fs::rename(dir.entry(&left), dir.entry(path)));
+        let renamed = rename(&left, path);
         renamed.map(|()| true).map_err(|source| CertError::Write { path: path.clone(), source })
     }
 }

@@ -5,16 +5,14 @@
 //! name is valid, and no clock is involved.
 
 use std::collections::{BTreeSet, HashMap};
-use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 use super::replication::digest;
 use super::{Layout, Phase, Pki, Side};
-use crate::certs::store::{New, read_json, write_all, write_json};
+use crate::certs::store::{New, read_json, remove_file, write_all, write_json};
 use crate::certs::{CertError, CertificateInfo, Purpose, issuer_mark, member_mark};
-use crate::files::Resolved;
 use crate::types::hex::hex;
 
 /// No revocation can be forgotten: it would come back from another issuer as a new one, and hit what
@@ -231,12 +229,7 @@ impl Pki {
         let revoked = [Purpose::Server, Purpose::Client]
             .map(|purpose| self.layout.issuer_pair(purpose).certificate);
         for path in revoked.into_iter().chain([self.layout.retired()]) {
-            match Resolved::remove_file(&path) {
-                Err(source) if source.kind() != ErrorKind::NotFound => {
-                    return Err(CertError::Write { path, source });
-                }
-                _ => {}
-            }
+            remove_file(&path)?;
         }
         self.note_revoked_names(&missed)
     }

@@ -14,9 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::hierarchy::{CaHierarchy, is_issued_by_any};
 use super::{Layout, Pki, Side};
 use crate::certs::issue::Validity;
-use crate::certs::store::{New, read, read_public, write_all};
+use crate::certs::store::{New, read, read_public, remove_tree, write_all};
 use crate::certs::{Ca, CertError, CertificateInfo, Key};
-use crate::files::Resolved;
 
 pub(super) const END: &str = "-----END CERTIFICATE-----\n";
 /// How many cross-signed former roots a server sends beside its issuing CA; webpki follows at most
@@ -302,13 +301,7 @@ impl Pki {
 
     /// Deletes the working directory of a rotation.
     fn clear_rotation(&self) -> Result<(), CertError> {
-        let path = self.cas.rotation_dir();
-        match Resolved::remove_dir_all(&path) {
-            Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
-                Err(CertError::Write { path, source })
-            }
-            _ => Ok(()),
-        }
+        remove_tree(&self.cas.rotation_dir()).map(drop)
     }
 
     /// Replaces the current CAs' files with those of the new CAs.

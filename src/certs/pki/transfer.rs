@@ -10,9 +10,9 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 use super::{Action, Layout, Phase, Pki, Side, Step, make_dir};
-use crate::certs::store::{New, Owner, certificates_in, read, write_all};
+use crate::certs::store::{New, Owner, certificates_in, read, remove_tree, rename, write_all};
 use crate::certs::{CertError, Key};
-use crate::files::{Resolved, parent, sync_dir};
+use crate::files::Resolved;
 
 const SET_ASIDE: &str =
     "the former CA keys of this machine, no longer used; delete them if nothing needs them";
@@ -113,11 +113,10 @@ pub fn set_cas_aside(layout: &Layout, now: Duration) -> Result<Option<Step>, Cer
         (now.as_secs()..).map(|number| from.with_file_name(format!("ca.replaced-{number}")));
     let to = names.find(|name| !name.exists()).unwrap_or_default();
     let to_error = |source| CertError::Write { path: to.clone(), source };
-    fs::rename(&from, &to).and_then(|()| sync_dir(cas.dir())).map_err(to_error)?;
+    rename(&from, &to).map_err(to_error)?;
     if layout.is_separated() {
-        let aside = Resolved::new(&to).map_err(to_error)?;
         for path in public_files(&cas).iter().filter(|path| path.exists()) {
-            fs::rename(path, aside.entry(path)).map_err(to_error)?;
+            rename(path, &to.join(path.file_name().unwrap_or_default())).map_err(to_error)?;
         }
     }
     Ok(Some(Step::new(&to, Action::Made, SET_ASIDE)))
@@ -145,8 +144,7 @@ pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
         if !has_own_keys(&old) {
             let aside = to.with_extension("replaced");
             copy_tree(&from, &aside, owner)?;
-            fs::remove_dir_all(&from)
-                .map_err(|source| CertError::Write { path: from.clone(), source })?;
+            remove_tree(&from)?;
             return Ok(Some(Step::new(&aside, Action::Made, SET_ASIDE)));
         }
         for (from, to) in public_files(&old).iter().zip(public_files(&cas)) {
@@ -169,7 +167,7 @@ pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
                 detail: detail.to_owned(),
             });
         }
-        fs::rename(&staged, &to).and_then(|()| sync_dir(cas.dir())).map_err(to_error)?;
+        rename(&staged, &to).map_err(to_error)?;
     }
     let key = |layout: &Layout, side| read(&layout.ca_key(side)).ok().flatten().map(Zeroizing::new);
     let differs = |side| key(&old, side).is_some_and(|own| Some(own) != key(&new, side));
@@ -180,8 +178,7 @@ pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
     if old.root_key().is_file() && !new.root_key().exists() {
         move_root_key(&old, &new)?;
     }
-    let removed = fs::remove_dir_all(&from).and_then(|()| sync_dir(parent(&from)));
-    removed.map_err(|source| CertError::Write { path: from.clone(), source })?;
+    remove_tree(&from)?;
     link(&new);
     let what = format!("the CA keys, moved from {}: the server cannot read them", from.display());
     Ok(Some(Step::new(&to, Action::Made, what)))

@@ -4,7 +4,7 @@ use crate::args::flags;
 use crate::bootstrap::awaited_recovery_file;
 use crate::certs::{
     CertError, CertificateInfo, Key, Layout, New, Pki, Purpose, RevocationList, Side, Step,
-    certificates_in, read, set_cas_aside, write_all,
+    certificates_in, read, rename, set_cas_aside, write_all,
 };
 use crate::cli::cert::command::{Args, command, perform};
 use crate::cli::cert::commands::{renew, setup};
@@ -14,7 +14,6 @@ use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::config::MemberFile;
-use crate::files::{Resolved, parent};
 use crate::issuer::{IssuerAddress, PORT};
 use crate::renewal::TrustUpdater;
 use crate::storage::StorageError;
@@ -189,9 +188,7 @@ fn set_own_cas_aside(layout: &Layout, context: &Context) -> Result<Option<Step>,
     {
         let mut aside = path.clone().into_os_string();
         aside.push(format!(".replaced-{}", context.now.as_secs()));
-        Resolved::new(parent(&path))
-            .and_then(|dir| std::fs::rename(dir.entry(&path), dir.entry(aside.as_ref())))
-            .map_err(|source| CertError::Write { path, source })?;
+        rename(&path, aside.as_ref()).map_err(|source| CertError::Write { path, source })?;
     }
     Ok(step)
 }

@@ -2,17 +2,17 @@
 //! the revocation outlives this one.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use super::Departure;
-use crate::certs::{ADMIN, CertError, Files, Layout, Pki, Purpose, certificates_in};
+use crate::certs::{
+    ADMIN, CertError, Files, Layout, Pki, Purpose, certificates_in, remove_file, remove_tree,
+};
 use crate::cli::cert::context;
 use crate::cli::cert::machine::Machine;
 use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::config::Config;
-use crate::files::{Resolved, parent, sync_dir};
 use crate::issuer::{EnrolClient, IssuerAddress, OtherIssuers, parse_issuers, shared_with};
 use crate::renewal::TrustUpdater;
 use crate::types::clock::unix_time;
@@ -173,13 +173,11 @@ fn delete(paths: impl Iterator<Item = PathBuf>, report: &mut Report) -> Result<(
             report.warn(format!("{} is a link; delete it and its target", path.display()));
             continue;
         }
-        let remove = if path.is_dir() { Resolved::remove_dir_all } else { Resolved::remove_file };
-        match remove(&path).and_then(|()| sync_dir(parent(&path))) {
-            Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            Err(source) => return Err(CertError::Write { path, source }),
-            Ok(()) => report.say(format!("deleted   {}", path.display())),
+        let remove = if path.is_dir() { remove_tree } else { remove_file };
+        if remove(&path)? {
+            report.say(format!("deleted   {}", path.display()));
+            deleted.push(path.display().to_string());
         }
-        deleted.push(path.display().to_string());
     }
     report.set("deleted", deleted.into());
     Ok(())

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::enrolment::Enrolment;
 use crate::bootstrap::{self, stored_identity};
-use crate::certs::{Action, CertError, Side, Step, certificates_in};
+use crate::certs::{Action, Side, Step, certificates_in, remove_file};
 use crate::cli::cert::command::{Args, NOW, SAN};
 use crate::cli::cert::commands::join::{
     CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT,
@@ -246,13 +246,8 @@ impl<'a> Member<'a> {
     }
 
     fn forget_membership(&self) -> Result<(), CommandError> {
-        let path = self.machine.layout.member_file();
-        match std::fs::remove_file(&path) {
-            Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
-                Err(CertError::Write { path, source }.into())
-            }
-            _ => Ok(()),
-        }
+        remove_file(&self.machine.layout.member_file())?;
+        Ok(())
     }
 
     /// Puts the present members into `initial-cluster`. If they are unknown and none is configured,
