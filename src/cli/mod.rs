@@ -2,6 +2,7 @@
 
 pub mod application;
 pub mod cert;
+pub mod checklist;
 pub mod command;
 pub mod config;
 pub mod daemon;

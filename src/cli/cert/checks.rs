@@ -1,82 +1,73 @@
-//! The checklist that `etcd cert verify` prints: one line per check, with a fix for each failure.
+//! The checklist as `etcd cert verify` prints it: one line per check, with a fix for each failure.
 
 use serde_json::json;
 
 use super::report::Report;
+use crate::cli::checklist::{Check, Checklist};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
-    Good,
-    Bad,
-    Skipped,
-}
-
-struct Check {
+struct Row<'a> {
+    outcome: &'static str,
     name: &'static str,
-    outcome: Outcome,
-    detail: String,
-    fix: Option<String>,
+    detail: &'a str,
+    fix: Option<&'a str>,
 }
 
-#[derive(Default)]
-pub(super) struct Checks(Vec<Check>);
-
-impl Checks {
-    pub(super) fn good(&mut self, name: &'static str, detail: impl Into<String>) {
-        self.add(name, Outcome::Good, detail.into(), None);
-    }
-
-    /// Records a failed check and how to fix it.
-    pub(super) fn bad(&mut self, name: &'static str, detail: impl Into<String>, fix: &str) {
-        self.add(name, Outcome::Bad, detail.into(), Some(fix.to_owned()));
-    }
-
-    /// Records a check that could not be made; `detail` says why.
-    pub(super) fn skipped(&mut self, name: &'static str, detail: impl Into<String>) {
-        self.add(name, Outcome::Skipped, detail.into(), None);
-    }
-
-    fn add(&mut self, name: &'static str, outcome: Outcome, detail: String, fix: Option<String>) {
-        self.0.push(Check { name, outcome, detail, fix });
-    }
-
-    /// Renders all checks. The exit code is 1 if any failed.
-    pub(super) fn report(self) -> Report {
-        let mut report = Report::default();
-        let widest = self.0.iter().map(|check| check.name.len()).max().unwrap_or_default();
-        for check in &self.0 {
-            let word = check.outcome.as_str();
-            report.say(format!("{word:4}  {:widest$}  {}", check.name, check.detail));
-            if let Some(fix) = &check.fix {
-                report.say(format!("      {:widest$}  fix: {fix}", ""));
-            }
+fn row(check: &Check) -> Row<'_> {
+    match check {
+        Check::Passed { name, detail } => Row { outcome: "ok", name, detail, fix: None },
+        Check::Skipped { name, detail } => Row { outcome: "skip", name, detail, fix: None },
+        Check::Found(finding) => {
+            let fix = finding.remedies.first().map(|(text, _)| text.as_str());
+            Row { outcome: "BAD", name: finding.id, detail: &finding.summary, fix }
         }
-        let bad = self.0.iter().filter(|check| check.outcome == Outcome::Bad).count();
-        report.say(match bad {
-            0 => "\nAll is well.".to_owned(),
-            1 => "\n1 check failed.".to_owned(),
-            many => format!("\n{many} checks failed."),
-        });
-        let of = |check: &Check| {
-            json!({
-                "check": check.name,
-                "outcome": check.outcome.as_str(),
-                "detail": check.detail,
-                "fix": check.fix,
-            })
-        };
-        report.set("checks", self.0.iter().map(of).collect());
-        report.code = i32::from(bad > 0);
-        report
     }
 }
 
-impl Outcome {
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Good => "ok",
-            Self::Bad => "BAD",
-            Self::Skipped => "skip",
+/// The exit code is 1 if any check has failed.
+pub(super) fn render(checklist: &Checklist) -> Report {
+    let mut report = Report::default();
+    let rows: Vec<_> = checklist.checks.iter().map(row).collect();
+    let widest = rows.iter().map(|row| row.name.len()).max().unwrap_or_default();
+    for Row { outcome, name, detail, fix } in &rows {
+        report.say(format!("{outcome:4}  {name:widest$}  {detail}"));
+        if let Some(fix) = fix {
+            report.say(format!("      {:widest$}  fix: {fix}", ""));
         }
+    }
+    let failed = checklist.findings().count();
+    report.say(match failed {
+        0 => "\nAll is well.".to_owned(),
+        1 => "\n1 check failed.".to_owned(),
+        many => format!("\n{many} checks failed."),
+    });
+    let to_json = |row: &Row<'_>| {
+        json!({
+            "check": row.name,
+            "outcome": row.outcome,
+            "detail": row.detail,
+            "fix": row.fix,
+        })
+    };
+    report.set("checks", rows.iter().map(to_json).collect());
+    report.code = i32::from(failed > 0);
+    report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::cert::report::Output;
+
+    #[test]
+    fn checks_keep_their_order_and_only_a_failure_fails() {
+        let mut checklist = Checklist::default();
+        checklist.skip("key", "a");
+        assert_eq!(render(&checklist).code, 0);
+        checklist.fail("dates", "b", "c");
+        checklist.pass("name", "d");
+        let exit = render(&checklist).finish(Output::Text);
+        let lines = ["skip  key    a", "BAD   dates  b", "             fix: c", "ok    name   d"];
+        assert_eq!(exit.stdout, lines.join("\n") + "\n\n1 check failed.\n");
+        assert_eq!(exit.code, 1);
     }
 }

@@ -69,7 +69,7 @@ pub fn start_refusals(launch: Launch) -> (Vec<String>, Option<crate::config::Con
     }
     let mut report = Report::default();
     let config = settings::check(&source.launch, &mut report).map(|loaded| loaded.config);
-    (report.refusals, config)
+    (report.refusals(), config)
 }
 
 /// The value of `--pid`, which stands alone.

@@ -1,46 +1,54 @@
-//! The findings of `etcd preflight`, and how they are printed.
+//! The checklist of `etcd preflight`: a refusal is a critical finding, and a difference is a note.
 
 use std::fmt::{Display, Write as _};
 
+use crate::cli::checklist::{Checklist, Finding, Severity};
 use crate::config::Exit;
 
 #[derive(Default)]
-pub(super) struct Report {
-    facts: String,
-    pub(super) refusals: Vec<String>,
-    differences: Vec<String>,
-    unchecked: Vec<String>,
-}
+pub(super) struct Report(Checklist);
 
 impl Report {
-    pub(super) fn fact(&mut self, name: &str, value: impl Display) {
-        let _ = writeln!(self.facts, "{:10}{value}", format!("{name}:"));
+    pub(super) fn fact(&mut self, name: &'static str, value: impl Display) {
+        self.0.pass(name, value.to_string());
     }
 
     pub(super) fn refused(&mut self, reason: impl Display) {
-        self.refusals.push(reason.to_string());
+        self.0.add(Finding::new(Severity::Critical, "", reason.to_string()));
     }
 
     pub(super) fn differs(&mut self, difference: impl Display) {
-        self.differences.push(difference.to_string());
+        self.0.add(Finding::new(Severity::Note, "", difference.to_string()));
     }
 
     pub(super) fn unchecked(&mut self, what: impl Display) {
-        self.unchecked.push(what.to_string());
+        self.0.skip("", what.to_string());
+    }
+
+    pub(super) fn refusals(&self) -> Vec<String> {
+        self.summaries(Severity::Critical)
+    }
+
+    fn summaries(&self, severity: Severity) -> Vec<String> {
+        let findings = self.0.findings().filter(|finding| finding.severity == severity);
+        findings.map(|finding| finding.summary.clone()).collect()
     }
 
     pub(super) fn into_exit(self) -> Exit {
-        let mut stdout = self.facts;
+        let mut stdout = String::new();
+        for (name, value) in self.0.passed() {
+            let _ = writeln!(stdout, "{:10}{value}", format!("{name}:"));
+        }
         for (heading, lines) in [
-            ("Refused", &self.refusals),
-            ("Different", &self.differences),
-            ("Not checked", &self.unchecked),
+            ("Refused", self.refusals()),
+            ("Different", self.summaries(Severity::Note)),
+            ("Not checked", self.0.skipped().map(str::to_owned).collect()),
         ] {
             if !lines.is_empty() {
                 let _ = writeln!(stdout, "\n{heading}:\n  - {}", lines.join("\n  - "));
             }
         }
-        let is_refused = !self.refusals.is_empty();
+        let is_refused = self.0.worst() == Some(Severity::Critical);
         stdout.push_str(if is_refused {
             "\nDo not exchange the program before the refusals are resolved.\n"
         } else {

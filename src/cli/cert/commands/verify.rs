@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use crate::args::flags;
 use crate::certs::{CertificateInfo, Layout, Purpose, RevocationList, Side, read};
-use crate::cli::cert::checks::Checks;
+use crate::cli::cert::checks::render;
 use crate::cli::cert::command::{Args, CACERT, TIMEOUT, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, short_duration, timestamp};
 use crate::cli::cert::handshake::{self, Probe, Prober, load_pair};
 use crate::cli::cert::report::{CommandError, Report};
+use crate::cli::checklist::Checklist;
 use crate::cli::command::Command;
 use crate::transport::{ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain};
 use crate::types::hex::hex;
@@ -61,14 +62,14 @@ fn server(word: &str, args: &Args, context: &Context) -> Result<Report, CommandE
     let usual = (usual.certificate.is_file() && std::fs::File::open(&usual.key).is_ok())
         .then_some((usual.certificate.as_path(), usual.key.as_path()));
     let prober = Prober::with(args, [args.get(&CERT), args.get(&KEY)], usual)?;
-    let mut checks = Checks::default();
+    let mut checks = Checklist::default();
     match prober.probe(&url, &name)? {
         Probe::Unreachable(error) => {
             let (detail, fix) = handshake::explain(&error, &url);
-            checks.bad("reachable", detail, &fix);
+            checks.fail("reachable", detail, &fix);
         }
         Probe::Reached(probe) => {
-            checks.good("reachable", format!("{} takes connections", url.authority));
+            checks.pass("reachable", format!("{} takes connections", url.authority));
             protocol(&probe, &url, &mut checks);
             let chain = handshake::chain(&probe, &url)?;
             if let Some(leaf) = chain.first() {
@@ -85,40 +86,40 @@ fn server(word: &str, args: &Args, context: &Context) -> Result<Report, CommandE
             }
         }
     }
-    Ok(checks.report())
+    Ok(render(&checks))
 }
 
 /// Checks that the server speaks TLS, and reports version, cipher suite and ALPN protocol.
-fn protocol(probe: &ProbeResult, url: &Url, checks: &mut Checks) {
+fn protocol(probe: &ProbeResult, url: &Url, checks: &mut Checklist) {
     let shook = !probe.chain.is_empty();
     match &probe.fault {
-        Some(HandshakeFailure::Plaintext) => checks.bad(
+        Some(HandshakeFailure::Plaintext) => checks.fail(
             "protocol",
             "the server speaks plaintext on this port",
             "use http:// in the endpoint, or https:// in the server's listen URL with --cert-file and \
              --key-file",
         ),
-        Some(HandshakeFailure::Incompatible(why)) => checks.bad(
+        Some(HandshakeFailure::Incompatible(why)) => checks.fail(
             "protocol",
             format!("no version or cipher suite in common ({why}); TLS 1.2 and 1.3 were offered"),
             "compare --tls-min-version, --tls-max-version and --cipher-suites of the server",
         ),
-        Some(HandshakeFailure::Silent) if !shook => checks.bad(
+        Some(HandshakeFailure::Silent) if !shook => checks.fail(
             "protocol",
             "the server takes the connection and says nothing",
             "something else may listen there, or the server is stuck: check its log",
         ),
-        Some(HandshakeFailure::Closed) if !shook => checks.bad(
+        Some(HandshakeFailure::Closed) if !shook => checks.fail(
             "protocol",
             "the server ends the connection before it shows a certificate",
             "it may speak plaintext (http://), or be no etcd: check its log",
         ),
-        Some(HandshakeFailure::Other(why)) if !shook => checks.bad(
+        Some(HandshakeFailure::Other(why)) if !shook => checks.fail(
             "protocol",
             why.clone(),
             "check the server's log: it says why it refused",
         ),
-        _ if !handshake::is_https(url) => checks.bad(
+        _ if !handshake::is_https(url) => checks.fail(
             "protocol",
             "the URL says http and the server speaks TLS",
             "use https:// in the endpoint",
@@ -127,7 +128,7 @@ fn protocol(probe: &ProbeResult, url: &Url, checks: &mut Checks) {
             let version = probe.version.unwrap_or("TLS");
             let suite = probe.suite.as_deref().unwrap_or("suite not known");
             let inside = probe.alpn.as_deref().unwrap_or("nothing agreed on inside");
-            checks.good("protocol", format!("{version}, {suite}, {inside}"));
+            checks.pass("protocol", format!("{version}, {suite}, {inside}"));
         }
     }
 }
@@ -138,21 +139,21 @@ fn trust(
     info: &[CertificateInfo],
     ca: Option<&Path>,
     client: bool,
-    checks: &mut Checks,
+    checks: &mut Checklist,
 ) {
     let Some(leaf) = info.first() else { return };
     let links: Vec<String> =
         info.iter().map(|one| format!("{:?} by {:?}", one.common_name, one.issuer_name)).collect();
     let links = links.join(", ");
     let Some(ca) = ca else {
-        checks.skipped("chain", format!("{links}; --cacert names whom to trust"));
+        checks.skip("chain", format!("{links}; --cacert names whom to trust"));
         return;
     };
     // Verify at a time when the whole chain is valid, so that only the `dates` check reports
     // expiry.
     let timestamp = info.iter().map(|one| one.not_before).max().unwrap_or_default();
     match verify_chain(chain, ca, client, timestamp) {
-        Ok(()) => checks.good("chain", format!("{links}; trusted by {}", ca.display())),
+        Ok(()) => checks.pass("chain", format!("{links}; trusted by {}", ca.display())),
         Err(ChainError::UnknownIssuer) => {
             let trusted = context::certificates(ca).unwrap_or_default();
             let trusted: Vec<&str> = trusted.iter().map(|one| one.subject.as_str()).collect();
@@ -165,22 +166,22 @@ fn trust(
             );
             let fix = "give the root of that issuer (--cacert); if it is given already, the server \
                        does not show its issuer's certificate: append it to --cert-file";
-            checks.bad("chain", detail, fix);
+            checks.fail("chain", detail, fix);
         }
         // A certificate's key usage and dates have checks of their own, apart from the chain's.
         Err(ChainError::Purpose) => {
-            checks.skipped("chain", format!("{links}; not for this purpose, see below"));
+            checks.skip("chain", format!("{links}; not for this purpose, see below"));
         }
         Err(ChainError::Dates) => {
-            checks.skipped("chain", format!("{links}; never valid at one time, see below"));
+            checks.skip("chain", format!("{links}; never valid at one time, see below"));
         }
         Err(ChainError::Other(why)) => {
-            checks.bad("chain", format!("{links}: {why}"), "issue the certificate anew");
+            checks.fail("chain", format!("{links}: {why}"), "issue the certificate anew");
         }
     }
 }
 
-fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checks) {
+fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checklist) {
     let now = context.seconds();
     for info in chain {
         let name = &info.common_name;
@@ -188,14 +189,14 @@ fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checks) {
         let left = info.not_after - now;
         if left < 0 {
             let detail = format!("{name:?} expired {} ago, at {until}", short_duration(-left));
-            checks.bad("dates", detail, "etcd cert renew, or have its CA issue a new one");
+            checks.fail("dates", detail, "etcd cert renew, or have its CA issue a new one");
         } else if now < info.not_before {
             let from = timestamp(info.not_before);
             let detail =
                 format!("{name:?} is not valid before {from}; here it is {}", timestamp(now));
-            checks.bad("dates", detail, "set the clock of one of the machines right");
+            checks.fail("dates", detail, "set the clock of one of the machines right");
         } else {
-            checks.good(
+            checks.pass(
                 "dates",
                 format!("{name:?} is valid until {until} ({})", short_duration(left)),
             );
@@ -204,11 +205,11 @@ fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checks) {
 }
 
 /// Checks that the certificate has `serverAuth` and a SAN for `name`.
-fn serving(leaf: &CertificateInfo, name: &str, checks: &mut Checks) {
+fn serving(leaf: &CertificateInfo, name: &str, checks: &mut Checklist) {
     if leaf.serves {
-        checks.good("purpose", "it may serve (serverAuth)");
+        checks.pass("purpose", "it may serve (serverAuth)");
     } else {
-        checks.bad(
+        checks.fail(
             "purpose",
             "it may not serve: its purposes (extended key usage) lack serverAuth",
             "give the server a server certificate: etcd cert issue server NAME",
@@ -216,9 +217,9 @@ fn serving(leaf: &CertificateInfo, name: &str, checks: &mut Checks) {
     }
     let hosts = if leaf.hosts.is_empty() { "nothing".to_owned() } else { leaf.hosts.join(", ") };
     if leaf.is_for(name) {
-        checks.good("name", format!("{name} is among {hosts}"));
+        checks.pass("name", format!("{name} is among {hosts}"));
     } else {
-        checks.bad(
+        checks.fail(
             "name",
             format!("requested: {name}; the certificate is valid for: {hosts}"),
             &format!("use one of its names, or etcd cert renew server --san {name} on the server"),
@@ -232,12 +233,12 @@ fn client(
     prober: &Prober,
     layout: &Layout,
     context: &Context,
-    checks: &mut Checks,
+    checks: &mut Checklist,
 ) {
     let name = "client";
     let has_certificate = prober.has_certificate();
     match (&probe.fault, probe.requests_certificate) {
-        (Some(HandshakeFailure::Certificate(why)), _) if !has_certificate => checks.bad(
+        (Some(HandshakeFailure::Certificate(why)), _) if !has_certificate => checks.fail(
             name,
             format!("the server demands a client certificate and got none ({why})"),
             "give one: --cert and --key",
@@ -246,25 +247,25 @@ fn client(
             let (reason, fix) =
                 refusal_reason(why, &prober.certificates(), &probe.accepted_cas, layout, context);
             let detail = format!("the server refuses the client certificate ({why}): {reason}");
-            checks.bad(name, detail, &fix);
+            checks.fail(name, detail, &fix);
         }
-        (Some(fault), true) => checks.bad(
+        (Some(fault), true) => checks.fail(
             name,
             format!("the server requested a certificate and then ended the connection ({fault:?})"),
             "the server's log has the reason in a line `rejected connection`",
         ),
-        (Some(fault), false) => checks.bad(
+        (Some(fault), false) => checks.fail(
             name,
             format!("the connection did not live after the handshake ({fault:?})"),
             "check the server's log",
         ),
         (None, true) if has_certificate => {
-            checks.good(name, "the server took the client certificate")
+            checks.pass(name, "the server took the client certificate")
         }
         (None, true) => {
-            checks.good(name, "the server requests a certificate but does not require one")
+            checks.pass(name, "the server requests a certificate but does not require one")
         }
-        (None, false) => checks.good(name, "the server requests no client certificate"),
+        (None, false) => checks.pass(name, "the server requests no client certificate"),
     }
 }
 
@@ -338,17 +339,17 @@ fn pair(
     args: &Args,
     context: &Context,
 ) -> Result<Report, CommandError> {
-    let mut checks = Checks::default();
+    let mut checks = Checklist::default();
     let chain = context::certificates(certificate);
     let chain = match chain {
         Ok(chain) => {
             let count = chain.len();
-            checks.good("certificate", format!("{} holds {count}", certificate.display()));
+            checks.pass("certificate", format!("{} holds {count}", certificate.display()));
             chain
         }
         Err(error) => {
             let fix = "name the certificate first, in PEM, and then its key";
-            checks.bad("certificate", error.to_string(), fix);
+            checks.fail("certificate", error.to_string(), fix);
             Vec::new()
         }
     };
@@ -363,11 +364,11 @@ fn pair(
         trust(&ders, &chain, ca.as_deref(), !leaf.serves, &mut checks);
         use_of(leaf, &mut checks);
     }
-    Ok(checks.report())
+    Ok(render(&checks))
 }
 
 /// Checks the certificate's extended key usage and SANs.
-fn use_of(leaf: &CertificateInfo, checks: &mut Checks) {
+fn use_of(leaf: &CertificateInfo, checks: &mut Checklist) {
     let may = match (leaf.serves, leaf.connects) {
         (true, true) => "it may serve and connect: a member's",
         (true, false) => "it may serve (serverAuth)",
@@ -376,33 +377,33 @@ fn use_of(leaf: &CertificateInfo, checks: &mut Checks) {
     };
     if may.is_empty() {
         let fix = "have it issued with serverAuth or clientAuth";
-        checks.bad("purpose", "it may neither serve nor connect", fix);
+        checks.fail("purpose", "it may neither serve nor connect", fix);
     } else {
-        checks.good("purpose", may);
+        checks.pass("purpose", may);
     }
     let hosts = leaf.hosts.join(", ");
     match (leaf.serves, leaf.hosts.is_empty()) {
-        (true, true) => checks.bad(
+        (true, true) => checks.fail(
             "name",
             "it is valid for no host name and no address",
             "have it issued with subject alternative names: clients ignore the common name",
         ),
-        (_, true) => checks.good("name", format!("it is {:?}", leaf.common_name)),
-        (_, false) => checks.good("name", format!("it is valid for {hosts}")),
+        (_, true) => checks.pass("name", format!("it is {:?}", leaf.common_name)),
+        (_, false) => checks.pass("name", format!("it is valid for {hosts}")),
     }
 }
 
 /// Checks that the key matches the certificate, and that only its owner can read it.
-fn private_key(certificate: &Path, path: &Path, checks: &mut Checks) {
+fn private_key(certificate: &Path, path: &Path, checks: &mut Checklist) {
     let presented = path.display();
     match load_pair(certificate, path) {
-        Ok(_) => checks.good("key", format!("{presented} belongs to the certificate")),
-        Err(why @ TlsError::KeyMismatch { .. }) => checks.bad(
+        Ok(_) => checks.pass("key", format!("{presented} belongs to the certificate")),
+        Err(why @ TlsError::KeyMismatch { .. }) => checks.fail(
             "key",
             why.to_string(),
             "put the pair together again, or make both anew: etcd cert renew",
         ),
-        Err(why) => checks.bad(
+        Err(why) => checks.fail(
             "key",
             why.to_string(),
             "name the certificate first and then its key, and run this as the server's user",
@@ -413,10 +414,10 @@ fn private_key(certificate: &Path, path: &Path, checks: &mut Checks) {
     }
     let mode = std::fs::metadata(path).map_or(0, |found| found.permissions().mode() & 0o777);
     if mode & 0o077 == 0 {
-        checks.good("mode", format!("{mode:04o}: for its owner only"));
+        checks.pass("mode", format!("{mode:04o}: for its owner only"));
     } else {
         let fix = format!("chmod 600 {}", shell_path(path));
-        checks.bad("mode", format!("{mode:04o}: others can read the key or change it"), &fix);
+        checks.fail("mode", format!("{mode:04o}: others can read the key or change it"), &fix);
     }
 }
 

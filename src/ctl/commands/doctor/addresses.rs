@@ -3,18 +3,19 @@
 use super::members::RESTART;
 use super::probe::MOVED;
 use super::quorum::host;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::{Probe, Survey, name_of};
+use crate::cli::checklist::{Finding, Severity};
 use crate::proto::etcdserverpb::Member;
 use crate::types::url::Url;
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     if survey.members.len() > 1 {
-        report.findings.extend(survey.members.iter().filter_map(|it| moved(survey, it)));
-        report.findings.extend(loopback(survey));
+        report.add_all(survey.members.iter().filter_map(|it| moved(survey, it)));
+        report.add_all(loopback(survey));
     }
     if !survey.members.is_empty() {
-        report.findings.extend(survey.probes.iter().filter_map(|it| unlisted(survey, it)));
+        report.add_all(survey.probes.iter().filter_map(|it| unlisted(survey, it)));
     }
 }
 

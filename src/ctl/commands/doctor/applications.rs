@@ -3,10 +3,11 @@
 
 use std::path::Path;
 
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use crate::args::Values;
 use crate::certs::{Layout, Present, Reason, TrustState, Verdict, Wanted, verdict};
 use crate::cli::application::{self, Application};
+use crate::cli::checklist::{Finding, Severity};
 use crate::cli::user_certificate::Login;
 use crate::ctl::global_flags::{CACERT, CERT, DISCOVERY_SRV, ENDPOINTS, KEY};
 use crate::types::pki_files;
@@ -112,7 +113,7 @@ mod tests {
         let codes = [1, 62, 64, 91].map(|day| {
             let mut report = Report::default();
             check(&certificates, day * DAY, &mut report);
-            report.findings.first().map(|finding| finding.severity == Severity::Critical)
+            report.findings().next().map(|finding| finding.severity == Severity::Critical)
         });
         assert_eq!(codes, [None, None, Some(false), Some(true)]);
     }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use super::judgement::Facts;
 use super::last_backup::LastBackup;
 use super::pods::Pods;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::{MAX_HASHED_BYTES, blocking};
 use crate::archive::ArchiveError;
 use crate::archive::catalog::Catalog;
@@ -20,6 +20,7 @@ use crate::archive::names::{Time, UNCHECKED};
 use crate::archive::store::Store;
 use crate::backup::BackupError;
 use crate::backup::contents::Contents;
+use crate::cli::checklist::{Finding, Severity};
 use crate::cli::command::failure::Failure;
 use crate::config::{Launch, Service};
 use crate::ctl::commands::archive::flags::failed;
@@ -325,7 +326,7 @@ fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
             judge(source, found, report);
             if is_on && matches!(source.location, Location::Snapshots(_)) && source.is_fresh(found)
             {
-                report.findings.extend(outdated(facts, source, found));
+                report.add_all(outdated(facts, source, found));
             }
         } else {
             continue;

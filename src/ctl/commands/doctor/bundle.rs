@@ -35,7 +35,7 @@ pub(super) fn contents(
     service: Option<&LocalService>,
     log: Option<&str>,
 ) -> String {
-    let findings = report.findings.iter().map(|finding| {
+    let findings = report.findings().map(|finding| {
         json!({"id": finding.id, "severity": finding.severity.name(), "summary": finding.summary})
     });
     let members = survey.members.iter().map(|member| {

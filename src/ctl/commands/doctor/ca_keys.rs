@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use tokio::time::Instant;
 
 use super::blocking;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::Survey;
 use crate::certs::{CertError, Layout, Phase, Pki};
+use crate::cli::checklist::{Finding, Severity};
 use crate::types::clock::unix_time;
 use crate::types::url::Url;
 
@@ -30,7 +31,7 @@ pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<CaKeys, St
 }
 
 pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, report: &mut Report) {
-    report.findings.extend(sole_issuer(survey));
+    report.add_all(sole_issuer(survey));
     let keys = match keys {
         Some(Ok(keys)) => keys,
         Some(Err(why)) => return report.unchecked(format!("the CA keys: {why}")),

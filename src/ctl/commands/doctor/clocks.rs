@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::judgement::checked_on;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::Survey;
 use crate::archive::moment::display_length;
+use crate::cli::checklist::{Finding, Severity};
 
 /// Clocks agree if they are fewer seconds apart.
 const TOLERANCE: u64 = 60;

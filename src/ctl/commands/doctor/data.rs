@@ -2,8 +2,9 @@
 
 use super::members::replace;
 use super::metrics::Metrics;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
+use crate::cli::checklist::{Finding, Severity};
 use crate::proto::etcdserverpb::StatusResponse;
 use crate::types::shell::shell_word;
 

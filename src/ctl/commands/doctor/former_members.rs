@@ -5,9 +5,10 @@ use std::path::Path;
 use tokio::time::Instant;
 
 use super::blocking;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use crate::certs::{Layout, Pki};
 use crate::cli::Holdings;
+use crate::cli::checklist::{Finding, Severity};
 use crate::ctl::session::Session;
 use crate::proto::etcdserverpb::Member;
 use crate::types::clock::unix_time;

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use super::backups::MAX_SNAPSHOT_AGE;
 use super::clocks::common_lead;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::Survey;
 use crate::archive::moment::display_length;
+use crate::cli::checklist::{Finding, Severity};
 
 pub(super) struct LastBackup {
     age: Duration,

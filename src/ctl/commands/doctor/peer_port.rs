@@ -1,7 +1,8 @@
 //! The finding about peer ports that have TLS and verify nobody. One without TLS is `plaintext`.
 
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::{Seen, Survey};
+use crate::cli::checklist::{Finding, Severity};
 use crate::types::url::Url;
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::judgement::checked_on;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::{Probe, Seen, Survey};
+use crate::cli::checklist::{Finding, Severity};
 use crate::ctl::session::Environment;
 use crate::proto::etcdserverpb::Member;
 use crate::types::shell::shell_word;

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use super::data::is_in_doubt;
 use super::members::RESTART;
 use super::probe::is_connected;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
+use crate::cli::checklist::{Finding, Severity};
 use crate::proto::etcdserverpb::Member;
 use crate::types::url::Url;
 

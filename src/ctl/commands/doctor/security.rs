@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::metrics::Sample;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
 use crate::archive::moment::display_length;
+use crate::cli::checklist::{Finding, Severity};
 use crate::types::schedule::MAX_NOTICE;
 use crate::types::url::Url;
 
@@ -25,7 +26,7 @@ pub(super) fn check(survey: &Survey, now: f64, report: &mut Report) {
     for one in &seen {
         certificates(survey, one, now, report);
     }
-    report.findings.extend(client_certificates(survey, &seen, now));
+    report.add_all(client_certificates(survey, &seen, now));
     issuers(&seen, report);
     refused_clients(survey, &seen, report);
     plaintext(survey, &seen, report);

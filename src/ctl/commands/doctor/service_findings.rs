@@ -4,9 +4,10 @@ use std::path::Path;
 
 use super::members::RESTART;
 use super::quorum::silent_voters;
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
+use crate::cli::checklist::{Finding, Severity};
 
 const UNSET_FORCE: &str = "sed -i '/^ETCD_FORCE_NEW_CLUSTER=/d' /etc/etcd/etcd.conf";
 /// How the warnings about a misspelt variable and a misspelt key begin.
@@ -42,7 +43,7 @@ pub(super) fn check(
     match &found.start {
         Some(start) => {
             let finding = describe(found, start, report);
-            report.findings.extend(advise(finding, found, start, awaited(service, survey)));
+            report.add_all(advise(finding, found, start, awaited(service, survey)));
         }
         None if found.unit.is_active() => report.checked("this machine's service"),
         None => report.unchecked("this machine's service: a member responds, but systemd does not show that it is etcd.service"),

@@ -1,7 +1,8 @@
 //! How far each standby is behind the voters.
 
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::{Probe, Seen, Survey};
+use crate::cli::checklist::{Finding, Severity};
 use crate::proto::etcdserverpb::StatusResponse;
 
 fn revision(status: Option<&StatusResponse>) -> Option<i64> {

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use super::data::save;
 use super::judgement::checked_on;
 use super::members::{RESTART, replace};
-use super::report::{Finding, Report, Severity};
+use super::report::Report;
 use super::survey::{Seen, Survey, name_of};
+use crate::cli::checklist::{Finding, Severity};
 use crate::types::byte_size::byte_size;
 
 const QUOTA_WARNING: f64 = 0.85;
@@ -34,9 +35,9 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     let seen = survey.seen();
     checked_on(survey, "disks", |probe| !probe.metrics.is_empty(), report);
     for one in seen.iter().filter(|one| !one.probe.metrics.is_empty()) {
-        report.findings.extend(full_disk(survey, one).into_iter().chain(slow_disk(survey, one)));
-        report.findings.extend(damaged(survey, one).into_iter().chain(repaired(one)));
-        report.findings.extend(differed(one).into_iter().chain(other_history(one)));
+        report.add_all(full_disk(survey, one).into_iter().chain(slow_disk(survey, one)));
+        report.add_all(damaged(survey, one).into_iter().chain(repaired(one)));
+        report.add_all(differed(one).into_iter().chain(other_history(one)));
         if !one.probe.is_ours() {
             report.unchecked("free disk space: the Go etcd does not show it");
         }
@@ -44,14 +45,14 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     let usages = seen.iter().filter_map(Usage::of);
     if let Some(usage) = usages.max_by(|one, other| one.share().total_cmp(&other.share())) {
         report.checked("quota");
-        report.findings.extend(quota(survey, &usage));
+        report.add_all(quota(survey, &usage));
         if usage.seen.probe.metrics.value(COMPACTED).is_some() {
             report.checked("history");
-            report.findings.extend(history(survey, &usage));
+            report.add_all(history(survey, &usage));
         } else {
             report.unchecked("the history: the members do not show their last compaction");
         }
-        report.findings.extend(near_quota(survey, &usage));
+        report.add_all(near_quota(survey, &usage));
     }
     alarms(survey, &seen, report);
 }

@@ -173,7 +173,7 @@ fn a_report_promises_no_more_than_is_true_and_raises_no_false_alarm() {
         let report = judge(&Facts { survey: world.survey(), ..Facts::default() });
         let text = report.text();
         let story = format!("seed {seed}: {world:?}\n{text}");
-        let finds = |id| report.findings.iter().any(|finding| finding.id == id);
+        let finds = |id| report.findings().any(|finding| finding.id == id);
         let checked =
             |what: &str| report.json()["checked"].as_array().unwrap().contains(&what.into());
         let (machines, members) = report.tolerance.unwrap();
@@ -244,7 +244,7 @@ fn a_wrong_clock_is_named_and_the_issuer_is_not_blamed_for_it() {
         let poll = Metrics::parse("etcd_rs_tls_issuer_up{issuer=\"https://host1:2382\"} 0");
         survey.probes[2].metrics.0.extend(poll.0);
         let report = judge(&Facts { survey, ..Facts::default() });
-        let mut found: Vec<_> = report.findings.iter().map(|finding| finding.id).collect();
+        let mut found: Vec<_> = report.findings().map(|finding| finding.id).collect();
         found.retain(|id| *id != "sole-issuer");
         assert_eq!(found, [id]);
         assert_eq!(report.json()["checked"].to_string().contains("issuers"), id != "clock");
