@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 
+use crate::cli::command::runtime::block_on;
 use crate::config::Exit;
 use crate::statefulset::label_pods;
 
@@ -28,7 +29,6 @@ pub fn run(args: &[OsString]) -> Exit {
 }
 
 fn label(statefulset: &str) -> Result<String, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let count = runtime.map_err(|error| error.to_string())?.block_on(label_pods(statefulset))?;
+    let count = block_on(label_pods(statefulset))??;
     Ok(format!("labelled {count} pods of {statefulset}\n"))
 }

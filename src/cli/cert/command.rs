@@ -10,10 +10,10 @@ use crate::args::{
     Dialect, Flag, HELP, Kind, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values, flags,
     secret,
 };
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::Failure;
+use crate::cli::command::output::show_exit;
 use crate::cli::command::{Command, Environment, variables};
 use crate::cli::daemon::ETCD;
-use crate::config;
 use crate::types::clock::unix_time;
 use crate::types::duration::parse_ttl;
 use crate::types::go_formats;
@@ -75,10 +75,12 @@ pub(super) fn perform_as(
     let args = Args::from(std::mem::take(parsed));
     let output = match Output::of(args.get(&OUTPUT)) {
         Ok(output) => output,
-        Err(message) => return print(&CommandError::Usage(message).finish(program, Output::Text)),
+        Err(message) => {
+            return show_exit(&CommandError::Usage(message).finish(program, Output::Text));
+        }
     };
     let context = Context { now: unix_time(), env: env.clone().into_iter().collect() };
-    print(&match run(&args, &context) {
+    show_exit(&match run(&args, &context) {
         Ok(report) => report.finish(output),
         Err(error) => error.finish(program, output),
     })
@@ -95,16 +97,6 @@ pub(super) fn warn_of_variables(command: &Command, values: &Values, env: &Enviro
         if !values.is_given(flag) && env.get(&name).is_some_and(|text| !text.is_empty()) {
             eprintln!("warning: {name} has no effect on `etcd {}`; give --{long}", command.path);
         }
-    }
-}
-
-/// Prints a subcommand's output; fails with its exit code unless that is 0.
-pub(super) fn print(exit: &config::Exit) -> Result<(), Failure> {
-    print!("{}", exit.stdout);
-    eprint!("{}", exit.stderr);
-    match u8::try_from(exit.code).unwrap_or(u8::MAX) {
-        0 => Ok(()),
-        code => Err(Failure::silent(Exit::Child(code))),
     }
 }
 

@@ -13,6 +13,7 @@ use crate::certs::{
     CertError, CertificateInfo, Files, Layout, Lifetimes, Owner, Purpose,
     make_dir as make_cert_dir, read,
 };
+use crate::cli::command::runtime;
 use crate::cli::user_certificate;
 use crate::issuer::AllIssuers;
 use crate::types::hash::sha256;
@@ -228,15 +229,8 @@ pub(super) fn readable_layout(args: &Args) -> Result<Layout, CommandError> {
     Ok(layout)
 }
 
-/// Runs a future on a temporary tokio runtime.
 pub(super) fn block_on<T>(job: impl Future<Output = T>) -> Result<T, CommandError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime
-        .map_err(|error| CommandError::Failed(format!("cannot start the runtime: {error}")))?;
-    let done = runtime.block_on(job);
-    // A DNS lookup may still block a thread; do not wait for it.
-    runtime.shutdown_background();
-    Ok(done)
+    runtime::block_on(job).map_err(CommandError::Failed)
 }
 
 /// Exchanges records and revocations with the other issuers.

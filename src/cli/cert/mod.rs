@@ -13,35 +13,35 @@ mod report;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use command::{help, parse, print, warn_of_variables};
+use command::{help, parse, warn_of_variables};
 pub use commands::GROUP;
 use report::{CommandError, Output, USAGE_EXIT_CODE};
 
 use super::command::Command;
 use super::command::dispatch::finish;
 use super::command::failure::Failure;
+use super::command::output::{show_exit, show_help};
 use crate::args::HELP;
 use crate::config::Exit;
 
 /// Runs one command line. `args` are the words after `etcd cert`.
 pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> ExitCode {
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let show_help = |stdout: String| print(&Exit { code: 0, stdout, stderr: String::new() });
     // Usage errors honour `--output=json` even though the command line could not be parsed.
     let usage_error = |message: String| {
-        print(&CommandError::Usage(message).finish("etcd cert", Output::requested(&words)))
+        show_exit(&CommandError::Usage(message).finish("etcd cert", Output::requested(&words)))
     };
     finish(match words.split_first() {
-        None => print(&Exit {
+        None => show_exit(&Exit {
             code: USAGE_EXIT_CODE,
             stdout: String::new(),
             stderr: commands::overview(),
         }),
         Some((word, [])) if matches!(word.as_str(), "help" | "--help" | "-help" | "-h") => {
-            show_help(commands::overview())
+            show_help(&commands::overview())
         }
         Some((word, [name])) if word == "help" => match commands::find(name) {
-            Some(command) => show_help(help(command)),
+            Some(command) => show_help(&help(command)),
             None => usage_error(unknown(name)),
         },
         Some((name, _)) => match commands::find(name) {
@@ -74,11 +74,11 @@ fn execute(
             warn_of_variables(command, &parsed.values, &env);
             run(command, &mut parsed, &env)
         }
-        (Ok(_), _) => print(&Exit { code: 0, stdout: help(command), stderr: String::new() }),
+        (Ok(_), _) => show_help(&help(command)),
         (Err(message), _) => {
             let words: Vec<_> =
                 args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-            print(&CommandError::Usage(message).finish(program, Output::requested(&words)))
+            show_exit(&CommandError::Usage(message).finish(program, Output::requested(&words)))
         }
     }
 }

@@ -7,6 +7,7 @@ pub mod find;
 pub mod help;
 pub mod ignored_flags;
 pub mod output;
+pub mod runtime;
 pub mod variables;
 
 use failure::Failure;

@@ -1,6 +1,7 @@
 use std::io::Write;
 
 use super::failure::{Exit, Failure};
+use crate::config;
 
 /// Writes to standard output. A closed pipe, as after `| head`, ends the command.
 pub fn show(text: &[u8]) -> Result<(), Failure> {
@@ -9,6 +10,17 @@ pub fn show(text: &[u8]) -> Result<(), Failure> {
         std::io::ErrorKind::BrokenPipe => Failure::silent(Exit::BrokenPipe),
         _ => Failure::new(Exit::Error, format!("cannot write to standard output: {error}")),
     })
+}
+
+/// Prints the whole output of a command, and fails with its exit code unless that is 0.
+pub fn show_exit(exit: &config::Exit) -> Result<(), Failure> {
+    let shown = show(exit.stdout.as_bytes());
+    eprint!("{}", exit.stderr);
+    shown?;
+    match u8::try_from(exit.code).unwrap_or(u8::MAX) {
+        0 => Ok(()),
+        code => Err(Failure::silent(Exit::Child(code))),
+    }
 }
 
 /// Writes to standard output, ignoring a closed pipe.

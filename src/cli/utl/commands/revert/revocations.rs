@@ -12,6 +12,7 @@ use crate::cli::utl::data_dir::path;
 use crate::files::{self, Access, Reading, Replacement};
 use crate::storage::datadir::{as_owner, passed_crl_file};
 use crate::types::clock::unix_time;
+use crate::types::pki_files::DEFAULT_DIR;
 
 pub(super) const CLIENT_CRL_FILE: Flag<String> = Flag::new(
     "client-crl-file",
@@ -24,7 +25,7 @@ pub(super) const PEER_CRL_FILE: Flag<String> =
 pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
     for (side, flag) in [(Side::Client, CLIENT_CRL_FILE), (Side::Peer, PEER_CRL_FILE)] {
         let existing = |path: PathBuf| path.exists().then_some(path);
-        let packaged = || existing(Layout::of(Path::new("/etc/etcd/pki")).revocations(side));
+        let packaged = || existing(Layout::of(Path::new(DEFAULT_DIR)).revocations(side));
         let passed = passed_crl_file(data_dir, side.as_str());
         let target = passed.with_extension("der");
         let own = path(parsed, &flag).or_else(packaged);
