@@ -16,6 +16,7 @@ use crate::backup::snapshot_file;
 use crate::backup::status::{self, Status};
 use crate::cli::command::failure::{Exit, Failure};
 use crate::cli::command::output::{show, show_help};
+use crate::cli::command::runtime::block_on;
 use crate::cli::command::{Arguments, Command};
 use crate::cli::print::fields::field;
 use crate::cli::print::{Format, table};
@@ -67,10 +68,16 @@ fn save(parsed: &Parsed) -> Result<(), Failure> {
     let member = StoppedMember::open(&data_dir, path(parsed, &WAL_DIR).as_deref());
     let member = member.map_err(|error| failed(&error))?;
     let stop = interrupt_flag()?;
-    let revision =
-        snapshot::save(&member, &keys, &target, &recipients, parsed.values.get(&SKIP_WAL), &stop)
-            .map_err(backup_failure)?;
+    let skip_wal = parsed.values.get(&SKIP_WAL);
+    let revision = snapshot::save(&member, &keys, &target, &recipients, skip_wal, &stop)
+        .map_err(backup_failure)?;
     eprintln!("saved revision {revision} of {}", data_dir.display());
+    if skip_wal {
+        eprintln!(
+            "warning: --skip-wal left out the WAL; unless the member was shut down cleanly, the \
+             snapshot may lack up to 90 s of acknowledged writes, and more after a power cut"
+        );
+    }
     if keys.all().next().is_some() && recipients.is_empty() {
         eprintln!("the snapshot is in plaintext: --encrypt-to encrypts it");
     }
@@ -122,9 +129,7 @@ pub fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let bump = bump(values)?;
     let _owner = as_output_owner(parsed)?;
     let failure = |text: String| Failure::new(Exit::Error, text);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| failure(format!("cannot start the runtime: {error}")))?;
-    let founding = runtime.block_on(new_cluster(parsed))?;
+    let founding = block_on(new_cluster(parsed)).map_err(failure)??;
     let identity = founding.identity;
     let stop = interrupt_flag()?;
     let keys = &master_keys(values)?;
