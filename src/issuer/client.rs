@@ -18,6 +18,7 @@ use super::{
     MAX_RESPONSE_BYTES, admin_text, dismissal_text, enrolment_text, leave_text, renewal_text,
 };
 use crate::certs::{CaFile, CertificateInfo, Files, Key, Leaf, Purpose, Request, Validity};
+use crate::client::retry::is_connection_failure;
 use crate::proto::enrol::departure_client::DepartureClient;
 use crate::proto::enrol::dismissal_client::DismissalClient;
 use crate::proto::enrol::issuer_client::IssuerClient;
@@ -350,7 +351,10 @@ pub(super) fn classify(status: &Status) -> IssuerError {
     match status.code() {
         // A busy or rate-limiting issuer has not judged the request, so it can be retried.
         Code::Aborted | Code::ResourceExhausted => IssuerError::Later(message),
-        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => {
+        // The issuer reports its own failures with this code.
+        Code::Internal => IssuerError::Refused(message),
+        // With `Unavailable` it may quote an error of the cluster.
+        code if code == Code::Unavailable || is_connection_failure(status) => {
             // tonic hides the connection error one or two sources deep.
             let mut causes = vec![message];
             let mut cause = std::error::Error::source(status);

@@ -4,10 +4,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::records::{Membership, Record};
 use crate::certs::{Files, ISSUER_USER, Layout, Purpose};
+use crate::client::retry::{is_connection_failure, is_transient};
 use crate::client::{Client, ClientError, Options};
 use crate::config::Tls;
 use crate::proto::enrol;
@@ -77,9 +78,7 @@ impl Cluster {
     pub async fn members_without(&self, id: Option<u64>) -> Result<Vec<Member>, NotYet> {
         let client = self.connect().await.map_err(|error| NotYet::Wait(error.to_string()))?;
         let failed = |status: Status| match classify(&status) {
-            NotYet::Never(_) if !is_unreachable(&status) => {
-                NotYet::Never(status.message().to_owned())
-            }
+            NotYet::Never(_) => NotYet::Never(status.message().to_owned()),
             _ => NotYet::Wait(status.message().to_owned()),
         };
         let members = list(&client).await.map_err(failed)?;
@@ -123,7 +122,7 @@ impl Cluster {
                     let response = client.maintenance().status(StatusRequest::default()).await;
                     // An error from the member itself, such as permission denied, proves that it is
                     // up.
-                    if !response.is_err_and(|status| is_unreachable(&status)) {
+                    if !response.is_err_and(|status| is_connection_failure(&status)) {
                         return;
                     }
                 }
@@ -251,11 +250,6 @@ async fn within<T>(
     response.unwrap_or_else(|_| Err(late())).map(tonic::Response::into_inner)
 }
 
-fn is_unreachable(status: &Status) -> bool {
-    let silent = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled, Code::Unknown];
-    silent.contains(&status.code())
-}
-
 /// The ID of the member that has these peer URLs and can be the joining machine. Fails if another
 /// member has its name or one of its URLs.
 pub(super) fn find(
@@ -359,7 +353,7 @@ fn explain(status: &Status) -> String {
 /// Classifies an error of the cluster as temporary or permanent.
 fn classify(status: &Status) -> NotYet {
     let message = status.message();
-    let passes = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
+    let passes = is_transient(status)
         || message.contains("too many learner")
         || message.contains(UNHEALTHY)
         || message.contains("enough started members");
@@ -395,6 +389,19 @@ mod tests {
         assert!(find_id("c", &["https://a:1"]).unwrap_err().contains("belongs to member 1"));
         assert!(find_id("c", &["https://b:1"]).unwrap_err().contains("belongs to member 2"));
         assert!(find_id("a", &["https://c:1"]).unwrap_err().contains("is a member already"));
+    }
+
+    #[test]
+    fn a_join_waits_for_transient_errors_and_for_other_learners() {
+        for (status, waits) in [
+            (Status::unknown("transport error"), true),
+            (Status::unavailable("etcdserver: no leader"), true),
+            (Status::resource_exhausted("etcdserver: too many requests"), true),
+            (Status::failed_precondition("etcdserver: too many learner members in cluster"), true),
+            (Status::permission_denied("etcdserver: permission denied"), false),
+        ] {
+            assert_eq!(matches!(classify(&status), NotYet::Wait(_)), waits, "{status}");
+        }
     }
 
     #[test]

@@ -23,6 +23,7 @@ use crate::proto::enrol::dismissal_server::DismissalServer;
 use crate::proto::enrol::issuer_server::IssuerServer;
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::Registry;
+use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::{
     BindError, BindOptions, Bound, ConnectionPool, Credentials, Limits, Memory, Metrics, Serving,
     TlsError, bind_all, serve,
@@ -165,11 +166,7 @@ fn renew_own_certificates(
     let signer = signer.clone();
     let stop = supervisor.stop_token(Stage::Maintenance);
     supervisor.spawn("issuer-certificates", Stage::Maintenance, async move {
-        loop {
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = tokio::time::sleep(CERTIFICATE_CHECK_INTERVAL) => {}
-            }
+        while !stop.sleep(CERTIFICATE_CHECK_INTERVAL).await {
             let signer = signer.clone();
             let hosts = hosts.clone();
             let renewed =
@@ -190,9 +187,8 @@ fn compact_records(signer: CsrSigner, supervisor: &Supervisor) {
             if let Ok(Err(error)) = spawn_blocking(move || signer.open()?.compact_records()).await {
                 tracing::error!(%error, "cannot compact the records of expired certificates");
             }
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = tokio::time::sleep(COMPACTION_INTERVAL) => {}
+            if stop.sleep(COMPACTION_INTERVAL).await {
+                return;
             }
         }
     });
@@ -200,38 +196,23 @@ fn compact_records(signer: CsrSigner, supervisor: &Supervisor) {
 
 /// Starts the task that exchanges state with the other issuers.
 fn sync(mut syncer: Syncer, supervisor: &Supervisor) {
-    let stop = supervisor.stop_token(Stage::Maintenance);
-    supervisor.spawn("issuer-sync", Stage::Maintenance, async move {
-        let rounds = async {
-            loop {
-                if let Err(error) = syncer.round().await {
-                    tracing::error!(%error, "cannot exchange records with the other issuers");
-                }
-                tokio::time::sleep(SYNC_INTERVAL).await;
+    supervisor.spawn_until_stop("issuer-sync", Stage::Maintenance, async move {
+        loop {
+            if let Err(error) = syncer.round().await {
+                tracing::error!(%error, "cannot exchange records with the other issuers");
             }
-        };
-        tokio::select! {
-            () = stop.stopped() => {}
-            () = rounds => {}
+            tokio::time::sleep(SYNC_INTERVAL).await;
         }
     });
 }
 
 /// Starts the task that promotes the learners that joined with tokens.
 fn promote(signer: CsrSigner, cluster: Cluster, supervisor: &Supervisor) {
-    let stop = supervisor.stop_token(Stage::Maintenance);
-    supervisor.spawn("promoter", Stage::Maintenance, async move {
-        // The last promotion error of each member, so that it is logged only once.
-        let mut last_errors = HashMap::new();
+    supervisor.spawn_until_stop("promoter", Stage::Maintenance, async move {
+        let mut error_logs = HashMap::new();
         loop {
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = tokio::time::sleep(PROMOTION_INTERVAL) => {}
-            }
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = promote_once(&signer, &cluster, &mut last_errors) => {}
-            }
+            tokio::time::sleep(PROMOTION_INTERVAL).await;
+            promote_once(&signer, &cluster, &mut error_logs).await;
         }
     });
 }
@@ -239,7 +220,7 @@ fn promote(signer: CsrSigner, cluster: Cluster, supervisor: &Supervisor) {
 async fn promote_once(
     signer: &CsrSigner,
     cluster: &Cluster,
-    last_errors: &mut HashMap<u64, String>,
+    error_logs: &mut HashMap<u64, RateLimitedLog>,
 ) {
     let tokens = signer.tokens();
     let records = match spawn_blocking(move || tokens.all()).await {
@@ -266,10 +247,12 @@ async fn promote_once(
                 }
             }
             Err(error) => {
-                let last = last_errors.insert(member, error.clone());
-                if last.as_ref() != Some(&error) {
+                let log = error_logs
+                    .entry(member)
+                    .or_insert_with(|| RateLimitedLog::once_in(Duration::MAX));
+                log.log_text(&error, |_| {
                     tracing::info!("member-id" = id, error, "the member has no vote yet");
-                }
+                });
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::certs::{
 };
 use crate::config::{Config, Tls};
 use crate::issuer::{IssuerAddress, IssuerError};
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Backoff, Stage, Supervisor};
 use crate::telemetry::metrics::{IntCounterVec, Registry};
 use crate::transport::Credentials;
 use crate::types::clock::unix_time;
@@ -21,6 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Bounds of the backoff after a failed renewal.
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
 
 /// Logged when a freshly renewed certificate is already due again.
 const IN_VAIN: &str = "renewed, and to be renewed again at once; compare the clocks of this machine and the \
@@ -59,7 +60,6 @@ pub fn start_renewal(
         let is_admin = admin.as_ref() == Some(&files);
         let credentials = credentials.to_vec();
         let count = count.clone();
-        let stop = supervisor.stop_token(Stage::Maintenance);
         let renewer = Renewer {
             files,
             known,
@@ -67,11 +67,8 @@ pub fn start_renewal(
             last_poll: last_poll.clone(),
             own_hosts: own_hosts.clone(),
         };
-        supervisor.spawn("renewal", Stage::Maintenance, async move {
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = renewer.run(&credentials, &count) => {}
-            }
+        supervisor.spawn_until_stop("renewal", Stage::Maintenance, async move {
+            renewer.run(&credentials, &count).await;
         });
     }
 }
@@ -141,22 +138,21 @@ impl Renewer {
 
     async fn run(&self, credentials: &[Credentials], count: &IntCounterVec) {
         let file = self.files.certificate.display().to_string();
-        // Renewal attempts since the certificate became due; whether "still due" was warned of.
-        let mut tries = 0_u32;
+        let mut backoff = BACKOFF;
+        // Whether "still due" was warned of.
         let mut in_vain = false;
         loop {
             let reason = match self.judge() {
                 Verdict::Replace(reason) => reason,
                 Verdict::Keep { until } => {
-                    tries = 0;
+                    backoff.reset();
                     in_vain = false;
                     tokio::time::sleep(time_until(until).clamp(MIN_BACKOFF, CHECK_INTERVAL)).await;
                     continue;
                 }
             };
             let expiry = Present::read(&self.files).certificate.map_or(0, |info| info.not_after);
-            let pause = backoff(tries, time_until(expiry));
-            tries = tries.saturating_add(1);
+            let pause = next_pause(&mut backoff, time_until(expiry));
             match self.renew(&reason).await {
                 Ok(()) => {
                     count.with_label_values(&["success"]).inc();
@@ -238,12 +234,9 @@ impl Renewer {
 
 /// Exponential backoff, capped at a tenth of the time `left` so that about ten attempts remain
 /// before expiry. An expired certificate is retried without that cap.
-fn backoff(tries: u32, left: Duration) -> Duration {
+fn next_pause(backoff: &mut Backoff, left: Duration) -> Duration {
     let longest = if left.is_zero() { MAX_BACKOFF } else { left / 10 };
-    MIN_BACKOFF
-        .saturating_mul(2_u32.saturating_pow(tries))
-        .min(longest)
-        .clamp(MIN_BACKOFF, MAX_BACKOFF)
+    backoff.next_pause().min(longest).max(MIN_BACKOFF)
 }
 
 fn time_until(moment: i64) -> Duration {
@@ -258,10 +251,13 @@ mod tests {
     #[test]
     fn backoff_grows_but_leaves_ten_attempts_before_expiry() {
         let day = Duration::from_secs(86_400);
-        let seconds = |tries, left| backoff(tries, left).as_secs();
+        let seconds = |tries, left| {
+            let mut backoff = BACKOFF;
+            std::iter::repeat_with(|| next_pause(&mut backoff, left)).nth(tries).unwrap().as_secs()
+        };
         let pauses: Vec<u64> = (0..12).map(|tries| seconds(tries, 30 * day)).collect();
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300]);
-        assert_eq!((seconds(u32::MAX, 30 * day), seconds(9, day / 864)), (300, 10));
+        assert_eq!((seconds(1000, 30 * day), seconds(9, day / 864)), (300, 10));
         let over: Vec<u64> = (0..12).map(|tries| seconds(tries, Duration::ZERO)).collect();
         assert_eq!(over, pauses, "an expired certificate gets the normal backoff");
     }

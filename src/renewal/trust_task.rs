@@ -15,6 +15,7 @@ use crate::consensus::Node;
 use crate::issuer::{IssuerAddress, IssuerError, PORT};
 use crate::tasks::{Stage, Supervisor};
 use crate::telemetry::metrics::{IntGauge, IntGaugeVec, Registry};
+use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::Credentials;
 use crate::types::url::Url;
 
@@ -75,19 +76,12 @@ pub fn start_trust_updates(
             &["issuer"],
         ),
         last_poll: last_poll.clone(),
-        last_error: None,
+        error_log: RateLimitedLog::once_in(Duration::MAX),
     };
-    let stop = supervisor.stop_token(Stage::Maintenance);
-    supervisor.spawn("trust", Stage::Maintenance, async move {
+    supervisor.spawn_until_stop("trust", Stage::Maintenance, async move {
         loop {
-            let pause = tokio::select! {
-                () = stop.stopped() => return,
-                pause = follower.round() => pause,
-            };
-            tokio::select! {
-                () = stop.stopped() => return,
-                () = tokio::time::sleep(pause) => {}
-            }
+            let pause = follower.round().await;
+            tokio::time::sleep(pause).await;
         }
     });
     last_poll
@@ -128,19 +122,19 @@ struct Follower {
     generation_gauge: IntGauge,
     up_gauge: IntGaugeVec,
     last_poll: LastPoll,
-    /// The last local error, kept so that it is logged only once.
-    last_error: Option<String>,
+    error_log: RateLimitedLog,
 }
 
 impl Follower {
     /// Polls the issuers once, and returns the delay until the next poll.
     async fn round(&mut self) -> Duration {
         let result = self.follow().await;
-        let error = result.as_ref().err().map(ToString::to_string);
-        if error.is_some() && error != self.last_error {
-            tracing::error!(error, "cannot install the trusted CAs of the issuer");
+        match result.as_ref().map_err(ToString::to_string) {
+            Ok(_) => self.error_log.reset(),
+            Err(error) => self.error_log.log_text(&error, |_| {
+                tracing::error!(error, "cannot install the trusted CAs of the issuer");
+            }),
         }
-        self.last_error = error;
         if result.unwrap_or_default() { Duration::ZERO } else { POLL_INTERVAL }
     }
 

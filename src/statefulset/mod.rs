@@ -12,6 +12,8 @@ mod cas;
 mod certificates;
 mod confirmation;
 mod departure;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod labels;
 mod prerequisites;
 mod reconcile;
@@ -127,13 +129,7 @@ impl Pod {
 
     /// Runs a task until the member stops.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.supervisor.stop_token(Stage::Maintenance);
-        self.supervisor.spawn(name, Stage::Maintenance, async move {
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = task => {}
-            }
-        });
+        self.supervisor.spawn_until_stop(name, Stage::Maintenance, task);
     }
 }
 
