@@ -49,7 +49,9 @@ pub(in crate::cli::cert) fn prepare(
              where there is none yet, `etcd cert init` makes one"
         )));
     }
-    if layout.is_separated() && !rustix::process::geteuid().is_root() {
+    let may_write_cas = rustix::process::geteuid().is_root()
+        || rustix::fs::access(layout.of_issuer().dir(), rustix::fs::Access::WRITE_OK).is_ok();
+    if layout.is_separated() && !may_write_cas {
         let hint = "etcd-pki.service makes them; see `journalctl -u etcd-pki`";
         return Err(CommandError::Failed(format!("{dir_name} has no certificates: {hint}")));
     }
