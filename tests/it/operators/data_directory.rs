@@ -15,6 +15,7 @@ use tokio::task::block_in_place;
 
 use crate::support::cluster::requests::{put, rpc, try_get};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::err;
 use crate::support::home::{Home, Member};
 use crate::support::process::Process;
 use crate::support::wait::comes_true;
@@ -334,7 +335,8 @@ fn a_stopped_member_is_restored_with_all_that_its_log_holds() {
     }
     host.shell("rm -r data/member/wal");
     host.fails("snapshot save lost.db --data-dir=data", "--skip-wal");
-    host.succeeds("snapshot save lost.db --data-dir=data --skip-wal");
+    let saved = host.etcdutl("snapshot save lost.db --data-dir=data --skip-wal");
+    assert!(saved.status.success() && err(&saved).contains("warning: --skip-wal"), "{saved:?}");
     host.restore("lost.db --data-dir=new");
     assert_eq!(host.serves(&["--data-dir=new"]), "new");
 }
