@@ -2,7 +2,7 @@
 
 mod writing;
 
-use std::hash::DefaultHasher;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Output;

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use etcd::proto::etcdserverpb::MemberListRequest;
+use etcd::proto::etcdserverpb::cluster_client::ClusterClient;
 use etcd::storage::datadir::DataDir;
 use etcd::storage::wal::{Wal, WalOptions};
 use etcd::types::ids::MemberId;

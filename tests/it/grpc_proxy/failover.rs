@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 
 use super::{Proxy, client};
 use crate::cluster::renewals::{KeepAlive, TTL, distant, grant_many};
-use crate::support::cluster::requests::{grant, local, one, prefix, range, rpc, value};
+use crate::support::cluster::requests::{grant, local, one, prefix, rpc, value};
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::process::Process;
 use crate::support::server::Kind;
