@@ -1,8 +1,8 @@
-//! Fuzz targets: every decoder of the daemon as a function of bytes. `cargo fuzz` (`fuzz/`) runs
-//! them on nightly Rust, the property tests in `fuzzing/tests.rs` on stable.
+//! Fuzz targets: every decoder of the daemon as a function of bytes. `fuzz/run` runs them under
+//! libFuzzer, and `fuzzing/tests.rs` as property tests.
 //!
 //! No target may panic or take a minute for one input, and formats that promise a round trip must
-//! re-encode to the same bytes. Only `cargo fuzz` checks memory use, with a limit of 2 GiB.
+//! re-encode to the same bytes. Only libFuzzer checks memory use, with a limit of 2 GiB.
 //! Compiled only for tests and with `--cfg fuzzing`.
 
 use prost::Message;
@@ -12,7 +12,9 @@ use crate::api::json_gateway::fuzz as gateway;
 use crate::archive::fuzz as archive;
 use crate::bootstrap::{Identity, fuzz as bootstrap};
 use crate::certs::fuzz as certs;
+use crate::cli::application::Application;
 use crate::cli::cert;
+use crate::cli::user_certificate::Login;
 use crate::config::fuzz as config;
 use crate::consensus::fuzz as consensus;
 use crate::ctl::fuzz as ctl;
@@ -20,6 +22,7 @@ use crate::issuer::fuzz as issuer;
 use crate::migration::fuzz as migration;
 use crate::proto::peer;
 use crate::state::fuzz as state;
+use crate::statefulset::fuzz as statefulset;
 use crate::storage::fuzz as storage;
 use crate::storage::wal::fuzz as wal;
 use crate::telemetry::logging;
@@ -31,7 +34,7 @@ use crate::types::url::Url;
 /// A fuzz target: feeds arbitrary bytes to one decoder.
 pub type Target = fn(&[u8]);
 
-pub const TARGETS: [(&str, Target); 37] = [
+pub const TARGETS: [(&str, Target); 43] = [
     ("wal_header", wal::header),
     ("wal_frame", wal::frame),
     ("wal_segment", wal::segment),
@@ -40,6 +43,10 @@ pub const TARGETS: [(&str, Target); 37] = [
     ("go_log", migration::log),
     ("go_members", migration::members),
     ("archive_segment", archive::segment),
+    ("archive_object", archive::object),
+    ("v2_pending", migration::v2_pending),
+    ("member_files", member_files),
+    ("pki_files", pki_files),
     ("bolt", storage::bolt),
     ("identity", identity),
     ("record", state::record),
@@ -49,6 +56,8 @@ pub const TARGETS: [(&str, Target); 37] = [
     ("log_entry", consensus::entry),
     ("peer_append", consensus::append),
     ("peer_message", peer_message),
+    ("peer_compare", consensus::comparison),
+    ("peer_headers", consensus::headers),
     ("peer_json", peer_json),
     ("revocation", transport::revocation),
     ("config_file", config::file),
@@ -71,14 +80,6 @@ pub const TARGETS: [(&str, Target); 37] = [
     ("ctl_settings", settings),
 ];
 
-pub fn run(name: &str, bytes: &[u8]) {
-    let target = TARGETS.iter().find(|(known, _)| *known == name);
-    assert!(target.is_some(), "no target {name}");
-    if let Some((_, target)) = target {
-        target(bytes);
-    }
-}
-
 fn pem(bytes: &[u8]) {
     transport::pem(bytes);
     certs::pem(bytes);
@@ -92,7 +93,19 @@ fn peer_message(bytes: &[u8]) {
     let _ = (peer::ChangeAnswer::decode(bytes), peer::LeaseQuestion::decode(bytes));
     let _ = (peer::AppliedHashQuestion::decode(bytes), peer::KvHashQuestion::decode(bytes));
     let _ = (peer::TermQuestion::decode(bytes), peer::TermAnswer::decode(bytes));
-    let _ = peer::ReadIndexRequest::decode(bytes);
+    let _ = (peer::ReadIndexRequest::decode(bytes), peer::ProbeAnswer::decode(bytes));
+    let _ = peer::TunnelBytes::decode(bytes);
+}
+
+fn member_files(bytes: &[u8]) {
+    storage::marks(bytes);
+    config::member_file(bytes);
+}
+
+fn pki_files(bytes: &[u8]) {
+    certs::names(bytes);
+    statefulset::ca_copy(bytes);
+    let _ = (serde_json::from_slice::<Application>(bytes), serde_json::from_slice::<Login>(bytes));
 }
 
 fn peer_json(bytes: &[u8]) {

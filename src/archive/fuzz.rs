@@ -1,11 +1,15 @@
-//! The fuzz target for an archive's segments and their names.
+//! The fuzz targets for an archive's objects and their names.
 
 use bytes::Bytes;
 use prost::Message;
 
 use super::decode::decode;
 use super::folder::parse_index;
-use super::names::{Folder, MergedName, SegmentName, SnapshotName, Time, TimelineId};
+use super::names::{
+    End, Folder, Heartbeat, MergedName, SegmentName, SnapshotName, Time, TimelineId,
+};
+use super::seal::unseal;
+use crate::backup::encryption::Identities;
 use crate::proto::archive::record::Kind;
 use crate::proto::archive::{Record, Revision, Segment};
 use crate::proto::mvccpb::{Event, KeyValue};
@@ -33,6 +37,30 @@ pub(crate) fn segment(bytes: &[u8]) {
     let _ = parse_index(NAME.folder, &text, 0);
 }
 
+/// Reads the input as a sealed segment, as the index of merged segments, as a heartbeat and as the
+/// end of a timeline.
+pub(crate) fn object(bytes: &[u8]) {
+    for name in ["segment.zst", "segment.zst.age"] {
+        if let Ok(plain) = unseal(name, bytes, &Identities::default()) {
+            let _ = decode(TIMELINE, &NAME, plain.into());
+        }
+    }
+    let parts = parse_index(NAME.folder, &String::from_utf8_lossy(bytes), 1).unwrap_or_default();
+    assert!(parts.is_sorted_by(|(_, one), (_, next)| one.end == next.start));
+    if let Ok(heartbeat) = serde_json::from_slice::<Heartbeat>(bytes) {
+        let _ = TimelineId::parse(&heartbeat.timeline);
+        let _ = heartbeat.time.since(heartbeat.restorable_until());
+    }
+    let _ = serde_json::from_slice::<End>(bytes).map(|end| end.time.to_string());
+}
+
+/// A zstd frame that stores up to 255 bytes as they are and has no checksum, so that mutations reach
+/// the segment in it.
+fn frame(plain: &[u8]) -> Vec<u8> {
+    let [low, high, ..] = ((plain.len() << 3) | 1).to_le_bytes();
+    [&[0x28, 0xb5, 0x2f, 0xfd, 0x20, plain.len() as u8, low, high, 0][..], plain].concat()
+}
+
 /// The segment [`NAME`] with a record for each of `revisions`.
 fn encode(revisions: &[i64]) -> Vec<u8> {
     let records = revisions.iter().map(|&mod_revision| {
@@ -50,6 +78,8 @@ pub(crate) fn seeds() -> Vec<Seed> {
     let name = b"0000000004-5-7-19700101T000000.000Z-2-00000000-00000000.zst".to_vec();
     vec![
         Seed::new("archive_segment", "changes", encode(&[6, 7, 7])),
+        Seed::new("archive_object", "sealed", frame(&encode(&[6, 7, 7]))),
+        Seed::new("archive_object", "index", [&name[..], b" 70\n"].concat().repeat(2)),
         Seed::new("archive_segment", "name", name),
     ]
 }
@@ -57,6 +87,12 @@ pub(crate) fn seeds() -> Vec<Seed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sealed_seed_holds_its_segment() {
+        let plain = encode(&[6, 7, 7]);
+        assert_eq!(unseal("a.zst", &frame(&plain), &Identities::default()).unwrap(), plain);
+    }
 
     #[test]
     fn a_segment_must_hold_exactly_the_revisions_of_its_name() {

@@ -1,7 +1,13 @@
 //! Fuzz target for the parsers of certificates, keys, CRLs and CSRs; CSRs arrive from other
 //! machines.
 
-use super::{CertificateInfo, Key, Request, RevocationList};
+use super::{CertificateInfo, Key, Request, RevocationList, RevokedName, ServerNames};
+
+/// Decodes the files with the revoked names and with the names that all servers share.
+pub(crate) fn names(bytes: &[u8]) {
+    let _ = serde_json::from_slice::<Vec<RevokedName>>(bytes);
+    let _ = serde_json::from_slice::<ServerNames>(bytes);
+}
 
 pub(crate) fn pem(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);

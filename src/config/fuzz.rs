@@ -5,12 +5,19 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use super::settings::{self, auth, features, initial_cluster};
-use super::{env, file, flags};
+use super::{MemberFile, env, environment_file, file, flags};
 use crate::types::fuzz::Seed;
 use crate::types::go_formats::syntax as go_syntax;
 
 pub(crate) fn file(bytes: &[u8]) {
     let _ = file::parse("etcd.yaml", &String::from_utf8_lossy(bytes));
+}
+
+pub(crate) fn member_file(bytes: &[u8]) {
+    if let Ok(file) = serde_json::from_slice::<MemberFile>(bytes) {
+        let again = serde_json::to_vec(&file).and_then(|json| serde_json::from_slice(&json));
+        assert_eq!(Some(file), again.ok());
+    }
 }
 
 /// Parses a command line whose arguments are separated by zero bytes.
@@ -20,9 +27,10 @@ pub(crate) fn flags(bytes: &[u8]) {
     let _ = flags::parse(&words);
 }
 
-/// Parses an environment in the format of `/proc/PID/environ`.
+/// Parses an environment in the format of `/proc/PID/environ`, and in that of systemd's files.
 pub(crate) fn variables(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
+    let _ = environment_file::parse(&text);
     let pairs = text.split('\0').filter_map(|variable| variable.split_once('='));
     let pairs = pairs.map(|(name, text)| (name.to_owned(), text.to_owned()));
     let named = pairs.clone().filter(|(name, _)| name.starts_with("ETCD_")).count();

@@ -13,7 +13,7 @@ use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
 use crate::types::fuzz::Seed;
 
-pub(crate) use super::peers::fuzz::{append, message};
+pub(crate) use super::peers::fuzz::{append, comparison, headers, message};
 
 /// Decodes `bytes` as an entry, a log ID, a vote and a membership. IDs and votes must round-trip.
 pub(crate) fn entry(bytes: &[u8]) {

@@ -26,12 +26,54 @@ const ROUNDS: u64 = 2_000;
 /// The proptest seed; `ETCD_FUZZ_SEED` overrides it.
 const SEED: u64 = 1;
 /// Fuzz targets that write files are slow, and run only a fraction of the rounds.
-const WITH_FILES: [&str; 6] = ["bolt", "go_log", "wal_segment", "journal", "checkpoint", "pem"];
+const WITH_FILES: [&str; 8] =
+    ["member_files", "pki_files", "bolt", "go_log", "wal_segment", "journal", "checkpoint", "pem"];
 const FILE_SHARE: u64 = 20;
 /// Maximum length of a mutated fuzz input, in bytes.
 const MAX_INPUT_BYTES: usize = 64 << 10;
 /// An input that takes this long counts as a hang, even on a busy machine.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The target, the name and the contents of seeds that need no encoder.
+const TEXTS: [(&str, &str, &str); 17] = [
+    ("peer_headers", "lineage", "abc 1=f 2=e"),
+    ("peer_headers", "restored", "restored 9 abc"),
+    ("peer_headers", "converted", "converted c 1 2"),
+    ("peer_headers", "trail", "9 2:1:a 3:5:b"),
+    (
+        "peer_json",
+        "standing",
+        r#"{"cluster":2,"member":1,"lineage":"abc 1=f","has_quorum":true,"members":[],"removed":[3],"promotions":[]}"#,
+    ),
+    ("peer_json", "repair", r#"{"cluster":2,"history":3,"step":{"remove":{"id":1}}}"#),
+    ("peer_json", "go_log", r#"{"identity":"member=1 cluster=2","position":[2,9],"has_v2":true}"#),
+    (
+        "archive_object",
+        "heartbeat",
+        r#"{"agent":"a","revision":7,"time":9,"seen":7,"restorable":8}"#,
+    ),
+    ("archive_object", "end", r#"{"revision":7,"time":9,"abandoned":true,"reason":"a"}"#),
+    (
+        "member_files",
+        "history",
+        r#"{"identity":"member=1 cluster=2","lineage":"abc 1=f","lost":true,"origin":"restored 9","exclusion":"differs"}"#,
+    ),
+    (
+        "member_files",
+        "member",
+        r#"{"data-dir":"d","cluster":"2","member":"1","history":"abc","name":"a","members":[{"id":"1","peer-urls":[]}]}"#,
+    ),
+    ("pki_files", "server_names", r#"{"db":{"version":1,"is_present":true}}"#),
+    (
+        "pki_files",
+        "revoked_names",
+        r#"[{"id":1,"name":"a","mark":"b","is_machine":true,"exposed_ca":""}]"#,
+    ),
+    ("pki_files", "application", r#"{"name":"a","pki-dir":"d","uid":1,"gid":1}"#),
+    ("pki_files", "ca_copy", r#"{"entries":"eyJhIjoiYiJ9","time":1,"replicas":3}"#),
+    ("variables", "file", "# a\nETCD_NAME='a b'\nETCD_DATA_DIR=c\\\nd\n"),
+    ("v2_pending", "position", "\x08\x02\x10\x09\x18\x07"),
+];
 
 fn number(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
@@ -88,6 +130,7 @@ fn seeds() -> Vec<Seed> {
         transport::seeds(),
         ctl::seeds(),
         own,
+        TEXTS.map(|(target, name, contents)| text(target, name, contents)).into(),
     ];
     groups.into_iter().flatten().collect()
 }
@@ -143,12 +186,9 @@ fn the_checked_in_corpus_matches_the_encoders() {
             fs::write(corpus_dir(seed.target).join(seed.name), &seed.bytes).unwrap();
         }
     }
+    // `fuzz/run` takes the names of the targets from these folders.
+    assert_eq!(fs::read_dir(corpus_dir("")).unwrap().count(), TARGETS.len());
     for (target, _) in TARGETS {
-        let program = format!("{target}.rs");
-        let program =
-            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz/fuzz_targets").join(program);
-        let text = fs::read_to_string(&program).unwrap_or_default();
-        assert!(text.contains(&format!("run(\"{target}\", ")), "{}", program.display());
         assert!(target == "pem" || kept.contains_key(target), "{target} has no seed");
     }
 }

@@ -8,8 +8,9 @@ use super::reports::Report;
 use super::{IssuerAddress, Token, client, service, sign};
 use crate::certs::{Phase, ServerNames, Trusted};
 use crate::proto::enrol::{
-    EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RegisterAnswer, RegisterRequest,
-    RenewAnswer, RenewRequest, SyncAnswer, SyncRequest, SyncState,
+    DismissRequest, DismissResponse, Dismissed, EnrolAnswer, EnrolRequest, FollowAnswer,
+    FollowRequest, RegisterAnswer, RegisterRequest, RenewAnswer, RenewRequest, SyncAnswer,
+    SyncRequest, SyncState,
 };
 use crate::types::fuzz::Seed;
 #[cfg(test)]
@@ -53,6 +54,8 @@ pub(crate) fn enrolment(bytes: &[u8]) {
     let _ = (RenewRequest::decode(bytes), FollowRequest::decode(bytes));
     let _ = (RenewAnswer::decode(bytes), RegisterAnswer::decode(bytes));
     let _ = (SyncRequest::decode(bytes), SyncState::decode(bytes), SyncAnswer::decode(bytes));
+    let _ = (DismissRequest::decode(bytes), DismissResponse::decode(bytes));
+    let _ = Dismissed::decode(bytes);
     let trust = EnrolAnswer::decode(bytes).ok().and_then(|response| response.trust);
     let again = FollowAnswer::decode(bytes).ok().and_then(|response| response.trust);
     for trust in [trust, again].into_iter().flatten() {

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::go::entry::request;
+use super::go::entry::{alarm_change, freezes, plain_password, request};
 use super::go::log::{CRC, ENTRY, Entry, GoLog, METADATA, Metadata, Record};
 use super::go::members::{Change, GoMembers, members_in};
 use super::go::snapshot::{self, Checked, Written};
 use super::go::v2::V2Content;
+use super::v2_pending::V2Pending;
 use crate::proto::etcdserverpb::PutRequest;
 use crate::types::fuzz::{Seed, in_temp_dir};
 
@@ -20,7 +21,8 @@ pub(crate) fn log(bytes: &[u8]) {
         if let Ok(log) = GoLog::read(folder, 0) {
             for entry in log.entries.values() {
                 assert!(entry.index <= log.last.1, "{entry:?} is beyond the newest one");
-                let _ = request(entry);
+                let _ =
+                    (request(entry), alarm_change(entry), freezes(entry), plain_password(entry));
             }
             let members = GoMembers::replay(None, &log, Vec::new(), &[]).unwrap_or_default();
             let _ = V2Content::of(None, &log, &members).map(|content| content.to_string());
@@ -38,6 +40,13 @@ pub(crate) fn members(bytes: &[u8]) {
     // Decode the input again under a valid CRC: the CRC check rejects nearly every fuzz input.
     let whole = Checked { crc: crc32c::crc32c(bytes), data: Bytes::copy_from_slice(bytes) };
     let _ = written_down(&whole.encode_to_vec());
+}
+
+/// Decodes the keys of API version 2 that await their import, without the file's checksum.
+pub(crate) fn v2_pending(bytes: &[u8]) {
+    if let Ok(pending) = V2Pending::decode(bytes) {
+        assert_eq!(V2Pending::decode(pending.encode_to_vec().as_slice()).ok(), Some(pending));
+    }
 }
 
 pub(crate) fn seeds() -> Vec<Seed> {

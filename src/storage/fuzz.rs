@@ -4,9 +4,11 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::applied_mark::AppliedMark;
+use super::datadir::MEMBER;
 use super::fjall_workarounds::{journal, verify};
 use super::format::{self, Phase};
-use super::{bbolt, generations};
+use super::{bbolt, contact_mark, generations, history_file};
 use crate::types::fuzz::{Seed, in_temp_dir};
 
 /// Fuzzes the parsers of `format`, `CURRENT` and fjall's `current`. Whatever parses must survive a
@@ -19,12 +21,27 @@ pub(crate) fn format(bytes: &[u8]) {
             Some(header)
         );
     }
-    let _ = super::history_file::decode(bytes);
+    let _ = history_file::decode(bytes);
     if let Some(number) = generations::read_current(&text) {
         assert_eq!(generations::current_text(number), text);
     }
     // Verification must fail, because the fjall manifest that the input names does not exist.
     assert!(verify::manifest(Path::new("/nowhere"), "current".into(), bytes).is_err());
+}
+
+/// Reads the input as `member/applied`, as `member/contact`, and under a valid checksum as
+/// `member/history`.
+pub(crate) fn marks(bytes: &[u8]) {
+    let json = String::from_utf8_lossy(bytes);
+    let _ =
+        history_file::decode(format!("{json}\nchecksum: {}", format::checksum(&json)).as_bytes());
+    in_temp_dir(|dir| {
+        let member = dir.join(MEMBER);
+        let write = |name| std::fs::write(member.join(name), bytes).is_ok();
+        if std::fs::create_dir(&member).is_ok() && write("applied") && write("contact") {
+            let _ = (AppliedMark::of(dir).read(), contact_mark::read(dir));
+        }
+    });
 }
 
 /// Fuzzes journal repair. As the newest journal the input must be intact after one repair; as an

@@ -10,11 +10,14 @@ use prost::Message;
 use super::wire;
 use crate::consensus::members::Change;
 use crate::consensus::raft::types::{LogEntry, LogId, Proposal, TypeConfig, Vote};
+use crate::lifecycle::Trail;
 use crate::proto::etcdserverpb::PutRequest;
 use crate::proto::internal::request::Op;
 use crate::proto::internal::{ProposalBatch, Request};
 use crate::proto::peer;
 use crate::types::fuzz::Seed;
+use crate::types::history::Lineage;
+use crate::types::origin::Origin;
 
 /// Decodes an append request; whatever decodes must survive a round trip.
 pub(crate) fn append(bytes: &[u8]) {
@@ -32,6 +35,34 @@ pub(crate) fn message(bytes: &[u8]) {
     votes(bytes);
     transfers(bytes);
     requests(bytes);
+}
+
+/// Decodes the messages by which members compare their data.
+pub(crate) fn comparison(bytes: &[u8]) {
+    let _ = peer::CompareQuestion::decode(bytes);
+    if let Ok(response) = peer::CompareAnswer::decode(bytes) {
+        trail(&response.trail, response.index);
+    }
+}
+
+/// Parses the headers in which a member describes its store; each must survive a round trip.
+pub(crate) fn headers(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    if let Some(lineage) = Lineage::parse(&text) {
+        assert_eq!(Lineage::parse(&lineage.to_string()), Some(lineage));
+    }
+    if let Some(origin) = Origin::parse(&text) {
+        assert_eq!(Origin::parse(&origin.to_string()), Some(origin));
+    }
+    trail(&text, u64::MAX);
+}
+
+/// Parses a trail, which must not have forked from its own excerpt.
+fn trail(text: &str, index: u64) {
+    let Some(trail) = Trail::parse(text) else { return };
+    assert_eq!(trail.fork_from(&trail.excerpt(index)), None);
+    let _ = Trail::resume(None, 3, 7, true).fork_from(&trail);
+    assert_eq!(Trail::parse(&trail.to_string()), Some(trail));
 }
 
 fn appended(bytes: &[u8]) {
@@ -120,10 +151,13 @@ pub(crate) fn seeds() -> Vec<Seed> {
     let head = peer::SnapshotPiece { part: Some(peer::snapshot_piece::Part::Head(head)) };
     let member = peer::NewMember { peer_urls: vec!["http://h:2380".into()], is_learner: true };
     let change = peer::ChangeRequest { change: Some(peer::change_request::Change::Add(member)) };
+    let compared =
+        peer::CompareAnswer { index: 9, trail: "9 2:1:a 3:5:b".into(), ..Default::default() };
     let other = |name, bytes| Seed::new("peer_message", name, bytes);
     vec![
         Seed::new("peer_append", "entries", wire::from_append(&append).encode_to_vec()),
         Seed::new("peer_append", "heartbeat", wire::from_append(&heartbeat).encode_to_vec()),
+        Seed::new("peer_compare", "response", compared.encode_to_vec()),
         other("conflict", conflict.encode_to_vec()),
         other("matched", wire::from_appended(&Ok(Some(id(6)))).encode_to_vec()),
         other("vote", wire::from_vote_request(&vote).encode_to_vec()),
