@@ -1,5 +1,6 @@
 //! A follower that is started again without its data, or with an older copy of it.
 
+use std::path::Path;
 use std::process::Command;
 
 use etcd::proto::etcdserverpb::StatusRequest;
@@ -15,14 +16,22 @@ use crate::support::wait::comes_true;
 const OUTAGE: u64 = 7_500;
 const WRITES: usize = 40;
 
+pub(super) fn copy_dir(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
 /// Kills a follower and deletes its data, or restores an older copy of it.
-async fn lose_data(cluster: &mut Cluster, workload: &Workload, keeps_copy: bool) -> usize {
+pub(super) async fn lose_data(
+    cluster: &mut Cluster,
+    workload: &Workload,
+    keeps_copy: bool,
+) -> usize {
     let victim = cluster.follower().await;
     let data = cluster.members[victim].data();
     let copy = cluster.members[victim].home().join("copy");
     if keeps_copy {
         cluster.kill(victim);
-        assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+        copy_dir(&data, &copy);
         cluster.restart(victim).await;
         workload.progress(WRITES).await;
     }

@@ -3,6 +3,7 @@
 //! profile, locks, leases and health are checked as well. The simulation checks how soon a leader
 //! is elected.
 
+mod accidents;
 mod crashes;
 mod disk;
 mod encrypted;

@@ -20,15 +20,20 @@ pub(super) async fn remove_and_add(
     let status = cluster.members[leaving].wait_end();
     assert_eq!(status.code(), Some(0), "{status}");
     meanwhile().await;
-    std::fs::remove_dir_all(cluster.members[leaving].data()).unwrap();
+    add_again(cluster, leaving, through).await;
+}
+
+/// Deletes the data of a former member, and adds it as a new one.
+pub(super) async fn add_again(cluster: &mut Cluster, former: usize, through: usize) {
+    std::fs::remove_dir_all(cluster.members[former].data()).unwrap();
     let client = cluster.client(through);
-    let url = cluster.members[leaving].peer_url();
+    let url = cluster.members[former].peer_url();
     let added = comes_true("the cluster to take a member", async || {
         accepted(add(&client, &[&url], false).await)
     })
     .await;
-    cluster.joins(leaving, &added.members);
-    cluster.restart(leaving).await;
+    cluster.joins(former, &added.members);
+    cluster.restart(former).await;
 }
 
 /// Replaces a dead member by an empty one at the same addresses, and waits until that one votes.

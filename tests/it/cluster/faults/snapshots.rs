@@ -149,7 +149,9 @@ async fn an_interrupted_snapshot_transfer_resumes() {
 #[ignore = "takes long: .ci/run faults"]
 async fn a_large_snapshot_is_streamed_in_bounded_memory() {
     const MEGABYTES: usize = 256;
-    let mut cluster = Cluster::start(Plan::of(1).flags(&FLAGS)).await;
+    // Only root may reset the peak memory of a hardened process.
+    let plan = Plan::of(1).flags(&FLAGS).flags(&["--harden-process=false"]);
+    let mut cluster = Cluster::start(plan).await;
     for number in 0..MEGABYTES {
         put(&cluster.members[0].client, &format!("large{number}"), &"v".repeat(1 << 20)).await;
     }

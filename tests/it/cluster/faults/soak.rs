@@ -1,13 +1,16 @@
-//! Random faults, one after the other, under all checkers and for as long as `ETCD_SOAK_SECONDS` says.
+//! Random faults and accidents, one after the other, under all checkers and for as long as `ETCD_SOAK_SECONDS`
+//! says. `ETCD_SOAK_FAULTS` names kinds to play once each instead, such as `Kill,Wipe` or `accidents`.
 //!
 //! Each fault has a history of its own, which is checked and dropped before the next, and the store is compacted
 //! in between. So memory and the time to check do not grow with the length of the run.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use etcd::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
 use fastrand::Rng;
 
+use super::accidents::Accident;
 use super::replacement::{remove_and_add, replace_in_place};
 use super::{Trial, hold_for, number, others};
 use crate::support::cluster::requests::{end, move_leader, rpc};
@@ -17,6 +20,8 @@ use crate::support::random::RngExt;
 /// Snapshot flags with which a member that is down for some seconds needs a snapshot.
 const FLAGS: [&str; 2] = ["--snapshot-count=500", "--experimental-snapshot-catchup-entries=100"];
 const DEFAULT_SECONDS: u64 = 10;
+/// A soak of this length fails unless it has played every kind.
+const COMPLETE_SECONDS: u64 = 1_800;
 /// Pause between a client's operations, so that a soak does not saturate a small machine.
 const PACE: Duration = Duration::from_millis(150);
 
@@ -48,6 +53,42 @@ const WEIGHTS: [(u64, Fault); 11] = [
     (1, Fault::RemoveAndAdd),
     (1, Fault::Replace),
 ];
+
+#[derive(Clone, Copy)]
+enum Round {
+    Fault(Fault),
+    Accident(Accident),
+}
+
+impl Round {
+    fn name(self) -> String {
+        match self {
+            Self::Fault(fault) => format!("{fault:?}"),
+            Self::Accident(accident) => format!("{accident:?}"),
+        }
+    }
+}
+
+/// Each fault as often as its weight says, and each accident once.
+fn deck() -> Vec<Round> {
+    let faults = WEIGHTS.into_iter().flat_map(|(weight, fault)| (0..weight).map(move |_| fault));
+    faults.map(Round::Fault).chain(Accident::ALL.map(Round::Accident)).collect()
+}
+
+fn named(names: &str) -> Vec<Round> {
+    if names == "accidents" {
+        return Accident::ALL.map(Round::Accident).into();
+    }
+    let find = |name: &str| {
+        let found = deck().into_iter().find(|round| round.name() == name);
+        found.unwrap_or_else(|| panic!("{name} is none of {:?}", missed(&BTreeSet::new())))
+    };
+    names.split(',').map(find).collect()
+}
+
+fn missed(played: &BTreeSet<String>) -> BTreeSet<String> {
+    deck().into_iter().map(Round::name).filter(|name| !played.contains(name)).collect()
+}
 
 /// Chooses the members that a fault hits: usually a minority, and half of the time led by the
 /// leader.
@@ -168,17 +209,63 @@ async fn clean_up(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn random_faults_break_no_guarantee() {
-    let length = Duration::from_secs(number("ETCD_SOAK_SECONDS").unwrap_or(DEFAULT_SECONDS));
+    let seconds = number("ETCD_SOAK_SECONDS").unwrap_or(DEFAULT_SECONDS);
+    let mut chosen = std::env::var("ETCD_SOAK_FAULTS").ok().map(|names| named(&names).into_iter());
     let members = usize::try_from(number("ETCD_SOAK_MEMBERS").unwrap_or(3)).unwrap();
     let mut trial = Trial::checked(Plan::production().members(members).flags(&FLAGS)).await;
     trial.pace = PACE;
+    let founding = trial.cluster.members[0].bootstrap[..2].to_vec();
     let began = Instant::now();
-    while began.elapsed() < length {
-        let fault = trial.random.weighted(&WEIGHTS);
-        let name = format!("{fault:?}");
-        trial.run_fault(&name, async |cluster, _, random| play(fault, cluster, random).await).await;
+    let mut shuffled = Vec::new();
+    let mut next = |random: &mut Rng| match &mut chosen {
+        Some(chosen) => chosen.next(),
+        None if began.elapsed().as_secs() >= seconds => None,
+        // One accident would outlast the short soak.
+        None if seconds <= DEFAULT_SECONDS => Some(Round::Fault(random.weighted(&WEIGHTS))),
+        None => {
+            if shuffled.is_empty() {
+                shuffled = deck();
+                random.shuffle(&mut shuffled);
+            }
+            shuffled.pop()
+        }
+    };
+    let mut kinds = BTreeSet::new();
+    let mut accidents = 0;
+    while let Some(round) = next(&mut trial.random) {
+        match round {
+            Round::Fault(fault) => {
+                trial
+                    .run_fault(&round.name(), async |cluster, _, random| {
+                        play(fault, cluster, random).await
+                    })
+                    .await;
+            }
+            Round::Accident(accident) => {
+                Box::pin(accident.play(&mut trial, &founding)).await;
+                accidents += 1;
+            }
+        }
+        kinds.insert(round.name());
         clean_up(&trial.cluster).await;
     }
-    eprintln!("{} faults in {:?}", trial.played, began.elapsed());
+    let faults = trial.played - accidents;
+    let minutes = began.elapsed().as_secs() / 60;
     trial.finish().await;
+    eprintln!("EVIDENCE: {faults} faults and {accidents} accidents in {minutes} minutes");
+    let missed = Vec::from_iter(missed(&kinds)).join(", ");
+    if !missed.is_empty() {
+        assert!(chosen.is_some() || seconds < COMPLETE_SECONDS, "never played: {missed}");
+        eprintln!("NOT CHECKED: a short soak did not play {missed}");
+    }
+}
+
+#[test]
+fn a_kind_that_was_not_played_is_found() {
+    let mut played: BTreeSet<String> = named("accidents").into_iter().map(Round::name).collect();
+    assert_eq!(missed(&played).len(), WEIGHTS.len());
+    played.extend(WEIGHTS.map(|(_, fault)| Round::Fault(fault).name()));
+    assert!(missed(&played).is_empty());
+    played.remove("Wipe");
+    assert_eq!(Vec::from_iter(missed(&played)), ["Wipe"]);
 }
