@@ -14,6 +14,16 @@ check() { # COMMAND...
   has_failed=yes
 }
 
+# Adds to what docs/evidence.md lists as passed.
+evidence() { say "EVIDENCE: $*"; }
+
+# Like `check`, for a command whose output has nothing to count.
+check_as() { # WHAT COMMAND...
+  "${@:2}" && evidence "$1" && return
+  say "FAILED: ${*:2}"
+  has_failed=yes
+}
+
 # For a check that needs what this machine cannot reach. The verdict counts these lines.
 not_checked() { say "NOT CHECKED: $*"; }
 
@@ -22,6 +32,8 @@ run_step() { # STEP
   local began=$SECONDS
   local code
   local outcome=passed
+  local commit=""
+  if is_recorded "$1"; then commit=$(tested_commit); fi
   current=$1
   printf '\n==== %s ====\n' "$1"
   # Not `if` or `||`: in a condition, `set -e` would not apply to the step either.
@@ -36,6 +48,10 @@ run_step() { # STEP
   set -e
   if [[ ${CI:-} == true ]] && grep -aq '^SKIPPED: ' "$log"; then
     say "FAILED: with CI=true a skip is a failure" | tee --append "$log"
+    code=1
+  fi
+  if is_recorded "$1" && ! record "$1" "$code" "$commit" "$log"; then
+    say "FAILED: the result cannot be written to docs/evidence.md" | tee --append "$log"
     code=1
   fi
   [[ $code == 0 ]] || outcome=FAILED

@@ -197,6 +197,10 @@ get_packaging() {
     have apt_lists && tests/packages/run --prepare
 }
 
+get_fuzz_tools() { apt_install c++:g++; }
+
+get_strace() { apt_install strace:strace; }
+
 get_fips_tools() { apt_install cmake:cmake perl:perl && go version; }
 
 # Without its dependencies, so that it uses this machine's C compiler and libraries.
