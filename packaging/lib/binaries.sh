@@ -19,7 +19,7 @@ build_binaries() { # FOLDER
   mkdir -p "$1"
   for name in "${programs[@]}"; do
     [[ -f $built/$name ]] || fail "$built holds no $name"
-    "${binutils}strip" --strip-all -o "$1/$name" "$built/$name" || fail "$built/$name is no program for $arch"
+    "${binutils}strip" --strip-all -o "$1/$name" "$built/$name" || fail "$built/$name is not a program for $arch"
     chmod 755 "$1/$name"
   done
   # What BINARIES brings may be of another commit.

@@ -55,7 +55,7 @@ check_key() {
   [[ $primaries == *"$signer"* ]] ||
     fail "SIGNING_KEY '$key' signs with a subkey, which CentOS 7 cannot verify; name an RSA primary key as 'FINGERPRINT!'"
   [[ $algorithm == 1 ]] ||
-    fail "SIGNING_KEY '$key' is no RSA key, which CentOS 7 needs; make one with: gpg --quick-generate-key NAME rsa3072 sign"
+    fail "SIGNING_KEY '$key' is not an RSA key, which CentOS 7 needs; make one with: gpg --quick-generate-key NAME rsa3072 sign"
 }
 
 # The API's version comes first, so that the packages follow those of the Go etcd; README.md tells more.
@@ -63,7 +63,7 @@ read_version() {
   local api ours
   api=$(sed -n 's/^pub const DEFAULT_RELEASE: &str = "\(.*\)";$/\1/p' "$source/src/types/version.rs")
   ours=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$source/Cargo.toml" | head -n 1)
-  [[ -n $api && -n $ours ]] || fail "src/types/version.rs or Cargo.toml does not tell the version"
+  [[ -n $api && -n $ours ]] || fail "cannot read the version from src/types/version.rs or Cargo.toml"
   version=$api+$ours
   if [[ -z ${SOURCE_DATE_EPOCH:-} ]]; then
     SOURCE_DATE_EPOCH=$(git -C "$source" log -1 --format=%ct 2>/dev/null || stat -c %Y "$source/Cargo.toml")

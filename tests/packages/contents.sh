@@ -154,7 +154,7 @@ check_unusable_keys() {
   local said primary make=(gpg --batch --quiet --passphrase '')
   "${make[@]}" --quick-generate-key curve ed25519 sign never 2>/dev/null
   said=$(SIGNING_KEY=curve "$source/packaging/build" "$work/refused" 2>&1 || true)
-  check "the build refuses an Ed25519 key" grep -q "is no RSA key" <<<"$said"
+  check "the build refuses an Ed25519 key" grep -q "is not an RSA key" <<<"$said"
   "${make[@]}" --quick-generate-key divided rsa2048 sign never 2>/dev/null
   primary=$(gpg --batch --quiet --with-colons --list-keys divided | awk -F: '$1 == "fpr" { print $10 }')
   "${make[@]}" --quick-add-key "$primary" rsa2048 sign never
