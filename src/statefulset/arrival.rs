@@ -154,14 +154,14 @@ impl Pod {
         *self.confirmed_at.lock() = facts.starts_current(contents).then(|| self.api.outages());
     }
 
-    /// Waits until the record names a pod to go on with, and returns why the start then ends.
+    /// Waits until the record names a pod to continue with, and returns why the start then ends.
     pub async fn survivor_named(&self) -> String {
         loop {
             sleep(POLL_INTERVAL).await;
             if let Ok(Some(Recovery::Survivor(name))) =
                 Record::read(self).await.map(|it| it.recovery())
             {
-                return format!("a recovery from {name} is requested, so this pod starts anew");
+                return format!("a recovery from {name} is requested, so this pod restarts");
             }
         }
     }
@@ -192,7 +192,8 @@ impl Pod {
     }
 
     /// Keeps this pod from starting with its store while the record cannot be read or is empty,
-    /// since it has said that the cluster goes on with other data. Returns whether that is stored.
+    /// since it has said that the cluster continues with other data. Returns whether that is
+    /// stored.
     pub(super) fn hold(&self) -> bool {
         let created = fs::File::create(self.hold_file());
         if let Err(error) = &created {
@@ -210,7 +211,7 @@ impl Pod {
         tracing::warn!(
             "history-id" = contents.store().map(|store| store.lineage.history.to_string()),
             "set-aside" = %kept.display(),
-            "the cluster has gone on with other data, so this pod has set its store aside"
+            "the cluster has continued with other data, so this pod has set its store aside"
         );
         Ok(())
     }

@@ -20,7 +20,8 @@ impl Pod {
         while let Err(reason) =
             self.try_to_depart(node, &mut rounds_without_quorum, &mut replicas).await
         {
-            quiet.log(|_| tracing::warn!(reason, "this pod serves on until it can stop safely"));
+            quiet
+                .log(|_| tracing::warn!(reason, "this pod keeps serving until it can stop safely"));
             sleep(RETRY).await;
         }
     }
@@ -62,7 +63,9 @@ fn is_dispensable(voters: &[Option<PeerState>], has_learner: bool) -> Result<(),
     }
     let can_improve = has_learner || responding().count() < voters.len();
     if can_improve && 2 * responding().count() <= voters.len() + 1 {
-        return Err("the other voters have no quorum without it, since a pod is down or joins");
+        return Err(
+            "the other voters have no quorum without it, since a pod is down or is joining",
+        );
     }
     if responding().any(|one| responding().any(|other| one.unconnected.contains(&other.id))) {
         return Err("the other voters are not all connected to each other");

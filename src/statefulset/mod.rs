@@ -1,8 +1,8 @@
 //! A member as a pod of a Kubernetes StatefulSet, without an operator.
 //!
 //! All pods have the same settings, so each reads from the Kubernetes API what an operator would
-//! tell it: how many members there should be, whether the cluster has been founded, and where the
-//! other pods are. `lifecycle` decides from that, as for a packaged member.
+//! tell it: how many members there should be, whether the cluster has been bootstrapped, and
+//! where the other pods are. `lifecycle` decides from that, as for a packaged member.
 
 mod addresses;
 mod api;

@@ -6,7 +6,8 @@ use super::{POLL_INTERVAL, Pod, quiet_log};
 use crate::telemetry::metrics::{IntGaugeVec, Registry};
 
 pub(super) fn gauge(registry: &Registry) -> IntGaugeVec {
-    let help = "How often in a row an object of Kubernetes that a new pod needs was unusable.";
+    let help =
+        "The number of consecutive failures to use a Kubernetes object that a new pod needs.";
     registry.gauge_vec("etcd_rs_kubernetes_object_failures", help, &["object"])
 }
 

@@ -60,7 +60,7 @@ impl Pod {
         };
         tokio::select! {
             biased;
-            () = node.removed() => Err("this member was removed, so its pod starts anew".to_owned()),
+            () = node.removed() => Err("this member was removed, so its pod restarts".to_owned()),
             checked = check => checked,
         }
     }
@@ -102,7 +102,8 @@ impl Pod {
         }
         let name = record::name(self);
         format!(
-            "the ConfigMap {name} requests a recovery or records other data, so this member starts anew"
+            "the ConfigMap {name} requests a recovery or records other data, so this member \
+             restarts"
         )
     }
 
@@ -150,9 +151,9 @@ impl Pod {
         tracing::warn!(
             "log-term" = term,
             "log-index" = index,
-            "this pod has its data, and the cluster has no quorum. Start the pods that are down. If \
-             a majority of the volumes is lost, restore a backup, or go on with the data of the pod \
-             that has the highest log-term, then log-index; for this one, run {}",
+            "this pod has its data, and the cluster has no quorum. Start the pods that are \
+             down. If a majority of the volumes is lost, restore a backup, or continue with the \
+             data of the pod that has the highest log-term, then log-index; for this one, run {}",
             record::recover_command(self, self.name())
         );
     }

@@ -48,7 +48,7 @@ impl Record {
         let object = pod.api.get("configmaps", &name).await?;
         let parse = |text: &String| {
             HistoryId::parse(text.trim()).ok_or_else(|| {
-                format!("the key {HISTORY} of the ConfigMap {name} is no ID: {text:?}")
+                format!("the key {HISTORY} of the ConfigMap {name} is not an ID: {text:?}")
             })
         };
         let history = object.data.get(HISTORY).map(parse).transpose()?;
@@ -148,12 +148,13 @@ impl Record {
         Some(LogEnd { history: HistoryId::parse(history)?, last_entry })
     }
 
-    /// Withdraws the request to go on with this pod.
+    /// Withdraws the request to continue with this pod.
     pub(super) async fn refuse_survivor(&self, pod: &Pod, ahead: u32) -> Result<(), String> {
         let own = pod.name();
         let ahead = pod.config.statefulset.pod(ahead);
         let reason = format!(
-            "{ahead} is ahead of {own}. Go on with its data by {}, or give up its last writes by {}",
+            "{ahead} is ahead of {own}. Continue with its data by {}, or give up its last \
+             writes by {}",
             recover_command(pod, &ahead),
             patch_command(pod, &format!("{RECOVER_FROM}: {own}, {RECOVER_FORCE}: {own}"))
         );
@@ -262,7 +263,7 @@ pub(super) fn name(pod: &Pod) -> String {
     format!("{}-cluster", pod.config.statefulset.name)
 }
 
-/// The command that has the cluster go on with the data of `survivor`.
+/// The command that has the cluster continue with the data of `survivor`.
 pub(super) fn recover_command(pod: &Pod, survivor: &str) -> String {
     patch_command(pod, &format!("{RECOVER_FROM}: {survivor}"))
 }

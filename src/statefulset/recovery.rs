@@ -41,6 +41,6 @@ pub(super) fn take_restored(config: &Config, id: &str) -> Result<(), String> {
     let kept = kept_dir(config, id);
     replace_store(&member.data_dir, member.wal_dir.as_deref(), &restored_dir(config, id), &kept)
         .map_err(|error| error.to_string())?;
-    tracing::warn!(restore = id, "set-aside" = %kept.display(), "took the restored store");
+    tracing::warn!(restore = id, "set-aside" = %kept.display(), "switched to the restored store");
     Ok(())
 }

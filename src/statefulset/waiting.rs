@@ -14,7 +14,7 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
         PodWait::Cas(wait) => for_cas(pod, wait, &record),
         PodWait::RestoreMayRepeat(id) => for_restore(pod, id, &record),
         PodWait::Unconfirmed => "it serves clients once the Kubernetes API or all other members \
-             confirm that the cluster has not gone on with other data"
+            confirm that the cluster has not continued with other data"
             .to_owned(),
         PodWait::Unrecorded { own: own @ History::Named(_), pods: others } => format!(
             "the ConfigMap {} records no history, and {} may have later data than this pod: start \
@@ -28,20 +28,20 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
         }
         PodWait::Api(reason) | PodWait::RestoreUnusable(reason) => reason.clone(),
         PodWait::OtherSurvivor(name) => format!(
-            "the cluster is to go on with the data of the pod {name:?}; see its log, or withdraw the \
-             request by {withdraw}"
+            "the cluster is to continue with the data of the pod {name:?}; see its log, or \
+             withdraw the request by {withdraw}"
         ),
         PodWait::SurvivorIsEmpty => format!(
-            "the cluster is to go on with the data of this pod, which has no data: name another by \
-             {}, or withdraw the request by {withdraw}",
+            "the cluster is to continue with the data of this pod, which has no data: name \
+             another by {}, or withdraw the request by {withdraw}",
             recover_command(pod, "POD")
         ),
         PodWait::RestoreElsewhere(id) => {
             format!("the restore {id} is not complete; see the log of the first pod")
         }
         PodWait::RestoreNotWritten(id) => format!(
-            "the restore {id} has not written a store to {} yet; see the log of its Job, or withdraw \
-             the request to go on with the present data",
+            "the restore {id} has not written a store to {} yet; see the log of its Job, or \
+             withdraw the request to continue with the present data",
             restored_dir(&pod.config, id).display()
         ),
         PodWait::StillRuns(url) => {
@@ -59,8 +59,8 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
             pod.name()
         ),
         PodWait::Held => format!(
-            "the cluster may have gone on with other data than this pod's: start the other pods; if \
-             this one has the right data, run {go_on_here}"
+            "the cluster may have continued with other data than this pod's: start the other \
+             pods; if this one has the right data, run {go_on_here}"
         ),
         PodWait::Surplus { replicas } => format!("the StatefulSet has only {replicas} replicas"),
         PodWait::Rejoin(obstacle) => explain(pod, obstacle, facts),
@@ -81,9 +81,9 @@ fn for_cas(pod: &Pod, wait: &CaWait, record: &ClusterRecord) -> String {
             record::refill_command(pod)
         ),
         CaWait::Request => format!(
-            "the Secret {secret} is empty, and this volume has no copy of the CAs. Start a pod that \
-             has them, or put them back. New CAs shut out every client until it has read its Secret \
-             again; request them by {}",
+            "the Secret {secret} is empty, and this volume has no copy of the CAs. Start a pod \
+             that has them, or put them back. New CAs lock out every client until it has read \
+             its Secret again; request them by {}",
             new_cas_command(pod)
         ),
     }
@@ -116,23 +116,23 @@ fn pods(pod: &Pod, ordinals: impl Iterator<Item = u32>) -> String {
 fn not_yet_empty(pod: &Pod, record: &ClusterRecord) -> String {
     let unknown = pods(pod, (0..record.replicas).filter(|it| !record.empty.contains(it)));
     if unknown.is_empty() {
-        return "the first pod is to found the cluster; see its log".to_owned();
+        return "the first pod will bootstrap the cluster; see its log".to_owned();
     }
     format!(
-        "the first pod founds the cluster once every pod has started and has found its volume \
-         empty; these have not: {unknown}"
+        "the first pod bootstraps the cluster once every pod has started and has found its \
+         volume empty; these have not: {unknown}"
     )
 }
 
 fn unmounted(pod: &Pod, record: &ClusterRecord) -> Option<String> {
     if let Some(advice) = unreadable_claims(record).filter(|_| record.history.is_none()) {
-        return Some(format!("it has no data and founds nothing. {advice}"));
+        return Some(format!("it has no data and does not bootstrap a cluster. {advice}"));
     }
     let needed = record.unmounted.last()? + 1;
     Some(format!(
-        "it has no data and founds nothing, since the claims of {} may have some. Set replicas back \
-         to their earlier number, at most {needed}. If those claims are only left over, restore a \
-         backup, or delete them",
+        "it has no data and does not bootstrap a cluster, since the claims of {} may have some. \
+         Set replicas back to their earlier number, at most {needed}. If those claims are only \
+         left over, restore a backup, or delete them",
         pods(pod, record.unmounted.iter().copied())
     ))
 }
@@ -157,18 +157,19 @@ fn explain(pod: &Pod, obstacle: &Obstacle, facts: &Facts) -> String {
     }
     let remedy = match &survivors[..] {
         [only] => format!(
-            "go on with the data of {only}, the only pod that runs with any, by {}, or restore a backup",
+            "continue with the data of {only}, the only pod that runs with any, by {}, or \
+             restore a backup",
             recover_command(pod, only)
         ),
         [_, ..] => format!(
-            "of {}, choose the pod that logs the highest log-term, then log-index, and go on with its \
-             data by {}, or restore a backup",
+            "of {}, choose the pod that logs the highest log-term, then log-index, and continue \
+             with its data by {}, or restore a backup",
             survivors.join(" and "),
             recover_command(pod, "POD")
         ),
         [] => format!(
-            "no pod responds with data. Go on with the data of one that has any by {}, restore a \
-             backup, or begin empty on purpose by {}",
+            "no pod responds with data. Continue with the data of one that has any by {}, \
+             restore a backup, or bootstrap an empty cluster by {}",
             recover_command(pod, "POD"),
             forget_command(pod)
         ),
@@ -178,7 +179,8 @@ fn explain(pod: &Pod, obstacle: &Obstacle, facts: &Facts) -> String {
         _ => String::new(),
     };
     format!(
-        "it has no data and founds nothing, since the cluster exists and has no quorum. Start the \
-         pods that are down. If a majority of the volumes is lost: {remedy}{cause}"
+        "it has no data and does not bootstrap a cluster, since the cluster exists and has no \
+         quorum. Start the pods that are down. If a majority of the volumes is lost: \
+         {remedy}{cause}"
     )
 }
