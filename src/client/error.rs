@@ -21,7 +21,7 @@ pub enum ClientError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// No endpoint responded in time; the text has the error of each.
-    #[error("no endpoint answered: {0}")]
+    #[error("no endpoint responded: {0}")]
     Dial(String),
     /// The server refused the login.
     #[error("{}", .0.message())]

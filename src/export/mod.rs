@@ -27,9 +27,9 @@ pub enum ExportError {
     #[error(transparent)]
     State(#[from] StateError),
     /// The stored membership or log ID cannot be decoded.
-    #[error("who belongs to the cluster cannot be read from the state: {0}")]
+    #[error("the cluster's membership cannot be read from the state: {0}")]
     Consensus(io::Error),
-    #[error("the snapshot is not wanted any more")]
+    #[error("the snapshot was cancelled")]
     Unwanted,
     /// Writing the snapshot took more bbolt pages than were announced.
     #[error("the snapshot has {got} pages, expected {expected}")]

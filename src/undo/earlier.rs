@@ -82,7 +82,7 @@ async fn check_timeline(undo: &Undo, source: &Source, point: &Point) -> Result<(
     let header = undo.header().await?;
     let timeline = point.timeline;
     let why = if timeline.cluster != header.cluster_id {
-        "which is of another cluster"
+        "which belongs to another cluster"
     } else if heartbeat.timeline != timeline.to_string() {
         "which is not the one that is being written, so the cluster may have another history"
     } else if heartbeat.revision.max(point.revision) > header.revision {

@@ -57,7 +57,7 @@ pub enum UndoError {
     #[error("a cluster does not record when keys change: --to-time needs --archive")]
     NeedsArchive,
     #[error(
-        "the archive has that moment in timeline {timeline}, {why}; to use it all the same, give \
+        "the archive has that moment in timeline {timeline}, {why}; to use it anyway, give \
          --timeline={timeline}"
     )]
     OtherHistory { timeline: TimelineId, why: &'static str },

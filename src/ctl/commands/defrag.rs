@@ -32,7 +32,7 @@ pub(in crate::ctl) static COMMAND: Command = Command {
 
 async fn defrag(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     if !parsed.values.text(&DATA_DIR).is_empty() {
-        eprintln!("Use `etcdutl defrag` instead: etcd 3.6 has --data-dir there alone.\n");
+        eprintln!("Use `etcdutl defrag` instead: etcd 3.6 accepts --data-dir only in etcdutl.\n");
         return with_private_umask(utl::defrag, parsed);
     }
     if parsed.values.is_given(&KEY) {

@@ -43,7 +43,7 @@ async fn elect(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fai
             let name = bytes(name);
             let session = Session::open_without_timeout(&mut parsed.values, environment).await?;
             let mut signals = Signals::listen_to_stops()
-                .map_err(|error| failed(format!("cannot listen to signals: {error}")))?;
+                .map_err(|error| failed(format!("cannot listen for signals: {error}")))?;
             tokio::select! {
                 ended = observe(&session, &name) => ended,
                 _ = signals.next() => Ok(()),

@@ -51,7 +51,7 @@ pub(super) static BASH: Command = Command {
 };
 
 pub(super) static ZSH: Command = Command {
-    description: "The file must lie in a directory of $fpath.",
+    description: "The file must be in a directory of $fpath.",
     example: "completion zsh > /usr/share/zsh/site-functions/_etcdctl",
     ..script(&ETCDCTL, Shell::Zsh)
 };

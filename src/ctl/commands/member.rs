@@ -215,7 +215,7 @@ pub(super) static REPLACE: Command = Command {
                   its own peer URL, and then leaves at once. The Go etcd does not have this command.\n\n\
                   Where `etcd cert serve` signs certificates, the new machine gets its own, and its\n\
                   configuration, with the same peer URL:\n\n    \
-                  etcd cert token create --role member --name NAME      beside the issuer\n    \
+                  etcd cert token create --role member --name NAME      where the issuer runs\n    \
                   etcd cert join TOKEN --peer-url https://10.0.0.4:2380      on the new machine",
     example: "member replace 8e9e05c52164694d --peer-urls=https://10.0.0.4:2380",
     ..command("member replace", "<memberID> [options] [flags]", "Replaces a member by a new one")

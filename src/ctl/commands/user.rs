@@ -44,7 +44,7 @@ fn new_password(values: &Values, user: &str) -> Result<String, Failure> {
 }
 
 const NEW_USER_PASSWORD: Flag<String> =
-    Flag::new("new-user-password", "the password, where others may see it");
+    Flag::new("new-user-password", "the password; other users may see it in the process list");
 const NO_PASSWORD: Flag<bool> = Flag::new("no-password", "authenticate it by its certificate only");
 
 pub(super) static ADD: Command = Command {

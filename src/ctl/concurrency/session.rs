@@ -42,7 +42,7 @@ impl LeaseSession {
         let session = Session::open_without_timeout(&mut parsed.values, environment).await?;
         let limit = parsed.values.get(&COMMAND_TIMEOUT);
         let mut signals = Signals::listen_to_stops()
-            .map_err(|error| failed(format!("cannot listen to signals: {error}")))?;
+            .map_err(|error| failed(format!("cannot listen for signals: {error}")))?;
         let request = LeaseGrantRequest { ttl, id: 0 };
         let mut leases = session.client.lease();
         let granted = tokio::select! {

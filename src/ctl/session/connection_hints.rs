@@ -101,11 +101,11 @@ fn of_handshake(error: HandshakeFailure, has_certificate: bool) -> (String, Stri
             "compare the server's --tls-min-version and --cipher-suites, and its certificate's kind".to_owned(),
         ),
         HandshakeFailure::Closed => hint(
-            "the server ends the connection during the handshake",
+            "the server closes the connection during the handshake",
             "its log says why; if it knows only plaintext, write http:// in the endpoint",
         ),
         HandshakeFailure::Silent => hint(
-            "the server says nothing during the handshake",
+            "the server does not respond during the handshake",
             "something else may listen there: compare the port",
         ),
         HandshakeFailure::Other(why) => (why, "its log says why".to_owned()),
@@ -122,22 +122,23 @@ fn of_distrust(why: VerifyFailure) -> (String, String) {
             "its certificate has expired",
             "renew it on the server (`etcd cert renew`), or check this machine's clock",
         ),
-        VerifyFailure::NotYetValid => hint(
-            "its certificate is not valid yet",
-            "check the clocks of both machines",
-        ),
+        VerifyFailure::NotYetValid => {
+            hint("its certificate is not valid yet", "check the clocks of both machines")
+        }
         VerifyFailure::Name(names) if names.is_empty() => hint(
             "its certificate is for another name",
-            "name the server as its certificate does",
+            "use a name from the server's certificate in the endpoint",
         ),
         VerifyFailure::Name(names) => (
             format!("its certificate is for {}", names.join(", ")),
-            "name the server so, or issue a certificate with this name (`etcd cert renew server --san`)"
+            "use such a name in the endpoint, or issue a certificate with this name (`etcd cert \
+             renew server --san`)"
                 .to_owned(),
         ),
-        VerifyFailure::Revoked => {
-            hint("its certificate was revoked", "issue a new one for the server (`etcd cert issue`)")
-        }
+        VerifyFailure::Revoked => hint(
+            "its certificate was revoked",
+            "issue a new one for the server (`etcd cert issue`)",
+        ),
         VerifyFailure::Other(why) => (why, "`etcd cert verify` checks it in detail".to_owned()),
     }
 }

@@ -242,7 +242,9 @@ fn token(values: &Values) -> Result<Option<HeaderValue>, Failure> {
     if text.is_empty() {
         return Ok(None);
     }
-    let refused = |_| Failure::bad_args("--auth-jwt-token holds what cannot be in a token");
+    let refused = |_| {
+        Failure::bad_args("--auth-jwt-token contains characters that are not allowed in a token")
+    };
     text.parse().map(Some).map_err(refused)
 }
 

@@ -19,7 +19,7 @@ const AFTER_INDEX: Flag<i64> =
     Flag::new("after-index", "begin with the first change after this index");
 const RECURSIVE: Flag<bool> = Flag::new("recursive", "watch all keys below KEY too").short('r');
 
-const FOREVER: Flag<bool> = Flag::new("forever", "go on until interrupted").short('f');
+const FOREVER: Flag<bool> = Flag::new("forever", "continue until interrupted").short('f');
 
 pub(super) static WATCH: Command = Command {
     flags: &[AFTER_INDEX.spec, FOREVER.spec, RECURSIVE.spec],

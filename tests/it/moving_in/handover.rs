@@ -61,7 +61,7 @@ fn assert_refuses(old: &[String], expected: &str) {
     eventually(expected, || {
         let (is_frozen, printed) = freeze(old, &["--command-timeout=1500ms"]);
         assert!(!is_frozen, "{printed}");
-        (printed.contains(expected) && printed.contains("the writes go on")).then_some(())
+        (printed.contains(expected) && printed.contains("still accepts writes")).then_some(())
     });
 }
 

@@ -54,8 +54,8 @@ async fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let restored = restore::restore(&source, target, member, stop, reporter()).await;
     let Restored { point, revision, base, changes, identity, exact } = restored.map_err(failed)?;
     eprintln!(
-        "{added}applied {changes} changes to the snapshot of revision {base}; the directory is of member {} of \
-         cluster {}",
+        "{added}applied {changes} changes to the snapshot of revision {base}; the directory \
+         belongs to member {} of cluster {}",
         identity.member, identity.cluster
     );
     let time = display(point.time);

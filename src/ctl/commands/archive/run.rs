@@ -65,8 +65,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let session = Session::prepare(&mut parsed.values, environment).await?;
     let store = store(&parsed.values)?;
     let settings = settings(&parsed.values, &session)?;
-    let mut signals = Signals::listen_to_stops()
-        .map_err(|error| Failure::new(Exit::Error, format!("cannot listen to signals: {error}")))?;
+    let mut signals = Signals::listen_to_stops().map_err(|error| {
+        Failure::new(Exit::Error, format!("cannot listen for signals: {error}"))
+    })?;
     let registry = Registry::new();
     let progress = Mutex::new(Progress::new());
     registry.watch_process();
@@ -112,7 +113,7 @@ fn settings(values: &Values, session: &Session) -> Result<Settings, Failure> {
     })
 }
 
-/// Write errors are ignored: the backup must go on when nobody reads its messages.
+/// Write errors are ignored: the backup must continue when nobody reads its messages.
 fn report(progress: &mut Progress, event: Event<'_>) {
     let shown = |verb, bytes, all| format!("{verb} a snapshot: {} of {}", size(bytes), size(all));
     let line = match event {
@@ -142,7 +143,7 @@ async fn serve_metrics(
     let url = Url::parse(&format!("http://{authority}")).map_err(|error| error.to_string())?;
     let bound = transport::bind_all(&[url], BindOptions::default()).await;
     let bound = bound.map_err(|error| error.to_string())?.pop().ok_or("nothing was bound")?;
-    let _ = writeln!(stderr(), "serves metrics at {}/metrics", bound.url());
+    let _ = writeln!(stderr(), "serving metrics at {}/metrics", bound.url());
     let checked = Arc::clone(monitor);
     let monitor = Arc::clone(monitor);
     let health = move || {

@@ -90,7 +90,7 @@ fn permission(
         && lines.get(node.line.saturating_sub(1)).is_some_and(|line| line.contains('*'))
     {
         let text =
-            "* is no wildcard: give what precedes it as `prefix`, or write a star as \"\\x2a\"";
+            "* is not a wildcard: give what precedes it as `prefix`, or write a star as \"\\x2a\"";
         warnings.push(at(node.line, text));
     }
     let open = Bytes::from_static(UNBOUNDED);

@@ -33,7 +33,7 @@ const AUTO_COMPACT: Flag<bool> = Flag::new("auto-compact", "compact the history 
 
 const AUTO_DEFRAG: Flag<bool> = Flag::new("auto-defrag", "defragment the members after the test");
 
-/// How long a check may go on after a signal, unless `--command-timeout` is given; also the
+/// How long a check may continue after a signal, unless `--command-timeout` is given; also the
 /// timeout of each retry of its cleanup.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -114,7 +114,7 @@ fn unfinished_cleanup(prefix: &str) -> String {
 
 fn listen_to_stops() -> Result<Signals, Failure> {
     Signals::listen_to_stops()
-        .map_err(|error| Failure::new(Exit::Error, format!("cannot listen to signals: {error}")))
+        .map_err(|error| Failure::new(Exit::Error, format!("cannot listen for signals: {error}")))
 }
 
 /// Deletes the written keys, then compacts and defragments if the flags say so.

@@ -119,15 +119,15 @@ fn advice(rate: u64, kept_up: bool, outcome: &Outcome) -> String {
         "requests failed: check the errors above and `endpoint status` before trusting the rest"
     } else if !kept_up {
         return format!(
-            "Verdict: the cluster does not take {rate} writes/s; the disks' fsync and the network \
-             between members are the usual limits"
+            "Verdict: the cluster does not sustain {rate} writes/s; the disks' fsync and the \
+             network between members are the usual limits"
         );
     } else if rare > SLOWEST || outcome.latencies.slowest() > SLOWEST {
         "it keeps up, but some requests wait too long: check for other work on the same disks"
     } else if rare > typical * 10 && rare > Duration::from_millis(100) {
         "it keeps up; one request in a hundred is much slower than most"
     } else {
-        return format!("Verdict: the cluster takes {rate} writes/s with time to spare");
+        return format!("Verdict: the cluster sustains {rate} writes/s with time to spare");
     };
     format!("Verdict: {text}")
 }

@@ -28,7 +28,7 @@ fn moved(survey: &Survey, member: &Member) -> Option<Finding> {
         name_of(member)
     );
     let finding = Finding::new(Severity::Warning, "member-moved", summary)
-        .evidence([format!("it runs at {configured}, and {listed} takes no connection")])
+        .evidence([format!("it runs at {configured}, and {listed} accepts no connection")])
         .advice(
             "If it is a copy, stop it for good, and run `etcd rejoin` on the original machine.",
         );

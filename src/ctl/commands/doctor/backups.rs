@@ -240,7 +240,7 @@ async fn snapshots(directory: PathBuf, deadline: Instant) -> Result<Inventory, S
             Some(Ok(())) => {}
             None | Some(Err(BackupError::Open { .. })) => {
                 found.unchecked =
-                    Some(format!("whether {name} is whole: `etcdutl snapshot status` reads it"));
+                    Some(format!("whether {name} is intact: `etcdutl snapshot status` reads it"));
             }
             Some(Err(error)) => {
                 found.damage.push(format!("{name} cannot be restored: {error}"));
@@ -318,8 +318,9 @@ fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
         if is_on && is_encrypted && source.timer.lacks_key {
             report.add(missing_key(&name, found));
         } else if is_on && !source.is_expected && !is_first_due && found.newest.is_none() {
-            report
-                .unchecked(format!("the backups of {name}: the first follows the member's start"));
+            report.unchecked(format!(
+                "the backups of {name}: the first one is made after the member has started"
+            ));
             is_unknown = true;
             continue;
         } else if is_on || is_left {
@@ -395,7 +396,7 @@ fn judge(source: &Source, found: &Inventory, report: &mut Report) {
     };
     let evidence = newest.map_or_else(
         || "nothing restorable was found there".to_owned(),
-        |(age, what)| format!("the last that can be restored is {what}, of {age} ago"),
+        |(age, what)| format!("the last that can be restored is {what}, from {age} ago"),
     );
     let finding = Finding::new(Severity::Warning, "backup", summary)
         .evidence(found.damage.iter().cloned().chain([evidence]))

@@ -99,9 +99,9 @@ fn coverage(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     for member in &survey.members {
         let why = match survey.probe_of(member.id) {
             Some(probe) if is_hashed(probe) => continue,
-            Some(_) if member.is_learner => "a learner gives none",
+            Some(_) if member.is_learner => "a learner reports no hash",
             Some(probe) => probe.hashes.failure.as_deref().unwrap_or(
-                "the other voting members gave none at the same revision and compaction",
+                "the other voting members reported no hash at the same revision and compaction",
             ),
             None => "it does not respond",
         };

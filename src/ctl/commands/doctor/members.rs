@@ -18,7 +18,9 @@ pub(super) const RESTART: &str = "systemctl restart etcd";
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     let seen = survey.seen();
     if let Some(failure) = &survey.login_failure {
-        report.unchecked(format!("what needs a login, which failed: {failure}"));
+        report.unchecked(format!(
+            "everything that needs a login, because the login failed: {failure}"
+        ));
     }
     if seen.is_empty() {
         report.unchecked(

@@ -63,12 +63,12 @@ pub(in crate::ctl) static COMMAND: Command = Command {
     min_prefix: 3,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
     description: "Says how many machines may fail now, and lists what is wrong, worst first, with the evidence\n\
-                  and the command that mends it. On a member's machine it also checks the backups, and says\n\
+                  and the command that fixes it. On a member's machine it also checks the backups, and says\n\
                   why the service does not start. It changes nothing, and ends within --command-timeout.\n\n\
                   The exit code is 2 for a critical finding, 1 for a warning, 3 if there is neither but a\n\
                   member could not be checked or compared, and otherwise 0.",
     example: "doctor\ndoctor -w json\ndoctor --bundle report.json",
-    ..command("doctor", "[flags]", "Finds what is wrong with a cluster, and says how to mend it")
+    ..command("doctor", "[flags]", "Finds what is wrong with a cluster, and says how to fix it")
 };
 
 /// The moments by which the steps must end, as shares of `--command-timeout`.

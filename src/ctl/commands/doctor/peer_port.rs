@@ -25,7 +25,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         }
     }
     if !evidence.is_empty() {
-        let summary = "A peer port verifies nobody, so whoever reaches it can act as a member.";
+        let summary =
+            "A peer port does not verify certificates, so whoever reaches it can act as a member.";
         let finding = Finding::new(Severity::warning_if(is_public), "peers-unverified", summary);
         report.add(finding.evidence(evidence).advice(
             "Give all members certificates of one CA instead of --peer-auto-tls, and name it with --peer-trusted-ca-file. Until then, let only members through the firewall.",

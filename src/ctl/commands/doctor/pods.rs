@@ -1,4 +1,4 @@
-//! The members as pods of a StatefulSet, which are mended with `kubectl` and the chart's values.
+//! The members as pods of a StatefulSet, which are repaired with `kubectl` and the chart's values.
 
 use std::collections::BTreeMap;
 
@@ -169,7 +169,9 @@ _ => finding.remedy("This puts back the chart's objects and rights:", upgrade),
     pub(super) fn recover(&self, finding: Finding) -> Finding {
         let patch = self.kubectl("patch configmap", "-cluster");
         finding.remedy("Start the pods that are down, and set replicas back if there are fewer than members. This lists the pods:", self.list()).remedy(
-            "If a majority of the volumes is lost, restore the archive, or go on with the data of the POD that logs the highest log-term, then log-index. Writes that had not reached it are lost:",
+            "If a majority of the volumes is lost, restore the archive, or continue with the \
+             data of the POD that logs the highest log-term, then log-index. Writes that had \
+             not reached it are lost:",
             format!("{patch} -p 'data: {{recover-from: POD}}'"),
         )
     }

@@ -167,7 +167,7 @@ pub(super) fn silent_voters(survey: &Survey) -> Vec<String> {
 }
 
 pub(super) fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>) -> Finding {
-    let summary = "The cluster has no quorum, and takes no writes.";
+    let summary = "The cluster has no quorum, and accepts no writes.";
     let finding = Finding::new(Severity::Critical, "no-quorum", summary).evidence(evidence);
     if let Some(pods) = &survey.pods {
         return pods.recover(finding);
@@ -182,7 +182,7 @@ pub(super) fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>)
     if is_forming(survey) { finding } else { with_recovery(survey, finding) }
 }
 
-/// Adds how to go on when a majority of the machines is lost.
+/// Adds how to continue when a majority of the machines is lost.
 fn with_recovery(survey: &Survey, finding: Finding) -> Finding {
     let left = survey.members.iter().filter(|it| presence(survey, it) != Presence::Silent);
     let reach = |member: &&Member| {

@@ -78,7 +78,7 @@ impl Report {
     pub(super) fn text(&self) -> String {
         let mut lines = vec![self.headline.clone()];
         if self.exit_code() == 0 {
-            lines.push("Nothing that was checked needs mending.".to_owned());
+            lines.push("Nothing that was checked needs fixing.".to_owned());
         }
         for Finding { severity, id, summary, evidence, remedies } in self.findings() {
             let severity = severity.name().to_uppercase();

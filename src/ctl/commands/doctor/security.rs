@@ -91,7 +91,8 @@ fn certificates(
 fn with_renewal(survey: &Survey, finding: Finding, kind: &str, name: &str) -> Finding {
     match (kind, &survey.pods) {
         ("revocations", _) => finding.advice(
-            "Have its CA sign a new list, and replace the file. A list that `etcd cert` made ends only with its CA.",
+            "Have its CA sign a new list, and replace the file. A list that `etcd cert` made \
+             expires only with its CA.",
         ),
         ("authority", Some(_)) => finding.advice(
             "Replace it in its Secret, as \"Certificates\" in the manual's page on Kubernetes says.",
@@ -219,7 +220,8 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             .as_ref()
             .map_or_else(|| "journalctl -u etcd".to_owned(), |it| it.log("POD"));
         report.add(finding.evidence(evidence).remedy(
-            "Unless another finding explains it, mend the client, its role or the limit. For limits and handshakes, the member's log names the client:",
+            "Unless another finding explains it, fix the client, its role or the limit. For \
+             limits and handshakes, the member's log names the client:",
             format!("{log} | grep -E 'request refused|rate limit|rejected connection'"),
         ));
     }

@@ -82,7 +82,7 @@ pub(super) enum Membership {
     Sound,
     /// The service has never run, and makes its certificates at its first start.
     New,
-    /// What `etcd rejoin` would mend.
+    /// What `etcd rejoin` would repair.
     Mendable(String),
     /// An error that says itself what to do.
     Broken(String),

@@ -81,7 +81,7 @@ fn unfinished_join(key: &Path, has_data: bool) -> Finding {
             "Repeat it, with a new token if that one has expired:",
             "etcd cert join TOKEN --now",
         )
-        .advice("If this machine is not to join, delete the files with that ending.")
+        .advice("If this machine is not to join, delete the files with that suffix.")
 }
 
 /// The voters for which this machine's member waits, if it runs without a quorum.
@@ -163,10 +163,10 @@ fn advise(
                 .evidence([format!("it runs, and waits for {whom}")])
                 .advice("It serves once it is part of a quorum. A restart does not help.")
         }
-        _ if !causes(start).is_empty() => finding.remedy("Mend that, and start it:", RESTART),
+        _ if !causes(start).is_empty() => finding.remedy("Fix that, and start it:", RESTART),
         _ if is_starting => {
             finding.severity = Severity::Warning;
-            finding.remedy("It is starting. This shows how far it is:", "systemctl status etcd")
+            finding.remedy("It is starting. This shows its progress:", "systemctl status etcd")
         }
         _ if found.unit.is_active() => return None,
         (membership, None) => {

@@ -73,9 +73,9 @@ fn full_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Fin
             .evidence([format!("{free} are free")]);
         match &survey.pods {
             Some(pods) => finding
-                .remedy("Enlarge its claim. Writes then go on by themselves:", pods.enlarge(name)),
+                .remedy("Enlarge its claim. Writes then resume by themselves:", pods.enlarge(name)),
             None => finding.advice(
-                "Free space on the disk of its data directory. Writes then go on by themselves.",
+                "Free space on the disk of its data directory. Writes then resume by themselves.",
             ),
         }
     })
@@ -319,7 +319,8 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             }
             "NOSPACE" => (
                 finding,
-                "Once there is room in the quota, and unless `etcdctl freeze` was meant, clear it:",
+                "Once there is room in the quota, and unless you froze the cluster with \
+                 `etcdctl freeze`, clear it:",
             ),
             _ => (finding, "Once the members hold the same data, clear it:"),
         };

@@ -28,7 +28,7 @@ pub(in crate::ctl) static COMMAND: Command = Command {
     example: "put /config/colour green",
     description: "Writes a key. Without a value on the command line it is read from standard input\n\
                   to the end, as in\n\n    etcdctl put key < file\n\nA value that begins with a dash \
-                  goes behind two dashes:\n\n    etcdctl put key -- -1",
+                  goes after two dashes:\n\n    etcdctl put key -- -1",
     ..command(
         "put",
         "[options] <key> <value> (<value> can also be given from stdin) [flags]",

@@ -30,9 +30,9 @@ use crate::types::byte_size::byte_size as size;
 
 flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR, KEY];
     DATA_DIR: String = "data-dir", "new data directory (required)";
-    DROP_V2: bool = "drop-v2", "leave keys, users and roles of API version 2 behind";
+    DROP_V2: bool = "drop-v2", "do not import keys, users and roles of API version 2";
     DROP_V2_AUTH: bool = "drop-v2-auth",
-        "leave users and roles of API version 2 behind instead of refusing";
+        "skip users and roles of API version 2 instead of failing";
     V2_ENDPOINTS: Vec<String> = "v2-endpoints", "where members serve HTTP, if not at --endpoints";
     V2_HIDDEN: Vec<String> = "v2-hidden",
         "paths of all hidden keys and directories of API version 2";
@@ -114,8 +114,8 @@ fn summarize(followed: &Followed, data_dir: &Path) -> Result<(), Failure> {
     }
     if let Some(index) = followed.v2_index {
         eprintln!(
-            "API version 2 came along up to index {index}; the old cluster still accepts its writes, which would be \
-             lost: stop the old members before its clients go on"
+            "API version 2 was imported up to index {index}; the old cluster still accepts its \
+             writes, which would be lost: stop the old members before its clients continue"
         );
     }
     print_carried(&followed.carried);
@@ -155,18 +155,20 @@ impl Report<'_> {
                 "found {counts}; a freeze does not stop writes of API version 2: stop its clients before the freeze"
             ),
             Step::WaitsForV2 => {
-                "waits for writes of API version 2 to end: stop its clients".to_owned()
+                "waiting for writes of API version 2 to end: stop its clients".to_owned()
             }
-            Step::Receives { bytes, all } => format!("receives {} of {}", size(bytes), size(all)),
-            Step::Builds => "builds the new data directory".to_owned(),
+            Step::Receives { bytes, all } => format!("received {} of {}", size(bytes), size(all)),
+            Step::Builds => "building the new data directory".to_owned(),
             Step::Follows { revision, newest } => {
-                format!("is at revision {revision} of {newest}")
+                format!("following, at revision {revision} of {newest}")
             }
             Step::Ready { revision } => format!(
                 "the history up to revision {revision} is the same here: `etcdctl freeze --endpoints={}` hands over",
                 self.endpoints.join(",")
             ),
-            Step::Completes => "the old cluster writes nothing more; completes the rest".to_owned(),
+            Step::Completes => {
+                "the old cluster has stopped writing; completing the new data directory".to_owned()
+            }
         };
         let now = Instant::now();
         let is_frequent = matches!(step, Step::Receives { .. } | Step::Follows { .. });
@@ -178,7 +180,7 @@ impl Report<'_> {
         self.progress = Progress::new();
         eprintln!("{text}");
         if let Step::Ready { revision } = step {
-            // A script may have closed standard output; the migration must go on regardless.
+            // A script may have closed standard output; the migration must continue regardless.
             let _ = writeln!(stdout(), "Ready at revision {revision}");
         }
     }

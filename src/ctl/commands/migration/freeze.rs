@@ -59,10 +59,10 @@ async fn check_followers(session: &Session, limit: Duration) -> Result<(), Failu
         return Ok(());
     }
     let text = format!(
-        "not all followers are ready, so the writes go on: run `etcdctl follow` with the same \
-         --initial-cluster for each new member, and wait for its line \"Ready at revision\". An \
-         abandoned move is forgotten {ANNOUNCEMENT_TTL} seconds after its last follower; --force \
-         skips this check"
+        "not all followers are ready, so the cluster still accepts writes: run `etcdctl follow` \
+         with the same --initial-cluster for each new member, and wait for its line \"Ready at \
+         revision\". An abandoned move is forgotten {ANNOUNCEMENT_TTL} seconds after its last \
+         follower; --force skips this check"
     );
     Err(Failure::new(Exit::Error, text))
 }

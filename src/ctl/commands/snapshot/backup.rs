@@ -232,7 +232,8 @@ impl Backups {
             let count = (kept.after + 1).to_string();
             log("warn", &[("msg", "fewer backups are kept, for lack of space"), ("kept", &count)]);
         }
-        self.remove_after(kept.during).map_err(|error| format!("cannot remove an old one: {error}"))
+        self.remove_after(kept.during)
+            .map_err(|error| format!("cannot remove an old backup: {error}"))
     }
 
     fn remove_after(&mut self, count: usize) -> io::Result<()> {

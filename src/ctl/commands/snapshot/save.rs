@@ -81,7 +81,7 @@ pub(super) async fn save_until_signal(
     admit: Admit<'_>,
 ) -> Result<String, Failure> {
     let mut signals = Signals::listen_to_stops()
-        .map_err(|error| interrupted(format!("cannot listen to signals: {error}")))?;
+        .map_err(|error| interrupted(format!("cannot listen for signals: {error}")))?;
     // On a signal the snapshot download's future is dropped, which removes the `.part` file.
     let saving = save(session, path, recipients, admit);
     let version = tokio::select! {
@@ -134,7 +134,8 @@ impl PartFile {
             let is_there = std::fs::metadata(&entry).is_ok_and(|there| there.ino() == own.ino());
             if locked == Err(Errno::WOULDBLOCK) || !is_there {
                 return Err(interrupted(format!(
-                    "{shown} belongs to another `snapshot save`: wait for its end, or save under another name"
+                    "{shown} belongs to another `snapshot save`: wait for it to finish, or save \
+                     under another name"
                 )));
             }
             Ok(())

@@ -109,7 +109,7 @@ async fn interactive(session: Arc<Session>, preset: &Preset) -> Result<(), Failu
     }
 }
 
-/// Parses an interactive `watch` line. `None` means that an error was printed and input goes on.
+/// Parses an interactive `watch` line. `None` means that an error was printed and input continues.
 fn interactive_watch(
     line: &str,
     words: &[OsString],

@@ -57,7 +57,7 @@ pub(in crate::ctl) async fn renew_own(certificate: &str, environment: &Environme
         && login.files(&layout).certificate == Path::new(certificate)
         && let Err(error) = login.renew_if_due(&layout).await
     {
-        let message = ("msg", "the client certificate is due, and was not renewed");
+        let message = ("msg", "the client certificate is due for renewal, and was not renewed");
         log("warn", &[message, ("certificate", certificate), ("error", &error.to_string())]);
     }
 }

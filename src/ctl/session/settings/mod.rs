@@ -173,7 +173,7 @@ fn variables(environment: &Environment) -> Vec<Entry> {
         match flag.check(text) {
             Ok(text) => given.push(Entry::new(flag.name, text, Origin::variable(name))),
             Err(why) => {
-                let message = ("msg", "environment variable passed over");
+                let message = ("msg", "ignored an invalid environment variable");
                 log("warn", &[message, ("environment-variable", name), ("error", &why)]);
             }
         }

@@ -62,7 +62,10 @@ async fn an_encrypted_member_is_not_saved_in_plaintext_by_default() {
     let mut cluster = Cluster::start(Plan::of(1).steady()).await;
     let operator = Operator::beside(&cluster, 0)
         .with_timer("BACKUP_BY_DEFAULT=true\nBACKUP_PLAINTEXT=false\n");
-    assert_has(&operator.loses(&["backup", "no-backup"])["not_checked"], "the first follows");
+    assert_has(
+        &operator.loses(&["backup", "no-backup"])["not_checked"],
+        "the first one is made after",
+    );
     operator.succeed("etcdutl encryption keygen key");
     cluster.stop(0);
     cluster.launch_with(0, &[&format!("--encryption-key={}", operator.path("key").display())]);
