@@ -51,8 +51,9 @@ pub(crate) fn check_in(directory: &Path, flag: &str, value: &str) -> Result<(), 
     }
     let option = if flag == AUTH_TOKEN { "priv-key of " } else { "" };
     Err(format!(
-        "{option}--{flag} takes the path of a file, but the value names none and is not shown, as it \
-         may be a key: write the key to a file that only its owner can read, and give that path"
+        "{option}--{flag} takes the path of a file, but the value is not one and is not shown, \
+         as it may be a key: write the key to a file that only its owner can read, and give \
+         that path"
     ))
 }
 

@@ -85,7 +85,7 @@ impl Ca {
         let info = CertificateInfo::from_pem(what, certificate)?;
         let info = info.first().ok_or_else(|| to_error("it holds no certificate"))?;
         if !info.is_ca {
-            return Err(to_error("it is no CA (CA:FALSE), so it can sign nothing"));
+            return Err(to_error("it is not a CA (CA:FALSE), so it cannot sign certificates"));
         }
         if info.public_key != key.public() {
             return Err(to_error("the CA's key belongs to another certificate"));

@@ -56,12 +56,12 @@ pub enum CertError {
     #[error("cannot make a certificate for {subject:?}: validity is out of range")]
     Validity { subject: String },
     /// An existing file is in the way; `detail` says why and what to do.
-    #[error("{path} is there already and {detail}")]
+    #[error("{path} already exists and {detail}")]
     Exists { path: PathBuf, detail: String },
     #[error("{path} is not here, so nothing can be signed: {detail}")]
     NoCa { path: PathBuf, detail: String },
     #[error(
-        "the CA {name:?} has ended, and nothing it signs would hold; replace the CAs: \
+        "the CA {name:?} has expired, so nothing that it signs would be valid; replace the CAs: \
          etcd cert rotate-ca start --force"
     )]
     Ended { name: String },
@@ -78,9 +78,9 @@ pub enum CertError {
     Retired { path: PathBuf },
     /// Another rotation would lock out clients that still trust only an older root CA.
     #[error(
-        "clients that were not given a new ca.crt when the CAs were replaced last would be shut out: {names}; \
-         make their certificates anew (etcd cert renew --force NAME), bring them there with ca.crt, and repeat the \
-         command"
+        "clients that were not given a new ca.crt when the CAs were last replaced would be \
+         locked out: {names}; reissue their certificates (etcd cert renew --force NAME), copy \
+         them to the clients with ca.crt, and repeat the command"
     )]
     ShutOut { names: String },
     #[error("{name:?} cannot be the name of a certificate: {detail}")]

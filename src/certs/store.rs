@@ -226,8 +226,9 @@ pub(super) fn read_public(path: &Path) -> Result<Option<String>, CertError> {
 }
 
 fn not_public(path: &Path) -> CertError {
-    let detail = "it holds something else than certificates or revocation lists, so it is not copied to \
-                  where others read it; see what it is, and whether somebody put a link there";
+    let detail = "it contains something other than certificates or revocation lists, so it is \
+        not copied to where other users can read it; check its contents, and whether somebody \
+        put a link there";
     CertError::Content { what: path.display().to_string(), detail: detail.to_owned() }
 }
 

@@ -126,10 +126,13 @@ impl Admission<'_> {
                 .collect();
         }
         if hosts.len() > MAX_HOSTS {
-            return Err(format!("{} names are more than {MAX_HOSTS}", hosts.len()));
+            return Err(format!(
+                "the request has {} names, and the limit is {MAX_HOSTS}",
+                hosts.len()
+            ));
         }
         if let Some(bad) = hosts.iter().find(|host| !is_host(host) || is_reserved(host)) {
-            return Err(format!("{bad:?} is no name a machine may be certified for"));
+            return Err(format!("{bad:?} is not allowed as a name in a machine's certificate"));
         }
         if let Some((host, owner)) = hosts.iter().find_map(|host| Some((host, self.owner(host)?))) {
             return Err(format!(

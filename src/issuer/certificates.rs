@@ -54,7 +54,7 @@ pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, 
     ] {
         if !is_good(pki, files, &leaf, now)? {
             pki.make_own(files, &leaf)?;
-            tracing::info!(name = leaf.common_name, "made the issuer a certificate of its own");
+            tracing::info!(name = leaf.common_name, "issued the issuer's own certificate");
         }
     }
     Ok(own)

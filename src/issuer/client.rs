@@ -37,7 +37,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub enum IssuerError {
     /// No issuer is reachable, or its certificate does not lead to the pinned root.
-    #[error("no issuer is reached: {0}")]
+    #[error("no issuer is reachable: {0}")]
     Unreachable(String),
     #[error("the issuer refuses: {0}")]
     Refused(String),
@@ -218,7 +218,7 @@ impl EnrolClient {
         let roots = CertificateInfo::from_pem("the root", &message.root)?;
         // During a CA rotation there are two roots, and the pinned one may be either.
         if !roots.iter().any(|info| sha256(&info.spki) == self.address.root) {
-            return Err(invalid("its root is another than is known here"));
+            return Err(invalid("its root CA does not match the pinned one"));
         }
         read_trust(message, role == Role::Member)
     }
@@ -339,8 +339,8 @@ fn check_key(certificate: &str, key: &Key) -> Result<(), IssuerError> {
 fn explain(url: &Url, error: &str) -> String {
     if error.contains("UnknownIssuer") || error.contains("NotValidForName") {
         return format!(
-            "{url} is not the issuer that is known here: what it shows does not lead to the pinned \
-             root ({error}); nothing was sent to it"
+            "{url} is not the expected issuer: its certificate chain does not lead to the \
+             pinned root ({error}); nothing was sent to it"
         );
     }
     format!("{url}: {error}")

@@ -1,4 +1,4 @@
-//! Takes back all that a machine holds, on an issuer's machine or at the request of another member.
+//! Revokes all that a machine holds, on an issuer's machine or at the request of another member.
 
 use std::time::Duration;
 

@@ -47,10 +47,11 @@ impl IssuerAddress {
             .collect::<Result<_, _>>()
             .map_err(|error| invalid(error.to_string()))?;
         if issuers.is_empty() || issuers.iter().any(|url| !url.scheme.is_tls()) {
-            return Err(invalid("it must name issuers by https".to_owned()));
+            return Err(invalid("issuer URLs must use https".to_owned()));
         }
         let root = unhex(&text.root_spki_sha256).filter(|root| root.len() == 32);
-        let root = root.ok_or_else(|| invalid("root_spki_sha256 is 64 hex digits".to_owned()))?;
+        let root =
+            root.ok_or_else(|| invalid("root_spki_sha256 must be 64 hex digits".to_owned()))?;
         Ok(Self { issuers, root, generation: text.trust_generation })
     }
 

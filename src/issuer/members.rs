@@ -47,7 +47,7 @@ impl std::fmt::Display for NotYet {
 
 impl From<ClientError> for NotYet {
     fn from(error: ClientError) -> Self {
-        Self::Wait(format!("the issuer does not reach the cluster (--endpoints): {error}"))
+        Self::Wait(format!("the issuer cannot reach the cluster (--endpoints): {error}"))
     }
 }
 

@@ -62,7 +62,7 @@ pub enum IssuerError {
     #[error(transparent)]
     Bind(#[from] BindError),
     /// One of the issuer's listen URLs does not use TLS.
-    #[error("{0} is not encrypted, and secrets pass here: write https://")]
+    #[error("{0} is not encrypted, and the issuer transfers secrets: write https://")]
     Plaintext(String),
 }
 
@@ -238,12 +238,12 @@ async fn promote_once(
                     "member-id" = id,
                     name = record.name,
                     ?state,
-                    "the member is settled"
+                    "the member no longer waits for promotion"
                 );
                 let signer = signer.clone();
                 let noted = spawn_blocking(move || signer.note(&record.id, member, state)).await;
                 if let Ok(Err(error)) = noted {
-                    tracing::error!(%error, "cannot keep how far the member is");
+                    tracing::error!(%error, "cannot record the member's state");
                 }
             }
             Err(error) => {
@@ -251,7 +251,7 @@ async fn promote_once(
                     .entry(member)
                     .or_insert_with(|| RateLimitedLog::once_in(Duration::MAX));
                 log.log_text(&error, |_| {
-                    tracing::info!("member-id" = id, error, "the member has no vote yet");
+                    tracing::info!("member-id" = id, error, "cannot promote the member yet");
                 });
             }
         }

@@ -109,7 +109,7 @@ impl Service {
                 ))
             }
             Refusal::Broken(error) => {
-                tracing::error!(%error, "the issuer cannot work with its directory");
+                tracing::error!(%error, "the issuer cannot use its directory");
                 // Keep the error's text from the client, since it may contain local file paths.
                 return Status::unavailable("the issuer cannot sign now; its log says why");
             }
@@ -442,7 +442,7 @@ impl Dismissal for Service {
 pub(super) fn check_urls(urls: &[String]) -> Result<(), Status> {
     let good = |url: &String| Url::parse(url).is_ok_and(|url| url.scheme == Scheme::Https);
     if urls.is_empty() || urls.len() > MAX_PEER_URLS || !urls.iter().all(good) {
-        let text = format!("1 to {MAX_PEER_URLS} peer URLs by https are expected, not {urls:?}");
+        let text = format!("expected 1 to {MAX_PEER_URLS} https peer URLs, not {urls:?}");
         return Err(Status::invalid_argument(text));
     }
     Ok(())

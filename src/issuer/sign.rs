@@ -83,7 +83,7 @@ impl CsrSigner {
         let mut record = self.known(request.credential.as_ref())?;
         if record.expires <= now.as_secs() {
             let hint = "make another: etcd cert token create";
-            return Err(Refusal::Denied(format!("the token is over; {hint}")));
+            return Err(Refusal::Denied(format!("the token has expired; {hint}")));
         }
         let wanted = wanted(request, &record)?;
         for (_, request) in &wanted {
@@ -99,7 +99,7 @@ impl CsrSigner {
         let keys = hex(&sha256(&keys.copied().collect::<Vec<u8>>()));
         let is_repeated = record.keys.contains(&keys);
         if !is_repeated && record.uses_left == 0 {
-            let hint = "each key needs its own use; make another: etcd cert token create";
+            let hint = "each new key counts as one use; make another: etcd cert token create";
             return Err(Refusal::Denied(format!("the token was used already; {hint}")));
         }
         let admission = Admission {
@@ -179,7 +179,7 @@ impl CsrSigner {
             return denied("no certificate was signed for this token yet");
         }
         if record.expires.saturating_add(REGISTRATION_GRACE_SECONDS) <= unix_time().as_secs() {
-            return denied("the token is over; make another: etcd cert token create");
+            return denied("the token has expired; make another: etcd cert token create");
         }
         Ok(record)
     }
@@ -293,8 +293,8 @@ fn authenticate(
     }
     if info.not_after < unix_time().as_secs().cast_signed() {
         return expired(
-            "the certificate has expired; on a member `etcd rejoin` brings another, on a client \
-             `etcd cert join` with a new token",
+            "the certificate has expired; on a member run `etcd rejoin`, and on a client `etcd \
+             cert join` with a new token",
         );
     }
     let Some(leaf) = pki.renewal_of(&info)? else {
@@ -313,12 +313,12 @@ fn authenticate(
         return expired("the new CAs do not renew this certificate; join with a new token");
     }
     if leaf.hosts.iter().any(|host| is_issuer_name(host)) {
-        return denied("the issuer renews its own certificate");
+        return denied("an issuer's certificate can be renewed only by that issuer");
     }
     let wanted = Request::read("the request", &request.request)
         .map_err(|error| Refusal::Request(error.to_string()))?;
     if wanted.public() == info.public_key {
-        return Err(Refusal::Request("a renewal brings a new key".to_owned()));
+        return Err(Refusal::Request("a renewal needs a new key".to_owned()));
     }
     Ok((info, leaf, wanted))
 }

@@ -200,7 +200,9 @@ impl CsrSigner {
         let is_issuer = info.dns_names.iter().any(|name| name == ISSUER_NAME)
             && signed_by(&info.public_key, &sync_text(&request.state), &request.signature);
         if !is_issuer {
-            return Err(Refusal::Denied("the caller is not shown to be an issuer".to_owned()));
+            return Err(Refusal::Denied(
+                "the caller has not proved that it is an issuer".to_owned(),
+            ));
         }
         let state = SyncState::decode(&*request.state)
             .map_err(|error| Refusal::Request(error.to_string()))?;

@@ -99,8 +99,8 @@ fn layout(config: &Config) -> Option<Layout> {
             tracing::warn!(
                 trusted = %used.map(|path| path.display().to_string()).unwrap_or_default(),
                 expected = %own.display(),
-                "this server trusts another file than its issuer maintains; when the CAs are \
-                 replaced, that has to be done by hand"
+                "this server's trusted CA file is not the one that its issuer maintains; update \
+                 it by hand when the CAs are replaced"
             );
             return None;
         }

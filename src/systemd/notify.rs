@@ -108,7 +108,7 @@ impl Notifier {
         self.enqueue_periodic(Vec::new(), Some(status));
     }
 
-    /// Sets the line that `systemctl status` goes on showing after the process has exited.
+    /// Sets the line that `systemctl status` keeps showing after the process has exited.
     pub fn last_status(&self, status: &str) {
         self.enqueue(Vec::new(), Some(status));
         self.flush();

@@ -78,7 +78,7 @@ impl JwtKeys {
         let keys = Keys::load(&options, loose)?;
         let reloads = registry.counter_vec(
             "etcd_rs_auth_key_reloads_total",
-            "How often the keys of signed tokens were read again, by what came of it.",
+            "The total number of reloads of the keys of signed tokens, by result.",
             &["result"],
         );
         for result in ["success", "failure"] {
@@ -180,7 +180,7 @@ impl JwtKeys {
                 if state.error.as_ref() != Some(&text) {
                     tracing::error!(
                         error = %text,
-                        "keys of signed tokens refused; those in use are kept"
+                        "cannot reload the keys of signed tokens; those in use are kept"
                     );
                     state.error = Some(text);
                 }

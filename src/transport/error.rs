@@ -21,13 +21,14 @@ pub enum TlsError {
     #[error("{what} {path}: {detail}")]
     Content { what: &'static str, path: PathBuf, detail: String },
     #[error(
-        "the key in {key} does not belong to the certificate in {cert}: issue both together, or put \
-         the matching ones side by side"
+        "the key in {key} does not belong to the certificate in {cert}: issue both together, or \
+         name a matching pair"
     )]
     KeyMismatch { key: PathBuf, cert: PathBuf },
     #[error(
-        "private key {key} has mode {mode:04o}: every user of this machine can reach it; expected 0600 or \
-         0640: run `chmod 600 {key}`, or set --allow-loose-modes=true where it cannot be otherwise"
+        "private key {key} has mode {mode:04o}: every user of this machine can access it; \
+         expected 0600 or 0640: run `chmod 600 {key}`, or set --allow-loose-modes=true if the \
+         mode cannot be changed"
     )]
     LooseMode { key: PathBuf, mode: u32 },
     /// The certificate has expired or is not valid yet. Only a reload fails on this; a start merely
@@ -52,14 +53,14 @@ pub enum TlsError {
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     #[error(
-        "socket {number} ({name:?}) of the service manager cannot be used: {source}; ListenStream= opens \
-         sockets that can"
+        "socket {number} ({name:?}) of the service manager cannot be used: {source}; declare it \
+         with ListenStream="
     )]
     NoSocket { number: usize, name: String, source: std::io::Error },
     /// A socket inherited from systemd matches no configured listen URL.
     #[error(
-        "socket {number} ({name:?}) at {address} of the service manager fits no URL to listen at: give it \
-         the address of one, or FileDescriptorName=client or peer and the port of one"
+        "socket {number} ({name:?}) at {address} of the service manager matches no listen URL: \
+         give it the address of one, or FileDescriptorName=client or peer and the port of one"
     )]
     Unclaimed { number: usize, name: String, address: String },
     #[error("listen {network} {address}: bind: {}", of_bind(source))]

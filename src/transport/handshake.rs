@@ -244,8 +244,8 @@ fn explain(error: &io::Error) -> String {
             "tls: client offered only unsupported versions; compare --tls-min-version and --tls-max-version"
         }
         "server_name" => {
-            "tls: the client asked for no server name, or for several, where one belongs; give its endpoint \
-             the address"
+            "tls: the client's server name (SNI) is invalid, or it sent several; use the \
+             server's address in its endpoint"
         }
         "no_common_suite" => "tls: no cipher suite supported by both client and server",
         _ => return certificate_errors::of_handshake(error).unwrap_or_else(|| error.to_string()),
@@ -301,7 +301,8 @@ fn distrusted(
             format!("the client does not trust this server: {advice}")
         }
         AlertDescription::CertificateExpired => {
-            "to the client this server's certificate is over: renew it, or compare the clocks"
+            "the client considers this server's certificate expired: renew it, or compare the \
+             clocks"
                 .to_owned()
         }
         AlertDescription::AccessDenied => format!(
@@ -316,8 +317,8 @@ fn distrusted(
         _ if !sni.is_empty() => format!("the client does not trust this server: {advice}"),
         // Clients that connect to an IP address send no SNI (RFC 6066, section 3).
         _ => format!(
-            "the client does not trust this server: {advice}; or its endpoint is an address that is \
-             missing: {names}"
+            "the client does not trust this server: {advice}; or its endpoint is an address \
+             that the certificate lacks: {names}"
         ),
     };
     format!("remote error: tls: bad certificate; {why} ({error})")

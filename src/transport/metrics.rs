@@ -72,7 +72,7 @@ impl Metrics {
             events: CertificateEvents::default(),
             generation: registry.gauge(
                 "etcd_rs_tls_generation",
-                "The number of TLS credential sets taken into use since start.",
+                "The number of TLS credential sets loaded since start.",
             ),
             overdue: registry.gauge_vec(
                 "etcd_rs_tls_certificate_overdue_timestamp_seconds",
@@ -81,8 +81,7 @@ impl Metrics {
             ),
             not_after: registry.gauge_vec(
                 "etcd_rs_tls_certificate_not_after_timestamp_seconds",
-                "The end of validity of a certificate, CA or revocation list in use, Unix \
-                 seconds.",
+                "The expiry time of a certificate, CA or revocation list in use, Unix seconds.",
                 &["file", "kind"],
             ),
             exposed: registry.exposed_keys(),

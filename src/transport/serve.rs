@@ -164,7 +164,7 @@ fn start<S, B>(
     let pool = &shared.serving.limits.connections;
     let Some(slot) = pool.try_take() else {
         let reporter = shared.reporter(Identity { certificate: None, remote, tls: false });
-        let limit = format!("too many are open, the limit is {}", pool.size);
+        let limit = format!("too many connections are open, the limit is {}", pool.size);
         return reporter.closed(Closure::Connections, &limit);
     };
     let shared = Arc::clone(shared);
@@ -273,7 +273,11 @@ impl<S> Shared<S> {
         let listener = self.serving.name;
         if rejected.reason == "closed" && rejected.error == "EOF" {
             // Health checks and port scans connect and close; that is not worth a warning.
-            tracing::debug!("remote-addr" = remote, listener, "connection closed without a word");
+            tracing::debug!(
+                "remote-addr" = remote,
+                listener,
+                "connection closed before the client sent anything"
+            );
             return;
         }
         if rejected.reason == "timeout" {

@@ -1,6 +1,6 @@
 //! What tells two histories apart whose cluster IDs, member IDs, terms and indexes are equal.
 //!
-//! A history is everything that follows from one founding, restore, import or forced new cluster.
+//! A history is everything that follows from one bootstrap, restore, import or forced new cluster.
 //! Its first leader gives it a random ID. Each store has a random *incarnation* too, and members
 //! remember each other's, so a member that comes back with another store is recognised.
 

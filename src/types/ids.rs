@@ -57,7 +57,7 @@ impl MemberId {
 }
 
 impl ClusterId {
-    /// The id of a cluster founded by these members, in whatever order they are given.
+    /// The id of a cluster bootstrapped by these members, in whatever order they are given.
     pub fn derive(members: &[MemberId]) -> Self {
         let mut sorted = members.to_vec();
         sorted.sort_unstable();

@@ -22,7 +22,7 @@ const DASHES: &[u8] = b"-----";
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
-    #[error("a PEM block has no END line; the file is cut short, write it again in one go")]
+    #[error("a PEM block has no END line; the file is truncated; write it again atomically")]
     Truncated,
     #[error("malformed PEM line {0:?}")]
     BeginLine(String),

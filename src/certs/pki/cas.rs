@@ -69,8 +69,8 @@ impl Pki {
         if force {
             return Err(CertError::Exists {
                 path: self.cas.root(),
-                detail: "the CAs are being replaced; end that first: etcd cert rotate-ca \
-                         finish, or abort"
+                detail: "the CAs are being replaced; complete that first: etcd cert rotate-ca \
+                    finish, or abort"
                     .to_owned(),
             });
         }
@@ -98,7 +98,7 @@ impl Pki {
         let made = self.ensure(&certificate, &key, what, force, steps, |key| {
             let root = root.ok_or_else(|| CertError::NoCa {
                 path: self.cas.root_key(),
-                detail: "bring the root's key back for the time it takes".to_owned(),
+                detail: "put the root's key back at that path while this command runs".to_owned(),
             })?;
             root.subordinate(&issuing_name(side, &key.mark()), validity, key)
         })?;
@@ -128,7 +128,7 @@ impl Pki {
                 steps.push(Step::new(
                     certificate,
                     Action::Kept,
-                    format!("{what}; its key is away"),
+                    format!("{what}; its key is not in this directory"),
                 ));
                 return Ok(None);
             }
@@ -155,7 +155,7 @@ impl Pki {
             (Some(own), Some(root)) if !own.names_issuer(&root) => Err(CertError::Exists {
                 path: certificate.to_owned(),
                 detail: format!(
-                    "was signed by {:?}, not by {:?}; --force makes all CAs anew",
+                    "was signed by {:?}, not by {:?}; --force replaces all CAs",
                     own.issuer, root.subject
                 ),
             }),

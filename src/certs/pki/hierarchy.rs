@@ -80,8 +80,8 @@ impl Pki {
         let mut wanted = vec![(self.roots()?, own.root(), "what clients trust")];
         for side in Side::ALL {
             let text = self.ca_certificates(side)?;
-            wanted.push((text, own.ca(side), "what listeners trust"));
-            wanted.push((self.lists(side)?, own.revocations(side), "what was revoked"));
+            wanted.push((text, own.ca(side), "the CA that listeners trust"));
+            wanted.push((self.lists(side)?, own.revocations(side), "the revocation list"));
         }
         // Do not write an empty file in place of a missing CRL.
         wanted.retain(|(text, ..)| !text.is_empty());

@@ -79,7 +79,7 @@ impl Pki {
                 return Err(CertError::Exists {
                     path: files.certificate.clone(),
                     detail: format!(
-                        "its key {} is not; --force makes both anew",
+                        "its key {} is missing; --force replaces both",
                         files.key.display()
                     ),
                 });
@@ -99,7 +99,7 @@ impl Pki {
             }
         };
         self.write_leaf(files, &issued, &tail)?;
-        let key = Step::new(&files.key, action, "its key: for the owner's eyes only");
+        let key = Step::new(&files.key, action, "its private key: keep it secret");
         Ok(vec![Step::new(&files.certificate, action, what), key])
     }
 
@@ -151,7 +151,10 @@ impl Pki {
         let info = info.first().ok_or_else(|| to_error("it holds no certificate".to_owned()))?;
         let mut leaf = self.renewal_of(info)?.ok_or_else(|| {
             let issuer = &info.issuer;
-            to_error(format!("issued by {issuer:?}, which is no CA here; renew it there"))
+            to_error(format!(
+                "issued by {issuer:?}, which is not a CA of this directory; renew \
+                it on the machine with that CA"
+            ))
         })?;
         if self.is_left_behind(info)? {
             let detail = "the new CAs renew only what `etcd cert rotate-ca status` lists; get another \
@@ -168,8 +171,8 @@ impl Pki {
         };
         if self.layout.is_separated() && !owns() {
             return Err(to_error(format!(
-                "its key is not in {}; delete both files, and make them anew with `etcd cert init` or \
-                 `etcd cert issue`",
+                "its key is not in {}; delete both files, and reissue them with `etcd cert \
+                 init` or `etcd cert issue`",
                 files.key.display()
             )));
         }
@@ -184,7 +187,7 @@ impl Pki {
         let what = format!("{} {:?}", leaf.purpose.describe(), leaf.name());
         let mut steps = vec![
             Step::new(path, Action::Replaced, what),
-            Step::new(&files.key, Action::Replaced, "its key: for the owner's eyes only"),
+            Step::new(&files.key, Action::Replaced, "its private key: keep it secret"),
         ];
         steps.extend(self.renew_bundle(files)?);
         Ok(steps)
@@ -265,8 +268,8 @@ impl Pki {
             vec![(own.root(), to.root(), "what clients trust")];
         if purpose != Purpose::Client {
             for side in Side::ALL {
-                wanted.push((own.ca(side), to.ca(side), "what listeners trust"));
-                wanted.push((own.revocations(side), to.revocations(side), "what was revoked"));
+                wanted.push((own.ca(side), to.ca(side), "the CA that listeners trust"));
+                wanted.push((own.revocations(side), to.revocations(side), "the revocation list"));
             }
         }
         let mut steps = Vec::new();

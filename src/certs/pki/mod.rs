@@ -123,8 +123,8 @@ impl Pki {
         }
         let mode = fs::metadata(&ca).map_err(to_error)?.permissions().mode();
         if mode & 0o077 != 0 {
-            let detail = "others may look into it, and it holds the CAs' keys; chmod 700 it \
-                          and consider whether they were read";
+            let detail = "other users can access it, and it holds the CAs' keys; chmod 700 it \
+                and consider whether they were read";
             return Err(CertError::Content {
                 what: ca.display().to_string(),
                 detail: detail.to_owned(),
@@ -134,8 +134,8 @@ impl Pki {
             ErrorKind::PermissionDenied => CertError::Content {
                 what: ca.display().to_string(),
                 detail: format!(
-                    "it belongs to somebody else: do this as root, or give it to whom the rest belongs: \
-                     chown -R --reference={} {}",
+                    "it belongs to another user: run the command as root, or give it to the \
+                     owner of the PKI directory: chown -R --reference={} {}",
                     layout.dir().display(),
                     ca.display()
                 ),
@@ -225,9 +225,10 @@ impl Pki {
 /// The error for a missing CA directory or key, with the ways to get one.
 pub fn no_ca(layout: &Layout, path: PathBuf) -> CertError {
     let detail = if layout.ca(Side::Client).is_file() {
-        "do this on a machine that has the CA keys, or make a request here (`etcd cert csr`) and sign it \
-         there (`etcd cert sign`); a key that was moved away must come back; if every such machine is lost, \
-         `etcd cert recover ROOT-KEY` goes on from the root's key"
+        "do this on a machine that has the CA keys, or make a request here (`etcd cert csr`) \
+         and sign it there (`etcd cert sign`); a key that was moved away must come back; if \
+         every such machine is lost, `etcd cert recover ROOT-KEY` makes new CAs from the root's \
+         key"
     } else {
         "`etcd cert init` makes a CA; where one exists on another machine, make a request here \
          (`etcd cert csr`) and sign it there (`etcd cert sign`)"

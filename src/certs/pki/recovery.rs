@@ -115,7 +115,7 @@ impl Pki {
             files.push(New::public(&cas.revocations(side), &list, pki.cas_owner));
             keys.push(New::private(&cas.ca_key(side), ca.key().expose(), pki.ca_owner));
             let what = format!(
-                "key of the new {} CA; {} former stay trusted",
+                "key of the new {} CA; former CAs that stay trusted: {}",
                 side.as_str(),
                 former.len()
             );

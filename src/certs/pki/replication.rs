@@ -57,7 +57,7 @@ impl Pki {
     }
 
     /// The records of groups whose digests differ from the caller's, beginning with the group
-    /// `from`. If there are more, also returns the group to go on with.
+    /// `from`. If there are more, also returns the group to continue with.
     pub fn records_unlike(
         &self,
         digests: &[u64],

@@ -353,8 +353,8 @@ impl Pki {
 fn key_in(path: &Path) -> Result<Key, CertError> {
     Key::read(path)?.ok_or_else(|| CertError::NoCa {
         path: path.to_owned(),
-        detail: "bring it back there for the time it takes, and repeat the command; the new CA is signed \
-                 with it too, so that clients that know only the old root are not shut out"
+        detail: "put it back at that path temporarily, and repeat the command; the new CA is \
+            signed with it too, so that clients that know only the old root are not locked out"
             .to_owned(),
     })
 }

@@ -129,7 +129,7 @@ pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, Str
             Err(error) => {
                 let word = error.word.to_string_lossy();
                 let path = command.path;
-                return Err(format!("unknown flag {word}; `etcd {path} --help` has all"));
+                return Err(format!("unknown flag {word}; `etcd {path} --help` lists the flags"));
             }
         }
     }

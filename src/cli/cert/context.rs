@@ -67,9 +67,9 @@ pub(super) fn address(args: &Args) -> Result<Option<&str>, CommandError> {
     let is_name =
         host.chars().all(|letter| letter.is_ascii_alphanumeric() || "-.".contains(letter));
     let problem = match host.parse::<IpAddr>() {
-        Ok(address) if address.is_unspecified() => "is no address that others can reach",
+        Ok(address) if address.is_unspecified() => "is not an address that others can reach",
         Ok(_) if is_foreign(&Url::https(host, 0)) => {
-            "is no address of this machine; `ip address` lists them"
+            "is not an address of this machine; `ip address` lists them"
         }
         Err(_) if !is_name => {
             "is neither a host name nor an address; write it without scheme and port"
@@ -131,8 +131,8 @@ pub(super) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
 pub(super) fn root_key_advice(layout: &Layout) -> Option<String> {
     let key = layout.root_key();
     let text = format!(
-        "move {} to a safe location off this machine; only `etcd cert recover` needs it, and a replacement \
-         of the CAs, which wants it back there: etcd cert rotate-ca start{}",
+        "move {} to a safe location off this machine; it is needed only by `etcd cert recover`, \
+         and at its present path to replace the CAs: etcd cert rotate-ca start{}",
         key.display(),
         dir_flag(layout)
     );
@@ -163,7 +163,7 @@ pub(super) fn purpose(word: &str) -> Result<Purpose, CommandError> {
         "peer" => Ok(Purpose::Peer),
         "client" => Ok(Purpose::Client),
         other => Err(CommandError::Usage(format!(
-            "{other:?} is no kind of certificate; there are server, peer and client"
+            "{other:?} is not a kind of certificate; expected server, peer or client"
         ))),
     }
 }

@@ -64,7 +64,7 @@ pub struct Command {
     pub arguments: Arguments,
     /// Whether the command is left out of all help texts, and found only by its full name.
     pub hidden: bool,
-    /// The fewest letters that abbreviate the name. Fewer go on meaning a command of etcd's.
+    /// The fewest letters that abbreviate the name. Fewer still mean a command of etcd's.
     pub min_prefix: usize,
     /// The function that runs the command; `None` for a group of subcommands, and for a command of
     /// `etcd` that parses its own command line.

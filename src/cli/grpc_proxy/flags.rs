@@ -17,7 +17,7 @@ flags! { pub(in crate::cli) FLAGS + [HELP];
         "directory for certificates of --auto-tls", default("default.proxy");
     DEBUG: bool = "debug", "log at debug level";
     DIAL_KEEPALIVE_TIME: Duration = "dial-keepalive-time",
-        "idle time after which a member is pinged (30s while calls are under way, if not given)";
+        "idle time after which a member is pinged (30s while calls are in progress, if not given)";
     DIAL_KEEPALIVE_TIMEOUT: Duration = "dial-keepalive-timeout",
         "time a member has to acknowledge a ping", default("20s");
     DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records name the endpoints";
@@ -54,7 +54,7 @@ flags! { pub(in crate::cli) FLAGS + [HELP];
     METRICS_ADDR: String = "metrics-addr", "URL of another listener for /metrics and /health";
     NAMESPACE: String = "namespace", "prefix put before all keys of clients";
     PERMIT_WITHOUT_STREAM: bool = "permit-without-stream",
-        "ping members also while no call is under way";
+        "ping members also while no call is in progress";
     RESOLVER_PREFIX: String = "resolver-prefix",
         "prefix under which proxies register; the same for all that serve one cluster";
     RESOLVER_TTL: i64 = "resolver-ttl", "seconds a proxy stays registered after it has died";

@@ -125,7 +125,7 @@ async fn serve(parsed: &Parsed, log: &LogHandle) -> Result<Signal, String> {
     proxy::start(&settings, listening, &supervisor).map_err(|error| error.to_string())?;
     tracing::info!(address, "started gRPC proxy");
     let notifier = Notifier::from_env();
-    notifier.ready("passing calls on");
+    notifier.ready("forwarding requests");
     let ended = loop {
         tokio::select! {
             signal = signals.next() => match signal {

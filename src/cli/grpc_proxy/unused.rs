@@ -59,7 +59,7 @@ fn towards_clients(values: &Values, settings: &Settings) -> Vec<Condition> {
         ),
         (
             values.non_empty(&flags::TRUSTED_CA_FILE).is_none(),
-            "clients show no certificates without --trusted-ca-file",
+            "clients present no certificates without --trusted-ca-file",
             vec![flags::CLIENT_CRL_FILE.spec],
         ),
         (has_certificate, "--cert-file names the certificate", vec![flags::AUTO_TLS.spec]),

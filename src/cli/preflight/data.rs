@@ -180,14 +180,14 @@ fn differences(loaded: &Loaded, findings: &Findings, report: &mut Report) {
     if findings.members.is_some_and(|members| members > 1) {
         report.differs(
             "members of the two programs do not work together: this one is not ready until a \
-             majority is exchanged, and writes pause once",
+             majority runs this program, and writes pause once",
         );
     }
     if findings.auth_enabled != Some(false) {
         let condition = if findings.auth_enabled.is_some() { "as" } else { "if" };
         for rule in [
             "permissions are also checked in nested transactions, for leases and for previous values",
-            "a watch from a key on needs the permission to read to the end",
+            "a watch with --from-key needs the permission to read all keys from that key on",
             "only the role root may compact",
             "status, member list and alarm list need a login",
         ] {
@@ -224,7 +224,7 @@ fn old_clients(loaded: &Loaded, v2: V2Summary, report: &mut Report) {
         );
     }
     if !dropped.is_empty() {
-        report.differs(format!("the users of API version 2 are left behind ({dropped})"));
+        report.differs(format!("the users of API version 2 are not imported ({dropped})"));
     }
     if !is_of_3_3 {
         return;

@@ -50,7 +50,7 @@ impl Report {
         }
         let is_refused = self.0.worst() == Some(Severity::Critical);
         stdout.push_str(if is_refused {
-            "\nDo not exchange the program before the refusals are resolved.\n"
+            "\nDo not replace the Go etcd before the refusals are resolved.\n"
         } else {
             "\nNothing that was checked would be refused.\n"
         });

@@ -222,8 +222,9 @@ fn note_status(status: &StatusResponse, findings: &mut Findings, report: &mut Re
         format!("{member:x} of cluster {cluster:x} runs etcd {version}; members: {members}"),
     );
     if !(Minor::read("3.3")..=Minor::read("3.7")).contains(&Minor::read(version)) {
-        report
-            .refused(format!("etcd {version} is not among the releases 3.3 to 3.7, which convert"));
+        report.refused(format!(
+            "etcd {version} is not among the releases 3.3 to 3.7, whose data can be converted"
+        ));
     }
     // etcd 3.3 does not report the size in use.
     if let Some(in_use) = u64::try_from(status.db_size_in_use).ok().filter(|bytes| *bytes > 0) {
@@ -233,8 +234,9 @@ fn note_status(status: &StatusResponse, findings: &mut Findings, report: &mut Re
         if error.starts_with(&format!("memberID:{TAKEOVER} ")) {
             findings.is_frozen = true;
         } else {
-            report
-                .differs(format!("the member reports a fault, which a move does not end: {error}"));
+            report.differs(format!(
+                "the member reports a fault, which the migration does not repair: {error}"
+            ));
         }
     }
 }

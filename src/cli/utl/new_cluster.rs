@@ -23,7 +23,7 @@ pub const INITIAL_CLUSTER: Flag<String> =
     Flag::new("initial-cluster", "initial cluster configuration: all members")
         .default("default=http://localhost:2380");
 pub const TOKEN: Flag<String> =
-    Flag::new("initial-cluster-token", "initial cluster token; another one makes another cluster")
+    Flag::new("initial-cluster-token", "initial cluster token, which distinguishes clusters")
         .default("etcd-cluster");
 pub const NAME: Flag<String> =
     Flag::new("name", "human-readable name of this member").default("default");
@@ -40,7 +40,7 @@ pub const OUTPUT_DIR: Flag<String> =
 pub fn bump(values: &Values) -> Result<i64, Failure> {
     let bump = values.get(&BUMP_REVISION);
     let bump = i64::try_from(bump).map_err(|_| {
-        Failure::bad_args(format!("--bump-revision={bump} is more than a revision can be"))
+        Failure::bad_args(format!("--bump-revision={bump} exceeds the largest possible revision"))
     })?;
     if (bump > 0) != values.get(&MARK_COMPACTED) {
         let text = "--bump-revision and --mark-compacted need each other: \

@@ -48,7 +48,7 @@ pub fn interrupt_flag() -> Result<Arc<AtomicBool>, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(|error| {
-            Failure::new(Exit::Error, format!("cannot listen to signals: {error}"))
+            Failure::new(Exit::Error, format!("cannot listen for signals: {error}"))
         })?;
     }
     cancel_lock_waits_on(&stop);

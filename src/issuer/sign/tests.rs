@@ -125,7 +125,7 @@ fn renewal_needs_a_valid_certificate_and_its_key() {
     // A renewal is refused if it reuses the old key, or is for the issuer's own certificate.
     assert!(renew(&pair.request(&pair.key)).contains("a new key"));
     let issuer = fixture.pair("issuer", &[ISSUER_NAME], HOUR);
-    assert!(renew(&issuer.request(&new)).contains("renews its own"));
+    assert!(renew(&issuer.request(&new)).contains("only by that issuer"));
 
     let pki = fixture.signer.open().unwrap();
     pki.revoke(Side::Client, std::slice::from_ref(&pair.info)).unwrap();
@@ -208,7 +208,7 @@ fn a_token_brings_no_name_of_the_issuer_and_no_certificate_of_another_role() {
     let guessed = EnrolRequest { credential: Some(wrong), ..both("db2") };
     assert!(refused(fixture.signer.enrol(&guessed, &[], "there")).contains("not known here"));
     let named = both("Issuer.etcd.invalid.");
-    assert!(refused(fixture.signer.enrol(&named, &[], "there")).contains("no name a machine"));
+    assert!(refused(fixture.signer.enrol(&named, &[], "there")).contains("not allowed as a name"));
 }
 
 #[test]

@@ -23,9 +23,9 @@ pub enum KeyError {
     Content { what: &'static str, path: PathBuf, expected: String, got: String },
     /// All users of the machine can read or write the private key file.
     #[error(
-        "auth: invalid auth options: private key {}: mode {mode:04o} lets every user of this machine \
-         at it; expected 0600 or 0640: run `chmod 600 {}`, or set --allow-loose-modes=true where it cannot \
-         be otherwise",
+        "auth: invalid auth options: private key {}: mode {mode:04o} lets every user of this \
+         machine access it; expected 0600 or 0640: run `chmod 600 {}`, or set \
+         --allow-loose-modes=true if the mode cannot be changed",
         path.display(), path.display()
     )]
     Loose { path: PathBuf, mode: u32 },
@@ -129,7 +129,7 @@ impl Keys {
         let keys = Self { algorithm, signer, verifier };
         match (&options.private_key, keys.works()) {
             (Some(path), false) => {
-                Err(wrong_key("private key", path, kind, "one that does not sign"))
+                Err(wrong_key("private key", path, kind, "a key that cannot sign"))
             }
             _ => Ok(keys),
         }
@@ -197,7 +197,8 @@ fn private(path: &Path, kind: Kind, loose: bool) -> Result<Private, KeyError> {
             return Err(KeyError::Loose { path: path.to_owned(), mode });
         }
         tracing::warn!(
-            "private key {} has mode {mode:04o}: every user of this machine can get at it; use mode 0600",
+            "private key {} has mode {mode:04o}: every user of this machine can access it; use \
+             mode 0600",
             path.display()
         );
     }
@@ -216,7 +217,7 @@ fn private_in(text: Zeroizing<Vec<u8>>, path: &Path, kind: Kind) -> Result<Priva
     let key = pem::private_key(&text)
         .ok()
         .flatten()
-        .ok_or_else(|| wrong_key(WHAT, path, kind, "no private key in PEM, or half of one"))?;
+        .ok_or_else(|| wrong_key(WHAT, path, kind, "no private key in PEM, or a truncated one"))?;
     let secret = keys::to_pkcs8(&key);
     let pkcs8 = PrivatePkcs8KeyDer::from(secret.as_slice());
     let pair = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, kind.family())
@@ -243,7 +244,7 @@ fn public_in(text: &[u8], path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> 
             X509Certificate::from_der(&certificate).map_err(|_| wrong("a damaged certificate"))?;
         return bits(parsed.public_key(), kind).ok_or_else(|| wrong(other));
     }
-    Err(wrong("no public key in PEM, or half of one"))
+    Err(wrong("no public key in PEM, or a truncated one"))
 }
 
 /// The `subjectPublicKey`, if the key is of this kind.

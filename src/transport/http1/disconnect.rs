@@ -64,7 +64,7 @@ impl<S: AsyncRead + Unpin> DisconnectDetector<S> {
             if buffer.filled().is_empty() {
                 return Err(io::Error::new(
                     io::ErrorKind::ConnectionAborted,
-                    "the client has left",
+                    "the client has disconnected",
                 ));
             }
             self.ahead.extend_from_slice(buffer.filled());

@@ -45,7 +45,7 @@ pub enum DialError {
     NotHttp2 { address: String, source: io::Error },
     #[error("dial {address}: the URL names no host, so TLS cannot verify it")]
     Name { address: String },
-    #[error("dial {address}: the URL asks for TLS and no TLS configuration is there")]
+    #[error("dial {address}: the URL requires TLS, but TLS is not configured")]
     NoTls { address: String },
 }
 

@@ -196,7 +196,10 @@ impl Credentials {
         let mut state = self.inner.state.lock();
         state.unwritten.retain(|other| other.issuer_key_id() != list.issuer_key_id());
         if let Err(error) = written {
-            tracing::error!(%error, "cannot write a revocation list; it is enforced, and tried again");
+            tracing::error!(
+                %error,
+                "cannot write a revocation list; it is enforced, and the write will be retried"
+            );
             state.unwritten.push(list);
         }
         // `replace` enforces the CRL even if other files are invalid, and logs those errors itself.
@@ -210,7 +213,7 @@ impl Credentials {
         for list in unwritten {
             if crl::keep(&self.inner.tls, &list).is_ok() {
                 self.inner.state.lock().unwritten.retain(|other| *other != list);
-                tracing::info!("wrote a revocation list that the disk had not taken");
+                tracing::info!("wrote a revocation list after an earlier write had failed");
             }
         }
     }

@@ -63,7 +63,7 @@ pub enum ListRefused {
     #[error("it is no newer than the one that is here")]
     Older,
     /// No file is configured to store received CRLs for the port (client or peer) in question.
-    #[error("this member keeps no lists of others for that port")]
+    #[error("this member has no file in which to store received revocation lists for that port")]
     NotKept,
 }
 

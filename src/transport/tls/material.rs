@@ -276,7 +276,7 @@ impl Material {
             }
         }
         for (key, mode) in self.keys.iter().filter_map(|(key, mode)| Some((key, (*mode)?))) {
-            let text = "every user of this machine can get at it; use mode 0600";
+            let text = "every user of this machine can access it; use mode 0600";
             self.warnings
                 .push(format!("private key {} has mode {mode:04o}: {text}", key.display()));
         }

@@ -79,8 +79,8 @@ fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
 
 fn missing_key(bytes: &[u8]) -> &'static str {
     if contains(bytes, b"ENCRYPTED PRIVATE KEY-----") {
-        "the key is protected by a passphrase, which a daemon cannot be asked for; store it decrypted \
-         with mode 0600"
+        "the key is protected by a passphrase, which a daemon cannot prompt for; store it \
+         decrypted with mode 0600"
     } else if contains(bytes, b"-----BEGIN CERTIFICATE-----") {
         "it holds a certificate; are the certificate and key paths swapped?"
     } else {

@@ -255,7 +255,7 @@ pub fn verify_chain(
     let roots = system_roots::from_file(ca_file).map_err(|error| other(error.to_string()))?;
     let provider = provider::choose(&TlsLimits::default());
     let mut chain = chain.iter().map(|der| CertificateDer::from(der.as_slice()));
-    let leaf = chain.next().ok_or_else(|| other("no certificate was shown".to_owned()))?;
+    let leaf = chain.next().ok_or_else(|| other("no certificate was presented".to_owned()))?;
     let others: Vec<CertificateDer<'_>> = chain.collect();
     let now = UnixTime::since_unix_epoch(Duration::from_secs(now.max(0).cast_unsigned()));
     let purpose = if client { Purpose::Client } else { Purpose::Server };

@@ -97,7 +97,8 @@ pub(crate) fn require_fips<C>(config: C, is_fips: fn(&C) -> bool) -> Result<C, T
 pub fn random<const N: usize>() -> Result<[u8; N], TlsError> {
     let mut bytes = [0; N];
     let filled = ::aws_lc_rs::rand::fill(&mut bytes);
-    filled.map_err(|_| TlsError::Setup("the system gives no random numbers".to_owned()))?;
+    filled
+        .map_err(|_| TlsError::Setup("the system's random number generator failed".to_owned()))?;
     Ok(bytes)
 }
 

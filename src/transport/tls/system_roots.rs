@@ -66,7 +66,7 @@ pub(crate) fn from_file(path: &Path) -> Result<Arc<Roots>, TlsError> {
         roots.add(&certificate).map_err(|error| TlsError::Content {
             what,
             path: path.to_owned(),
-            detail: format!("certificate number {} is no usable CA: {error}", at + 1),
+            detail: format!("certificate number {} is not a usable CA: {error}", at + 1),
         })?;
     }
     Ok(Arc::new(roots))

@@ -76,7 +76,8 @@ impl Rules {
             let CertificateInfo { dns_names, ip_addresses, .. } = read(leaf)?;
             let allowed = &self.allowed_hostname;
             return Err(refuse(&format!(
-                "it is valid for {dns_names:?} and {ip_addresses:?}, for none of the allowed {allowed:?}"
+                "it is valid for {dns_names:?} and {ip_addresses:?}, but for none of the \
+                 allowed {allowed:?}"
             )));
         }
         Ok(())

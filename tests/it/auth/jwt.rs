@@ -163,9 +163,9 @@ async fn keys_are_taken_up_live_and_bad_files_are_not() {
     };
     let half = || fs::write(&key, &whole[..whole.len() / 2]).unwrap();
     let damages: [(&dyn Fn(), &str); 3] = [
-        (&half, "or half of one"),
+        (&half, "or a truncated one"),
         (&mixed, "do not belong together"),
-        (&loose, "mode 0644 lets every user of this machine at it"),
+        (&loose, "mode 0644 lets every user of this machine access it"),
     ];
     for (damage, reason) in damages {
         // The server must notice the change without a SIGHUP.

@@ -73,7 +73,7 @@ fn a_healthy_server_passes_every_check() {
     for word in ["reachable", "TLS 1.3", "h2", "trusted by", "serverAuth", "127.0.0.1 is among"] {
         assert!(result.stdout.contains(word), "{word}: {}", result.stdout);
     }
-    assert!(result.stdout.contains("took the client certificate"), "{}", result.stdout);
+    assert!(result.stdout.contains("accepted the client certificate"), "{}", result.stdout);
     let status = certs.run(&["status", "--endpoints", &server.url()]);
     assert_eq!((status.code, status.stdout.lines().count()), (Some(0), 3), "{}", status.stdout);
     let with_nobody = format!("{},https://127.0.0.1:1", server.url());
@@ -159,14 +159,14 @@ fn status_flags_a_certificate_of_an_unknown_ca() {
     }
     let status = certs.run(&["status"]);
     assert_eq!(status.code, Some(1), "{}", status.stdout);
-    assert!(row(&status, "clients/other.crt").contains("which is no CA in"));
+    assert!(row(&status, "clients/other.crt").contains("which is not a CA in"));
     assert!(row(&status, "clients/admin.crt").ends_with(" ok"), "{}", status.stdout);
     assert!(row(&status, "server.crt").contains(" server "), "{}", status.stdout);
     let server = certs.server();
     assert_eq!(certs.run(&["status", "--endpoints", &server.url()]).code, Some(0));
     let other = stranger.run(&["status", "--endpoints", &server.url()]);
     assert_eq!(other.code, Some(1));
-    assert!(other.stdout.contains("which is no CA in"), "{}", other.stdout);
+    assert!(other.stdout.contains("which is not a CA in"), "{}", other.stdout);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn verify_explains_why_a_client_certificate_is_refused() {
         (why(&certs, "clients/app"), "was revoked"),
         (why(&certs, "clients/admin"), "not among those the server admits"),
         (why(&certs, "server"), "not for clients"),
-        (why(&certs, "peer"), "the server takes those of"),
+        (why(&certs, "peer"), "the server accepts only certificates from"),
         (why(&stranger, "clients/admin"), &certs.name_of("client-ca.crt")),
     ] {
         assert!(result.contains(printed), "{printed}: {result}");

@@ -251,7 +251,7 @@ fn a_token_is_not_spent_in_the_directory_of_another_ca() {
     let text = token(&certs, &issuer, "client", "app", &[]);
     let before = other.contents();
     let refused = join(other.home.dir(), &text, &[]);
-    assert!(refused.stderr.contains("is of another CA"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("is from another CA"), "{}", refused.stderr);
     assert!(other.contents() == before, "something was changed there");
     join(&certs.home.path("app"), &text, &[]).good();
 }
@@ -265,14 +265,14 @@ fn join_refuses_an_issuer_that_does_not_match_the_pin() {
     let text = token(&certs, &impostor, "client", "app", &[]);
     let refused = join(&certs.home.path("one"), &text, &[]);
     assert_eq!(refused.code, Some(1));
-    assert!(refused.stderr.contains("is not the issuer that is known"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("is not the expected issuer"), "{}", refused.stderr);
     // A server certificate from the same root does not pass as the issuer's.
     let server = certs.server();
     let words = ["token", "create", "--role=client", "--name=app", "--issuer", &server.url()];
     let text = certs.run(&words).good().stdout;
     let refused = join(&certs.home.path("two"), text.trim(), &[]);
     assert_eq!(refused.code, Some(1));
-    assert!(refused.stderr.contains("is not the issuer that is known"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("is not the expected issuer"), "{}", refused.stderr);
     issuer.process.signal("TERM");
     assert!(issuer.process.wait_end().success());
     let plain = certs.run(&["serve", "--listen=http://127.0.0.1:0"]);

@@ -163,7 +163,7 @@ async fn connections_beyond_the_limit_are_closed_until_others_end() {
     }
     assert!(connect(at, HERE, Arc::clone(&config)).await.is_err(), "one more is open");
     issuer.process.wait_line("why", |line| {
-        line.contains("connection closed: too many are open").then_some(())
+        line.contains("connection closed: too many connections are open").then_some(())
     });
     let mut first = open.swap_remove(0);
     // The connections within the limit are served: the server's SETTINGS frame arrives.

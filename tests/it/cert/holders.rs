@@ -14,7 +14,7 @@ fn a_join_with_a_reserved_name_is_refused_and_does_not_spend_the_token() {
     let token = first.token("m2", &[]);
     for name in [FORGED, &member_mark("m1"), "0.MEMBER.etcd.Invalid.", "issuer.etcd.invalid"] {
         let joined = Machine::new("m2").enter(&format!("cert join --san={name}"), &token);
-        assert_refused(&joined, "no name a machine may be certified for");
+        assert_refused(&joined, "not allowed as a name in a machine's");
     }
     Machine::new("m2").enter("cert join", &token).good();
 }

@@ -229,7 +229,7 @@ fn the_root_key_and_a_clients_certificate_are_enough_for_a_new_machine() {
     new.run(&["recover", &key, "--trust", &client]).good();
     let server = new.server();
     let verified = lost.run(&["verify", &server.url()]).good();
-    assert!(verified.stdout.contains("took the client certificate"), "{}", verified.stdout);
+    assert!(verified.stdout.contains("accepted the client certificate"), "{}", verified.stdout);
 }
 
 #[test]

@@ -122,7 +122,7 @@ fn three_members_from_one_directory_and_a_client_is_none_of_them() {
     let pair = ["--cert", "pki/nodes/m2/peer.crt", "--key", "pki/nodes/m2/peer.key"];
     let verify = [&["verify", &url, "--cacert", "pki/peer-ca.crt"][..], &pair].concat();
     let result = certs.run(&verify);
-    assert!(result.stdout.contains("took the client certificate"), "{}", result.stdout);
+    assert!(result.stdout.contains("accepted the client certificate"), "{}", result.stdout);
     certs.run(&["revoke", "m2"]).good();
     eventually("the refusal", || (certs.run(&verify).code == Some(1)).then_some(()));
     members[0].wait_line("the reason", |line| {

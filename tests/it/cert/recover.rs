@@ -78,7 +78,11 @@ fn a_backup_replaces_a_cluster_only_by_force_and_the_former_members_serve_nothin
     assert_refused(&refused, &format!("m1 has newer data, up to revision {seen}"));
     assert_says(
         &refused,
-        &["it is of 2026-01-02 03:04:05Z", &format!("to {seen}, and any later"), "the member m3"],
+        &[
+            "it dates from 2026-01-02 03:04:05Z",
+            &format!("to {seen}, and any later"),
+            "the member m3",
+        ],
     );
     let forced = format!("recover {backup} --force");
     first.etcd(&format!("{forced} --dry-run")).good();

@@ -236,5 +236,5 @@ fn a_futile_renewal_is_logged_once_and_repeated_with_backoff() {
     let member = member(&home, "m1", at, &format!("m1={}", url(at.1)));
     let count = |what: &str| member.output().iter().filter(|line| line.contains(what)).count();
     eventually("the third renewal", || (count("renewed by the issuer") >= 3).then_some(()));
-    assert_eq!(count("to be renewed again at once"), 1);
+    assert_eq!(count("is already due for renewal"), 1);
 }

@@ -253,7 +253,11 @@ fn a_crl_is_enforced_on_every_listener() {
         |url: &String| certs.run(&["verify", url, "--server-name=localhost", certificate, key]);
     for url in &urls {
         let result = verify(url).good();
-        assert!(result.stdout.contains("took the client certificate"), "{url}: {}", result.stdout);
+        assert!(
+            result.stdout.contains("accepted the client certificate"),
+            "{url}: {}",
+            result.stdout
+        );
     }
     certs.run(&["revoke", "app"]).good();
     for url in &urls {

@@ -117,7 +117,7 @@ fn a_member_that_is_down_blocks_a_rotation_unless_it_is_forced() {
         (!again.stderr.contains("\"m1\"") && !again.stderr.contains("\"m2\"")).then_some(())
     });
     let forced = cluster.rotate_with("start", &["--timeout=0s", "--force"]).good();
-    assert!(forced.stderr.contains("going on without what is missing"), "{}", forced.stderr);
+    assert!(forced.stderr.contains("continuing because of --force"), "{}", forced.stderr);
     assert_eq!(forced.json()["phase"], "reissuing");
     eventually("a write through those that are up", || {
         let put = enrol::etcdctl(&cluster.certs, cluster.addresses[0].0, &["put", "k", "2"]);

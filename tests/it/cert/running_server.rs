@@ -153,11 +153,11 @@ fn files_that_are_refused_are_named_and_the_last_good_ones_serve() {
         _ => half("client-ca.crt"),
     };
     for (number, file, printed) in [
-        (0, "server.crt", "cut short"),
+        (0, "server.crt", "truncated"),
         (1, "server.key", "does not belong to"),
         (2, "server.crt", "No such file"),
         (3, "server.key", "has mode 0644"),
-        (4, "client-ca.crt", "cut short"),
+        (4, "client-ca.crt", "truncated"),
     ] {
         damage(number);
         eventually(printed, || {

@@ -263,7 +263,7 @@ async fn the_status_knows_of_the_plaintext_that_an_interrupted_change_leaves() {
     let while_running = status(&subject, 1);
     process.kill();
     for (is_ok, text) in [while_running, status(&subject, 1)] {
-        assert!(!is_ok && text.starts_with("a change of key is unfinished"), "{text}");
+        assert!(!is_ok && text.starts_with("a key change is unfinished"), "{text}");
     }
 
     subject.clear_rules();
@@ -275,7 +275,7 @@ async fn the_status_knows_of_the_plaintext_that_an_interrupted_change_leaves() {
     stop(process, false);
     assert_is_under(&subject, Some(1));
     let (is_ok, text) = status(&subject, 1);
-    assert!(is_ok && text.starts_with("all data is under master key"), "{text}");
+    assert!(is_ok && text.starts_with("all data is encrypted with master key"), "{text}");
 }
 
 /// The trace offsets after each rename outside the state database, up to the last of a header.

@@ -18,7 +18,7 @@ fn keygen_makes_a_private_file_and_never_replaces_one() {
     let key = fs::read_to_string(home.path("c.key")).unwrap();
     assert_eq!(fs::metadata(home.path("c.key")).unwrap().permissions().mode() & 0o777, 0o600);
     assert_ne!(key, fs::read_to_string(home.path("a.key")).unwrap());
-    assert!(home.error("etcdutl encryption keygen c.key").contains("it exists"));
+    assert!(home.error("etcdutl encryption keygen c.key").contains("the file exists"));
     assert_eq!(key, fs::read_to_string(home.path("c.key")).unwrap());
 
     let member = home.start("--encryption-key=c.key");
@@ -50,7 +50,7 @@ fn the_status_names_what_it_finds_beside_the_store() {
     fs::rename(home.path(kept), home.path("data/backups")).unwrap();
     let output = home.command(status).output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    let skipped = "not checked, as it is no part of the store: \"data/backups\"\n";
+    let skipped = "not checked, as it is not part of the store: \"data/backups\"\n";
     assert_eq!(String::from_utf8(output.stderr).unwrap(), skipped);
 }
 

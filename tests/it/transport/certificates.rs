@@ -138,7 +138,7 @@ async fn files_that_do_not_pass_never_replace_what_works() {
     let good = std::fs::read(pki.path("server.crt")).unwrap();
     let half = &good[..good.len() / 2];
     for (content, complaint) in [
-        (half, "cut short"),
+        (half, "truncated"),
         (b"".as_slice(), "no PEM certificate"),
         (&std::fs::read(pki.path("client.crt")).unwrap(), "does not belong"),
         (&std::fs::read(pki.path("server.key")).unwrap(), "swapped"),

@@ -62,7 +62,7 @@ pub(in crate::cli::cert) fn request(
     context: &Context,
 ) -> Result<Report, CommandError> {
     let [kind, name] = args.rest.as_slice() else {
-        let hint = "say for what and for whom: etcd cert csr server|peer|client NAME";
+        let hint = "give the certificate's kind and name: etcd cert csr server|peer|client NAME";
         return Err(CommandError::Usage(hint.to_owned()));
     };
     let purpose = context::purpose(kind)?;
@@ -92,10 +92,10 @@ pub(in crate::cli::cert) fn request(
     report.set("names", leaf.hosts.into());
     let file = shell_word(&csr.file_name().unwrap_or_default().to_string_lossy());
     report.next(&[
-        format!("carry {} to the machine with the CA", csr.display()),
+        format!("copy {} to the machine with the CA", csr.display()),
         format!("there: etcd cert sign {kind} {file}"),
         format!(
-            "carry the certificate back to {}, and with it ca.crt, client-ca.crt, peer-ca.crt, \
+            "copy the certificate back to {}, and with it ca.crt, client-ca.crt, peer-ca.crt, \
              client.crl and peer.crl if they are not here",
             files.certificate.display()
         ),
@@ -140,7 +140,7 @@ fn write_request(
         None => {
             let key = Key::generate()?;
             write_all(&[New::private(key_path, key.secret().expose(), owner)])?;
-            steps.push(step(key_path, Action::Made, "the key: stays here"));
+            steps.push(step(key_path, Action::Made, "the private key; it stays on this machine"));
             key
         }
     };
@@ -151,7 +151,7 @@ fn write_request(
         if old.public() != key.public() || old.hosts != leaf.hosts {
             let path = csr.display();
             return Err(CommandError::Failed(format!(
-                "{path} is there already with another key or other names; --force replaces it"
+                "{path} already exists with another key or other names; --force replaces it"
             )));
         }
         steps.push(step(csr, Action::Kept, what));
@@ -165,13 +165,14 @@ fn write_request(
 
 pub(in crate::cli::cert) fn sign(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [kind, file] = args.rest.as_slice() else {
-        let hint = "say for what and which request: etcd cert sign server|peer|client FILE.csr";
+        let hint = "give the certificate's kind and the CSR file: etcd cert sign \
+            server|peer|client FILE.csr";
         return Err(CommandError::Usage(hint.to_owned()));
     };
     let purpose = context::purpose(kind)?;
     let csr = context::absolute(file)?;
     let text = read(&csr)?
-        .ok_or_else(|| CommandError::Failed(format!("there is no {}", csr.display())))?;
+        .ok_or_else(|| CommandError::Failed(format!("{} does not exist", csr.display())))?;
     let request = Request::read(&csr.display().to_string(), &text)?;
     let pki = Pki::open(context::layout(args)?, context.now)?;
     let out = match args.get(&OUT_FILE) {
@@ -211,9 +212,9 @@ pub(in crate::cli::cert) fn sign(args: &Args, context: &Context) -> Result<Repor
         report.set("not_after", info.not_after.into());
     }
     report.next(&[
-        format!("carry {} back to where the key is", out.display()),
+        format!("copy {} back to the machine that has the key", out.display()),
         format!(
-            "take it back if it was a mistake: etcd cert revoke {}{}",
+            "revoke it if it was a mistake: etcd cert revoke {}{}",
             shell_path(&out),
             dir_flag(pki.layout())
         ),
@@ -238,7 +239,7 @@ fn sign_request(
         }
         Some(_) => {
             let path = out.display();
-            let why = "is there already and does not match this request";
+            let why = "already exists and does not match this request";
             return Err(CommandError::Failed(format!("{path} {why}; --force replaces it")));
         }
     };

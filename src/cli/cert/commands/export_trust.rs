@@ -23,7 +23,7 @@ file --out names; its fingerprints go to standard error.",
 
 pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
     if let Some(word) = args.rest.first() {
-        return Err(CommandError::Usage(format!("{word:?} is one word too many")));
+        return Err(CommandError::Usage(format!("unexpected argument {word:?}")));
     }
     if args.get(&OUT).is_none() {
         args.warn_of(&[*FORCE], "without --out");
@@ -63,7 +63,8 @@ pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Repor
     report.note(format!("SHA-256 of the certificate: {whole}"));
     report.note(format!("SHA-256 of its key (SPKI):  {key}"));
     report.note_next(&[
-        "compare the first over the telephone before you trust a file that came by mail".to_owned(),
+        "before you trust a copy of this certificate, compare its SHA-256 over a separate channel"
+            .to_owned(),
     ]);
     Ok(report)
 }
@@ -77,7 +78,7 @@ fn write(out: &std::path::Path, pem: &str, force: bool) -> Result<Step, CommandE
         Some(_) if !force => {
             let path = out.display();
             return Err(CommandError::Failed(format!(
-                "{path} is there already; --force replaces it"
+                "{path} already exists; --force replaces it"
             )));
         }
         Some(_) => Action::Replaced,

@@ -44,7 +44,7 @@ cert issue client backup --ttl 30d",
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [kind, name] = args.rest.as_slice() else {
-        let hint = "say for what and for whom: etcd cert issue server|peer|client NAME";
+        let hint = "give the certificate's kind and name: etcd cert issue server|peer|client NAME";
         return Err(CommandError::Usage(hint.to_owned()));
     };
     let purpose = context::purpose(kind)?;
@@ -201,14 +201,13 @@ fn report_names(files: &Files, leaf: &Leaf, report: &mut Report) -> Result<(), C
     if info.common_name.is_empty() != leaf.common_name.is_empty() {
         let path = files.certificate.display();
         let name = &info.common_name;
-        report
-            .warn(format!("{path} was kept with the common name {name:?}; --force makes it anew"));
+        report.warn(format!("{path} was kept with the common name {name:?}; --force reissues it"));
     }
     let missing: Vec<&str> =
         leaf.hosts.iter().filter(|host| !info.is_for(host)).map(String::as_str).collect();
     if !missing.is_empty() {
         report.warn(format!(
-            "{} was kept and is not valid for {}; --force makes it anew",
+            "{} was kept and is not valid for {}; --force reissues it",
             files.certificate.display(),
             missing.join(", ")
         ));

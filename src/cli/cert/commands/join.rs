@@ -29,7 +29,7 @@ flags! { pub(in crate::cli::cert) FLAGS + [ADDRESS, NOW, SAN];
     DATA_DIR: String = "data-dir", "Where the member keeps its data.", placeholder("DIR");
     TIMEOUT: String = "timeout", "How long to wait for the cluster to admit the member.", placeholder("5m");
     FORCE: bool = "force",
-        "Make new keys, and leave another CA or cluster; its CA keys and its data are set aside.";
+        "Make new keys, and leave the present CA or cluster; its CA keys and data are set aside.";
 }
 
 /// Those of `etcd rejoin`, and those for applications.

@@ -26,7 +26,7 @@ cert list db2 --output json",
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if let Some(word) = args.rest.get(1) {
-        return Err(CommandError::Usage(format!("{word:?} is one word too many")));
+        return Err(CommandError::Usage(format!("unexpected argument {word:?}")));
     }
     let layout = context::layout(args)?;
     let unreached = context::sync_issuers(&layout)?.unreached;

@@ -25,7 +25,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         (Some("remove"), false) => Some(false),
         (Some("list"), true) => None,
         _ => {
-            let hint = "say what to do: etcd cert names add NAME…, remove NAME… or list";
+            let hint = "give a subcommand: etcd cert names add NAME…, remove NAME… or list";
             return Err(CommandError::Usage(hint.to_owned()));
         }
     };

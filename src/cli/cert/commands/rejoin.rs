@@ -1,4 +1,4 @@
-//! `etcd rejoin`: mends this machine's member.
+//! `etcd rejoin`: repairs this machine's member.
 
 use super::join::{FLAGS, token};
 use crate::cli::cert::command::{Args, command, perform_as};

@@ -77,8 +77,9 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
             known.issuers = context::issuers(args.list(&ISSUER), String::new())?;
         }
         if life.is_some() || !more.is_empty() {
-            let hint = "the issuer gives what the certificate had; --san and --ttl work beside the \
-                        CAs; a member gets a new address with `etcd rejoin TOKEN`";
+            let hint = "the issuer renews a certificate with its present names and validity; \
+                --san and --ttl work only on a machine with the CA keys; a member gets a new \
+                address with `etcd rejoin TOKEN`";
             return Err(CommandError::Usage(hint.to_owned()));
         }
         return by_issuer(layout, known, leaves, args, context);
@@ -265,11 +266,14 @@ impl Results {
             let mut next = after_renewal(layout, &steps);
             let nodes = layout.nodes_dir();
             if changed().any(|step| step.path.starts_with(&nodes)) {
-                next.push(format!("copy what changed below {} to its machine", nodes.display()));
+                next.push(format!(
+                    "copy the changed files below {} to their machines",
+                    nodes.display()
+                ));
             }
             report.next(&next);
         } else if skipped.is_empty() {
-            report.say("\nNothing is due; --force renews all the same.");
+            report.say("\nNothing is due; --force renews anyway.");
         }
         report
     }

@@ -33,7 +33,7 @@ pub(super) const PROXY_ADVICE: &str = "`etcd grpc-proxy` gets no CRL from the me
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [which] = args.rest.as_slice() else {
-        let hint = "say which: etcd cert revoke SERIAL|NAME|FILE";
+        let hint = "name the certificate: etcd cert revoke SERIAL|NAME|FILE";
         return Err(CommandError::Usage(hint.to_owned()));
     };
     let layout = context::layout(args)?;
@@ -104,7 +104,8 @@ fn find(pki: &Pki, which: &str) -> Result<Target, CommandError> {
         if pki.purpose(info)?.is_none() && !pki.has_signed(info)? {
             let issuer = &info.issuer;
             return Err(CommandError::Failed(format!(
-                "{which}: issued by {issuer:?}, which is no CA here; revoke it there"
+                "{which}: issued by {issuer:?}, which is not a CA of this directory; revoke it \
+                 on the machine with that CA"
             )));
         }
     }
@@ -121,7 +122,8 @@ fn next(layout: &Layout, steps: &[Step]) -> Vec<String> {
         return vec!["nothing to do: it was on the list already".to_owned()];
     }
     if layout.is_separated() {
-        let done = "nothing, if this machine's member runs: within seconds all members refuse it, and close its connections";
+        let done = "nothing to do if this machine's member runs: within seconds all members \
+            refuse it, and close its connections";
         return vec![done.to_owned()];
     }
     vec![

@@ -59,7 +59,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [verb] = args.rest.as_slice() else {
         return Err(CommandError::Usage(
-            "say what to do: start, status, finish or abort".to_owned(),
+            "give a subcommand: start, status, finish or abort".to_owned(),
         ));
     };
     match verb.as_str() {
@@ -74,7 +74,7 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         "finish" => rotation.finish(),
         "abort" => rotation.abort(),
         other => {
-            let hint = "there are start, status, finish and abort";
+            let hint = "expected start, status, finish or abort";
             Err(CommandError::Usage(format!("{other:?} is not known; {hint}")))
         }
     }
@@ -136,8 +136,8 @@ impl Rotation {
         report.set("generation", trusted.generation.into());
         let dir = dir_flag(&self.layout);
         report.next(&[
-            "members renew their certificates by themselves now; bring the new files to clients that \
-             use a copy of those above, and the new ca.crt to all clients, whenever it suits"
+            "members now renew their certificates by themselves; copy the new files above to \
+             the clients that use them, and the new ca.crt to all clients when convenient"
                 .to_owned(),
             format!("see what is left: etcd cert rotate-ca status{dir}"),
             format!("then drop the old CAs: etcd cert rotate-ca finish{dir}"),
@@ -150,17 +150,18 @@ impl Rotation {
         match trusted.phase {
             Phase::Settled => return self.settled(),
             Phase::Trusting => {
-                let hint = "`etcd cert rotate-ca start` goes on with it, `abort` gives it up";
+                let hint = "`etcd cert rotate-ca start` continues the replacement, and `abort` \
+                    cancels it";
                 return Err(CommandError::Failed(format!(
                     "the old CAs still sign, so they cannot be dropped; {hint}"
                 )));
             }
             Phase::Reissuing => {
-                self.wait("be done with the old CAs", |view| view.missing(true))?;
+                self.wait("have stopped using the old CAs", |view| view.missing(true))?;
             }
             Phase::Finishing => {}
         }
-        self.end("The old CAs are trusted no more, and their keys are gone", None)
+        self.end("The old CAs are no longer trusted, and their keys are gone", None)
     }
 
     fn abort(&self) -> Result<Report, CommandError> {
@@ -168,7 +169,7 @@ impl Rotation {
         match trusted.phase {
             Phase::Settled => return self.settled(),
             Phase::Finishing => {
-                let hint = "it has to be finished: etcd cert rotate-ca finish";
+                let hint = "finish the replacement: etcd cert rotate-ca finish";
                 return Err(CommandError::Failed(format!("the old CAs are gone already; {hint}")));
             }
             Phase::Trusting => {}
@@ -179,8 +180,8 @@ impl Rotation {
                 reissue(&pki, &mut Report::default())?;
             }
         }
-        self.wait("be done with the new CAs", View::shows_others)?;
-        self.end("The new CAs were given up, and their keys are gone", None)
+        self.wait("have stopped using the new CAs", View::shows_others)?;
+        self.end("The new CAs were discarded, and their keys are gone", None)
     }
 
     /// Handles `finish` or `abort` when no rotation is in progress, completing an interrupted
@@ -286,12 +287,15 @@ impl Rotation {
                     ""
                 };
                 if self.force {
-                    eprintln!("going on without what is missing:\n  {list}");
+                    eprintln!(
+                        "continuing because of --force, although these are not ready:\n  {list}"
+                    );
                     return Ok(());
                 }
                 return Err(CommandError::Failed(format!(
-                    "not everybody is known to {what}:\n  {list}\nmend that{gone} and repeat the command; \
-                     --timeout waits longer, --force leaves behind what is missing"
+                    "not all members and clients are known to {what}:\n  {list}\nfix that{gone} \
+                     and repeat the command; --timeout waits longer, and --force continues \
+                     without them"
                 )));
             }
             if missing != last_missing {

@@ -55,7 +55,7 @@ const STANDING_BY: &str = "another issuer of these CAs is serving certificates o
 
 pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
     if let Some(word) = args.rest.first() {
-        return Err(CommandError::Usage(format!("{word:?} is one word too many")));
+        return Err(CommandError::Usage(format!("unexpected argument {word:?}")));
     }
     let layout = context::layout(args)?;
     let options = options(args, layout.clone())?;
@@ -194,7 +194,7 @@ async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result
         tracing::warn!(tasks = ?overrun, "tasks did not stop within their deadline");
     }
     match fatal {
-        Some(fatal) => Err(failed(format!("the issuer cannot go on: {fatal}"))),
+        Some(fatal) => Err(failed(format!("the issuer cannot continue: {fatal}"))),
         None => Ok(()),
     }
 }

@@ -27,7 +27,7 @@ issuer the member's addresses. Without the directory DIR-issuer it does nothing.
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if let Some(word) = args.rest.first() {
-        return Err(CommandError::Usage(format!("{word:?} is one word too many")));
+        return Err(CommandError::Usage(format!("unexpected argument {word:?}")));
     }
     let missing = || {
         CommandError::Failed(

@@ -246,7 +246,7 @@ fn of_servers(
             Probe::Unreachable(error) => rows.push(without(handshake::explain(&error, &url).0)),
             Probe::Reached(probe) if probe.chain.is_empty() => {
                 rows.push(without(
-                    "showed no certificate; `etcd cert verify` explains why".to_owned(),
+                    "presented no certificate; `etcd cert verify` explains why".to_owned(),
                 ));
             }
             Probe::Reached(probe) => {
@@ -336,7 +336,7 @@ fn foreign(chain: &[CertificateInfo], ca_files: &[&Path]) -> Option<String> {
     (!found.is_empty() && found.iter().all(unknown)).then(|| {
         let dir = ca_files.first().and_then(|path| path.parent()).unwrap_or(Path::new("."));
         let issuer = &leaf.issuer_name;
-        format!("of {issuer:?}, which is no CA in {}", dir.display())
+        format!("issued by {issuer:?}, which is not a CA in {}", dir.display())
     })
 }
 

@@ -26,7 +26,8 @@ flags! { FLAGS;
     ISSUER: Vec<String> = "issuer",
         "URLs of the issuer. Default: port 2382 of the member's address or this machine's name.", placeholder("URL,…");
     SAN: Vec<String> = "san",
-        "The only new names, besides NAME, that the member's certificates may get.", placeholder("NAME,…");
+        "New host names and addresses, besides NAME, that the member's certificates may have.",
+        placeholder("NAME,…");
     CAN_ISSUE: bool = "can-issue",
         "The member also gets the keys of the issuing CAs, so that it renews certificates and admits\n    \
              machines when this one is lost.";
@@ -69,7 +70,7 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
             revoke(args, context, id)
         }
         _ => {
-            let hint = "say what to do: etcd cert token create|list|revoke ID";
+            let hint = "give a subcommand: etcd cert token create|list|revoke ID";
             Err(CommandError::Usage(hint.to_owned()))
         }
     }
@@ -160,7 +161,10 @@ fn describe(token: &Token, record: &Record, layout: &Layout, is_packaged: bool) 
     let issuer = if is_packaged { "systemctl status etcd-issuer" } else { &by_hand };
     report.note_next(&[
         format!("on the new machine:  etcd cert join {text}{now}"),
-        format!("the issuer must run, and be reached from there at {}:  {issuer}", urls.join(", ")),
+        format!(
+            "the issuer must run, and be reachable from that machine at {}:  {issuer}",
+            urls.join(", ")
+        ),
     ]);
     report
 }
@@ -189,7 +193,8 @@ fn uses(args: &Args, role: Role) -> Result<u32, CommandError> {
     let uses = uses
         .ok_or_else(|| CommandError::Usage(format!("--uses is 1 to {MAX_USES}, not {text:?}")))?;
     if role == Role::Member && uses > 1 {
-        let hint = "a member has a name of its own, so its token has one use; make one for each";
+        let hint = "a member's token has one use, because each member has its own name; make \
+            one token for each";
         return Err(CommandError::Usage(hint.to_owned()));
     }
     Ok(uses)
@@ -255,11 +260,15 @@ fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandErr
         report.say(format!("revoked   {whose}"));
     }
     if record.can_issue && !record.keys.is_empty() {
-        report.warn("its holder has the keys of the issuing CAs; only `etcd cert rotate-ca` takes that back");
+        report.warn(
+            "its holder has the keys of the issuing CAs; only `etcd cert rotate-ca` \
+            invalidates them",
+        );
     }
     if !record.keys.is_empty() {
         report.next(&[format!(
-            "what was signed with it still holds; to take that back: etcd cert revoke {}{}",
+            "certificates that were issued for it stay valid; to revoke them: etcd cert revoke \
+             {}{}",
             shell_word(&record.name),
             dir_flag(pki.layout())
         )]);

@@ -48,7 +48,8 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         }
         (false, [url]) => server(url, args, context),
         _ => {
-            let hint = "say what: etcd cert verify URL, or etcd cert verify --pair CERT KEY";
+            let hint = "name a server or a key pair: etcd cert verify URL, or etcd cert verify \
+                --pair CERT KEY";
             Err(CommandError::Usage(hint.to_owned()))
         }
     }
@@ -106,13 +107,13 @@ fn protocol(probe: &ProbeResult, url: &Url, checks: &mut Checklist) {
         ),
         Some(HandshakeFailure::Silent) if !shook => checks.fail(
             "protocol",
-            "the server takes the connection and says nothing",
+            "the server accepts the connection but does not respond",
             "something else may listen there, or the server is stuck: check its log",
         ),
         Some(HandshakeFailure::Closed) if !shook => checks.fail(
             "protocol",
-            "the server ends the connection before it shows a certificate",
-            "it may speak plaintext (http://), or be no etcd: check its log",
+            "the server closes the connection before it presents a certificate",
+            "it may speak plaintext (http://), or may not be etcd: check its log",
         ),
         Some(HandshakeFailure::Other(why)) if !shook => checks.fail(
             "protocol",
@@ -126,8 +127,8 @@ fn protocol(probe: &ProbeResult, url: &Url, checks: &mut Checklist) {
         ),
         _ => {
             let version = probe.version.unwrap_or("TLS");
-            let suite = probe.suite.as_deref().unwrap_or("suite not known");
-            let inside = probe.alpn.as_deref().unwrap_or("nothing agreed on inside");
+            let suite = probe.suite.as_deref().unwrap_or("unknown cipher suite");
+            let inside = probe.alpn.as_deref().unwrap_or("no ALPN protocol");
             checks.pass("protocol", format!("{version}, {suite}, {inside}"));
         }
     }
@@ -146,7 +147,7 @@ fn trust(
         info.iter().map(|one| format!("{:?} by {:?}", one.common_name, one.issuer_name)).collect();
     let links = links.join(", ");
     let Some(ca) = ca else {
-        checks.skip("chain", format!("{links}; --cacert names whom to trust"));
+        checks.skip("chain", format!("{links}; --cacert names the CAs to trust"));
         return;
     };
     // Verify at a time when the whole chain is valid, so that only the `dates` check reports
@@ -164,8 +165,8 @@ fn trust(
                 ca.display(),
                 trusted.join(", ")
             );
-            let fix = "give the root of that issuer (--cacert); if it is given already, the server \
-                       does not show its issuer's certificate: append it to --cert-file";
+            let fix = "give the root of that issuer (--cacert); if it is given already, the \
+                server does not send its issuer's certificate: append it to --cert-file";
             checks.fail("chain", detail, fix);
         }
         // A certificate's key usage and dates have checks of their own, apart from the chain's.
@@ -173,10 +174,13 @@ fn trust(
             checks.skip("chain", format!("{links}; not for this purpose, see below"));
         }
         Err(ChainError::Dates) => {
-            checks.skip("chain", format!("{links}; never valid at one time, see below"));
+            checks.skip(
+                "chain",
+                format!("{links}; their validity periods do not overlap, see below"),
+            );
         }
         Err(ChainError::Other(why)) => {
-            checks.fail("chain", format!("{links}: {why}"), "issue the certificate anew");
+            checks.fail("chain", format!("{links}: {why}"), "reissue the certificate");
         }
     }
 }
@@ -192,9 +196,11 @@ fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checklist) {
             checks.fail("dates", detail, "etcd cert renew, or have its CA issue a new one");
         } else if now < info.not_before {
             let from = timestamp(info.not_before);
-            let detail =
-                format!("{name:?} is not valid before {from}; here it is {}", timestamp(now));
-            checks.fail("dates", detail, "set the clock of one of the machines right");
+            let detail = format!(
+                "{name:?} is not valid before {from}; this machine's clock says {}",
+                timestamp(now)
+            );
+            checks.fail("dates", detail, "check the clocks of both machines");
         } else {
             checks.pass(
                 "dates",
@@ -256,11 +262,11 @@ fn client(
         ),
         (Some(fault), false) => checks.fail(
             name,
-            format!("the connection did not live after the handshake ({fault:?})"),
+            format!("the connection failed after the handshake ({fault:?})"),
             "check the server's log",
         ),
         (None, true) if has_certificate => {
-            checks.pass(name, "the server took the client certificate")
+            checks.pass(name, "the server accepted the client certificate")
         }
         (None, true) => {
             checks.pass(name, "the server requests a certificate but does not require one")
@@ -292,18 +298,20 @@ fn refusal_reason(
     }
     if now < leaf.not_before {
         let text = format!("{name:?} is not valid before {}", timestamp(leaf.not_before));
-        return (text, "set the clock of one of the machines right".to_owned());
+        return (text, "check the clocks of both machines".to_owned());
     }
     if !leaf.connects {
         let text =
             format!("{name:?} is not for clients: it was made for a server, or lacks clientAuth");
-        return (text, format!("show a client's certificate: {another}"));
+        return (text, format!("present a client's certificate: {another}"));
     }
     let is_taken = |info: &CertificateInfo| takes.contains(&info.issuer);
     if !takes.is_empty() && !presented.iter().any(is_taken) {
-        let text = format!("it was issued by {issuer:?}, and the server takes those of {takes:?}");
-        let fix = "show a certificate of such a CA, or add the other one to the server's \
-                   --trusted-ca-file";
+        let text = format!(
+            "it was issued by {issuer:?}, and the server accepts only certificates from {takes:?}"
+        );
+        let fix = "present a certificate of such a CA, or add the other one to the server's \
+            --trusted-ca-file";
         return (text, fix.to_owned());
     }
     let is_listed = Side::ALL.iter().any(|side| {
@@ -322,12 +330,12 @@ fn refusal_reason(
         ),
         "UnknownCA" => (
             format!(
-                "a CA of the same name as its issuer, {issuer:?}, is trusted, and did not sign it"
+                "the trusted CA has the same name as its issuer, {issuer:?}, but did not sign it"
             ),
-            format!("the CAs were made anew meanwhile: {another}"),
+            format!("the CAs have been replaced since it was issued: {another}"),
         ),
         _ => (
-            "nothing is wrong with it as far as can be seen here".to_owned(),
+            "no fault was found in it on this machine".to_owned(),
             "the server's log has the reason in a line `rejected connection`".to_owned(),
         ),
     }
@@ -370,7 +378,7 @@ fn pair(
 /// Checks the certificate's extended key usage and SANs.
 fn use_of(leaf: &CertificateInfo, checks: &mut Checklist) {
     let may = match (leaf.serves, leaf.connects) {
-        (true, true) => "it may serve and connect: a member's",
+        (true, true) => "it may serve and connect (serverAuth and clientAuth), as a member needs",
         (true, false) => "it may serve (serverAuth)",
         (false, true) => "it may connect (clientAuth)",
         (false, false) => "",
@@ -401,7 +409,7 @@ fn private_key(certificate: &Path, path: &Path, checks: &mut Checklist) {
         Err(why @ TlsError::KeyMismatch { .. }) => checks.fail(
             "key",
             why.to_string(),
-            "put the pair together again, or make both anew: etcd cert renew",
+            "use the matching key, or replace both: etcd cert renew",
         ),
         Err(why) => checks.fail(
             "key",

@@ -35,7 +35,8 @@ pub(in crate::cli::cert) const APPLICATIONS_DIR: Flag<String> = Flag::new(
 
 flags! { pub(in crate::cli::cert) FLAGS + [APPLICATIONS_DIR];
     OWNER: String = "owner",
-        "For an application: its user, who gets --pki-dir. A timer renews the certificate.", placeholder("USER");
+        "For an application: the user who will own --pki-dir. A timer renews the certificate.",
+        placeholder("USER");
     ON_RENEW: String = "on-renew",
         "For an application: a shell command that root runs after each renewal.", placeholder("COMMAND");
 }

@@ -105,7 +105,7 @@ impl<'a> Enrolment<'a> {
         Ok(Self { token, layout, requests, owner, enrolled, leaves_ca })
     }
 
-    /// Writes the certificates, and the CA keys if they came along.
+    /// Writes the certificates, and the CA keys if they were sent too.
     pub(in crate::cli::cert) fn install(
         &self,
         context: &Context,
@@ -158,8 +158,12 @@ impl<'a> Enrolment<'a> {
         ];
         if self.token.role == Role::Member {
             files.extend([
-                (layout.ca(Side::Client), &trust.client_authority, "what client ports trust"),
-                (layout.ca(Side::Peer), &trust.peer_authority, "what peer ports trust"),
+                (
+                    layout.ca(Side::Client),
+                    &trust.client_authority,
+                    "the CA that client ports trust",
+                ),
+                (layout.ca(Side::Peer), &trust.peer_authority, "the CA that peer ports trust"),
                 (layout.revocations(Side::Client), &trust.client_revocations, "revoked clients"),
                 (layout.revocations(Side::Peer), &trust.peer_revocations, "revoked members"),
             ]);
@@ -174,7 +178,11 @@ impl<'a> Enrolment<'a> {
             self.requests.iter().zip(&self.enrolled.certificates)
         {
             let files = layout.pair(leaf.purpose, &leaf.common_name);
-            steps.push(step(&files.key, key.secret().expose(), "the key: stays here")?);
+            steps.push(step(
+                &files.key,
+                key.secret().expose(),
+                "the private key; it stays on this machine",
+            )?);
             new.push(New::private(&files.key, key.secret().expose(), owner));
             let what = format!("{} {:?}", leaf.purpose.describe(), leaf.common_name);
             steps.push(step(&files.certificate, certificate, &what)?);
@@ -206,9 +214,9 @@ impl<'a> Enrolment<'a> {
 
 fn is_other_root(layout: &Layout) -> CommandError {
     CommandError::Failed(format!(
-        "{} is of another CA, or older than a replacement of that one. A service that was started here \
-         before has made a CA and a store of its own: --force replaces the CA, and sets another cluster's \
-         store aside. --pki-dir names another directory",
+        "{} is from another CA, or from before the CAs were replaced. A service that was \
+         started here before has made a CA and a store of its own: --force replaces the CA, and \
+         sets another cluster's store aside. --pki-dir names another directory",
         layout.root().display()
     ))
 }

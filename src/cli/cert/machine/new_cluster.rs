@@ -12,7 +12,7 @@ While this file exists, compact-near-quota is true unless it is set otherwise: t
 the oldest history when the space quota is nearly used. The first start of a new cluster made it.
 ";
 
-/// Whether this machine has never been a member, and is to found a cluster.
+/// Whether this machine has never been a member, and is to bootstrap a cluster.
 pub(in crate::cli::cert) fn is_new(config: &Config) -> bool {
     let is_missing = |path: &Path| path.try_exists().is_ok_and(|exists| !exists);
     config.cluster.initial_cluster_state == ClusterState::New

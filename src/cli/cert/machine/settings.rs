@@ -299,8 +299,8 @@ fn listening(url: &Url, side: Side) -> Vec<Url> {
 pub(in crate::cli::cert) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
     match read(path)? {
         Some(text) if !force && !text.starts_with(MARK) => Err(CommandError::Failed(format!(
-            "{} is there already; --force sets name, addresses and certificates in it and keeps the rest, \
-             --config-out names another",
+            "{} already exists; --force sets name, addresses and certificates in it and keeps \
+             the rest, --config-out names another",
             path.display()
         ))),
         _ => Ok(()),

@@ -27,10 +27,12 @@ flags! { FLAGS;
     IDENTITY: Vec<String> = "identity", "Files with the age private keys of an encrypted backup.", placeholder("FILE,…");
     KEY_FILE: String = "master-key-file",
         "The member's master key, if the service gets it as a systemd credential.", placeholder("FILE");
-    BUMP: String = "bump-revision", "How far to go beyond the highest known revision.", placeholder("1000000000");
-    DRY_RUN: bool = "dry-run", "Only show what would be used and given up.";
+    BUMP: String = "bump-revision",
+        "Number to add to the highest known revision.", placeholder("1000000000");
+    DRY_RUN: bool = "dry-run", "Only show what would be used and discarded.";
     YES: bool = "yes", "Do not prompt for confirmation.";
-    FORCE: bool = "force", "Also give up a cluster that still serves, or newer data.";
+    FORCE: bool = "force",
+        "Recover even if the cluster still serves, or if newer data would be lost.";
     CONFIG_FILE: String = "config-file",
         "The member's configuration file. Default: that of etcd.service.", placeholder("FILE");
     TIMEOUT: String = "timeout", "How long to wait for the member to serve.", placeholder("5m");
@@ -42,9 +44,9 @@ Makes this machine the only member of its cluster, and starts etcd.service. Run 
 then `etcd rejoin` on each of the others. The data comes from this machine's store, from BACKUP (a
 snapshot file, or a copy of a data directory), or from --archive.
 
-It first shows what it will use and what will be given up. Without --force, it refuses while a quorum
+It first shows what it will use and what will be discarded. Without --force, it refuses while a quorum
 serves or a member that it reaches has newer data. The former store is set aside, and an interrupted
-run can be repeated. The revision moves ahead, so that watchers and caches begin anew. Former members
+run can be repeated. The revision moves ahead, so that watchers and caches resynchronize. Former members
 stop as soon as they reach this one.",
     example: "recover
 recover /root/backup.db
@@ -86,8 +88,10 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     recovery.start(&plan, timeout, &mut report)?;
     if plan.is_done && facts.backup.is_some() && facts.is_written_since_recovery() {
         report.code = 1;
-        report.warn("an interrupted run had already recovered this source, and the writes since then were kept; to give \
-             them up, repeat the command with --force");
+        report.warn(
+            "an interrupted run had already recovered this source, and the writes since \
+            then were kept; to discard them, repeat the command with --force",
+        );
     }
     Ok(report)
 }

@@ -70,9 +70,11 @@ fn reservation(facts: &RecoveryFacts, plan: &RecoveryPlan) -> &'static str {
     if plan.removed.is_empty()
         && facts.start.member_file.iter().flatten().all(|file| file.others == 0)
     {
-        "This machine has no other members. If the cluster still runs elsewhere, it goes on beside this one."
+        "This machine has no other members. If the cluster still runs elsewhere, it keeps \
+         running beside this one."
     } else {
-        "Members that are only out of reach go on until they reach this one. Then they stop, and their newer writes are given up."
+        "Members that are only unreachable keep running until they reach this one. Then they \
+         stop, and their newer writes are discarded."
     }
 }
 
@@ -84,7 +86,7 @@ fn reach(position: Option<Position>) -> String {
 fn age(date: Option<Date>) -> String {
     let since = |time| short_duration(unix_time().as_secs().cast_signed() - time);
     match date {
-        Some(Date::Exact(time)) => format!("{}; it is of {}", since(time), timestamp(time)),
+        Some(Date::Exact(time)) => format!("{}; it dates from {}", since(time), timestamp(time)),
         Some(Date::Contact(time)) => {
             format!("{}; it was last known to be up to date at {}", since(time), timestamp(time))
         }
@@ -112,7 +114,7 @@ fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Ve
         }
     }];
     losses.push(
-        "the earlier revisions of all keys; watchers get a compaction error and begin anew"
+        "the earlier revisions of all keys; watchers get a compaction error and resynchronize"
             .to_owned(),
     );
     if let Some(error) = &recovery.unreadable {

@@ -131,8 +131,9 @@ impl SourceReader<'_> {
                 let contents = match snapshot_file::open(path, &identities, true) {
                     Err(BackupError::NoHash) => {
                         return Err(CommandError::Failed(format!(
-                            "{} is cut off, or has no checksum. If it is the Go etcd's member/snap/db, run `etcdutl snapshot \
-                             restore --skip-hash-check`, and name the directory that it makes",
+                            "{} is truncated, or has no checksum. If it is the Go etcd's \
+                             member/snap/db, run `etcdutl snapshot restore --skip-hash-check`, \
+                             and name the directory that it makes",
                             path.display()
                         )));
                     }

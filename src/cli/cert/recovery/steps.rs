@@ -55,7 +55,7 @@ pub(super) fn check_is_allowed(plan: &RecoveryPlan, force: bool) -> Result<(), C
     }
     let reasons: Vec<String> = plan.objections.iter().map(|it| format!("  - {it}\n")).collect();
     Err(CommandError::Failed(format!(
-        "nothing was changed, because\n{}To give that up and recover all the same, add --force.",
+        "nothing was changed, because\n{}To accept that and recover anyway, add --force.",
         reasons.concat()
     )))
 }
@@ -103,7 +103,7 @@ fn usable_config(machine: &Machine, args: &Args) -> Result<Config, CommandError>
 }
 
 impl Recovery {
-    /// Reads and verifies the backup, while the member goes on running.
+    /// Reads and verifies the backup, while the member keeps running.
     pub(super) fn prepare(
         machine: Machine,
         source: Source,
@@ -327,7 +327,7 @@ impl Recovery {
         let revision = recovery::build(&data.contents, &plan, founding, history, bump, new)?;
         let kept = self.dir.install(&target, history, &request)?;
         report.say(format!(
-            "Recovered the data of revision {}; the cluster goes on from revision {revision}.",
+            "Recovered the data of revision {}; the cluster continues from revision {revision}.",
             data.position.revision
         ));
         report.set("revision", revision.into());

@@ -130,7 +130,7 @@ fn text(report: &Report) -> String {
         }
     }
     for file in &report.unread_files {
-        let _ = writeln!(text, "not read, as no rotation gives such a name: {file}");
+        let _ = writeln!(text, "not read, because its name is not that of a rotated file: {file}");
     }
     if !report.ends_with_stop {
         text.push_str(

@@ -16,8 +16,8 @@ use crate::key_sources::create_key_file;
 use crate::storage::datadir::{OWN, StoreFiles, is_within, list, set_aside_under_other_keys};
 use crate::types::go_formats::io_error;
 
-const UNFINISHED: &str = "a change of key is unfinished, so files may be under either key or in \
-                          plaintext: the next start with the old and new keys ends it";
+const UNFINISHED: &str = "a key change is unfinished, so files may be encrypted with either key \
+    or be in plaintext: the next start with the old and new keys completes it";
 
 pub(super) static GROUP: Command = Command {
     arguments: Arguments::Subcommand,
@@ -46,7 +46,7 @@ fn keygen(parsed: &Parsed) -> Result<(), Failure> {
     let id = create_key_file(path).map_err(|error| {
         let why = match error.kind() {
             io::ErrorKind::AlreadyExists => {
-                "it exists, and data may be under it; name a new file".into()
+                "the file exists, and may be the key of encrypted data; choose another path".into()
             }
             _ => io_error(&error),
         };
@@ -88,11 +88,13 @@ fn status(parsed: &Parsed) -> Result<(), Failure> {
         }
         ("simple", _) if is_changing => UNFINISHED.into(),
         ("simple", Some(id)) if !others.is_empty() => format!(
-            "the store is under master key {}, but those that were set aside are not: {}",
+            "the store is encrypted with master key {}, but those that were set aside are not: {}",
             id.escape_debug(),
             others.join(", ")
         ),
-        ("simple", Some(id)) => format!("all data is under master key {}", id.escape_debug()),
+        ("simple", Some(id)) => {
+            format!("all data is encrypted with master key {}", id.escape_debug())
+        }
         ("simple", None) => "all data is in plaintext".into(),
         (other, _) => {
             let text = format!("encryption status prints simple or json, not {other:?}");
@@ -101,12 +103,15 @@ fn status(parsed: &Parsed) -> Result<(), Failure> {
     };
     show(format!("{text}\n").as_bytes())?;
     for path in foreign_files(&data_dir, &files.wal)? {
-        eprintln!("not checked, as it is no part of the store: {path:?}");
+        eprintln!("not checked, as it is not part of the store: {path:?}");
     }
     let Some(key) = &keys.current else { return Ok(()) };
     let is_mixed = is_changing || !others.is_empty();
     if is_mixed || files.cipher(&keys).map_err(|error| failed(&error))?.is_none() {
-        return Err(Failure::new(Exit::Error, format!("not all data is under master key {key}")));
+        return Err(Failure::new(
+            Exit::Error,
+            format!("not all data is encrypted with master key {key}"),
+        ));
     }
     Ok(())
 }

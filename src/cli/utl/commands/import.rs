@@ -19,9 +19,9 @@ use crate::types::ids::MemberId;
 
 flags! { FLAGS + [KEY];
     DATA_DIR: String = "data-dir", "new data directory (required)";
-    DROP_V2: bool = "drop-v2", "leave keys, users and roles of API version 2 behind";
+    DROP_V2: bool = "drop-v2", "do not import keys, users and roles of API version 2";
     DROP_V2_AUTH: bool = "drop-v2-auth",
-        "leave users and roles of API version 2 behind instead of refusing";
+        "skip users and roles of API version 2 instead of failing";
     FROM: Vec<String> = "from", "data directories of the Go etcd, which are only read (required)";
     FROM_WAL_DIR: Vec<String> = "from-wal-dir",
         "WAL directory of each, if it is not in the data directory";

@@ -14,9 +14,9 @@ use crate::migration::revert::{self, RevertError};
 use crate::storage::StorageError;
 
 const DROP_V2: Flag<bool> =
-    Flag::new("drop-v2", "leave keys of API version 2 behind, as etcd 3.6 and later demand");
+    Flag::new("drop-v2", "omit keys of API version 2, as etcd 3.6 and later require");
 const KEEP_V2: Flag<bool> =
-    Flag::new("keep-v2", "give keys of API version 2 back, even if no conversion brought them");
+    Flag::new("keep-v2", "keep keys of API version 2, even if they were not imported");
 
 pub(in crate::cli::utl) static COMMAND: Command = Command {
     flags: &[

@@ -142,7 +142,8 @@ pub fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let restored = restore::restore(&snapshot, new, founding, &stop);
     let built = restored.map_err(backup_failure)?;
     eprintln!(
-        "{added}restored snapshot: revision {}, {} records; the directory is of member {} of cluster {}",
+        "{added}restored snapshot: revision {}, {} records; the directory belongs to member {} \
+         of cluster {}",
         built.revision, built.records, identity.member, identity.cluster
     );
     Ok(())
@@ -278,8 +279,8 @@ fn argument(parsed: &Parsed, command: &str) -> Result<PathBuf, Failure> {
 pub(super) fn open(path: &Path, parsed: &Parsed) -> Result<Contents, Failure> {
     if let Some(member) = StoppedMember::locate(path) {
         let text = format!(
-            "{} is no snapshot file: this etcd keeps a member in another format; stop it and make one with \
-             `etcdutl snapshot save FILE --data-dir {}`",
+            "{} is not a snapshot file: this etcd keeps a member in another format; stop it and \
+             make one with `etcdutl snapshot save FILE --data-dir {}`",
             path.display(),
             member.display()
         );

@@ -34,7 +34,8 @@ pub(super) static BACKUP: Command = Command {
     required: &[BACKUP_DIR.spec, DATA_DIR.spec],
     run: Some(|_, parsed, _| with_private_umask(backup, parsed)),
     description: "Copies the data directory of a stopped member. The copy is that same member:\n\
-                  start it with --force-new-cluster if its cluster is lost, and never while that lives.\n\
+                  start it with --force-new-cluster if its cluster is lost, and never while that \
+                  cluster runs.\n\
                   A running member is saved with `etcdctl snapshot save`.",
     example: "backup --data-dir /var/lib/etcd --backup-dir /backup/etcd",
     ..command("backup", "[flags]", "Makes an offline backup of a data directory")

@@ -58,7 +58,10 @@ impl Set {
                 "strangers" => set.strangers = names(node)?,
                 other => {
                     let known = "suffix, ca-ttl, ttl, members, clients, strangers";
-                    return Err((*line, format!("{other:?} is not known; there are {known}")));
+                    return Err((
+                        *line,
+                        format!("{other:?} is not known; expected one of: {known}"),
+                    ));
                 }
             }
         }
@@ -109,14 +112,14 @@ type Entry = (String, usize, Node);
 fn entries(node: &Node) -> Result<&[Entry], (usize, String)> {
     match &node.content {
         Content::Map(entries) => Ok(entries),
-        _ => Err((node.line, "names with values are expected here".to_owned())),
+        _ => Err((node.line, "a map of keys and values is expected here".to_owned())),
     }
 }
 
 fn word(node: &Node) -> Result<&str, (usize, String)> {
     match &node.content {
         Content::Scalar { text, .. } => Ok(text),
-        _ => Err((node.line, "one word is expected here".to_owned())),
+        _ => Err((node.line, "a single value is expected here".to_owned())),
     }
 }
 

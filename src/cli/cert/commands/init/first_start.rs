@@ -44,9 +44,10 @@ pub(in crate::cli::cert) fn prepare(
         .map_or(!cluster.initial_cluster.contains(','), |members| members.len() < 2);
     if !layout.has_ca() && (!is_alone || cluster.initial_cluster_state == ClusterState::Existing) {
         return Err(CommandError::Failed(format!(
-            "this member has others, and {dir_name} has no certificates of their CA: make them \
-             where that is (`etcd cert issue`, then copy nodes/NAME here), or run `etcd cert join TOKEN`; \
-             where there is none yet, `etcd cert init` makes one"
+            "this member's cluster has other members, and {dir_name} has no certificates of \
+             their CA: issue them on the machine with the CA keys (`etcd cert issue`, then copy \
+             nodes/NAME here), or run `etcd cert join TOKEN`; if there is no CA yet, `etcd cert \
+             init` makes one"
         )));
     }
     let may_write_cas = rustix::process::geteuid().is_root()
@@ -66,15 +67,16 @@ pub(in crate::cli::cert) fn prepare(
     // The server could delete its revoked files, and have the next start make others.
     if pki.layout().is_separated() && pki.has_revocations()? {
         let file = missing.first().map(|path| path.display().to_string()).unwrap_or_default();
-        let hint =
-            "certificates have been revoked, so it is not made unasked; `etcd cert init` makes it";
+        let hint = "certificates have been revoked, so it is not made automatically; \
+             `etcd cert init` makes it";
         return Err(CommandError::Failed(format!("{file} is missing; {hint}")));
     }
     let steps = super::make(&pki, config, args, Lifetimes::default(), false, report)?;
     report.steps(&steps);
     let admin = pki.layout().admin().certificate;
     report.say(format!(
-        "\nmade a CA and certificates for this machine, as nothing named any; etcdctl uses {}",
+        "\nmade a CA and certificates for this machine, because none were configured; etcdctl \
+         uses {}",
         admin.display()
     ));
     Ok(())

@@ -313,7 +313,7 @@ fn check_kept(
     let Some(info) = info.first() else { return Ok(()) };
     if pki.purpose(info)?.is_none() {
         report.warn(format!(
-            "{} was issued by {:?}, which is no CA here; it was kept",
+            "{} was issued by {:?}, which is not a CA of this directory; it was kept",
             path.display(),
             info.issuer
         ));
@@ -382,8 +382,8 @@ fn report_next(
     next.extend(root_key_advice(layout));
     if is_roots {
         next.push(
-            "keys belong to root; a server that runs as another user cannot read them: give them \
-             to it with --owner USER, or by the owner of the directory"
+            "keys belong to root; a server that runs as another user cannot read them: give \
+             them to it with --owner USER, or make that user the owner of the directory"
                 .to_owned(),
         );
     }

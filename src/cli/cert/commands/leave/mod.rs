@@ -26,7 +26,8 @@ flags! {
     ENDPOINTS: Vec<String> = "endpoints",
         "Client URLs of the cluster. Default: those that this machine's member knows.", placeholder("URL,…");
     TIMEOUT: String = "timeout", "How long to repeat a request that the cluster cannot serve yet.", placeholder("1m");
-    FORCE: bool = "force", "Remove a running member, although one of its name has left before.";
+    FORCE: bool = "force",
+        "Remove a running member even if an earlier member of that name has left.";
 }
 
 pub(in crate::cli) static COMMAND: Command = Command {
@@ -229,7 +230,8 @@ _ => format!("{state}: {error}"),
         let mut next = vec![revoke::PROXY_ADVICE.to_owned()];
         if done.exposure.is_empty() {
             report.say(format!(
-                "\nNo record shows that {name:?} had the CA keys. Unless it had, the CAs can stay."
+                "\nNo record shows that {name:?} had the CA keys. If it never had them, the CAs \
+                 can stay."
             ));
         } else {
             report.code = 1;

@@ -66,8 +66,8 @@ impl View {
             let generation = report.as_ref().map(|report| report.generation);
             let mut blocker = match generation {
                 None => Some(
-                    "has not reported; `etcd cert serve` must run, and its issuer.json name it \
-                     (`etcd cert issue peer NAME --issuer URL` writes that file)"
+                    "has not reported; `etcd cert serve` must run, and the member's issuer.json \
+                     must name it (`etcd cert issue peer NAME --issuer URL` writes that file)"
                         .to_owned(),
                 ),
                 Some(found) if found != trusted.generation => {
@@ -77,7 +77,7 @@ impl View {
             };
             for serial in report.iter().flat_map(|report| &report.certificates) {
                 if !is_of_signing(pki, serial)? {
-                    blocker = Some(format!("still shows certificate {serial}"));
+                    blocker = Some(format!("still presents certificate {serial}"));
                 }
             }
             states.push(MemberState { id, name, generation, blocker });
@@ -94,7 +94,10 @@ impl View {
         if with_certificates {
             missing.extend(self.certificates());
             missing.extend(self.unrecorded.iter().map(|name| {
-                format!("whatever {name:?} signed before its records were lost; --force once none of it is in use")
+                format!(
+                    "whatever {name:?} signed before its records were lost; give --force \
+                    once none of it is in use"
+                )
             }));
         }
         missing
@@ -114,7 +117,7 @@ impl View {
     /// dropped.
     pub(super) fn shows_others(&self) -> Vec<String> {
         let shows = |member: &&MemberState| {
-            member.blocker.as_ref().is_some_and(|text| text.contains("shows"))
+            member.blocker.as_ref().is_some_and(|text| text.contains("presents"))
         };
         let members = self.members.iter().flatten().filter(shows).filter_map(MemberState::missing);
         members.chain(self.certificates()).collect()

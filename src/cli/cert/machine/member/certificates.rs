@@ -1,4 +1,4 @@
-//! The certificates of a member that joins or is mended.
+//! The certificates of a member that joins or is repaired.
 
 use super::Member;
 use crate::certs::{
@@ -70,7 +70,7 @@ impl Member<'_> {
             Ok(()) => self.steps.push(Step {
                 path,
                 action,
-                what: "what root's etcdctl and the backups connect with".to_owned(),
+                what: "the client certificate of root's etcdctl and of the backups".to_owned(),
             }),
             Err(error) => self.report.warn(format!("{} was not issued: {error}", path.display())),
         }

@@ -26,7 +26,7 @@ use crate::types::url::{Scheme, Url};
 
 /// How long to wait for the cluster to admit the member, and then for its promotion.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// How long to wait for a member whose cluster has no quorum, since other machines need mending too.
+/// How long to wait for a member whose cluster has no quorum, since other machines need repair too.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -61,7 +61,7 @@ impl<'a> Member<'a> {
             Some(_) => Machine::to_configure(layout, given, force, context)?,
             None if force => {
                 return Err(CommandError::Usage(
-                    "--force leaves this machine's cluster, and needs a token of the other"
+                    "--force leaves this machine's cluster, and needs a token of the other cluster"
                         .to_owned(),
                 ));
             }
@@ -131,12 +131,12 @@ impl<'a> Member<'a> {
         self.machine.config_with(self.settings.flags())
     }
 
-    /// Joins as a learner. A machine that is a member already is mended instead.
+    /// Joins as a learner. A machine that is a member already is repaired instead.
     pub(in crate::cli::cert) fn join(self) -> Result<Report, CommandError> {
         self.with_token(false)
     }
 
-    /// Mends the member, which may take the place of a dead one of its name.
+    /// Repairs the member, which may take the place of a dead one of its name.
     pub(in crate::cli::cert) fn rejoin(mut self) -> Result<Report, CommandError> {
         if self.token.is_some() {
             return self.with_token(true);
@@ -155,8 +155,9 @@ impl<'a> Member<'a> {
             certificates_in(&layout.root()).iter().any(|root| sha256(&root.spki) == token.root);
         if store.is_some() && is_same_ca && self.present.member.name != token.name && !force {
             return Err(CommandError::Failed(format!(
-                "this machine is the member {:?}, and the token is for {:?}; use it on that machine, or \
-                 make one with this name. --force joins anew, and sets this member's store aside",
+                "this machine is the member {:?}, and the token is for {:?}; use it on that \
+                 machine, or make one with this name. --force joins as a new member, and sets \
+                 this member's store aside",
                 self.present.member.name, token.name
             )));
         }
@@ -229,7 +230,7 @@ impl<'a> Member<'a> {
             // The command may still fail, and would not print its report.
             eprintln!("this machine's former store is kept in {}", path.display());
         }
-        // Settings that join keep a start before the join's end from founding an empty cluster.
+        // With these settings a start during the join cannot bootstrap an empty cluster.
         self.write_settings()?;
         self.forget_membership()
     }
@@ -372,8 +373,9 @@ impl<'a> Member<'a> {
             Err(status) => {
                 self.report.code = 1;
                 self.report.warn(format!(
-                    "etcd.service runs, but does not vote ({status}). If the other members are down, start or mend \
-                     them; if they refuse this machine's certificate, repeat the command with a token"
+                    "etcd.service runs, but does not vote ({status}). If the other members are \
+                     down, start or repair them; if they refuse this machine's certificate, \
+                     repeat the command with a token"
                 ));
             }
         }
@@ -398,7 +400,7 @@ impl<'a> Member<'a> {
             let then = if is_standby {
                 "it stays a standby"
             } else {
-                "it votes by itself once it has caught up"
+                "it is promoted to a voter once it has caught up"
             };
             report.next(&[format!("start the member, unless it runs; {then}:\n{start}")]);
         }

@@ -35,7 +35,10 @@ pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
         }
         let shown = target.display();
         write(&sources, data_dir, &target).map_err(|error| {
-            let text = format!("the store is reverted, but {shown} is not written: {error}; mend that, and run this again");
+            let text = format!(
+                "the store is reverted, but {shown} is not written: {error}; fix \
+                that, and run this again"
+            );
             Failure::new(Exit::Error, text)
         })?;
         eprintln!("start the Go etcd with --{}={shown}, which is made from {sources:?}", flag.name);
