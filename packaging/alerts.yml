@@ -46,19 +46,19 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: one sync of the log in a hundred takes {{ $value }} s"
+          summary: "{{ $labels.instance }}: the 99th percentile of WAL syncs is {{ $value }} s"
       - alert: EtcdSyncVerySlow
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd"}[5m])) > 1
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: one sync of the log in a hundred takes {{ $value }} s"
+          summary: "{{ $labels.instance }}: the 99th percentile of WAL syncs is {{ $value }} s"
       - alert: EtcdCommitSlow
         expr: histogram_quantile(0.99, rate(etcd_disk_backend_commit_duration_seconds_bucket{job="etcd"}[5m])) > 0.25
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: one commit of the state in a hundred takes {{ $value }} s"
+          summary: "{{ $labels.instance }}: the 99th percentile of state commits is {{ $value }} s"
       - alert: EtcdDiskSlow
         expr: etcd_rs_disk_slow{job="etcd"} == 1
         for: 1m
@@ -86,7 +86,7 @@ groups:
         expr: etcd_server_healthcheck{job="etcd", name="data_corruption"} == 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: an alarm CORRUPT is raised; members hold different data, nobody writes until it is looked at"
+          summary: "{{ $labels.instance }}: an alarm CORRUPT is raised; members hold different data, and writes are refused until it is disarmed"
       - alert: EtcdMembersDiffer
         expr: etcd_rs_peers_with_different_data{job="etcd"} > 0
         labels: {severity: critical}
@@ -117,7 +117,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: more than 80 % of the open files it may have are open"
+          summary: "{{ $labels.instance }}: more than 80 % of the limit of open files is used"
       - alert: EtcdRequestsFail
         expr: >-
           sum by (job, instance, grpc_method) (rate(grpc_server_handled_total{job="etcd", grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
@@ -125,7 +125,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: more than 5 % of {{ $labels.grpc_method }} fail"
+          summary: "{{ $labels.instance }}: more than 5 % of {{ $labels.grpc_method }} requests fail"
 
   # Limits that were set with `etcdctl limit`. Without any, none of these fires.
   - name: etcd-limits
@@ -147,7 +147,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.prefix }} uses more than 85 % of its quota; etcdctl du shows for what"
+          summary: "{{ $labels.prefix }} uses more than 85 % of its quota; etcdctl du shows what takes the space"
       - alert: EtcdPrefixQuotaRefusesWrites
         expr: sum by (job, prefix) (increase(etcd_rs_limit_quota_exceeded_total{job="etcd", action="refused"}[5m])) > 0
         labels: {severity: warning}
@@ -160,32 +160,32 @@ groups:
         expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 30 unless etcd_rs_tls_certificate_overdue_timestamp_seconds{job="etcd"} > time()
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} ends in {{ $value }} days"
+          summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} expires in {{ $value }} days"
       - alert: EtcdCertificateEndsIn14Days
         expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 14 unless etcd_rs_tls_certificate_overdue_timestamp_seconds{job="etcd"} > time()
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} ends in {{ $value }} days"
+          summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} expires in {{ $value }} days"
       - alert: EtcdCertificateEndsIn7Days
         expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 7 unless etcd_rs_tls_certificate_overdue_timestamp_seconds{job="etcd"} > time()
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} ends in {{ $value }} days"
+          summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} expires in {{ $value }} days"
       - alert: EtcdCertificateEndsTomorrow
         expr: (etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind!="revocations"} - time()) / 86400 < 1 unless etcd_rs_tls_certificate_overdue_timestamp_seconds{job="etcd"} > time()
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} ends in less than a day, or has ended"
+          summary: "{{ $labels.instance }}: {{ $labels.kind }} {{ $labels.file }} expires in less than a day, or has expired"
       - alert: EtcdRevocationListOverdue
         expr: etcd_rs_tls_certificate_not_after_timestamp_seconds{job="etcd", kind="revocations"} < time()
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a newer list than {{ $labels.file }} was due"
+          summary: "{{ $labels.instance }}: the revocation list {{ $labels.file }} is past its next update"
       - alert: EtcdClientCertificateEnds
         expr: ((etcd_rs_tls_client_certificate_first_not_after_timestamp_seconds{job="etcd"} > 0) - time()) / 86400 < 7
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a certificate that was shown to {{ $labels.listener }} listeners today ends in {{ $value }} days"
+          summary: "{{ $labels.instance }}: a certificate that was shown to {{ $labels.listener }} listeners today expires in {{ $value }} days"
       - alert: EtcdTlsReloadFails
         expr: increase(etcd_rs_tls_reload_total{job="etcd", result="failure"}[10m]) > 0
         labels: {severity: warning}
@@ -196,7 +196,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not reach the issuer {{ $labels.issuer }}; without any, its certificates expire"
+          summary: "{{ $labels.instance }} does not reach the issuer {{ $labels.issuer }}; if it reaches no issuer, its certificates will expire"
       - alert: EtcdHandshakesFail
         expr: sum by (job, instance, listener, reason) (rate(etcd_rs_tls_handshake_failures_total{job="etcd"}[5m])) > 0.2
         for: 10m
@@ -219,7 +219,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot write its audit log, or too slowly; it will drop lines or refuses requests"
+          summary: "{{ $labels.instance }} cannot write its audit log, or writes it too slowly; it will drop lines or refuse requests"
       - alert: EtcdAuditLinesDropped
         expr: increase(etcd_rs_audit_dropped_lines_total{job="etcd"}[1h]) > 0
         labels: {severity: critical}
