@@ -182,7 +182,8 @@ discovery-config:
       # Password of --discovery-user.
       #password: ""
 
-# What to do if the discovered cluster is full: proxy (serve as its proxy) or exit.
+# What to do if the discovered cluster is full: proxy (serve as its proxy) or exit. If unset, a
+# server with --discovery-token exits.
 #discovery-fallback: proxy
 
 # Run as a proxy, not a member, of the cluster that --initial-cluster or discovery names; readonly
@@ -195,15 +196,15 @@ discovery-config:
 # Timeout in milliseconds for a proxy to dial a member.
 #proxy-dial-timeout: 1000
 
-# The Kubernetes StatefulSet of which this member is the pod --name. The member then founds, joins,
+# This member's Kubernetes StatefulSet; --name is its pod. The member then bootstraps, joins,
 # rejoins and leaves its cluster by itself, and needs no --initial-cluster.
 #statefulset: ""
 
 # Directory with the token, the CA certificate and the namespace for the Kubernetes API.
 #statefulset-service-account-dir: /var/run/secrets/kubernetes.io/serviceaccount
 
-# The Secret with the CAs with which the pod issues and renews its certificates, into the files that
-# the TLS settings name. The first pod of a new cluster fills an empty Secret.
+# The Secret whose CAs issue and renew the pod's certificates, in the files that the TLS settings
+# name. The first pod of a new cluster fills an empty Secret.
 #statefulset-ca-secret: ""
 
 # Secrets in which the pods keep a client certificate, user=secret,user=secret.
@@ -314,7 +315,7 @@ PeerTLSInfo:
 # Cost of the bcrypt algorithm that hashes passwords, 4 to 31; each step doubles the work.
 #bcrypt-cost: 10
 
-# Encrypt the data directory under this master key: the path of a file from `etcdutl encryption
+# Encrypt the data directory with this master key: the path of a file from `etcdutl encryption
 # keygen`, credential:NAME for a systemd credential, or kms:PATH for the socket of a Kubernetes KMS
 # v2 plugin.
 #encryption-key: ""

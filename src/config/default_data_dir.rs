@@ -45,7 +45,7 @@ pub(super) fn choose(
     if layer != Some(Layer::File) {
         candidates.extend(named.iter().map(PathBuf::as_path).chain(iter::once(volume)));
     }
-    // Earlier images have served this store whatever lay beside it, and an upgrade must go on.
+    // Earlier images have served this store whatever lay beside it, and an upgrade must continue.
     let found = with_data(candidates.clone()).unwrap_or_default();
     if found.contains(&default) || found.is_empty() && !with_data(vec![&default])?.is_empty() {
         if found.len() > 1 {

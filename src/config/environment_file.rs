@@ -107,7 +107,7 @@ pub(super) fn parse(text: &str) -> EnvironmentFile {
         {
             warn(format!("{name} {COMMENT}"));
         } else if written.contains("\nETCD_") {
-            warn(format!("the value of {name} takes in the next lines: close its quote"));
+            warn(format!("the value of {name} continues over the next lines: close its quote"));
         }
         file.assignments.push((number, format!("{name}={value}")));
     }

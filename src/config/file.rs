@@ -142,7 +142,7 @@ impl Parser<'_> {
             let winner =
                 equal.max_by_key(|(_, (other, ..))| other).filter(|(at, _)| *at != position);
             if let Some((_, (_, other, _))) = winner {
-                ignore(format!("{path} is given twice; line {other} holds"));
+                ignore(format!("{path} is given twice; line {other} is used"));
             } else if let Some((setting, known)) = settings::by_path(&path) {
                 match self.entries(setting, known, *line, node) {
                     Ok(parsed) => self.contents.entries.extend(parsed),

@@ -288,7 +288,8 @@ pub(super) fn overridden(stack: &Stack) -> Vec<String> {
         let top = stack.origin(name).filter(|top| top.layer != Layer::Derived)?;
         let below = stack.origins(name).filter(|(_, origin)| origin.layer != top.layer);
         let below: Vec<String> = below.map(|(_, origin)| origin.to_string()).collect();
-        (!below.is_empty()).then(|| format!("{name}: {top} holds and covers {}", below.join(", ")))
+        (!below.is_empty())
+            .then(|| format!("{name}: {top} takes precedence over {}", below.join(", ")))
     };
     settings::all().filter_map(|setting| note(setting.name)).collect()
 }

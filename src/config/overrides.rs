@@ -77,7 +77,7 @@ fn weakens(name: &str, kind: Kind, old: &Value, new: &Value) -> Option<&'static 
         (!old_items.is_empty() && added.next().is_some(), "allows other suites")
     } else {
         let was_tls = kind == Kind::Urls && old_items.iter().filter_map(scheme).any(Scheme::is_tls);
-        (was_tls && added.any(|url| scheme(url) == Some(Scheme::Http)), "brings in plaintext")
+        (was_tls && added.any(|url| scheme(url) == Some(Scheme::Http)), "allows plaintext")
     };
     is_weaker.then_some(effect)
 }

@@ -90,7 +90,8 @@ macro_rules! settings {
 
 pub(super) use settings;
 
-/// Converts a setting's raw value. On error a placeholder lets loading go on to find more errors.
+/// Converts a setting's raw value. On error a placeholder lets loading continue to find more
+/// errors.
 pub(super) fn convert<R, T: Default>(
     raw: R,
     convert: impl FnOnce(R) -> Result<T, String>,

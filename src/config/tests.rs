@@ -66,9 +66,9 @@ fn flags_override_variables_which_override_the_file() {
     ] {
         assert_eq!(origin(&loaded, name), expected, "{name}");
     }
-    let covered: Vec<_> = loaded.notes.iter().filter(|note| note.contains("covers")).collect();
+    let covered: Vec<_> = loaded.notes.iter().filter(|note| note.contains("precedence")).collect();
     assert_eq!(covered.len(), 2, "{covered:?}");
-    assert!(covered[0].starts_with("name: flag --name holds and covers file "));
+    assert!(covered[0].starts_with("name: flag --name takes precedence over file "));
     assert!(covered[0].ends_with(":1, environment ETCD_NAME"));
 }
 
@@ -255,7 +255,7 @@ fn settings_without_effect_get_a_warning() {
         ("--max-wals=3", "max-wals (flag --max-wals) changes nothing"),
         ("--snapshot", "snapshot (flag --snapshot) changes nothing"),
         ("--backend-batch-limit=3", "backend-batch-limit"),
-        ("--proxy-failure-wait=7", "a proxy goes to another member at once"),
+        ("--proxy-failure-wait=7", "a proxy fails over to another member at once"),
         ("--peer-auto-tls", "scheme is HTTP while auto TLS is enabled"),
         ("--cert-file=/c", "scheme is HTTP while key and cert files are present"),
         ("--client-cert-auth", "scheme is HTTP while client certificates are demanded"),
@@ -387,7 +387,7 @@ fn origins_and_spellings_come_from_the_metadata_of_the_stack() {
     assert_eq!((name.get(&stack), stack.describe("name")), ("b".into(), "flag --name".into()));
     assert_eq!(
         load::overridden(&stack),
-        ["name: flag --name holds and covers file e.yml:3, environment ETCD_NAME"]
+        ["name: flag --name takes precedence over file e.yml:3, environment ETCD_NAME"]
     );
     assert_eq!(stack.describe("data-dir"), "default");
     let alias = "experimental-compact-hash-check-time";

@@ -184,11 +184,11 @@ impl<'a> Reader<'a> {
 
     fn alias(&mut self, anchor: usize, span: Span, depth: usize) -> Result<Node, YamlError> {
         let node = self.anchors.get(&anchor);
-        let node =
-            node.ok_or_else(|| YamlError::at(span, "an alias stands within its own anchor"))?;
+        let node = node
+            .ok_or_else(|| YamlError::at(span, "an alias refers to the anchor that contains it"))?;
         self.aliased += node.size();
         if self.aliased > MAX_ALIASED || depth + node.height() > MAX_DEPTH {
-            return Err(YamlError::at(span, "aliases stand for too much"));
+            return Err(YamlError::at(span, "aliases expand beyond the size limit"));
         }
         Ok(node.clone())
     }
@@ -322,6 +322,6 @@ mod tests {
         let levels =
             (1..40).map(|level| format!("k{level}: &a{level} [*a{0}, *a{0}]\n", level - 1));
         let text = format!("k0: &a0 x\n{}", levels.collect::<String>());
-        assert_eq!(parse(&text).unwrap_err().text, "aliases stand for too much");
+        assert_eq!(parse(&text).unwrap_err().text, "aliases expand beyond the size limit");
     }
 }

@@ -73,7 +73,7 @@ fn plaintext_anywhere(stack: &Stack, config: &Config, found: &mut Diagnostics) {
         for url in urls.iter().filter(open).filter(|url| !url.is_local()) {
             found.warn(format!(
                 "--{flag} has {url}: whoever reaches it can {may}, unencrypted; use https, and \
-                 --require-tls to be sure"
+                 --require-tls to enforce it"
             ));
         }
     }

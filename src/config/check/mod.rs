@@ -199,7 +199,8 @@ fn audit(config: &Config, found: &mut Diagnostics) {
         if audit.output.is_some()
             && audit.rotation_config_json != Audit::default().rotation_config_json
         {
-            found.warn("--audit-log-rotation-config-json changes nothing: the output is no file");
+            found
+                .warn("--audit-log-rotation-config-json changes nothing: the output is not a file");
         }
         return;
     };

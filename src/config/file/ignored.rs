@@ -85,7 +85,7 @@ impl Parser<'_> {
         }
         if !is_certain {
             return Err(format!(
-                "no server starts without the security it may specify: write {path}"
+                "it may be a security setting, so the server refuses to start: write {path}"
             ));
         }
         self.contents

@@ -88,7 +88,7 @@ impl AuditOutput {
 /// What happens while the output of the audit log fails or lags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AuditMode {
-    /// Requests go on; lines that do not fit into the queue are dropped and counted.
+    /// Requests continue; lines that do not fit into the queue are dropped and counted.
     #[default]
     Drop,
     /// Requests wait for their lines, and fail if these cannot be stored.

@@ -10,7 +10,7 @@ use crate::config::value::{List, PositiveTime, Text};
 settings! {
     /// The master keys of encryption at rest.
     pub struct Encryption in Security {
-        /// Encrypt the data directory under this master key: the path of a file from `etcdutl
+        /// Encrypt the data directory with this master key: the path of a file from `etcdutl
         /// encryption keygen`, credential:NAME for a systemd credential, or kms:PATH for the socket
         /// of a Kubernetes KMS v2 plugin.
         pub key: Option<KeySource> = Text("encryption-key", "") as KEY

@@ -32,7 +32,7 @@ settings! {
         /// Keep the replicated TTL across restarts; needs LeaseCheckpoint.
         pub lease_checkpoint_persist: bool = AlphaGate("LeaseCheckpointPersist", "false")
             .aliases(&["experimental-enable-lease-checkpoint-persist"])
-            .no_effect("what is replicated of a lease always survives a restart here")
+            .no_effect("lease checkpoints always survive a restart here")
             as LEASE_CHECKPOINT_PERSIST;
         /// Dial other members from the first IP address in --initial-advertise-peer-urls that is
         /// neither loopback nor unspecified.

@@ -7,9 +7,9 @@ use crate::config::value::{Kind, Stage};
 pub(super) const V2_IN_V3: &str =
     "the keys of API version 2 are always kept among those of version 3";
 const OWN_SPACE: &str = "the store here manages its own space and files";
-const PINGS: &str = "a silent connection to a member is noticed by its pings here";
+const PINGS: &str = "pings detect a dead peer connection here";
 const NO_PROXY_TIMEOUTS: &str =
-    "a proxy goes to another member at once, and a call ends when its client wants it to";
+    "a proxy fails over to another member at once, and only the client sets a request's timeout";
 const UINT: Kind = Kind::Uint(64);
 
 pub(super) const SETTINGS: &[Setting] = &[

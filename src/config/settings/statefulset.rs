@@ -10,7 +10,7 @@ use crate::types::duration;
 settings! {
     /// How a pod of a StatefulSet finds its cluster and gets its certificates.
     pub struct StatefulSet in Clustering {
-        /// The Kubernetes StatefulSet of which this member is the pod --name. The member then founds,
+        /// This member's Kubernetes StatefulSet; --name is its pod. The member then bootstraps,
         /// joins, rejoins and leaves its cluster by itself, and needs no --initial-cluster.
         pub name: String = Text("statefulset", "");
         /// Directory with the token, the CA certificate and the namespace for the Kubernetes API.
@@ -18,8 +18,8 @@ settings! {
             "statefulset-service-account-dir",
             "/var/run/secrets/kubernetes.io/serviceaccount"
         );
-        /// The Secret with the CAs with which the pod issues and renews its certificates, into the files
-        /// that the TLS settings name. The first pod of a new cluster fills an empty Secret.
+        /// The Secret whose CAs issue and renew the pod's certificates, in the files that the TLS
+        /// settings name. The first pod of a new cluster fills an empty Secret.
         pub ca_secret: String = Text("statefulset-ca-secret", "");
         /// Secrets in which the pods keep a client certificate, user=secret,user=secret.
         pub client_secrets: Vec<(String, String)> = List("statefulset-client-secrets", "")
