@@ -224,7 +224,7 @@ impl MergedName {
     }
 }
 
-/// What an agent writes when a timeline cannot go on.
+/// What an agent writes when a timeline cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct End {
     /// The timeline has every change up to this revision and time.

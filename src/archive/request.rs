@@ -41,13 +41,15 @@ pub async fn snapshot(
             }
         } else if count >= first.count.saturating_add(HEARTBEATS) && !snapshot_failure.is_empty() {
             return Err(failure(&format!(
-                "the agent {agent:?} goes on trying: {snapshot_failure}"
+                "the agent {agent:?} is still retrying: {snapshot_failure}"
             )));
         }
         sleep(POLL_INTERVAL).await;
     }
     let mut after = snapshots(store).await?.into_iter();
-    after.rfind(|snapshot| !before.contains(snapshot)).ok_or_else(|| failure("the request is gone"))
+    after
+        .rfind(|snapshot| !before.contains(snapshot))
+        .ok_or_else(|| failure("the request was deleted from the archive"))
 }
 
 /// The failure to delete a request that was served. Through the heartbeat it ends the wait of

@@ -135,8 +135,8 @@ pub(super) fn fill(
     Ok(Filled { point, revision, base, changes, exact, origin, term, digest })
 }
 
-/// A data directory in the scratch directory, under a key that only this process has. It is never
-/// finished, so it is deleted when dropped.
+/// A data directory in the scratch directory, encrypted with a key that only this process has. It
+/// is never finished, so it is deleted when dropped.
 pub(super) fn temporary_member(
     job: &Job,
 ) -> Result<(Option<AsOwner>, NewDataDir, Member), ArchiveError> {

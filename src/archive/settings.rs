@@ -57,7 +57,9 @@ impl Settings {
     pub(super) async fn stored(store: &Store) -> Result<Option<Self>, ArchiveError> {
         store.get_json(SETTINGS).await.map_err(|error| match error {
             ArchiveError::Damaged { object, why } => {
-                let why = format!("{why}; `etcdctl archive configure` with a flag writes it anew");
+                let why = format!(
+                    "{why}; `etcdctl archive configure` with any setting's flag rewrites it"
+                );
                 ArchiveError::Damaged { object, why }
             }
             error => error,

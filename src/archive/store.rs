@@ -164,8 +164,8 @@ impl Store {
         .await
     }
 
-    /// The sorted names of the folders in `folder`; `""` is the top. Some S3 servers go on listing a
-    /// folder whose objects are deleted.
+    /// The sorted names of the folders in `folder`; `""` is the top. Some S3 servers continue
+    /// listing a folder whose objects are deleted.
     pub async fn folders(&self, folder: &str) -> Result<Vec<String>, ArchiveError> {
         let listed = self.list(folder).await?.common_prefixes;
         let mut names: Vec<String> = listed.iter().filter_map(last_part).collect();
@@ -278,7 +278,8 @@ impl Store {
         if let Backend::Bucket(bucket) = &self.backend {
             why = bucket.explain(&why);
         } else if why.contains("Permission denied") {
-            why += "; the archive must belong to the user of its agent, and `chown -R` mends what root has written";
+            why += "; the archive must belong to the user of its agent, and `chown -R` fixes the \
+                 owner of files that root has written";
         }
         let object = format!("{}/{name}", self.location.trim_end_matches('/'));
         Err(ArchiveError::Store { what, object, why })

@@ -72,7 +72,11 @@ async fn monitor_endpoint(upstream: &Upstream, endpoint: String) -> String {
                 biased;
                 () = until_serving(client) => true,
                 other = replacement(upstream, &others) => {
-                    tracing::warn!(endpoint, other, "leaving a member that cannot serve while another can");
+                    tracing::warn!(
+                        endpoint,
+                        other,
+                        "failing over from a member that cannot serve to one that can"
+                    );
                     state.leave();
                     // Reconnect for the next probe: the old connection may be dead for good.
                     probe = None;
@@ -83,7 +87,7 @@ async fn monitor_endpoint(upstream: &Upstream, endpoint: String) -> String {
             is_serving(client).await
         };
         if serves && state.restore() {
-            tracing::info!(endpoint, "a member that was left serves again");
+            tracing::info!(endpoint, "a member that was unavailable serves again");
         }
     }
 }

@@ -23,7 +23,7 @@ const SMALL_BYTES: usize = 128 << 10;
 const HEADROOM: usize = 8 << 20;
 /// The memory of a response that is forwarded as it arrives: its window and its first chunk.
 const FORWARDED_BYTES: usize = STREAM_WINDOW as usize + (32 << 10);
-/// The limit on what a read waits for, so that it never waits for more than an account holds.
+/// The largest reservation that a read waits for; it must fit in a connection's account.
 const MAX_AWAITED_BYTES: usize = 64 << 20;
 /// A waiting read polls the account, which has no queue.
 const MIN_PAUSE: Duration = Duration::from_millis(5);

@@ -91,7 +91,8 @@ impl Changes<'_> {
                 }
                 End::SpoolFull => {
                     monitor.warn(
-                        "the spool is full: recording waits for the store, and a compaction meanwhile leaves a gap",
+                        "the spool is full: recording waits until the archive accepts uploads, \
+                         and a compaction meanwhile leaves a gap",
                     );
                     uploads.drained().await;
                 }

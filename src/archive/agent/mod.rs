@@ -101,7 +101,7 @@ async fn limited<T>(
     request: impl Future<Output = Result<T, BackupError>>,
 ) -> Result<T, BackupError> {
     timeout(limit, request).await.unwrap_or_else(|_| {
-        let status = Box::new(Status::deadline_exceeded(format!("none came within {limit:?}")));
+        let status = Box::new(Status::deadline_exceeded(format!("timed out after {limit:?}")));
         Err(BackupError::Rpc { what: "get a response", status })
     })
 }
@@ -164,8 +164,8 @@ impl Agent {
         self.admitted().await?;
         if self.store.locks_out_owner() {
             self.monitor.warn(
-                "the directory's owner will not be able to read what root writes: run the agent as that \
-                 user, or mend the archive with `chown -R` afterwards",
+                "the directory's owner will not be able to read what root writes: run the agent \
+                 as that user, or fix the archive's owner with `chown -R` afterwards",
             );
         }
         // The lag counts from what can be restored, not from this start.

@@ -139,11 +139,12 @@ impl Monitor {
             active: gauge("etcd_rs_archive_active", "1 if this agent writes the archive, else 0."),
             timelines: registry.counter(
                 "etcd_rs_archive_timelines_started_total",
-                "Timelines that this agent began because the last one could not go on.",
+                "Timelines that this agent began because the last one could not be continued.",
             ),
             received: gauge(
                 "etcd_rs_archive_received_revision",
-                "The newest revision that this agent has read; the spool holds what the store lacks.",
+                "The newest revision that this agent has read; the spool holds what is not \
+                 uploaded yet.",
             ),
             lag: gauge(
                 "etcd_rs_archive_lag_seconds",
@@ -158,7 +159,10 @@ impl Monitor {
                 "etcd_rs_archive_last_snapshot_timestamp_seconds",
                 "The time of the timeline's newest snapshot; 0 without one, and on standby.",
             ),
-            spool: gauge("etcd_rs_archive_spool_bytes", "Bytes that wait for the store."),
+            spool: gauge(
+                "etcd_rs_archive_spool_bytes",
+                "Bytes that wait to be uploaded to the archive.",
+            ),
             failures,
             is_restorable: gauge(
                 "etcd_rs_archive_restorable",

@@ -141,7 +141,8 @@ impl Snapshots<'_> {
                     let id = self.timeline.id;
                     let revision = newest.revision;
                     monitor.warn(&format!(
-                        "timeline {id} has lost its snapshot of revision {revision}; takes a new one"
+                        "timeline {id} has lost its snapshot of revision {revision}; taking a \
+                         new one"
                     ));
                     return Some(older);
                 }
@@ -160,11 +161,11 @@ impl Snapshots<'_> {
         let obstacle = match catalog::recent(store, id, written).await?.spans().pop() {
             Some(Span { from, gap: None, .. }) => return Ok(Some(from)),
             Some(Span { gap: Some(gap), .. }) => {
-                monitor.warn(&format!("gap in timeline {id}: {gap}; takes a new snapshot"));
+                monitor.warn(&format!("gap in timeline {id}: {gap}; taking a new snapshot"));
                 Some(gap)
             }
             None => {
-                monitor.warn(&format!("timeline {id} has no snapshot; takes a new one"));
+                monitor.warn(&format!("timeline {id} has no snapshot; taking a new one"));
                 None
             }
         };
@@ -224,7 +225,8 @@ impl Snapshots<'_> {
         })
         .await?;
         if !timeline.accepts(&header, sent) || revision < timeline.start {
-            let status = Box::new(Status::aborted("it is not of the archived history"));
+            let status =
+                Box::new(Status::aborted("it belongs to a different history than the archive"));
             return Err(BackupError::Rpc { what: "use the snapshot", status }.into());
         }
         // If the cluster was restored during the download, the timeline ends here and the snapshot

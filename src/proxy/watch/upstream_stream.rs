@@ -260,7 +260,7 @@ impl UpstreamStream {
                 WatchEnd::Compacted(Box::new(response))
             } else {
                 let reason = &response.cancel_reason;
-                let text = format!("the cluster does not go on with a watch: {reason}");
+                let text = format!("the cluster cancelled a watch: {reason}");
                 WatchEnd::Stream(Status::unavailable(text))
             };
             self.end(&group, &ending);
