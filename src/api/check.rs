@@ -14,9 +14,9 @@ pub enum CheckError {
     EmptyKey,
     #[error("an operation of the transaction is empty")]
     EmptyOperation,
-    #[error("a put that keeps the value brings one")]
+    #[error("a put with ignore_value has a value")]
     ValueProvided,
-    #[error("a put that keeps the lease brings one")]
+    #[error("a put with ignore_lease has a lease")]
     LeaseProvided,
     #[error("the transaction has too many operations")]
     TooManyOps,

@@ -8,7 +8,7 @@ use crate::types::version::{Level, Minor, is_downgrading};
 pub enum DowngradeError {
     #[error("the cluster has no version yet")]
     Undecided,
-    #[error("the target is no version")]
+    #[error("the target is not a valid version")]
     Format,
     #[error("the target is not the version before that of the cluster")]
     Target,

@@ -1,4 +1,4 @@
-//! The endpoints of the peer port through which a machine mends its membership. Like every call
+//! The endpoints of the peer port through which a machine repairs its membership. Like every call
 //! between members they need a peer certificate, where those are checked, and no user. Where they
 //! are not, [`is_permitted`] limits the caller.
 

@@ -241,7 +241,7 @@ impl Verifier {
         if let Some(damage) = &self.damage {
             return Err(changed(&damage.position));
         }
-        let last = self.last.ok_or("there is no line of an audit log")?;
+        let last = self.last.ok_or("the input contains no audit log lines")?;
         if let Some(anchor) = self.anchors.first() {
             let first = self.report.first_seq;
             let last = last.seq;

@@ -33,9 +33,7 @@ pub enum DownloadError {
     Write(#[from] io::Error),
     #[error("sha256 checksum not found [bytes: {0}]")]
     NoChecksum(u64),
-    #[error(
-        "the snapshot does not have the checksum behind it: it was damaged on the way; try again"
-    )]
+    #[error("the snapshot does not match its checksum: it was damaged in transit; try again")]
     Damaged,
 }
 

@@ -42,7 +42,10 @@ pub enum BackupError {
     },
     #[error("{bucket}: {why} under the key {key:?}")]
     Entry { bucket: &'static str, key: String, why: String },
-    #[error("{path} is a bbolt file without the bucket {bucket:?}, so that it is not etcd's", path = path.display())]
+    #[error(
+        "{path} is a bbolt file without the bucket {bucket:?}, so it is not an etcd database",
+        path = path.display()
+    )]
     NotEtcd { path: PathBuf, bucket: &'static str },
     #[error(transparent)]
     State(#[from] StateError),
@@ -62,8 +65,9 @@ pub enum BackupError {
     File { path: PathBuf, why: String },
     /// The Go etcd's WAL does not continue from its database.
     #[error(
-        "{data_dir}: the database reflects entry {applied} and the log ends at {last}, or begins behind it: \
-         the member was sent a snapshot; start its old server once more, stop it, and try again",
+        "{data_dir}: the database reflects entry {applied} and the log ends at {last}, or begins \
+         after that entry: the member was sent a snapshot; start its old server once more, stop \
+         it, and try again",
         data_dir = data_dir.display()
     )]
     LogGap { data_dir: PathBuf, applied: u64, last: u64 },
@@ -77,8 +81,9 @@ pub enum BackupError {
     #[error("{one} and {other} belong to different clusters: give directories of one cluster")]
     DifferentClusters { one: String, other: String },
     #[error(
-        "users and roles of API version 2 cannot come along ({0}), and every client could then read and write its \
-         keys: accept that with --drop-v2-auth, or leave its keys behind too with --drop-v2"
+        "users and roles of API version 2 cannot be imported ({0}), and every client could then \
+         read and write its keys: accept that with --drop-v2-auth, or leave its keys behind too \
+         with --drop-v2"
     )]
     V2Auth(String),
     #[error(

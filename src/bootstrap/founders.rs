@@ -22,7 +22,7 @@ pub enum PlanError {
     Refused(#[from] Refusal),
 }
 
-/// Derives this member's identity and all founding members from the flags alone.
+/// Derives this member's identity and all initial members from the flags alone.
 pub async fn founders(config: &Config) -> Result<Founding, PlanError> {
     config.check_initial_members().map_err(PlanError::Founding)?;
     resolve::check_advertised(config).await.map_err(PlanError::Founding)?;

@@ -1,4 +1,4 @@
-//! The JSON messages of the peer port by which a machine mends its membership.
+//! The JSON messages of the peer port by which a machine repairs its membership.
 
 use serde::{Deserialize, Serialize};
 

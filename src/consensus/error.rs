@@ -31,7 +31,8 @@ pub enum ProposeError {
     TimeoutConnectionLost,
     /// The request was applied, but reached this member inside a snapshot, which holds no outcomes.
     #[error(
-        "the request was applied, but its outcome is not known to this member, which was sent a whole state"
+        "the request was applied, but its outcome is not known to this member, which received a \
+         snapshot instead"
     )]
     OutcomeUnknown,
     /// The request was bound to a leader's term, and that term is over; nothing was proposed.
@@ -59,7 +60,7 @@ pub enum MoveError {
     #[error("this member does not lead")]
     NotLeader,
     /// The transferee is a learner or not a member.
-    #[error("the target is no voter of this cluster")]
+    #[error("the target is not a voter of this cluster")]
     BadTarget,
     #[error("the target did not take over in time")]
     Timeout,

@@ -11,7 +11,8 @@ use crate::tasks::{Stop, until_tick};
 use crate::types::history::HistoryId;
 
 impl Node {
-    /// Names the history, with `candidate` if that falls to this member, until `stop`.
+    /// Stores the committed history ID. If there is none and this member leads, commits
+    /// `candidate`.
     pub(super) async fn name_history(self, reader: Reader, candidate: HistoryId, stop: Stop) {
         let mut leadership = self.leadership();
         let naming = async {

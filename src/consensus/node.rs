@@ -163,7 +163,7 @@ impl Node {
             .wait_for(|now| now.is_leader || now.leader.is_some_and(|leader| leader != self.id));
         match tokio::time::timeout(limit, led).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(ConsensusError::Core("stopped while it started".into())),
+            Ok(Err(_)) => Err(ConsensusError::Core("stopped during startup".into())),
             Err(_) => Err(ConsensusError::NoLeader(limit)),
         }
     }

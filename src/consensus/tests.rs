@@ -272,7 +272,7 @@ async fn without_a_leader_requests_end_in_time_and_ready_says_why() {
         ..Settings::default()
     };
     let (mut parts, _others) = Running::parts(dir.path(), settings);
-    // Add an unreachable founding member, so that there is never a quorum.
+    // Add an unreachable initial member, so that there is never a quorum.
     let Bootstrap::Found(founders) = &mut parts.bootstrap else { panic!("no founders") };
     let mut absent = founders[0].clone();
     absent.id = MemberId(1);

@@ -265,7 +265,8 @@ impl Inner {
         if !lost.is_zero() {
             tracing::warn!(
                 paused = ?lost,
-                "this member did not run for a while; leases live longer by as much"
+                "this member did not run for a while; leases are extended by the length of the \
+                 pause"
             );
         }
         result

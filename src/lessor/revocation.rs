@@ -48,7 +48,7 @@ impl Expired {
     }
 
     /// Refills an empty queue from `due`, which returns at most the given number of leases. A round
-    /// goes on until it returns fewer.
+    /// continues until it returns fewer.
     pub(super) fn refill(&mut self, due: impl FnOnce(usize) -> Vec<LeaseId>) {
         if self.may_have_more && self.queue.is_empty() {
             let limit = BATCHES_PER_FENCE * BATCH_LEASES;

@@ -21,7 +21,7 @@ pub use running::RunningMember;
 #[derive(Clone, Debug)]
 pub struct PodFacts {
     pub ordinal: u32,
-    /// Whether the pod has once read that the cluster goes on with other data.
+    /// Whether the pod has once read that the cluster continues with other data.
     pub is_held: bool,
     pub record: Result<ClusterRecord, ApiFailure>,
     pub restore: RestoreProgress,
@@ -78,7 +78,7 @@ pub struct LogEnd {
     pub last_entry: (u64, u64),
 }
 
-/// The data with which the cluster is to go on, in place of what its members have agreed on.
+/// The data with which the cluster is to continue, in place of what its members have agreed on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Recovery {
     /// The store of the pod with this name.
@@ -292,7 +292,7 @@ pub(super) fn converts_alone(facts: &Facts) -> Rule<bool> {
     }
 }
 
-/// Withdraws the request to go on with this pod, if one that has stopped for it has a newer log.
+/// Withdraws the request to continue with this pod, if one that has stopped for it has a newer log.
 fn refuse_if_behind(facts: &Facts, pod: &PodFacts) -> Rule<()> {
     let own = facts.contents.intact_data().and_then(|store| store.lineage.history.id());
     let stopped = pod.record.iter().flat_map(|record| &record.stopped);

@@ -36,8 +36,9 @@ pub enum Refusal {
     )]
     LogWithoutStore,
     #[error(
-        "`etcd cert recover` has given this machine the CAs of a lost cluster, and it lacks that cluster's \
-         data: run `etcd recover BACKUP`; to go on without the data on purpose, delete {}", .0.display()
+        "`etcd cert recover` has given this machine the CAs of a lost cluster, and it lacks that \
+         cluster's data: run `etcd recover BACKUP`; to continue without the data on purpose, \
+         delete {}", .0.display()
     )]
     AwaitsRecovery(PathBuf),
     /// The store cannot be opened, with this error.
@@ -95,8 +96,8 @@ pub enum JoinError {
     #[error("incompatible with current running cluster: it works at version {0}")]
     Version(String),
     #[error(
-        "the member at {0} runs the Go etcd, whose peer protocol this program does not speak: join \
-         with the Go etcd, or first exchange the program on the members that have the data"
+        "the member at {0} runs the Go etcd, whose peer protocol this program does not speak: \
+         join with the Go etcd, or first replace the program on the members that have the data"
     )]
     GoEtcd(String),
     /// `--initial-cluster` gives another member the name of this one.
@@ -112,7 +113,7 @@ pub enum JoinError {
 pub enum MemberFileError {
     #[error(
         "the member file {} cannot be read ({reason}), so this machine may have been a member: \
-         repair the file, or delete it to go on without it", path.display()
+         repair the file, or delete it to continue without it", path.display()
     )]
     Unreadable { path: PathBuf, reason: String },
     #[error(
@@ -154,9 +155,9 @@ pub enum Obstacle {
     )]
     Unreachable { reasons: String },
     #[error(
-        "the other members have no quorum, so they cannot take this one back: start those that are \
-         down; if they are lost for good, run `etcd recover` on a surviving member, or start it \
-         once with --force-new-cluster"
+        "the other members have no quorum, so they cannot add this one again: start those that \
+         are down; if they are lost for good, run `etcd recover` on a surviving member, or start \
+         it once with --force-new-cluster"
     )]
     NoQuorum,
     #[error(
@@ -171,9 +172,10 @@ pub enum Obstacle {
     )]
     OtherCluster { url: String, found: ClusterId, own: ClusterId },
     #[error(
-        "the members that respond, such as {url}, have another history than this machine and are no \
-         majority of its cluster, so they may have been founded anew by accident: start the other \
-         members; if that history is the right one, delete the member file and move the store away"
+        "the members that respond, such as {url}, have another history than this machine and are \
+         not a majority of its cluster, so they may have been bootstrapped again by accident: \
+         start the other members; if that history is the right one, delete the member file and \
+         move the store away"
     )]
     OtherHistory { url: String },
     #[error(
@@ -202,8 +204,8 @@ pub enum Obstacle {
     )]
     DamagedAlone,
     #[error(
-        "the other members that run and have no damage are no quorum: start those that are down; \
-         if several are damaged, run `etcd rejoin` on one after the other"
+        "the other members that run and have no damage do not form a quorum: start those that \
+         are down; if several are damaged, run `etcd rejoin` on one after the other"
     )]
     NoHealthyQuorum,
     #[error("member {0} is still catching up, and only one member is replaced at a time")]

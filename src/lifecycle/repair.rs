@@ -45,7 +45,7 @@ pub struct Contact {
     pub history: Option<HistoryId>,
 }
 
-/// Why a member cannot go on under its ID.
+/// Why a member cannot continue under its ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     NoStore,
@@ -89,7 +89,7 @@ impl fmt::Display for Repair {
         match self {
             Self::Nothing => write!(
                 out,
-                "This member has its store and its membership, so there is nothing to mend."
+                "This member has its store and its membership, so there is nothing to repair."
             ),
             Self::Expected { member: id, .. } => write!(
                 out,

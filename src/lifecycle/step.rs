@@ -15,7 +15,7 @@ use crate::types::url::Url;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     // These end the decision.
-    /// Go on with the store, which is open.
+    /// Continue with the store, which is open.
     Resume(Note),
     ForceNew,
     /// `witness` is another founder, which may know more than the flags.
@@ -64,14 +64,14 @@ pub enum Step {
     RecordRestored(String),
     /// Say there of what time this pod's copy of the CAs is, if it has one.
     RecordCopy(Option<u64>),
-    /// Withdraw the request to go on with this pod, since the pod with this ordinal has more.
+    /// Withdraw the request to continue with this pod, since the pod with this ordinal has more.
     RefuseRecovery {
         ahead: u32,
     },
     Wait(Wait),
 }
 
-/// What an operator should know of a start that goes on with its store.
+/// What an operator should know of a start that continues with its store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Note {
     #[default]
@@ -153,14 +153,17 @@ impl fmt::Display for Step {
             Self::Resume(_) | Self::OpenStore => "the data directory holds a store",
             Self::ForceNew => "a new cluster is to be forced, and no majority serves without it",
             Self::Bootstrap { .. } => {
-                "there is no data, this member is a founder, and nobody knows that it has served"
+                "there is no data, this member is in the initial cluster, and no peer reports \
+                 that it has served"
             }
             Self::Join { member, url, .. } => {
                 return write!(out, "there is no data, and {url} expects the member {member}");
             }
             Self::Proxy => "the data directory is a proxy's, or is empty and --proxy is set",
             Self::Refuse(refusal) => return refusal.fmt(out),
-            Self::ReadInitialCluster => "there is no data, so the initial cluster counts",
+            Self::ReadInitialCluster => {
+                "there is no data, so the initial cluster configuration applies"
+            }
             Self::ListMembers => "the other members may know whether this one has served",
             Self::MatchUrls(_) => "no listed member has the advertised peer URLs as written",
             Self::SurveyStandings => "the other members may know this one with another store",

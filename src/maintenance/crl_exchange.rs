@@ -134,7 +134,10 @@ impl CrlPeers {
         let Ok(results) = results.await else { return };
         if results.iter().any(Result::is_ok) {
             self.taken.with_label_values(&["taken"]).inc();
-            tracing::info!("from-member" = %member, "took a newer revocation list of another member");
+            tracing::info!(
+                "from-member" = %member,
+                "installed a newer revocation list from another member"
+            );
         }
         let refusals: Vec<ListRefused> = results.into_iter().filter_map(Result::err).collect();
         let distrusted = |refusal: &ListRefused| matches!(refusal, ListRefused::Untrusted(_));

@@ -24,7 +24,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(3600);
 const CHECKS: Backoff = Backoff::new(CHECK_INTERVAL, LONGEST_PAUSE);
 /// Stop waiting for a compaction that deletes nothing for this long.
 const COMPACTION_STALL: Duration = Duration::from_secs(2);
-/// More patience for each record in the index, which a compaction searches before it deletes.
+/// Additional timeout for each record in the index, which a compaction searches before it deletes.
 const STALL_PER_RECORD: Duration = Duration::from_micros(2);
 /// Interval for polling whether a running compaction has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -97,7 +97,7 @@ impl Defragmenter {
             let is_waste = is_mostly_waste(self.reader.sizes());
             pause = next_pause(&mut backoff, is_waste);
             if is_waste && let Err(error) = self.run().await {
-                tracing::debug!(%error, "deleted records keep their space");
+                tracing::debug!(%error, "failed to reclaim the space of deleted records");
             }
         }
     }
@@ -122,7 +122,7 @@ impl Defragmenter {
             self.took.observe(0.0);
             tracing::info!(
                 "current-db-size-bytes" = sizes.allocated,
-                "finished defragmenting directory: there is next to nothing to give back"
+                "finished defragmenting directory: there is almost no space to reclaim"
             );
             return Ok(());
         }

@@ -139,7 +139,7 @@ impl DiskWatch {
                 tracing::warn!(
                     free,
                     "by-quota" = self.space.is_by_quota(),
-                    "the disk is nearly full; writes are refused until it is not"
+                    "the disk is nearly full; writes are refused until space is freed"
                 );
             } else {
                 tracing::info!(free, ?before, "there is room on the disk; writes are accepted");
@@ -162,7 +162,8 @@ impl DiskWatch {
                 tracing::warn!(
                     took = ?took,
                     "election-timeout" = ?parts.election,
-                    "the disk is slower than the election timeout: a leader would lose its office"
+                    "the disk is slower than the election timeout: a leader would lose its \
+                     leadership"
                 );
             }
             *slow = Some(Slow { took, until: now + REMEMBERED });
@@ -187,7 +188,8 @@ impl Metrics {
         Self {
             free: registry.gauge(
                 "etcd_rs_disk_free_bytes",
-                "Bytes free for the data directory, on the disk or in the quota that has less.",
+                "Bytes free for the data directory, on the disk or in its file system quota, \
+                 whichever is less.",
             ),
             low: registry
                 .gauge("etcd_rs_disk_space_low", "1 while writes are refused for lack of disk space."),
@@ -219,6 +221,6 @@ pub async fn transfer_to_sound_member(node: &Node, probe_timeout: Duration, reas
     let Some((_, target)) = join_all(probes).await.into_iter().flatten().max() else { return };
     tracing::warn!(transferee = %target, "{reason}; handing leadership over");
     if let Err(error) = node.move_leader(target).await {
-        tracing::warn!(transferee = %target, %error, "leadership was not taken");
+        tracing::warn!(transferee = %target, %error, "the target did not take over leadership");
     }
 }

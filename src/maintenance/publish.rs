@@ -134,7 +134,7 @@ async fn retry(proposer: &Proposer, op: Op, what: &str) -> Result<(), ProposeErr
             Ok(outcome) => {
                 if let Err(error) = outcome.result {
                     // A refusal by the state machine is final, so do not retry.
-                    tracing::error!(%error, "the cluster refused to take {what}");
+                    tracing::error!(%error, "the cluster refused to record {what}");
                 }
                 return Ok(());
             }

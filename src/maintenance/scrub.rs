@@ -61,7 +61,7 @@ impl Scrubber {
         let passed = registry.counter("etcd_rs_scrubs_total", help);
         let stop = supervisor.stop_token(Stage::Maintenance);
         if self.reader.damage().is_recorded() {
-            tracing::warn!("this store was found damaged before, so it is read whole now");
+            tracing::warn!("this store was found damaged before, so all of it is checked now");
             self.scrub(false, &stop, &passed).await;
         }
         supervisor.spawn("scrub", Stage::Maintenance, async move {

@@ -51,7 +51,7 @@ pub struct V2Summary {
     pub counts: V2Counts,
     /// The users and roles that are left behind, which guard nothing.
     pub dropped: V2Auth,
-    /// Whether the defaults of etcd 3.3 go on to apply.
+    /// Whether the defaults of etcd 3.3 still apply.
     pub is_of_3_3: bool,
 }
 

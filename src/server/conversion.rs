@@ -192,8 +192,8 @@ fn warn_of_missing(missing: &Missing, reporter: &StatusReporter) {
         "go-members" = go,
         "other-members" = missing.others.join("; "),
         "waiting for a majority of the voters to run this program, since it does not speak the \
-         peer protocol of the Go etcd; exchange it on the next member, or start the Go etcd \
-         here again to go back"
+         peer protocol of the Go etcd; replace the Go etcd on the next member, or start the Go \
+         etcd here again to go back"
     );
     let go = if go.is_empty() { go } else { format!("; the Go etcd runs on {go}") };
     reporter
@@ -267,7 +267,7 @@ async fn report_go_peers(
             tracing::warn!(
                 "go-members" = go,
                 "this member has no quorum, because other members run the Go etcd, whose peer \
-                 protocol it does not speak; exchange the program on those too, or go back here \
+                 protocol it does not speak; replace the program on those too, or go back here \
                  with `etcdutl revert`"
             );
         });

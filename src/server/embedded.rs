@@ -26,8 +26,8 @@ impl Embedded {
     /// start.
     pub async fn start(loaded: &Loaded) -> Result<Self, ServerError> {
         if proxy_mode::is_proxy(&loaded.config) {
-            let message =
-                "the configuration or the data directory is that of a proxy, which is no node";
+            let message = "the configuration or the data directory is that of a proxy, which \
+                cannot be embedded";
             return Err(ServerError::Failed(message.to_owned()));
         }
         if loaded.config.hardening.memory_mlock {

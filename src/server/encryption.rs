@@ -22,17 +22,19 @@ pub(super) fn apply(
         })?;
         tracing::info!(
             "master-key-id" = data_dir.master_key_id().unwrap_or("none"),
-            "rewrote the store; no file is left as it was before the change of encryption"
+            "rewrote the store; all its files now use the new encryption settings"
         );
     }
-    let help = "Whether or not the store of this member is wholly encrypted under the named master key. 1 is yes, 0 is plaintext.";
+    let help = "Whether or not the store of this member is fully encrypted with the named master \
+        key. 1 is yes, 0 is plaintext.";
     let id = data_dir.master_key_id();
     // A directory that cannot be listed is no reason not to serve.
     let others = id.and_then(|id| set_aside_under_other_keys(data_dir.root(), id).ok());
     for store in others.unwrap_or_default() {
         tracing::warn!(
             dir = %store.display(),
-            "a store that was set aside is in plaintext or under another key: remove it once it is not needed"
+            "a store that was set aside is in plaintext or encrypted with another key: remove it \
+             once it is not needed"
         );
     }
     registry

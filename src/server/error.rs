@@ -37,7 +37,7 @@ pub enum ServerError {
     /// The bootstrap settings are inconsistent, or joining the cluster failed.
     #[error(transparent)]
     Plan(#[from] PlanError),
-    /// `--auto-rejoin` cannot mend this member.
+    /// `--auto-rejoin` cannot repair this member.
     #[error(transparent)]
     Rejoin(#[from] RejoinError),
     /// In proxy mode, discovery of the cluster's members failed.
@@ -54,9 +54,9 @@ pub enum ServerError {
     MasterKey(#[from] encryption::KeyError),
     /// Other users can access a data directory, and `--allow-loose-modes` is false.
     #[error(
-        "the directory {directory} has mode {mode:04o}, so that other users of this machine can reach \
-         what is stored in it; expected 0700: run `chmod 700 {directory}`, or set --allow-loose-modes=true where \
-         it cannot be otherwise, as in some containers"
+        "the directory {directory} has mode {mode:04o}, so that other users of this machine can \
+         reach what is stored in it; expected 0700: run `chmod 700 {directory}`, or set \
+         --allow-loose-modes=true where the mode cannot be changed, as in some containers"
     )]
     LooseMode {
         /// The data or WAL directory that other users can access.

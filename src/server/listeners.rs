@@ -309,7 +309,7 @@ impl Listeners {
         let grpc = Grpc::start(Arc::clone(backend), supervisor);
         let flooding = backend.registry.counter(
             "etcd_rs_network_flooding_milliseconds_total",
-            "Time during which a client connection had to give way to others because it flooded.",
+            "Time during which a client connection was throttled because it flooded the server.",
         );
         let count = move |time: Duration| flooding.inc_by(time.as_millis() as u64);
         let client_time = Some(ClientTime::new(count));

@@ -124,12 +124,12 @@ async fn serve(
     let started = tokio::select! {
         started = start::start(config, &supervisor, &notifier, inherited) => started,
         signal = stop_signal(&mut signals, &log) => {
-            notifier.stopping("stopping before it served");
+            notifier.stopping("stopping before the server was ready");
             stop::before_serving(&supervisor, config).await;
             return Ok(Ending::Signal(signal));
         }
         error = supervisor.failed() => {
-            tracing::error!(severity = "fatal", error = error, "the server cannot go on");
+            tracing::error!(severity = "fatal", error = error, "the server cannot continue");
             stop::before_serving(&supervisor, config).await;
             return Ok(Ending::Failed);
         }
@@ -195,7 +195,7 @@ async fn wait_for_end(
                 break Ending::Removed;
             }
             error = supervisor.failed() => {
-                tracing::error!(severity = "fatal", error = error, "the server cannot go on");
+                tracing::error!(severity = "fatal", error = error, "the server cannot continue");
                 break Ending::Failed;
             }
         }

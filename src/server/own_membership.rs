@@ -97,8 +97,9 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
             "listed-peer-urls" = own.peer_urls.join(","),
             "peer-urls-of-this-start" = moved.to,
             "tell-the-cluster" = moved.command,
-            "the member list has other peer URLs than this start, and other members go by the list; if the new \
-             ones are right, change it with `etcd rejoin` or `member update`"
+            "the member list has other peer URLs than this member's settings, and other members \
+             use the list; if the new ones are right, change it with `etcd rejoin` or `member \
+             update`"
         );
     }
 }

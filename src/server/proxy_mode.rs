@@ -77,7 +77,7 @@ pub(super) async fn run(
             Ending::Signal(signal)
         }
         error = supervisor.failed() => {
-            tracing::error!(severity = "fatal", error = error, "the proxy cannot go on");
+            tracing::error!(severity = "fatal", error = error, "the proxy cannot continue");
             Ending::Failed
         }
     };
@@ -115,7 +115,10 @@ async fn start(
         Some(first) => first,
         None if !known.is_empty() => {
             let file = dir.file().display();
-            tracing::info!(%file, "proxy using peer URLS from cluster file; without it this server is no proxy");
+            tracing::info!(
+                %file,
+                "proxy using peer URLS from cluster file; that file makes this server a proxy"
+            );
             known
         }
         None => initial_peer_urls(config).await.map_err(ServerError::Elsewhere)?,

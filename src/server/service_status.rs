@@ -220,7 +220,7 @@ impl Serving {
                     true => " as learner",
                     false => "",
                 };
-                // Raft knows only the name with which a member founded the cluster.
+                // Raft knows only the name with which a member bootstrapped the cluster.
                 let published = self
                     .reader
                     .members()

@@ -166,6 +166,6 @@ pub(super) fn next_steps(config: &Config, served_before: bool) {
         "try-it" = format!("etcdctl --endpoints {endpoint}{flags} put foo bar"),
         "let-a-program-in" = format!("etcd cert issue client NAME{flag}"),
         "see-what-ends-when" = format!("etcd cert status{flag}"),
-        "this member is new; next, as root or the owner of the CAs"
+        "started a new member; run these commands as root, or as the owner of the CA keys"
     );
 }

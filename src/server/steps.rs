@@ -129,7 +129,7 @@ impl<'a> Steps<'a> {
             self.open_store().await?;
         }
         if !matches!(step, Step::Wait(_) | Step::Refuse(_) | Step::OpenStore) {
-            tracing::info!(step = step.name(), reason = %step, "decided how to go on with the start");
+            tracing::info!(step = step.name(), reason = %step, "decided how to continue the start");
         }
         let Some(entry) = self.take(step).await? else { return Ok(None) };
         let log = match self.log.take() {
@@ -219,8 +219,9 @@ impl<'a> Steps<'a> {
                         address = %url,
                         error = reason,
                         hidden,
-                        "a peer refuses to say whether the cluster exists, so this member does not found it \
-                         yet; check the peer certificates and what listens at that address"
+                        "a peer refuses to say whether the cluster exists, so this member does \
+                         not bootstrap it yet; check the peer certificates and what listens at \
+                         that address"
                     );
                 });
                 sleep(RETRY).await;
@@ -398,7 +399,7 @@ fn log_note(note: &Note) {
         Note::None => {}
         Note::Unchecked(reason) => tracing::info!("{}", Repair::Unchecked(reason.clone())),
         Note::NotMended(error) => {
-            tracing::warn!(%error, "this member is not mended, and starts with its store");
+            tracing::warn!(%error, "cannot repair this member; starting with its existing store");
         }
         Note::OtherHistory => tracing::error!(
             "this member has another history than the other members, and only an operator can say \

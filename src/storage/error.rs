@@ -64,7 +64,10 @@ pub enum StorageError {
     #[error("--wal-dir {} cannot be used, as the member needs {}: choose another name", wal.display(), reserved.display())]
     ReservedName { wal: PathBuf, reserved: PathBuf },
     /// The work directory of an offline tool already exists.
-    #[error("{} belongs to another run: wait for its end, or remove the folder if it was killed", path.display())]
+    #[error(
+        "{} belongs to another run: wait until it finishes, or remove the folder if it was killed",
+        path.display()
+    )]
     Unfinished { path: PathBuf },
     /// A tool has begun to fill the data directory, and has not completed it.
     #[error(
@@ -78,7 +81,9 @@ pub enum StorageError {
     #[error("{} is encrypted, and no key is given: name master key {master_id} with --encryption-key", dir.display())]
     MissingKey { dir: PathBuf, master_id: String },
     #[error(
-        "{} is encrypted under master key {master_id}, which is not among those given ({given}): name it with --encryption-key, or with --encryption-old-keys to change to another", dir.display()
+        "{} is encrypted with master key {master_id}, which is not among those given ({given}): \
+         name it with --encryption-key, or with --encryption-old-keys to change to another",
+        dir.display()
     )]
     WrongKey { dir: PathBuf, master_id: String, given: String },
     #[error(transparent)]
@@ -90,24 +95,30 @@ pub enum StorageError {
     #[error("{} is in the middle of a change of its encryption key: start its member once to finish that", dir.display())]
     UnfinishedKeyChange { dir: PathBuf },
     #[error(
-        "{} has no room for the second copy of the state that a change of encryption needs, and is as it was: free some space, or start with the previous encryption settings", dir.display()
+        "{} has no room for the second copy of the state that a change of encryption needs, and \
+         is unchanged: free some space, or start with the previous encryption settings",
+        dir.display()
     )]
     NoSpaceForKeyChange { dir: PathBuf },
     #[error(
-        "{} shows that `etcdutl revert` has not ended: run it again, with the same --data-dir and --wal-dir", segment.display()
+        "{} shows that `etcdutl revert` has not finished: run it again, with the same --data-dir \
+         and --wal-dir", segment.display()
     )]
     Reverting { segment: PathBuf },
     /// A file fails its checksum or cannot be parsed.
     #[error("{} is damaged ({why}): {REPAIR}", path.display())]
     Damaged { path: PathBuf, why: String },
-    #[error("{} is no part of the state database: move the folder away", path.display())]
+    #[error("{} is not part of the state database: move the folder away", path.display())]
     Stray { path: PathBuf },
     #[error(
         "cannot {what} {}: {source}; let this process's user write there, or name another directory \
          with --{flag}", path.display()
     )]
     Unwritable { what: &'static str, path: PathBuf, flag: &'static str, source: io::Error },
-    #[error("{} is no data directory of this etcd: it has no file {}", dir.display(), header.display())]
+    #[error(
+        "{} is not a data directory of this etcd: it has no file {}",
+        dir.display(), header.display()
+    )]
     NoMember { dir: PathBuf, header: PathBuf },
     #[error("{flag} {dir:?} not empty or could not be read")]
     NotEmpty { flag: &'static str, dir: PathBuf },
@@ -117,7 +128,8 @@ pub enum StorageError {
     Engine { what: &'static str, dir: PathBuf, source: fjall::Error },
     /// fjall's flushes or compactions have made no progress for too long.
     #[error(
-        "state database: {space} is stalled since {seconds} s ({sealed} sealed memtables, {runs} runs in level 0): the disk is too slow or full; restart after checking it"
+        "state database: {space} has been stalled for {seconds} s ({sealed} sealed memtables, \
+         {runs} runs in level 0): the disk is too slow or full; restart after checking it"
     )]
     Stalled { space: &'static str, seconds: u64, sealed: usize, runs: usize },
     #[error("state database {}: cannot reopen it after the disk was full: the preceding log lines say why", dir.display())]

@@ -69,7 +69,7 @@ impl Quotas {
     /// Logs a `quotactl` error once per process, unless it only means that there is no quota.
     fn report(&self, error: Errno) {
         const MESSAGE: &str =
-            "cannot read disk quotas; one that is used up will come without warning";
+            "cannot read disk quotas; there will be no warning before one is exceeded";
         static REPORTED: Once = Once::new();
         let is_none = match error {
             Errno::ESRCH | Errno::ENOSYS | Errno::ENODEV | Errno::EINVAL | Errno::EOPNOTSUPP => {

@@ -21,7 +21,8 @@ use super::format;
 use crate::files;
 
 pub(super) const CURRENT: &str = "CURRENT";
-/// Exists while a database beside the current one may be under another key, or in plaintext.
+/// Exists while a database beside the current one may be encrypted with another key, or in
+/// plaintext.
 const CHANGING_KEY: &str = "changing-key";
 const CHECKPOINT: &str = "checkpoint";
 /// Marks a data directory that a tool has made and no server has opened. It is named like a stale
@@ -107,7 +108,8 @@ impl Generations {
         Ok(fresh)
     }
 
-    /// Like [`Self::begin`], for a database under another key; see [`has_copy_under_other_key`].
+    /// Like [`Self::begin`], for a database encrypted with another key; see
+    /// [`has_copy_under_other_key`].
     pub(super) fn begin_key_change(&self) -> Result<Fresh, StorageError> {
         let marker = self.inner.states.join(CHANGING_KEY);
         files::create_private(&marker, b"").map_err(StorageError::io("create", &marker))?;

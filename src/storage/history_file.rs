@@ -25,7 +25,7 @@ impl HistoryFile {
     }
 
     /// `None` if the file is missing or damaged. The store then gets a new incarnation, which other
-    /// members refuse, and a sole member goes on.
+    /// members refuse, and a sole member continues.
     pub fn read(&self) -> Result<Option<HistoryRecord>, StorageError> {
         match self.verified() {
             Err(StorageError::Damaged { .. }) => {

@@ -55,7 +55,11 @@ impl ProxyDir {
         match read.map(|_| serde_json::from_slice::<Cluster>(&text)) {
             Ok(Ok(cluster)) => cluster.peer_urls,
             Ok(Err(error)) => {
-                tracing::warn!(path = %self.file.display(), %error, "cannot read where the members are; looking for them as the flags say");
+                tracing::warn!(
+                    path = %self.file.display(),
+                    %error,
+                    "cannot read the proxy's cluster file; using the flags to find the members"
+                );
                 Vec::new()
             }
             // The file of stored peer URLs does not exist before the proxy's first start.

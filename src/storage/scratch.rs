@@ -1,6 +1,6 @@
 //! Temporary files for snapshots and changes that do not fit in memory.
 //!
-//! The blocks of a deleted file stay on the disk, so each file is encrypted under a key of its own
+//! The blocks of a deleted file stay on the disk, so each file is encrypted with a key of its own
 //! that exists only in memory.
 
 use std::fs::{self, File};

@@ -42,7 +42,7 @@ fn report(info: &PanicHookInfo<'_>) {
         version = crate::types::version::OURS,
         "git-sha" = crate::types::version::commit(),
         stacktrace = stack,
-        "a broken assumption in the program; what was acknowledged is on disk and a restart is safe; \
-         please report this line",
+        "internal error (panic); acknowledged writes are on disk and a restart is safe; please \
+         report this line",
     );
 }

@@ -83,7 +83,7 @@ impl Events {
         Self { bytes: out.into(), ..events }
     }
 
-    /// The events that follow `first`, with which these must begin. They share the memory.
+    /// Returns these events without the leading ones in `first`. The buffer is not copied.
     pub(super) fn after<'a>(&self, first: impl Iterator<Item = StoredEvent<'a>>) -> Self {
         let mut rest = self.clone();
         for (change, previous) in first {

@@ -16,7 +16,7 @@ use crate::state::reader::{Candidate, Changes, Choice};
 use crate::types::range::KeyRange;
 use crate::types::revision::Revision;
 
-/// Why a watch stream cannot go on.
+/// Why a watch stream cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The events of one revision exceed the largest gRPC message.

@@ -85,7 +85,7 @@ impl Checks {
         );
         let count = registry.counter_vec(
             "etcd_server_healthchecks_total",
-            "How often each check of /livez and /readyz ended how.",
+            "Results of the checks of /livez and /readyz, by check and status.",
             &["name", "status", "type"],
         );
         Self { backend, last, count }

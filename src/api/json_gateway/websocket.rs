@@ -59,7 +59,7 @@ pub(super) fn accept(
     // A WebSocket client's disconnect is detected by reading frames, not by the HTTP layer.
     call.extensions_mut().remove::<Departure>();
     let Some(takeover) = call.extensions_mut().remove::<Takeover>() else {
-        return Err(errors::no_websocket("come by HTTP/1.1"));
+        return Err(errors::no_websocket("use HTTP/1.1"));
     };
     let headers = call.headers_mut();
     let protocol = headers.get(SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok());

@@ -178,7 +178,12 @@ impl Export {
             let address = self.address.as_str();
             if let Some(partial) = partial.as_ref().filter(|_| !was_partial) {
                 let reason = partial.message.as_str();
-                tracing::warn!(address, rejected, reason, "the collector objects to spans");
+                tracing::warn!(
+                    address,
+                    rejected,
+                    reason,
+                    "the collector reported a problem with exported spans"
+                );
             }
             was_partial = partial.is_some();
             match (&error, was_failing) {

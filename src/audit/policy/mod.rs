@@ -125,7 +125,7 @@ impl Rule {
             }
             let list = || {
                 texts(value).ok_or_else(|| {
-                    error(*line, &format!("{key} must be a list of texts, not empty"))
+                    error(*line, &format!("{key} must be a non-empty list of strings"))
                 })
             };
             match key.as_str() {

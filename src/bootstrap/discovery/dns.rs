@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::types::url::{Scheme, Url};
 
 /// How long failing DNS lookups are retried. The resolver may come up late at boot, and a member
-/// that omitted a peer for that reason would found a different cluster than the others.
+/// that omitted a peer for that reason would bootstrap a different cluster than the others.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -103,7 +103,7 @@ async fn target(url: Url) -> Option<Target> {
         Err(_) => {
             tracing::warn!(
                 target = url.authority,
-                "left out of the members: the name has no address"
+                "skipped an SRV target whose name has no address"
             );
             None
         }

@@ -39,7 +39,7 @@ impl Service {
         let bad =
             |why: &str| DiscoveryError::BadEndpoint(mask_logins(&format!("{text:?} {why}")).into());
         let (scheme, rest) =
-            text.split_once("://").ok_or_else(|| bad(&format!("is no URL; {EXAMPLE}")))?;
+            text.split_once("://").ok_or_else(|| bad(&format!("is not a URL; {EXAMPLE}")))?;
         let (authority, path) = match rest.find('/') {
             Some(at) => rest.split_at(at),
             None => (rest, ""),
@@ -100,7 +100,7 @@ pub(super) fn server(scheme: &str, authority: &str) -> Result<Url, String> {
     let has_port = authority.rsplit(']').next().is_some_and(|rest| rest.contains(':'));
     let port = if has_port { String::new() } else { format!(":{port}") };
     Url::parse(&format!("{scheme}://{authority}{port}"))
-        .map_err(|error| format!("is no URL: {error}"))
+        .map_err(|error| format!("is not a URL: {error}"))
 }
 
 /// A TLS client configuration with the system's roots: the service is unrelated to the cluster's

@@ -17,11 +17,13 @@ pub enum DiscoveryError {
     /// The discovery service has no size key for this cluster; holds the command that creates it.
     #[error("discovery: size key not found: say how many members there will be: {0}")]
     NoSize(String),
-    #[error("discovery: size key is bad: {text:?} is no number of members; set it: {command}")]
+    #[error(
+        "discovery: size key is bad: {text:?} is not a valid number of members; set it: {command}"
+    )]
     BadSize { text: String, command: String },
     #[error(
-        "discovery: cluster is full: all {size} members are there; join them with etcdctl member add, or use a new \
-         token for a new cluster"
+        "discovery: cluster is full: all {size} members are registered; join them with etcdctl \
+         member add, or use a new token for a new cluster"
     )]
     Full {
         size: usize,
@@ -34,18 +36,18 @@ pub enum DiscoveryError {
     )]
     DuplicateId { value: String, removal: String },
     #[error(
-        "discovery: found duplicate name: {value} is there; give each member a --name of its own, or remove the other: \
-         {removal}"
+        "discovery: found duplicate name: {value} is already registered; give each member a \
+         --name of its own, or remove the other: {removal}"
     )]
     DuplicateName { value: String, removal: String },
     #[error(
-        "discovery: found duplicate URL: {value} is there; give each member --initial-advertise-peer-urls of its own, or \
-         remove the other: {removal}"
+        "discovery: found duplicate URL: {value} is already registered; give each member \
+         --initial-advertise-peer-urls of its own, or remove the other: {removal}"
     )]
     DuplicateUrl { value: String, removal: String },
     #[error(
-        "discovery: {own} leads to this machine alone, and {other} is on another one; set --initial-advertise-peer-urls to \
-         an address that the other members reach"
+        "discovery: {own} is reachable only from this machine, and {other} is on another one; \
+         set --initial-advertise-peer-urls to an address that the other members reach"
     )]
     Unreachable { own: String, other: String },
     /// Another member advertises a loopback URL, but is not on this machine.

@@ -184,7 +184,10 @@ impl Registered {
         let twice = names.windows(2).find(|pair| pair.first() == pair.last());
         if let Some(name) = twice.and_then(|pair| pair.first()) {
             // The member that registered later withdraws when it sees the duplicate name.
-            tracing::warn!(name, "two members have one name; waiting until one of them has gone");
+            tracing::warn!(
+                name,
+                "two members have the same name; waiting until one of them is unregistered"
+            );
             return None;
         }
         tracing::info!("found all needed peers from discovery server");

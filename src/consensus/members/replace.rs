@@ -32,7 +32,7 @@ impl Changes {
         let pause = self.inner.shared.limits.election;
         while !stop.sleep(pause).await {
             if let Err(error) = self.advance_replacement().await {
-                tracing::debug!(%error, "the replacement of a member waits");
+                tracing::debug!(%error, "cannot complete the replacement of a member yet");
             }
         }
     }

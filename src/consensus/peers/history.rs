@@ -181,7 +181,8 @@ impl HistoryGuard {
     /// Excludes this store if the error of a call to `by` says that it runs in a second process.
     pub(super) fn heed_refusal(&self, by: MemberId, status: &Status) {
         if is_second_process_error(status) {
-            let evidence = format!("member {by} reaches that one at the member's peer URLs");
+            let evidence =
+                format!("member {by} reaches the other process at the member's peer URLs");
             self.exclude(Exclusion::SecondProcess, &evidence);
         }
     }
@@ -401,7 +402,8 @@ fn describe(store: &Witness) -> String {
 }
 
 pub(crate) fn random() -> Result<u64, ConsensusError> {
-    getrandom::u64().map_err(|error| ConsensusError::Core(format!("no random numbers: {error}")))
+    getrandom::u64()
+        .map_err(|error| ConsensusError::Core(format!("cannot generate random numbers: {error}")))
 }
 
 /// The texts of a lineage and of an origin are always valid header values.

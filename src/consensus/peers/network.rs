@@ -183,7 +183,7 @@ impl PeerClient {
     }
 
     pub(super) fn unknown(&self) -> Failed {
-        self.unreachable("it is no member any more, or its addresses are not known yet")
+        self.unreachable("it is no longer a member, or its addresses are not known yet")
     }
 
     pub(super) fn unreachable(&self, reason: impl std::fmt::Display) -> Failed {

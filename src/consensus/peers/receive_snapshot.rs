@@ -95,7 +95,10 @@ impl SnapshotReceiver {
             Ok(()) => receiving.succeeded(Instant::now() - began),
             Err(status) => {
                 drop(receiving);
-                tracing::warn!(error = status.message(), "receiving database snapshot broke off");
+                tracing::warn!(
+                    error = status.message(),
+                    "receiving database snapshot was interrupted"
+                );
                 let _ = responses.send(Err(status)).await;
                 drop(responses);
                 stop.until(self.slot.clear(number, RESUME_TIMEOUT)).await;
@@ -153,7 +156,7 @@ impl SnapshotReceiver {
         let other = match kept {
             Some(kept) if kept.transfer == head.transfer => {
                 let chunk = kept.receiver.wanted();
-                tracing::info!(chunk, "receiving database snapshot goes on");
+                tracing::info!(chunk, "receiving database snapshot resumes");
                 return Ok(kept);
             }
             other => other,
@@ -218,7 +221,9 @@ impl TransferSlot {
             return;
         }
         if let Some(left) = latest.partial.take() {
-            tracing::info!("dropped a database snapshot whose rest did not come");
+            tracing::info!(
+                "dropped an incomplete database snapshot whose transfer was not resumed"
+            );
             // `run_blocking` fails only when the runtime shuts down.
             let _ = run_blocking(move || drop(left)).await;
         }

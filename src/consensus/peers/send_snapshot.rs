@@ -97,7 +97,7 @@ impl PeerClient {
             if transfer.image.is_none() || attempt >= MAX_ATTEMPTS {
                 return Err(error.into());
             }
-            tracing::warn!(%to, %error, attempt, "sending database snapshot broke off");
+            tracing::warn!(%to, %error, attempt, "sending database snapshot was interrupted");
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -171,7 +171,9 @@ impl PeerClient {
             return Ok(image.clone());
         }
         let Some(held) = self.network.shared.retention.hold(transfer.promised) else {
-            return Err(self.unreachable("the log was purged beyond the snapshot to be sent"));
+            return Err(self.unreachable(
+                "log entries that follow the snapshot to be sent are already purged",
+            ));
         };
         let bytes = self.network.reader.sizes().in_use;
         let is_large = bytes >= scaled(LARGE_STATE);

@@ -51,9 +51,12 @@ pub(crate) async fn hand_over(core: &Core, shared: &Shared, own: MemberId) -> bo
     match tokio::time::timeout(2 * limit, transfer(core, shared, target)).await {
         Ok(Ok(())) => return true,
         Ok(Err(error)) => {
-            tracing::warn!(transferee = %target, %error, "leadership was not taken");
+            tracing::warn!(transferee = %target, %error, "the target did not take over leadership");
         }
-        Err(_) => tracing::warn!(transferee = %target, "leadership was not taken in time"),
+        Err(_) => tracing::warn!(
+            transferee = %target,
+            "the target did not take over leadership in time"
+        ),
     }
     false
 }

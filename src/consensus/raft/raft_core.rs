@@ -45,7 +45,7 @@ pub(crate) struct RaftCoreParts {
 }
 
 impl RaftCoreParts {
-    /// Starts openraft, and initializes the cluster if this is a founding member with an empty log.
+    /// Starts openraft, and initializes the cluster if this is an initial member with an empty log.
     /// Also returns the signal of [`watch_role`].
     pub(crate) async fn start(
         &self,

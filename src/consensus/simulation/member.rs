@@ -65,7 +65,7 @@ pub(super) struct Slot {
     pub(super) index: usize,
     /// The current member ID; it changes when the member is replaced.
     pub(super) id: MemberId,
-    /// The number of founding members; `None` if this member joined later.
+    /// The number of initial members; `None` if this member joined later.
     pub(super) founders: Option<usize>,
     pub(super) auto_rejoin: bool,
     /// The error with which the store has failed to open.
@@ -117,7 +117,7 @@ pub(super) fn founder(index: usize) -> MemberId {
 }
 
 impl Slot {
-    /// Creates one of `founders` founding members to simulate, or a joining one if that is `None`.
+    /// Creates one of `founders` initial members to simulate, or a joining one if that is `None`.
     pub(super) fn of(
         cluster: &Cluster,
         index: usize,

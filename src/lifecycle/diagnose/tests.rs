@@ -92,7 +92,7 @@ fn a_store_is_kept_if_its_own_history_accepts_it() {
 #[test]
 fn another_history_wins_only_as_a_majority_or_a_continuation() {
     for local in [machine(Some(OURS)), machine(None)] {
-        check(&local, &[standing(2, THEIRS)], "may have been founded anew by accident");
+        check(&local, &[standing(2, THEIRS)], "may have been bootstrapped again by accident");
         check(&local, &[standing(2, THEIRS), standing(3, THEIRS)], "replace member 1");
         let forced = Standing { members: vec![listed(2)], removed: vec![1], ..standing(2, THEIRS) };
         check(&local, &[forced], "be added");

@@ -135,7 +135,7 @@ impl Search {
         is_new
     }
 
-    /// Returns whether the life goes on.
+    /// Returns whether the life continues.
     fn judge(
         &mut self,
         world: &World,

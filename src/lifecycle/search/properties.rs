@@ -9,7 +9,7 @@ pub(super) type Checked<T = ()> = Result<T, Violation>;
 pub(super) enum Violation {
     /// One history: a member follows a leader that lacks some of its data or of its entries.
     Differs,
-    /// One history: a member goes on, although it has met a quorum that differs from it.
+    /// One history: a member continues, although it has met a quorum that differs from it.
     Unnoticed,
     /// The same, where it is no voter of that cluster.
     UnnoticedByStrangers,

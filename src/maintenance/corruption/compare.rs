@@ -103,7 +103,8 @@ impl HashPeers {
         let what = Compared::Applied(at);
         let mut round = Round { what, held: Vec::new(), skipped: Vec::new() };
         let Some(ours) = self.reader.applied_hash_at(at) else {
-            let reason = "this member has gone too far meanwhile, or has taken over another state";
+            let reason = "this member no longer has its hash at that entry: it has applied too \
+                many entries since, or installed a snapshot";
             round.skipped =
                 newest.into_iter().map(|(member, _)| (member, reason.to_owned())).collect();
             return round;
@@ -160,7 +161,7 @@ impl HashPeers {
         let second = self.applied_hashes(0).await;
         let what = Compared::Revisions(index);
         let mut round = Round { what, held: Vec::new(), skipped: Vec::new() };
-        let moving = || "it does not rest at this entry".to_owned();
+        let moving = || "its applied index differs, or is still changing".to_owned();
         let rests = self.reader.applied_hash().applied == index;
         round.enter(self.node.id(), rests.then_some(revision.cast_unsigned()).ok_or_else(moving));
         for (member, response) in first {
@@ -257,7 +258,7 @@ fn comparable(ours: &AppliedHash, response: &AppliedHashAnswer) -> Result<u64, S
 fn comparable_keys(ours: &Hash, response: &KvHashAnswer) -> Result<u64, String> {
     if response.unknown {
         let revision = ours.revision;
-        return Err(format!("it has revision {revision} not yet, or not any more"));
+        return Err(format!("it has not reached revision {revision}, or has compacted it"));
     }
     if response.compacted != ours.compacted {
         let theirs = response.compacted;

@@ -51,12 +51,12 @@ impl Standing {
     fn advice(self) -> &'static str {
         match self {
             Self::Diverged => {
-                "a quorum holds something else: remove this member from the cluster, delete its \
+                "a quorum holds different data: remove this member from the cluster, delete its \
                  data directory, and add it again"
             }
             _ => {
-                "no quorum says who is right: start more members, or compare them with \
-                 `etcdctl endpoint hashkv --cluster` and replace those that are wrong"
+                "no quorum agrees on the data: start more members, or compare them with `etcdctl \
+                 endpoint hashkv --cluster` and replace those that are wrong"
             }
         }
     }

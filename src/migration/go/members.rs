@@ -186,7 +186,7 @@ pub(in crate::migration) fn members_in(tree: &Value) -> Result<GoMembers, String
             .unwrap_or_default()
     };
     let id = |text: &str| {
-        u64::from_str_radix(text, 16).map_err(|_| format!("{text:?} is no id of a member"))
+        u64::from_str_radix(text, 16).map_err(|_| format!("{text:?} is not a member ID"))
     };
     let mut members = GoMembers::default();
     for (text, node) in below("members") {

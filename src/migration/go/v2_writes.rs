@@ -99,7 +99,7 @@ pub(in crate::migration) fn grant(lease: &Lease) -> Op {
     Op::LeaseGrant(LeaseGrantRequest { id: lease.id.0, ttl: lease.ttl })
 }
 
-/// The last write of an import, from which the v2 index goes on after `index`.
+/// The last write of an import, from which the v2 index continues after `index`.
 pub(in crate::migration) fn numbering(
     index: i64,
     is_converted: bool,

@@ -14,8 +14,9 @@ pub enum FollowError {
     )]
     V2Request { target: String, why: String },
     #[error(
-        "users of API version 2 guard the old cluster, and cannot come along: give its root with --v2-user and \
-         accept their loss with --drop-v2-auth, or leave its keys behind too with --drop-v2"
+        "the old cluster requires authentication for API version 2, whose users cannot be \
+         imported: give its root user with --v2-user and accept their loss with --drop-v2-auth, \
+         or leave its keys behind too with --drop-v2"
     )]
     V2Unauthorized,
     #[error(

@@ -89,7 +89,7 @@ impl<'a> Retry<'a> {
     }
 
     fn report(&self, why: &str) {
-        self.warnings.log(|_| (self.warn)(&format!("{why}; tries again")));
+        self.warnings.log(|_| (self.warn)(&format!("{why}; trying again")));
     }
 }
 

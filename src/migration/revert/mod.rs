@@ -177,20 +177,20 @@ fn warnings(reader: &Reader, configuration: &Configuration, v2: &V2Content) -> V
     let warnings = [
         v2.is_used.then(|| {
             format!(
-                "API version 2 goes back ({}): etcd 3.4 and 3.5 serve it with --enable-v2, and none \
-                 with --experimental-enable-v2v3; for etcd 3.6 or later, start this program again, \
-                 and revert with --drop-v2",
+                "API version 2 is reverted ({}): etcd 3.4 and 3.5 serve it with --enable-v2, and \
+                 none with --experimental-enable-v2v3; for etcd 3.6 or later, start this program \
+                 again, and revert with --drop-v2",
                 v2.counts()
             )
         }),
         (nodes > 0 && !v2.is_used).then(|| {
             format!(
-                "keys and directories of API version 2 do not go back ({nodes}): the Go etcd has \
-                 them as keys of version 3 below /_etcd/v2/; for it to serve them, start this \
+                "keys and directories of API version 2 are not reverted ({nodes}): the Go etcd \
+                 has them as keys of version 3 below /_etcd/v2/; for it to serve them, start this \
                  program again, and revert every member with --keep-v2"
             )
         }),
-        (limits > 0).then(|| format!("limits do not go back ({limits}): the Go etcd has none")),
+        (limits > 0).then(|| format!("limits are not reverted ({limits}): the Go etcd has none")),
         (learners > 1).then(|| {
             format!("etcd 3.6 and later need --max-learners={learners} to start on this directory")
         }),

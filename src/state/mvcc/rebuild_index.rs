@@ -157,7 +157,7 @@ fn fits(stamp: Stamp, progress: &Progress, compactions: Compactions, complete_fr
             checkpoint_compacted = stamp.compacted,
             revision = progress.revision,
             compacted = compactions.scheduled,
-            "index checkpoint does not fit the records, reading all of them instead"
+            "index checkpoint does not match the records, reading all of them instead"
         );
     }
     fits

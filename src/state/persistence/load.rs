@@ -226,11 +226,7 @@ pub(in crate::state) fn auth_and_limits(view: &View) -> Result<(Auth, Limits), S
                 return Err(damaged("a limit", &key, "not a valid limit of this subject"));
             }
         } else if !auth.restore(&key, &value) {
-            return Err(damaged(
-                "a user or a role",
-                &key,
-                "neither of them, nor what is beside them",
-            ));
+            return Err(damaged("a user or a role", &key, "not a valid authentication record"));
         }
     }
     Ok((auth, limits))
@@ -253,8 +249,6 @@ fn attach(root: &Root, leases: &Leases) -> Result<(), StateError> {
     });
     match lost {
         None => Ok(()),
-        Some(id) => {
-            Err(StateError::Incomplete(format!("lease {id} has keys but is not there itself")))
-        }
+        Some(id) => Err(StateError::Incomplete(format!("lease {id} has keys but does not exist"))),
     }
 }

@@ -197,5 +197,8 @@ pub(in crate::state) fn store_received(log_id: &[u8], batch: &mut Batch) {
 }
 
 pub(in crate::state) fn damaged(what: &str, bytes: &[u8]) -> StateError {
-    StateError::Damaged { what: what.into(), why: format!("{} bytes do not read", bytes.len()) }
+    StateError::Damaged {
+        what: what.into(),
+        why: format!("{} bytes are not a valid encoding", bytes.len()),
+    }
 }

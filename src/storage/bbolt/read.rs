@@ -21,7 +21,7 @@ pub enum BoltError {
     #[error("cannot read {path}: {source}")]
     Io { path: PathBuf, source: io::Error },
     /// Not a bbolt file, or both meta pages are damaged.
-    #[error("{path} is no database of etcd: {why}")]
+    #[error("{path} is not an etcd database: {why}")]
     Foreign { path: PathBuf, why: MetaError },
     /// The file is shorter than its meta page says.
     #[error("{path} is cut off: its pages take {expected} bytes, it has {got}")]

@@ -30,7 +30,7 @@ const BUILT: [&str; 2] = [".go-conversion", ".go-conversion.unfinished"];
 const MARKER: &str = "exchanging";
 /// A file in `member/` with the v2 nodes that the cluster may not have yet.
 pub const V2_PENDING: &str = "v2-pending";
-/// An empty file in `member/`: the member was one of etcd 3.3, whose defaults go on to apply.
+/// An empty file in `member/`: the member was one of etcd 3.3, whose defaults still apply.
 pub const DEFAULTS_3_3: &str = "defaults-3.3";
 /// What only some stores have. These move first.
 const OPTIONAL_PARTS: [&str; 2] = [V2_PENDING, DEFAULTS_3_3];

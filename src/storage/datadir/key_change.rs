@@ -4,7 +4,7 @@
 //! |---|---|
 //! | 1. the file `changing-key` is made, and the state is copied into a new database | both are removed |
 //! | 2. the header names both keys | the same, and the header is set back |
-//! | 3. the copy becomes current | the next start goes on from here |
+//! | 3. the copy becomes current | the next start continues from here |
 //! | 4. the old database, its index checkpoints and `changing-key` are removed, and each WAL segment is replaced | the same |
 //! | 5. the header names the new key alone | |
 //!
@@ -43,7 +43,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Whether the store is not wholly under the master key that it was opened with.
+    /// Whether the store is not wholly encrypted with the master key that it was opened with.
     pub fn needs_key_change(&self) -> bool {
         self.keys.previous.is_some() || self.keys.next.is_some()
     }

@@ -84,7 +84,7 @@ impl Keys {
     }
 }
 
-/// Takes back a change of key that was interrupted before the new state database became current.
+/// Reverts a change of key that was interrupted before the new state database became current.
 /// No file that counts is under the new key then.
 fn forget_unbegun_change(layout: &Layout, keyring: &mut Keyring) -> Result<(), StorageError> {
     if let Some(previous) = &keyring.previous

@@ -90,8 +90,8 @@ pub(super) fn unused_number(layout: &Layout) -> u64 {
     number
 }
 
-/// The stores set aside in `root` that are not known to be wholly under this master key. No change
-/// of key rewrites them.
+/// The stores set aside in `root` that are not known to be wholly encrypted with this master key.
+/// No change of key rewrites them.
 pub fn set_aside_under_other_keys(
     root: &Path,
     master_key_id: &str,

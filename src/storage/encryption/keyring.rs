@@ -140,7 +140,7 @@ impl DataKey {
         Err(match failure {
             Some(error) => {
                 let dir = dir.display();
-                KeyError(format!("{error}; {dir} is encrypted under master key {master_id}")).into()
+                KeyError(format!("{error}; {dir} is encrypted with master key {master_id}")).into()
             }
             None if given.is_empty() => StorageError::MissingKey { dir, master_id },
             None => StorageError::WrongKey { dir, master_id, given: given.join(", ") },

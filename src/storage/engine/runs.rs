@@ -281,7 +281,9 @@ impl Engine {
         let undos: Vec<Pair> =
             self.scan(Space::Meta, Bound::Included(UNDO), end).collect::<Result<_, _>>()?;
         for (undo, last) in undos {
-            tracing::info!("undoing a large batch that was written in part; the log repeats it");
+            tracing::info!(
+                "undoing a large batch that was written in part; it is replayed from the log"
+            );
             let first = undo.slice(UNDO.len()..);
             let mut from = first.clone();
             loop {

@@ -65,7 +65,7 @@ impl Cut {
         warn!(
             journal = %self.path.display(),
             offset = self.offset,
-            "cut off an unfinished batch; the Raft log fills it in again"
+            "cut off an unfinished batch; it is replayed from the Raft log"
         );
         Ok(())
     }

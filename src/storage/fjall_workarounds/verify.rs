@@ -156,7 +156,7 @@ pub(crate) fn checksum_on_disk(
     })
 }
 
-/// `before_read` gets the size of the previous read, and says whether to go on.
+/// `before_read` gets the size of the previous read, and says whether to continue.
 fn checksum_of(mut file: &File, mut before_read: impl FnMut(u64) -> bool) -> io::Result<u128> {
     let mut sum = Xxh3::new();
     let size = usize::try_from(file.metadata()?.len()).unwrap_or(CHUNK_BYTES);

@@ -52,7 +52,7 @@ impl Writeback {
     /// Starts watching `folders`; `None` if inotify is unavailable.
     pub(crate) fn of(folders: &[PathBuf]) -> Option<Self> {
         let begun = Self::start(folders);
-        begun.inspect_err(|error| debug!(%error, "files are written and removed at once")).ok()
+        begun.inspect_err(|error| debug!(%error, "cannot pace file writeback and removal")).ok()
     }
 
     fn start(folders: &[PathBuf]) -> io::Result<Self> {
@@ -176,7 +176,7 @@ fn give_back(removed: &Receiver<Removed>) {
         // Sync the unlink before shrinking the file, or a power cut could bring it back truncated.
         let gone = format::sync_dir(&folder).map_err(io::Error::other);
         if let Err(error) = gone.and_then(|()| gradual_removal::give_back(&file)) {
-            debug!(%error, "the space of a removed file is given back at once");
+            debug!(%error, "cannot shrink a removed file gradually; its space is freed at once");
         }
     }
 }

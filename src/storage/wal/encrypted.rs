@@ -1,4 +1,4 @@
-//! Encryption of entries, and the rewriting of a WAL under another key.
+//! Encryption of entries, and the rewriting of a WAL with another key.
 //!
 //! Only the payloads of entries are encrypted, and checksums cover what is stored. So recovery
 //! needs no key. The header of each segment names the key of its entries.
@@ -77,7 +77,7 @@ pub(in crate::storage) fn change_key(
     Ok(())
 }
 
-/// All frames of a recovered segment, with the same numbers, under another key.
+/// All frames of a recovered segment, with the same numbers, encrypted with another key.
 fn rewrite_frames(
     segment: &Segment,
     from: Option<&Cipher>,

@@ -22,7 +22,8 @@ pub enum WalError {
     #[error("log folder {} holds {}, which this etcd did not write: choose another folder", dir.display(), found.display())]
     Foreign { dir: PathBuf, found: PathBuf },
     #[error(
-        "log segment {} is not under the encryption key that member/format names: take both from the same copy of the member", segment.display()
+        "log segment {} is not encrypted with the key that member/format names: take both from \
+         the same copy of the member", segment.display()
     )]
     OtherKey { segment: PathBuf },
     #[error("log: cannot {what} {}: {source}", path.display())]

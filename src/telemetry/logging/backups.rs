@@ -94,7 +94,7 @@ impl Backups {
                     tracing::warn!(
                         file = %file.display(),
                         %error,
-                        "old log file left as it is until the next rotation"
+                        "cannot compress or remove an old log file; the next rotation tries again"
                     );
                 }
             }

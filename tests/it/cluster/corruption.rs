@@ -145,7 +145,8 @@ async fn a_member_that_goes_another_way_is_named_and_serves_no_more() {
     cluster.stop(wrong);
     let said = [
         "found data inconsistency with peers: of everything applied up to entry",
-        "a quorum holds something else: remove this member from the cluster, delete its data directory",
+        "a quorum holds different data: remove this member from the cluster, delete its data \
+         directory",
     ];
     does_not_start(&mut cluster, wrong, "--experimental-initial-corrupt-check", &said);
     let through = cluster.leader().await;
@@ -208,7 +209,7 @@ async fn without_a_quorum_that_agrees_nobody_is_named() {
     }
     assert_eq!(values.into_iter().collect::<Vec<_>>(), ["doog", "good"]);
     cluster.stop(wrong);
-    let said = ["found data inconsistency with peers", "no quorum says who is right"];
+    let said = ["found data inconsistency with peers", "no quorum agrees on the data"];
     does_not_start(&mut cluster, wrong, "--experimental-initial-corrupt-check", &said);
 }
 

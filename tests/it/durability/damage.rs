@@ -345,7 +345,7 @@ fn a_folder_that_does_not_belong_to_the_state_is_named() {
     let Start::Ended(status, lines) = subject.start(&SMALL) else { panic!("it serves") };
     let said = lines.join("\n");
     assert_eq!(status.code(), Some(1), "{said}");
-    let words = "keyspaces/lost+found is no part of the state database: move the folder away";
+    let words = "keyspaces/lost+found is not part of the state database: move the folder away";
     assert!(said.contains(words), "{said}");
     fs::remove_dir(stray).unwrap();
     subject.start(&SMALL).serving("a start without it");

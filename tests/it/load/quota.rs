@@ -244,7 +244,7 @@ fn a_rate_that_applies_to_nobody_gets_a_warning() {
         etcdctl(&server, &format!("--user=root:p limit set {subject} --requests=9"))[1].clone()
     };
     assert!(warning("user alice").contains("until `etcdctl auth enable`"));
-    assert!(warning("certificate alice").contains("demands no client certificates"));
+    assert!(warning("certificate alice").contains("does not require client certificates"));
     for line in ["user add root:p", "user add alice:p", "auth enable"] {
         etcdctl(&server, line);
     }

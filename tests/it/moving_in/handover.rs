@@ -19,7 +19,7 @@ async fn follow_outlasts_a_cluster_without_a_leader() {
     cluster.kill(2);
     let mut late = Follower::start(&old, "default", &[("default", ALONE)]);
     for follower in [&mut running, &mut late] {
-        follower.wait_line("; tries again");
+        follower.wait_line("; trying again");
     }
     cluster.kill(0);
     (0..3).for_each(|member| cluster.launch(member));

@@ -55,7 +55,7 @@ async fn a_cluster_of_etcd_3_3_moves_in_and_back_twice_without_a_flag() {
         let last = index(&address);
         old.all().for_each(|member| old.cluster.stop(member));
         old.all()
-            .for_each(|member| assert_says(&revert(&old, member).1, "API version 2 goes back"));
+            .for_each(|member| assert_says(&revert(&old, member).1, "API version 2 is reverted"));
         old.start_go().await;
         old.wait_for_version();
         old.all().for_each(|member| assert_eq!(nodes(&old.address(member)), expected));
@@ -96,7 +96,7 @@ async fn uncommitted_v2_writes_give_the_go_etcd_the_same_nodes_and_index() {
         Log::open(&old.cluster.members[0]).extend(frames);
 
         assert_says(&revert(&old, 0).1, "the next leader commits or drops");
-        assert_says(&revert(&old, 1).1, "API version 2 goes back");
+        assert_says(&revert(&old, 1).1, "API version 2 is reverted");
         old.start_go().await;
         old.all().for_each(|member| assert_eq!(nodes(&old.address(member)), expected));
         eventually("one index", || (index(&address) == index(&old.address(1))).then_some(()));
@@ -186,7 +186,7 @@ async fn a_store_converts_once_its_v2_authentication_is_off_wherever_it_is_kept(
         assert_eq!(old.ctl(0, "get /a/other"), "");
 
         old.cluster.stop(0);
-        assert_says(&revert(&old, 0).1, "API version 2 goes back");
+        assert_says(&revert(&old, 0).1, "API version 2 is reverted");
         if !flags.is_empty() {
             // The prefix counts only while version 2 is served.
             old.cluster.launch_with(0, &["--enable-v2"]);
@@ -238,7 +238,7 @@ async fn keys_that_no_conversion_brought_go_back_by_the_advice_of_revert() {
     old.start_ours().await;
     old.cluster.stop(0);
     let words = ["revert", "--data-dir=data", "--keep-v2"];
-    assert_says(&etcdutl(old.cluster.members[0].home(), &words).1, "API version 2 goes back");
+    assert_says(&etcdutl(old.cluster.members[0].home(), &words).1, "API version 2 is reverted");
     old.start_go().await;
     assert_eq!(nodes(&address), expected);
 }

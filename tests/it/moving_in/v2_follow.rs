@@ -72,7 +72,7 @@ fn what_cannot_be_read_or_carried_is_refused_before_the_freeze() {
     guard(&old.address);
     let hidden = "--v2-hidden=/dir/_hidden";
     let root = "--v2-user=root:pw";
-    assert_says(&follow(&[hidden]).refusal(), "users of API version 2 guard the old cluster");
+    assert_says(&follow(&[hidden]).refusal(), "requires authentication for API version 2");
     let lost = "v2 users 1, v2 roles 1, v2 authentication enabled";
     assert_says(&follow(&[hidden, root]).refusal(), lost);
 

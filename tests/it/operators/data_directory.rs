@@ -345,7 +345,7 @@ fn a_stopped_member_is_restored_with_all_that_its_log_holds() {
 fn a_stopped_member_with_a_separate_log_is_saved() {
     let host = Host::used(&[WAL]);
     host.fails("snapshot restore data/member/snap/db --data-dir=new", "--wal-dir DIRECTORY");
-    host.fails("snapshot save saved.db --data-dir=wal", "is no data directory of this etcd");
+    host.fails("snapshot save saved.db --data-dir=wal", "is not a data directory of this etcd");
     host.succeeds("snapshot save saved.db --data-dir=data --wal-dir=wal");
     assert!(!host.path("new").exists() && !host.path("saved.db.unfinished").exists());
     host.restore("saved.db --data-dir=new");

@@ -91,8 +91,8 @@ fn what_cannot_be_restored_gets_one_line_and_leaves_nothing() {
         ("cut --skip-hash-check", 1, "cut is cut off: its pages take "),
         ("damaged", 1, "expected sha256 ["),
         ("zeroed --skip-hash-check", 1, "zeroed is damaged: page "),
-        ("foreign", 1, "foreign is no database of etcd: "),
-        ("empty", 1, "empty is no database of etcd: "),
+        ("foreign", 1, "foreign is not an etcd database: "),
+        ("empty", 1, "empty is not an etcd database: "),
         ("s.db --name=x", 1, "couldn't find local name \"x\" in the initial cluster configuration"),
         ("s.db --bump-revision=5", 128, "--mark-compacted required if --revision-bump > 0"),
         ("s.db --data-dir=full", 1, "data-dir \"full\" not empty or could not be read"),
@@ -181,7 +181,7 @@ fn a_directory_of_this_etcd_is_copied_and_made_smaller_while_it_rests() {
     server.process.wait_end();
     each(true, "");
     fs::rename(home.join("data"), home.join("old")).unwrap();
-    each(false, "is no data directory of this etcd");
+    each(false, "is not a data directory of this etcd");
     fs::rename(home.join("copy"), home.join("data")).unwrap();
     server.restart();
     let got = run(&tool, "etcdctl", &["get", "a", "--endpoints", server.address()]);

@@ -61,7 +61,7 @@ stop
 start; ready
 ctl get foo --print-value-only
 cksum etc/pki/*.crt etc/pki/clients/* | cmp - before && echo same
-grep -c 'this member is new' etcd.log || true
+grep -c 'started a new member' etcd.log || true
 stop
 ";
     let Some(printed) = play(script) else { return };
@@ -146,7 +146,7 @@ TEXT
 start; ready
 ctl put foo bar
 ls -d db7.etcd
-grep -c 'this member is new' etcd.log || true
+grep -c 'started a new member' etcd.log || true
 stop
 rm etc/pki/server.crt
 start; wait $! || grep -o 'etc/pki/server.crt' etcd.log | head -n 1

@@ -240,7 +240,7 @@ async fn check_password(
 
 /// Issues a simple token through Raft, so that every member accepts it.
 async fn issue(shared: &Arc<Shared>, name: &str) -> Result<(i64, String), Status> {
-    let token = prefix().ok_or_else(|| errors::internal(&"there is no randomness"))?;
+    let token = prefix().ok_or_else(|| errors::internal(&"the random number generator failed"))?;
     let op = Op::Authenticate(Authenticate { name: name.to_owned(), token });
     let proposed = shared.backend.proposer.propose_for(&Caller::Nobody, op).await;
     let outcome = proposed.map_err(errors::of_propose)?;

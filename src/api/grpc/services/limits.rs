@@ -52,8 +52,8 @@ fn warning(backend: &Backend, subject: &Kind) -> Option<&'static str> {
             Some("there is no such user, so the limit has no effect yet; see `etcdctl user list`")
         }
         Kind::Certificate(_) if !backend.verifies_certificates => Some(
-            "this member demands no client certificates, so the limit has no effect here: set \
-             --client-cert-auth and --trusted-ca-file",
+            "this member does not require client certificates, so the limit has no effect here: \
+             set --client-cert-auth and --trusted-ca-file",
         ),
         Kind::Prefix(_) | Kind::User(_) | Kind::Certificate(_) => None,
     }

@@ -87,7 +87,7 @@ async fn create(State(service): State<Service>, request: Request) -> Response {
     let size = requested.map_or(Some(DEFAULT_SIZE), |size| size.parse().ok());
     let Some(size) = size.filter(|size| (1..=MAX_MEMBERS).contains(size)) else {
         let text = format!(
-            "size={} is no number of members; write 1 to {MAX_MEMBERS}\n",
+            "size={} is not a valid number of members; write 1 to {MAX_MEMBERS}\n",
             requested.unwrap_or_default()
         );
         return respond::text(StatusCode::BAD_REQUEST, text);
@@ -292,7 +292,10 @@ async fn member(
     let (head, body) = request.into_parts();
     match to_bytes(body, MAX_ENTRY_BYTES).await {
         Ok(body) => Ok(Request::from_parts(head, Body::from(body))),
-        Err(_) => Err(refusal(StatusCode::PAYLOAD_TOO_LARGE, "a member says at most 4096 bytes")),
+        Err(_) => Err(refusal(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "a member's entry may have at most 4096 bytes",
+        )),
     }
 }
 

@@ -142,7 +142,7 @@ impl Store {
         };
         let Some(revision) = due.filter(|_| members.all_understand(TRIM_V2_LEVEL)) else { return };
         if let Err(error) = self.backend.proposer.propose(Op::TrimV2(TrimV2 { revision })).await {
-            tracing::debug!(%error, revision, "the history of version 2 was not trimmed");
+            tracing::debug!(%error, revision, "failed to trim the history of API version 2");
         }
     }
 
@@ -170,7 +170,10 @@ impl Store {
     pub(super) async fn forget(&self, lease: i64) {
         let request = Op::LeaseRevoke(LeaseRevokeRequest { id: lease });
         if let Err(error) = self.propose(request).await {
-            tracing::debug!(fault = ?error, "a lease of version 2 is left to end by itself");
+            tracing::debug!(
+                fault = ?error,
+                "failed to revoke a lease of API version 2; it will expire"
+            );
         }
     }
 

@@ -80,7 +80,7 @@ impl Session {
         let mut read_timeout = self.idle_timeout;
         loop {
             let Ok(next) = timeout(read_timeout, source.next()).await else {
-                return closing(CloseCode::Policy, "no request has come");
+                return closing(CloseCode::Policy, "no request arrived in time");
             };
             let text = match next {
                 Some(Ok(Message::Text(text))) => text.into(),
@@ -113,11 +113,11 @@ impl Session {
                 Refusal::RequestSize.report(&reason);
                 CloseFrame { code: CloseCode::Size, reason: reason.into() }
             }
-            Error::Utf8(_) => closing(CloseCode::Invalid, "the text is no UTF-8"),
+            Error::Utf8(_) => closing(CloseCode::Invalid, "the text is not valid UTF-8"),
             Error::Protocol(violation) => {
                 CloseFrame { code: CloseCode::Protocol, reason: violation.to_string().into() }
             }
-            _ => closing(CloseCode::Again, "the connection holds too much"),
+            _ => closing(CloseCode::Again, "the connection exceeds its memory limit"),
         }
     }
 }
@@ -193,7 +193,7 @@ mod tests {
             page.next().await.unwrap().unwrap()
         };
         let (received, ()) = tokio::join!(page, session.run(Box::new(near), Stop::new(), call));
-        let reason = closing(CloseCode::Policy, "no request has come");
+        let reason = closing(CloseCode::Policy, "no request arrived in time");
         assert_eq!(received, Message::Close(Some(reason)));
     }
 

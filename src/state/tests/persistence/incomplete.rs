@@ -69,5 +69,5 @@ fn keys_whose_lease_is_lost_are_noticed() {
         delete(engine, Space::Leases, &leases[0].0);
     };
     let error = store().changed(forget).unwrap_err().to_string();
-    assert!(error.contains("lease 5 has keys but is not there itself"), "{error}");
+    assert!(error.contains("lease 5 has keys but does not exist"), "{error}");
 }

@@ -128,7 +128,7 @@ async fn an_interrupted_snapshot_transfer_resumes() {
                 cluster.network().heal();
                 eventually("the state to go on", || {
                     let goes_on = |line: &String| {
-                        line.contains("receiving database snapshot goes on")
+                        line.contains("receiving database snapshot resumes")
                             && !line.contains("\"chunk\":0}")
                     };
                     cluster.members[away].output().iter().any(goes_on).then_some(())

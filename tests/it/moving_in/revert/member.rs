@@ -143,7 +143,10 @@ async fn after_a_kill_at_any_step_one_program_at_most_starts_and_a_second_run_co
         let mut steps = 0;
         while !serves(&mut cluster, Some(&release)) {
             assert!(!serves(&mut cluster, None));
-            assert_says(&cluster.members[0].output().join("\n"), "`etcdutl revert` has not ended");
+            assert_says(
+                &cluster.members[0].output().join("\n"),
+                "`etcdutl revert` has not finished",
+            );
             kill_at(&cluster, 1);
             steps += 1;
         }
@@ -187,7 +190,8 @@ async fn the_output_names_what_the_go_etcd_treats_differently() {
     assert!(!is_done && said.contains("is encrypted, and no key is given"), "{said}");
 
     let said = revert(&cluster.members[0], &["--encryption-key", &key]);
-    for note in ["are plaintext", "version 2 do not go back (1)", "limits do not go back", "frozen"]
+    for note in
+        ["are plaintext", "version 2 are not reverted (1)", "limits are not reverted", "frozen"]
     {
         assert_says(&said, note);
     }

@@ -256,7 +256,7 @@ impl Source {
         }
         let mut reader = Reader::new(&self.block[self.block.len() - self.left..]);
         if reader.entry(&mut self.entry).is_none() {
-            return Err(self.damaged("a block makes no sense"));
+            return Err(self.damaged("a block cannot be decoded"));
         }
         self.left = reader.remaining();
         count(&mut self.found, &self.entry);
