@@ -31,13 +31,14 @@ pub struct RevocationList {
 impl RevocationList {
     /// Parses the first CRL of a PEM text; `what` names the file in errors.
     pub fn from_pem(what: &str, text: &[u8]) -> Result<Self, CertError> {
-        let der = pem::decode(text, pem::CRL).next().and_then(Result::ok);
+        let der = pem::lenient_blocks(text).next().and_then(|block| block.ok()?.decode().ok());
         Self::from_der(what, &der.ok_or_else(|| none(what))?)
     }
 
     /// Parses every CRL of a PEM text; during a CA rotation there are two.
     pub fn all_from_pem(what: &str, text: &[u8]) -> Result<Vec<Self>, CertError> {
-        let lists = pem::decode(text, pem::CRL)
+        let lists = pem::lenient_blocks(text)
+            .map(|block| block?.decode())
             .map(|der| Self::from_der(what, &der.map_err(|_| none(what))?));
         let lists: Vec<Self> = lists.collect::<Result<_, _>>()?;
         if lists.is_empty() { Err(none(what)) } else { Ok(lists) }

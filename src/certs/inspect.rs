@@ -26,9 +26,12 @@ impl CertificateInfo {
     pub fn from_pem(what: &str, text: &str) -> Result<Vec<Self>, CertError> {
         let to_error = |detail: String| CertError::Content { what: what.to_owned(), detail };
         let mut found = Vec::new();
-        for der in pem::decode(text.as_bytes(), pem::CERTIFICATE) {
-            let der = der.map_err(|error| to_error(error.to_string()))?;
-            found.push(Self::from_der(what, &der)?);
+        for block in pem::lenient_blocks(text.as_bytes()) {
+            let block = block.map_err(|error| to_error(error.to_string()))?;
+            if block.is(pem::CERTIFICATE) {
+                let der = block.decode().map_err(|error| to_error(error.to_string()))?;
+                found.push(Self::from_der(what, &der)?);
+            }
         }
         if found.is_empty() {
             let detail = "it holds no PEM certificate (-----BEGIN CERTIFICATE-----)";

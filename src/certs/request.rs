@@ -38,7 +38,8 @@ impl Request {
             to_error(format!("not a usable certificate signing request: not PEM: {why}"))
         };
         // Tools disagree on the label of a CSR.
-        let block = pem::blocks(text.as_bytes()).next().ok_or_else(|| not_pem("missing header"))?;
+        let block =
+            pem::lenient_blocks(text.as_bytes()).next().ok_or_else(|| not_pem("missing header"))?;
         let der =
             block.and_then(|block| block.decode()).map_err(|error| not_pem(&error.to_string()))?;
         let (_, request) = X509CertificationRequest::from_der(&der).map_err(|error| {

@@ -215,7 +215,7 @@ pub fn lock_dir(dir: &Path) -> Result<fs::File, CertError> {
 pub(super) fn read_public(path: &Path) -> Result<Option<String>, CertError> {
     let Some(text) = read(path)?.filter(|text| !text.trim().is_empty()) else { return Ok(None) };
     let mut blocks = 0;
-    for block in pem::blocks(text.as_bytes()) {
+    for block in pem::lenient_blocks(text.as_bytes()) {
         let public = block.ok().filter(|block| block.is(pem::CERTIFICATE) || block.is(pem::CRL));
         if public.is_none_or(|block| block.decode().is_err()) {
             return Err(not_public(path));

@@ -58,8 +58,35 @@ impl Block<'_> {
     }
 }
 
-/// The blocks of every kind, in order.
-pub fn blocks(text: &[u8]) -> impl Iterator<Item = Result<Block<'_>, PemError>> {
+/// How exact the BEGIN and END lines must be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Boundaries {
+    Strict,
+    Lenient,
+}
+
+/// The blocks of every kind, in order, as `etcd cert` accepts them: anything may follow the dashes
+/// of a BEGIN line, and any END line closes a block.
+pub fn lenient_blocks(text: &[u8]) -> impl Iterator<Item = Result<Block<'_>, PemError>> {
+    blocks(text, Boundaries::Lenient)
+}
+
+fn label_of(begin: &[u8], boundaries: Boundaries) -> Option<&[u8]> {
+    let line = begin.strip_prefix(BEGIN)?;
+    if boundaries == Boundaries::Lenient && line.windows(DASHES.len()).any(|part| part == DASHES) {
+        return line.split(|byte| *byte == b'-').next();
+    }
+    let mut label = line;
+    for _ in DASHES {
+        label = label.trim_ascii_end().strip_suffix(b"-")?;
+    }
+    (!label.ends_with(b"-")).then_some(label)
+}
+
+fn blocks(
+    text: &[u8],
+    boundaries: Boundaries,
+) -> impl Iterator<Item = Result<Block<'_>, PemError>> {
     let mut rest = text.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')).peekable();
     std::iter::from_fn(move || {
         let mut begin = rest.find(|line| line.starts_with(BEGIN))?;
@@ -72,15 +99,15 @@ pub fn blocks(text: &[u8]) -> impl Iterator<Item = Result<Block<'_>, PemError>> 
             }
         }
         let begin = begin.trim_ascii_end();
-        let label = begin.strip_prefix(BEGIN).and_then(|line| line.strip_suffix(DASHES));
-        let Some(label) = label.filter(|label| !label.ends_with(b"-")) else {
+        let Some(label) = label_of(begin, boundaries) else {
             return Some(Err(PemError::BeginLine(String::from_utf8_lossy(begin).into_owned())));
         };
         let is_data = |line: &&[u8]| !line.starts_with(BEGIN) && !line.starts_with(END);
         let lines = std::iter::from_fn(|| rest.next_if(is_data)).collect();
         let end = [END, label, DASHES].concat();
         let last = rest.next_if(|line| !line.starts_with(BEGIN));
-        let has_end = last.is_some_and(|line| line.starts_with(&end));
+        let has_end =
+            last.is_some_and(|line| boundaries == Boundaries::Lenient || line.starts_with(&end));
         let is_truncated = !has_end && rest.peek().is_none();
         Some(if is_truncated {
             Err(PemError::Truncated)
@@ -92,7 +119,7 @@ pub fn blocks(text: &[u8]) -> impl Iterator<Item = Result<Block<'_>, PemError>> 
 
 /// The contents of the blocks with this label, in order.
 pub fn decode(text: &[u8], label: &str) -> impl Iterator<Item = Result<Vec<u8>, PemError>> {
-    blocks(text).filter_map(move |block| match block {
+    blocks(text, Boundaries::Strict).filter_map(move |block| match block {
         Ok(block) => block.is(label).then(|| block.decode()),
         Err(error) => Some(Err(error)),
     })
@@ -100,7 +127,7 @@ pub fn decode(text: &[u8], label: &str) -> impl Iterator<Item = Result<Vec<u8>, 
 
 /// The first private key, as PKCS#8, PKCS#1 or SEC1. The caller must zeroize it.
 pub fn private_key(text: &[u8]) -> Result<Option<PrivateKeyDer<'static>>, PemError> {
-    for block in blocks(text) {
+    for block in blocks(text, Boundaries::Strict) {
         let block = block?;
         return Ok(Some(match std::str::from_utf8(block.label) {
             Ok(PKCS8_KEY) => PrivateKeyDer::Pkcs8(block.decode()?.into()),
@@ -136,6 +163,7 @@ mod tests {
             plain.replace('\n', " \t\n\n"),
             plain.replace("YWJj", "  YW\nJ j"),
             plain.replace('=', ""),
+            plain.replace("BEGIN CERTIFICATE--", "BEGIN CERTIFICATE-- "),
             format!("subject=CN=db1\n{plain}# the end"),
             format!("-----BEGIN CERTIFICATE-----\n{plain}"),
             format!("{encrypted}{plain}{}", encode(CRL, b"list")),
@@ -160,6 +188,23 @@ mod tests {
         ] {
             assert!(certificates(&(whole.replace(good, bad) + &whole)).is_err(), "{good}");
         }
+    }
+
+    #[test]
+    fn lenient_blocks_need_an_end_line_but_no_exact_boundaries() {
+        let whole = encode(CERTIFICATE, b"abcd");
+        for (exact, inexact) in [
+            ("BEGIN CERTIFICATE-----", "BEGIN CERTIFICATE------ db1"),
+            ("END CERTIFICATE-----", "END CERTIFICATE----"),
+            ("END CERTIFICATE", "END X509 CERTIFICATE"),
+        ] {
+            let text = whole.replace(exact, inexact);
+            let block = lenient_blocks(text.as_bytes()).next().unwrap().unwrap();
+            assert!(block.is(CERTIFICATE), "{inexact}");
+            assert_eq!(block.decode(), Ok(b"abcd".to_vec()), "{inexact}");
+        }
+        let truncated = whole.replace("-----END CERTIFICATE-----", "");
+        assert!(lenient_blocks(truncated.as_bytes()).next().unwrap().is_err());
     }
 
     #[test]
