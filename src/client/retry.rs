@@ -105,6 +105,14 @@ pub fn is_transient(status: &Status) -> bool {
     }
 }
 
+/// Like [`is_transient`], but also true for a member's unspecific errors, which another member may
+/// not have. It is meant for work that is safe to repeat and costly to give up.
+pub fn may_succeed_elsewhere(status: &Status) -> bool {
+    let is_unspecific = matches!(status.code(), Code::Unknown | Code::Internal | Code::Cancelled);
+    is_transient(status)
+        || (is_unspecific && !status.message().starts_with("etcdserver: permission"))
+}
+
 /// Whether the error's text shows that a member has responded.
 pub fn is_from_member(status: &Status) -> bool {
     status.message().contains("etcdserver") || status.message().starts_with("auth: ")

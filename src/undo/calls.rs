@@ -9,7 +9,7 @@ use prost::Message;
 use tonic::{Response, Status};
 
 use super::{Undo, UndoError};
-use crate::client::retry::is_transient;
+use crate::client::retry::may_succeed_elsewhere;
 use crate::proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest, ResponseHeader};
 use crate::proto::mvccpb::KeyValue;
 use crate::tasks::Backoff;
@@ -48,7 +48,7 @@ impl Undo {
         let mut backoff = Backoff::new(FIRST_PAUSE, Duration::MAX);
         for _ in 1..MAX_ATTEMPTS {
             match work().await {
-                Err(status) if is_transient(&status) => self.client.move_on(),
+                Err(status) if may_succeed_elsewhere(&status) => self.client.move_on(),
                 result => return result,
             }
             tokio::time::sleep(backoff.next_pause()).await;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::client::Client;
-use crate::client::retry::{Cause, is_from_member, is_transient};
+use crate::client::retry::{Cause, is_from_member, may_succeed_elsewhere};
 
 /// Pause before a broken stream is opened again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -13,8 +13,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Whether a stream that failed with `status` is opened again. As in etcd's client, a deadline ends
 /// it, and a member's internal error does not.
 pub(in crate::ctl) fn is_retryable(status: &Status) -> bool {
-    status.code() == Code::Internal
-        || (is_transient(status) && Cause::of(status) != Cause::Deadline)
+    may_succeed_elsewhere(status) && Cause::of(status) != Cause::Deadline
 }
 
 /// Pauses, then returns the client with which to reopen a broken stream. After a broken connection
@@ -33,6 +32,8 @@ mod tests {
     fn a_stream_outlasts_a_member_but_not_a_deadline_or_a_denial() {
         assert!(is_retryable(&Status::unavailable("etcdserver: no leader")));
         assert!(is_retryable(&Status::internal("etcdserver: the state is not whole")));
+        assert!(is_retryable(&Status::cancelled("etcdserver: watch canceled")));
+        assert!(is_retryable(&Status::unknown("auth: invalid auth token")));
         assert!(!is_retryable(&Status::deadline_exceeded("context deadline exceeded")));
         assert!(!is_retryable(&Status::cancelled("etcdserver: permission denied")));
     }
