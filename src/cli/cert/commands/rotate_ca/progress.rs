@@ -16,6 +16,8 @@ pub(super) struct MemberState {
     pub(super) name: String,
     pub(super) generation: Option<u64>,
     pub(super) blocker: Option<String>,
+    /// Whether it presents a certificate of a CA that does not sign.
+    uses_other_ca: bool,
 }
 
 /// The current state of a CA rotation: the trusted CAs, and each member's progress.
@@ -75,12 +77,14 @@ impl View {
                 }
                 Some(_) => None,
             };
+            let mut uses_other_ca = false;
             for serial in report.iter().flat_map(|report| &report.certificates) {
                 if !is_of_signing(pki, serial)? {
                     blocker = Some(format!("still presents certificate {serial}"));
+                    uses_other_ca = true;
                 }
             }
-            states.push(MemberState { id, name, generation, blocker });
+            states.push(MemberState { id, name, generation, blocker, uses_other_ca });
         }
         Ok(Self { trusted, members: Ok(states), outstanding, unrecorded, dir })
     }
@@ -116,11 +120,8 @@ impl View {
     /// The members and certificates that would be locked out if the CAs that do not sign were
     /// dropped.
     pub(super) fn shows_others(&self) -> Vec<String> {
-        let shows = |member: &&MemberState| {
-            member.blocker.as_ref().is_some_and(|text| text.contains("presents"))
-        };
-        let members = self.members.iter().flatten().filter(shows).filter_map(MemberState::missing);
-        members.chain(self.certificates()).collect()
+        let members = self.members.iter().flatten().filter(|member| member.uses_other_ca);
+        members.filter_map(MemberState::missing).chain(self.certificates()).collect()
     }
 }
 
