@@ -147,7 +147,7 @@ impl Screen<'_> {
 
     fn footer(&mut self, y: usize) {
         let mut x = 0;
-        let pause = if self.view.is_paused { " go on  " } else { " pause  " };
+        let pause = if self.view.is_paused { " resume " } else { " pause  " };
         for (key, action) in [("q", " quit  "), ("p", pause), ("s", " sort  "), ("Tab", "")] {
             x = self.put(x, y, key, self.accent(Modifier::BOLD));
             x = self.put(x, y, action, Style::new());
