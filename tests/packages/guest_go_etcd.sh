@@ -169,7 +169,7 @@ replaces_debian_etcd() {
   # Without the variable, nothing of the old member is taken over.
   sed 's/REPLACE_GO_ETCD=yes //' /guest/blocks/apt-replace >/guest/apt-only
   bash /guest/play.sh /guest/apt-only >/guest/apt
-  grep -q 'took the place of' /guest/apt
+  grep -q 'this package has replaced' /guest/apt
   grep -q 'REPLACE_GO_ETCD=yes apt-get install --reinstall etcd' /guest/apt
   refuses_to_begin
   unpackaged_is_left_alone apt-get install --reinstall etcd

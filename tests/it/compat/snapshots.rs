@@ -170,7 +170,7 @@ async fn a_server_that_is_written_to_is_taken_over_to_the_last_write() {
         let mut follower = follow(&source, home.path());
         // A compaction of the newest revision would overtake a watch that has not begun yet.
         tokio::task::block_in_place(|| {
-            follower.wait_line("the snapshot", |line| line.contains("builds").then_some(()));
+            follower.wait_line("the snapshot", |line| line.contains("building").then_some(()));
             let watchers = || source.metric("etcd_debugging_mvcc_watcher_total");
             eventually("the watch", || (watchers() > 0.0).then_some(()));
         });
