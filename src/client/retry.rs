@@ -109,8 +109,7 @@ pub fn is_transient(status: &Status) -> bool {
 /// not have. It is meant for work that is safe to repeat and costly to give up.
 pub fn may_succeed_elsewhere(status: &Status) -> bool {
     let is_unspecific = matches!(status.code(), Code::Unknown | Code::Internal | Code::Cancelled);
-    is_transient(status)
-        || (is_unspecific && !status.message().starts_with("etcdserver: permission"))
+    is_transient(status) || (is_unspecific && !status.message().ends_with("permission denied"))
 }
 
 /// Whether the error's text shows that a member has responded.
