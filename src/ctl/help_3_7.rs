@@ -8,7 +8,7 @@ use crate::args::help::sorted_flag_table;
 use crate::args::help::{Padding, columns};
 use crate::args::{self, HELP};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::find::{Found, find};
 
 /// The headings of the top-level help, with their commands. All others are utility commands.
@@ -110,7 +110,7 @@ pub(super) fn check_completion(arguments: &[OsString]) -> Result<(), Failure> {
         (_, others) => format!("accepts 1 arg(s), received {}", shells + others.len()),
     };
     eprintln!("Error: {error}\n{COMPLETION_USAGE}");
-    Err(Failure::silent(Exit::Error))
+    Err(Failure::silent(ExitKind::Error))
 }
 
 fn is_completion(command: &Command) -> bool {

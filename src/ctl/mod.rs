@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use crate::args::{Dialect, Token, Tokenizer};
 use crate::cli::command::dispatch::{finish, resolve};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::find::{Found, find};
 use crate::cli::command::output::show_help;
 use crate::cli::command::{Environment, Tool, ignored_flags};
@@ -81,7 +81,7 @@ fn run_v3(api: &str, arguments: &[OsString], environment: &Environment) -> Resul
         help_3_7::check_completion(arguments)?;
     } else if !matches!(api, "" | "3") {
         eprintln!("unsupported API version: {api}");
-        return Err(Failure::silent(Exit::Error));
+        return Err(Failure::silent(ExitKind::Error));
     }
     let resolved = resolve(&ETCDCTL, level, arguments).inspect_err(|_| {
         let found = find(&ETCDCTL, arguments);

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::args::{Kind, Parsed, Spec, flags};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show_help;
 use crate::cli::command::{Arguments, Command, Run, Tool};
 
@@ -61,7 +61,7 @@ fn print(tool: &Tool, shell: Shell, parsed: &Parsed) -> Result<(), Failure> {
         Shell::Fish => fish(tool, with_descriptions),
         Shell::Pwsh => {
             let text = "completion for powershell is not offered; there are bash, zsh and fish";
-            return Err(Failure::new(Exit::BadFeature, text));
+            return Err(Failure::new(ExitKind::BadFeature, text));
         }
     };
     show_help(&text)

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use super::failure::{Exit, Failure};
+use super::failure::{ExitKind, Failure};
 use super::find::{Found, find, unknown};
 use super::output::show_help;
 use super::{Command, Run, Tool};
@@ -24,7 +24,7 @@ pub fn resolve(
             let text = unknown(tool, &word);
             eprintln!("Error: {text}\nRun '{} --help' for usage.", tool.name);
             (tool.hint)(&word).iter().for_each(|hint| eprintln!("{hint}"));
-            return Err(Failure::new(Exit::Error, text));
+            return Err(Failure::new(ExitKind::Error, text));
         }
     };
     let mut flags = command.all_flags();
@@ -46,7 +46,7 @@ fn usage_error(command: &Command, level: Level, error: String) -> Failure {
         return failure;
     }
     eprintln!();
-    Failure::new(Exit::Error, error)
+    Failure::new(ExitKind::Error, error)
 }
 
 /// Implements the `help` command: prints the help of the command that `topic` names.

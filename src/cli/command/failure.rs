@@ -6,7 +6,7 @@ pub use crate::api::errors::as_go_prints;
 
 /// The exit codes of etcd's tools (`pkg/cobrautl/error.go`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
+pub enum ExitKind {
     /// The general exit code, as for a request that failed.
     Error,
     /// The client could not be created or could not connect.
@@ -26,7 +26,7 @@ pub enum Exit {
     Child(u8),
 }
 
-impl Exit {
+impl ExitKind {
     pub fn code(self) -> u8 {
         match self {
             Self::Error => 1,
@@ -44,26 +44,26 @@ impl Exit {
 /// A command's non-zero exit code and error message.
 #[derive(Debug)]
 pub struct Failure {
-    pub exit: Exit,
+    pub exit: ExitKind,
     /// The text to print on standard error after `Error: `; `None` if it was reported already.
     pub message: Option<String>,
 }
 
 impl Failure {
-    pub fn new(exit: Exit, message: impl Into<String>) -> Self {
+    pub fn new(exit: ExitKind, message: impl Into<String>) -> Self {
         Self { exit, message: Some(message.into()) }
     }
 
     pub fn bad_args(message: impl Into<String>) -> Self {
-        Self::new(Exit::BadArgs, message)
+        Self::new(ExitKind::BadArgs, message)
     }
 
-    pub fn silent(exit: Exit) -> Self {
+    pub fn silent(exit: ExitKind) -> Self {
         Self { exit, message: None }
     }
 
     pub fn unsupported(format: &str) -> Self {
-        Self::new(Exit::BadFeature, format!("{format} not supported as output format"))
+        Self::new(ExitKind::BadFeature, format!("{format} not supported as output format"))
     }
 }
 

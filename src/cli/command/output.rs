@@ -1,14 +1,14 @@
 use std::io::Write;
 
-use super::failure::{Exit, Failure};
+use super::failure::{ExitKind, Failure};
 use crate::config;
 
 /// Writes to standard output. A closed pipe, as after `| head`, ends the command.
 pub fn show(text: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     out.write_all(text).and_then(|()| out.flush()).map_err(|error| match error.kind() {
-        std::io::ErrorKind::BrokenPipe => Failure::silent(Exit::BrokenPipe),
-        _ => Failure::new(Exit::Error, format!("cannot write to standard output: {error}")),
+        std::io::ErrorKind::BrokenPipe => Failure::silent(ExitKind::BrokenPipe),
+        _ => Failure::new(ExitKind::Error, format!("cannot write to standard output: {error}")),
     })
 }
 
@@ -19,14 +19,14 @@ pub fn show_exit(exit: &config::Exit) -> Result<(), Failure> {
     shown?;
     match u8::try_from(exit.code).unwrap_or(u8::MAX) {
         0 => Ok(()),
-        code => Err(Failure::silent(Exit::Child(code))),
+        code => Err(Failure::silent(ExitKind::Child(code))),
     }
 }
 
 /// Writes to standard output, ignoring a closed pipe.
 pub fn show_help(text: &str) -> Result<(), Failure> {
     match show(text.as_bytes()) {
-        Err(Failure { exit: Exit::BrokenPipe, .. }) => Ok(()),
+        Err(Failure { exit: ExitKind::BrokenPipe, .. }) => Ok(()),
         result => result,
     }
 }

@@ -15,7 +15,7 @@ pub mod usage;
 
 use prost::Message;
 
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, TxnResponse, WatchResponse,
@@ -39,7 +39,7 @@ impl Format {
             "fields" => Ok(Self::Fields),
             "table" => Ok(Self::Table),
             "protobuf" => Ok(Self::Protobuf),
-            _ => Err(Failure::new(Exit::BadFeature, "unsupported output format")),
+            _ => Err(Failure::new(ExitKind::BadFeature, "unsupported output format")),
         }
     }
 }

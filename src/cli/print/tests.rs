@@ -38,7 +38,7 @@ fn a_range_prints_in_every_format() {
         render(Output { hex: true, value_only: true, ..Format::Simple.into() }, &get).unwrap();
     assert_eq!(hex, b"\\x62\\x61\\x72\\x32\n");
     assert_eq!(render(Format::Protobuf.into(), &get).unwrap(), response.encode_to_vec());
-    assert_eq!(render(Format::Table.into(), &get).unwrap_err().exit, Exit::BadFeature);
+    assert_eq!(render(Format::Table.into(), &get).unwrap_err().exit, ExitKind::BadFeature);
 }
 
 #[test]

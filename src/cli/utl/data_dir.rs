@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::args::{Flag, Parsed, Spec};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::utl::encryption::master_keys;
 use crate::files::Reading;
 use crate::storage::StorageError;
@@ -25,7 +25,7 @@ pub fn directory(parsed: &Parsed) -> (PathBuf, Option<PathBuf>) {
 }
 
 pub fn failed(error: &StorageError) -> Failure {
-    Failure::new(Exit::Error, error.to_string())
+    Failure::new(ExitKind::Error, error.to_string())
 }
 
 /// Opens and locks the data directory of a stopped member.

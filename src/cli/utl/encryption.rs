@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::args::{Flag, Values};
 use crate::backup::encryption::{Identities, Recipients};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::config::{Encryption, KeySource};
 use crate::key_sources;
 use crate::storage::encryption::MasterKeys;
@@ -34,7 +34,7 @@ pub fn master_keys(values: &Values) -> Result<MasterKeys, Failure> {
         old_keys: KeySource::parse_old(&old_keys).map_err(Failure::bad_args)?,
         ..Encryption::default()
     };
-    key_sources::load(&settings).map_err(|error| Failure::new(Exit::Error, error.to_string()))
+    key_sources::load(&settings).map_err(|error| Failure::new(ExitKind::Error, error.to_string()))
 }
 
 pub fn identities(values: &Values) -> Result<Identities, Failure> {

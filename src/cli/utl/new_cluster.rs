@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use super::data_dir::{failed, path};
 use crate::args::{Flag, Parsed, Values};
 use crate::bootstrap;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::config::{self, Config};
 use crate::consensus::{Founding, Member};
 use crate::files::{AsOwner, Reading};
@@ -71,13 +71,13 @@ pub fn begin_output_dir(
     let new = NewDataDir::begin_with(&data_dir, path(parsed, &NEW_WAL_DIR).as_deref(), keys);
     Ok((
         data_dir,
-        new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?.marked_if(stop),
+        new.map_err(|error| Failure::new(ExitKind::Error, error.to_string()))?.marked_if(stop),
     ))
 }
 
 /// Computes the IDs of this member and its cluster, and the initial members, from the flags.
 pub async fn new_cluster(parsed: &Parsed) -> Result<Founding, Failure> {
-    let failure = |text| Failure::new(Exit::Error, text);
+    let failure = |text| Failure::new(ExitKind::Error, text);
     let founders = bootstrap::founders(&cluster_config(parsed).map_err(failure)?).await;
     founders.map_err(|error| failure(error.to_string()))
 }

@@ -8,7 +8,7 @@ use rustix::process::umask;
 
 use crate::args::Parsed;
 use crate::backup::BackupError;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::migration::carried::Carried;
 use crate::migration::go::v2::V2Counts;
 use crate::storage::datadir::cancel_lock_waits_on;
@@ -31,7 +31,7 @@ pub fn backup_failure(error: BackupError) -> Failure {
         }
         error => error.to_string(),
     };
-    Failure::new(Exit::Error, text)
+    Failure::new(ExitKind::Error, text)
 }
 
 /// Prints the summary of `etcdutl import` and `etcdctl follow`.
@@ -48,7 +48,7 @@ pub fn interrupt_flag() -> Result<Arc<AtomicBool>, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(|error| {
-            Failure::new(Exit::Error, format!("cannot listen for signals: {error}"))
+            Failure::new(ExitKind::Error, format!("cannot listen for signals: {error}"))
         })?;
     }
     cancel_lock_waits_on(&stop);

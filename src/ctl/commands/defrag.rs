@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use crate::args::{Parsed, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::utl;
 use crate::cli::utl::encryption::KEY;
@@ -70,5 +70,5 @@ async fn defrag(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
             }
         }
     }
-    if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+    if failed { Err(Failure::silent(ExitKind::Error)) } else { Ok(()) }
 }

@@ -5,7 +5,7 @@ use tonic::{Code, Response, Status};
 
 use crate::args::Parsed;
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::print::usage::Style;
 use crate::cli::usage_flags::{self, DEPTH, LIMIT, SEPARATOR};
@@ -35,7 +35,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let session = Session::open(&mut parsed.values, environment).await?;
     let style = Style::of(session.output)?;
     let response = if_served(&session, session.client.load().usage(request)).await?;
-    let response = response.ok_or_else(|| Failure::new(Exit::Error, NOT_SERVED))?;
+    let response = response.ok_or_else(|| Failure::new(ExitKind::Error, NOT_SERVED))?;
     show(style.usage(&response, usage_flags::is_brief(&parsed.values)).as_bytes())
 }
 

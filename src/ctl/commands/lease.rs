@@ -6,7 +6,7 @@ use tonic::{Response, Status};
 
 use crate::args::{Flag, Parsed};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::Format;
 use crate::cli::print::lease::LeaseOutput;
@@ -28,7 +28,7 @@ fn lease_id(text: &str) -> Result<i64, Failure> {
 
 /// etcd's `etcdctl` exits with the code for a bad connection when these lease calls fail.
 fn connection_failure(status: &Status) -> Failure {
-    Failure::new(Exit::BadConnection, describe(status))
+    Failure::new(ExitKind::BadConnection, describe(status))
 }
 
 pub(super) static GRANT: Command = Command {
@@ -47,7 +47,7 @@ async fn grant(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fai
     let request = LeaseGrantRequest { ttl, id: 0 };
     let granted = session.call(&session.client, session.client.lease().lease_grant(request)).await;
     let response = granted.map_err(|status| {
-        Failure::new(Exit::Error, format!("failed to grant lease ({})", describe(&status)))
+        Failure::new(ExitKind::Error, format!("failed to grant lease ({})", describe(&status)))
     })?;
     show(&LeaseOutput::grant(&response).render(session.output)?)
 }
@@ -66,7 +66,7 @@ async fn revoke(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     let request = LeaseRevokeRequest { id };
     let revoked = session.call(&session.client, session.client.lease().lease_revoke(request)).await;
     let response = revoked.map_err(|status| {
-        Failure::new(Exit::Error, format!("failed to revoke lease ({})", describe(&status)))
+        Failure::new(ExitKind::Error, format!("failed to revoke lease ({})", describe(&status)))
     })?;
     show(&LeaseOutput::revoke(id, &response).render(session.output)?)
 }
@@ -153,7 +153,7 @@ async fn keep_alive_once(session: &Session, id: i64) -> Result<(), Failure> {
         Some(response) => show(&LeaseOutput::renewal(&response).render(session.output)?),
         None => {
             let text = "etcdserver: requested lease not found";
-            Err(Failure::new(Exit::BadConnection, text))
+            Err(Failure::new(ExitKind::BadConnection, text))
         }
     }
 }

@@ -7,7 +7,7 @@ use tonic::{Response, Status};
 
 use crate::args::{Flag, Parsed, Values, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::limits::{History, Style, title};
 use crate::ctl::commands::command;
@@ -87,7 +87,7 @@ async fn delete(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     let response = call(&session, session.client.load().limit_delete(request)).await?;
     if !response.deleted {
         let text = format!("{} has no limit; see `etcdctl limit list`", title(Some(&subject)));
-        return Err(Failure::new(Exit::Error, text));
+        return Err(Failure::new(ExitKind::Error, text));
     }
     show(style.deleted(response.header.as_ref(), &subject).as_bytes())
 }
@@ -148,7 +148,7 @@ async fn call<T>(
     if_served(session, call).await?.ok_or_else(|| {
         let text = "this server has no limits: it is a Go etcd, a proxy with --namespace, or an \
                     earlier release of this program";
-        Failure::new(Exit::BadFeature, text)
+        Failure::new(ExitKind::BadFeature, text)
     })
 }
 

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal as Raw, kill_process};
 
 use crate::args::{Parsed, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::ctl::commands::kv::key_range::bytes;
 use crate::ctl::commands::{command, exec_command};
 use crate::ctl::concurrency::session::{LeaseSession, SESSION_TTL, failed};
@@ -102,6 +102,6 @@ async fn run(
     };
     match exec_command::exit_error(status) {
         None => Ok(()),
-        Some(error) => Err(Failure::new(Exit::Child(exec_command::code(status)), error)),
+        Some(error) => Err(Failure::new(ExitKind::Child(exec_command::code(status)), error)),
     }
 }

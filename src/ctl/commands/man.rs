@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::args::{Kind, Spec};
 use crate::cli::cert::GROUP as CERT;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show_help;
 use crate::cli::command::{Command, Tool};
 use crate::cli::utl::ETCDUTL;
@@ -39,7 +39,7 @@ fn man(arguments: &[OsString]) -> Result<(), Failure> {
                 let path = dir.join(name);
                 std::fs::write(&path, page).map_err(|error| {
                     let text = format!("cannot write {}: {error}", path.display());
-                    Failure::new(Exit::Error, text)
+                    Failure::new(ExitKind::Error, text)
                 })?;
             }
             Ok(())

@@ -4,7 +4,7 @@ use tonic::Code;
 
 use crate::args::{Flag, Parsed, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::members as print;
 use crate::cli::print::members::Change;
@@ -46,7 +46,7 @@ fn peer_urls(parsed: &Parsed) -> Result<Vec<String>, Failure> {
     }
     let urls: Vec<String> = text.split(',').map(str::to_owned).collect();
     for url in &urls {
-        Url::parse(url.trim()).map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
+        Url::parse(url.trim()).map_err(|error| Failure::new(ExitKind::Error, error.to_string()))?;
     }
     Ok(urls)
 }
@@ -233,11 +233,11 @@ async fn replace(parsed: &mut Parsed, environment: &Environment) -> Result<(), F
     let response = session.call(&session.client, session.client.members().replace(request)).await;
     let response = response.map_err(|status| match status.code() {
         Code::Unimplemented => Failure::new(
-            Exit::BadFeature,
+            ExitKind::BadFeature,
             "this server cannot replace a member in one step: add the new one with `member add \
              --learner`, promote it once it has caught up, then remove the old one",
         ),
-        _ => Failure::new(Exit::Error, describe(&status)),
+        _ => Failure::new(ExitKind::Error, describe(&status)),
     })?;
     let header = response.header.as_ref();
     let member = response.member.as_ref();

@@ -2,7 +2,7 @@
 
 use crate::args::Parsed;
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::Format;
 use crate::ctl::commands::command;
@@ -30,7 +30,7 @@ async fn move_leader(parsed: &mut Parsed, environment: &Environment) -> Result<(
     let session = Session::open(&mut parsed.values, environment).await?;
     for endpoint in session.endpoints() {
         let client = session.at(endpoint)?;
-        let refused = |status: &tonic::Status| Failure::new(Exit::Error, describe(status));
+        let refused = |status: &tonic::Status| Failure::new(ExitKind::Error, describe(status));
         let status = session.call(&client, client.maintenance().status(StatusRequest {})).await;
         let status = status.map_err(|status| refused(&status))?;
         let id = status.header.map_or(0, |header| header.member_id);

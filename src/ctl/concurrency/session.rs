@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::args::Parsed;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::print::KvResponse;
 use crate::ctl::concurrency::lease_keep_alive::LeaseKeeper;
 use crate::ctl::concurrency::waiters::{HeldKey, wait_in_queue};
@@ -142,7 +142,7 @@ impl LeaseSession {
 }
 
 pub(in crate::ctl) fn failed(message: impl Into<String>) -> Failure {
-    Failure::new(Exit::Error, message)
+    Failure::new(ExitKind::Error, message)
 }
 
 /// The error for a signal that arrives before the lock or the leadership is acquired.

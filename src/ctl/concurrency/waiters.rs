@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use tonic::Status;
 
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::client::Client;
 use crate::client::watch::Watch;
 use crate::ctl::session::Session;
@@ -121,7 +121,7 @@ pub(in crate::ctl) async fn first_event(
             tokio::time::sleep(PAUSE).await;
             Ok(None)
         }
-        Err(status) => Err(Failure::new(Exit::Error, describe(&status))),
+        Err(status) => Err(Failure::new(ExitKind::Error, describe(&status))),
     }
 }
 

@@ -14,7 +14,7 @@ use tonic::{Response, Status};
 
 use crate::args::{Flag, Values};
 use crate::cli::command::failure::as_go_prints;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::command::runtime;
 use crate::cli::print::{Format, KvResponse, Output, render};
@@ -93,7 +93,7 @@ impl Session {
             values.text(&DISCOVERY_SRV_NAME),
             values.get(&INSECURE_DISCOVERY),
         );
-        if let Some(found) = discovered.await.map_err(|text| Failure::new(Exit::Error, text))? {
+        if let Some(found) = discovered.await.map_err(|text| Failure::new(ExitKind::Error, text))? {
             options.endpoints = found.endpoints;
             options.tls = options.tls.or(found.server_name.is_some().then(Tls::default));
             options.server_name = found.server_name;
@@ -187,7 +187,7 @@ impl Session {
         work: impl Future<Output = T>,
     ) -> Result<T, Failure> {
         let ended = tokio::time::timeout(self.timeout, work).await;
-        ended.map_err(|_| Failure::new(Exit::Interrupted, "context deadline exceeded"))
+        ended.map_err(|_| Failure::new(ExitKind::Interrupted, "context deadline exceeded"))
     }
 
     /// Like [`Self::call`] on the session's client, with errors converted to a [`Failure`].
@@ -196,7 +196,7 @@ impl Session {
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Failure> {
         let result = self.call(&self.client, call).await;
-        result.map_err(|status| Failure::new(Exit::Error, describe(&status)))
+        result.map_err(|status| Failure::new(ExitKind::Error, describe(&status)))
     }
 
     /// Rejects a request larger than `--max-request-bytes`, with grpc-go's error text.
@@ -209,7 +209,7 @@ impl Session {
         let text = format!("trying to send message larger than max ({bytes} vs. {max})");
         let status = Status::resource_exhausted(text);
         log_failed_call(&self.client, &status);
-        Err(Failure::new(Exit::Error, describe(&status)))
+        Err(Failure::new(ExitKind::Error, describe(&status)))
     }
 }
 
@@ -217,7 +217,7 @@ impl Session {
 pub(in crate::ctl) fn block_on(
     command: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
-    runtime::block_on(command).map_err(|text| Failure::new(Exit::Error, text))?
+    runtime::block_on(command).map_err(|text| Failure::new(ExitKind::Error, text))?
 }
 
 /// Removes malformed endpoints from the options and returns their errors. As in etcd, one valid
@@ -341,13 +341,13 @@ pub(in crate::ctl) async fn log_in(client: &Client, limit: Duration) -> Result<(
     };
     log_failed_call(client, &status);
     connection_hints::print_hints(client, &status).await;
-    Err(Failure::new(Exit::BadConnection, describe(&status)))
+    Err(Failure::new(ExitKind::BadConnection, describe(&status)))
 }
 
 pub(in crate::ctl) fn client_failure(error: &ClientError) -> Failure {
     match error {
         ClientError::NoEndpoints => {
-            Failure::new(Exit::BadConnection, "etcdclient: no available endpoints")
+            Failure::new(ExitKind::BadConnection, "etcdclient: no available endpoints")
         }
         ClientError::Tls(TlsError::Read { path, source, .. }) => {
             let why = io_error(source);
@@ -357,7 +357,7 @@ pub(in crate::ctl) fn client_failure(error: &ClientError) -> Failure {
             "servers cannot be verified: this machine has no CA bundle; name the cluster's with --cacert",
         ),
         ClientError::Tls(error) => Failure::bad_args(error.to_string()),
-        other => Failure::new(Exit::BadConnection, other.to_string()),
+        other => Failure::new(ExitKind::BadConnection, other.to_string()),
     }
 }
 

@@ -5,7 +5,7 @@ use crate::args::{Flag, Parsed};
 use crate::backup::live_copy;
 use crate::backup::own_data::MemberDirs;
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, path};
 use crate::cli::utl::encryption::{KEY, master_keys};
 use crate::cli::utl::offline::with_private_umask;
@@ -28,7 +28,7 @@ pub(super) static COMMAND: Command = Command {
     required: &[BACKUP_DIR.spec, DATA_DIR.spec],
     description: "The member may be running. The copy is that same member: start it with --force-new-cluster.",
     run: Some(|command, parsed, _| {
-        command.check(parsed).map_err(|why| Failure::new(Exit::Error, why))?;
+        command.check(parsed).map_err(|why| Failure::new(ExitKind::Error, why))?;
         with_private_umask(backup, parsed)
     }),
     ..command(
@@ -45,5 +45,6 @@ fn backup(parsed: &Parsed) -> Result<(), Failure> {
     let keys = master_keys(&parsed.values)?;
     let from = MemberDirs { root: &data_dir, wal: wal_dir.as_deref() };
     let to = MemberDirs { root: &target, wal: target_wal.as_deref() };
-    live_copy::copy(from, to, &keys).map_err(|error| Failure::new(Exit::Error, error.to_string()))
+    live_copy::copy(from, to, &keys)
+        .map_err(|error| Failure::new(ExitKind::Error, error.to_string()))
 }

@@ -17,7 +17,7 @@ use super::settings::{
 use super::{failure, plain_failure, settings};
 use crate::args::Values;
 use crate::cli::command::Environment;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::srv_endpoints::discover;
 use crate::client::v2;
 use crate::config::Tls;
@@ -65,7 +65,7 @@ impl Error {
     }
 
     /// Converts to a failure that is printed after `Error:`, listing each endpoint's error.
-    pub(super) fn into_failure(self, exit: Exit) -> Failure {
+    pub(super) fn into_failure(self, exit: ExitKind) -> Failure {
         let Self::Cluster(errors) = &self else { return failure(exit, self) };
         let details =
             errors.iter().enumerate().map(|(number, error)| format!("error #{number}: {error}\n"));
@@ -167,7 +167,7 @@ impl Client {
             values.get(&INSECURE_DISCOVERY),
         );
         let (endpoints, server_name) =
-            match discovered.await.map_err(|text| Failure::new(Exit::Error, text))? {
+            match discovered.await.map_err(|text| Failure::new(ExitKind::Error, text))? {
                 Some(found) => (found.endpoints, found.server_name),
                 None => (settings::endpoints(values), None),
             };
@@ -209,7 +209,7 @@ impl Client {
             match client.members().await {
                 Ok(members) => client.use_urls_of(members)?,
                 Err(error) if error.is_of_connection() => {
-                    return Err(error.into_failure(Exit::BadConnection));
+                    return Err(error.into_failure(ExitKind::BadConnection));
                 }
                 // Ignore other errors of fetching the member list: the actual request reports them,
                 // or works without the list.

@@ -10,7 +10,7 @@ use super::response::{Event, Node};
 use super::settings::OUTPUT;
 use super::{SERVER_ERROR, command, failure, plain_failure, print_line};
 use crate::args::{Flag, Parsed, Spec, Values};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::{Command, Environment, Run};
 use crate::client::v2::{FORM, escape, target};
 use crate::ctl::session::block_on;
@@ -226,7 +226,7 @@ async fn send(client: &Client, request: &Request) -> Result<Event, Failure> {
 
 pub(super) fn key(parsed: &Parsed) -> Result<&[u8], Failure> {
     let key = parsed.arguments.first().map(|key| key.as_bytes());
-    key.ok_or_else(|| failure(Exit::BadArgs, "key required"))
+    key.ok_or_else(|| failure(ExitKind::BadArgs, "key required"))
 }
 
 fn value(parsed: &Parsed) -> Result<Vec<u8>, Failure> {
@@ -236,7 +236,7 @@ fn value(parsed: &Parsed) -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     match std::io::stdin().read_to_end(&mut value) {
         Ok(1..) => Ok(value),
-        _ => Err(failure(Exit::BadArgs, "value required")),
+        _ => Err(failure(ExitKind::BadArgs, "value required")),
     }
 }
 

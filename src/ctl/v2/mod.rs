@@ -15,16 +15,16 @@ use std::ffi::OsString;
 use std::fmt::Display;
 
 use crate::args::HELP;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::find::{Found, find};
 use crate::cli::command::output::{show, show_help};
 use crate::cli::command::{Command, Environment, Tool};
 use crate::types::version::Level;
 
 /// Exit codes that mean something else in API version 2 than in version 3.
-const NO_SUCH_COMMAND: Exit = Exit::InvalidInput;
-const SERVER_ERROR: Exit = Exit::BadFeature;
-const UNHEALTHY: Exit = Exit::Interrupted;
+const NO_SUCH_COMMAND: ExitKind = ExitKind::InvalidInput;
+const SERVER_ERROR: ExitKind = ExitKind::BadFeature;
+const UNHEALTHY: ExitKind = ExitKind::Interrupted;
 
 /// Commands for the authentication of API version 2, which our server does not serve.
 const UNSERVED: [&str; 3] = ["auth", "role", "user"];
@@ -118,7 +118,7 @@ pub(super) fn has_own_flag(arguments: &[OsString]) -> bool {
 fn subcommand(group: &Command, word: &str) -> Result<&'static Command, Failure> {
     let found = group.subcommands().into_iter().find(|command| command.name() == word);
     found.ok_or_else(|| match (ETCDCTL.hint)(word) {
-        Some(hint) => Failure::new(Exit::Error, hint),
+        Some(hint) => Failure::new(ExitKind::Error, hint),
         None => {
             eprintln!("No help topic for '{word}'");
             Failure::silent(NO_SUCH_COMMAND)
@@ -132,14 +132,14 @@ fn misuse(command: &Command, why: &str) -> Failure {
 }
 
 /// A failure that is printed after `Error:` and two spaces.
-fn failure(exit: Exit, why: impl Display) -> Failure {
+fn failure(exit: ExitKind, why: impl Display) -> Failure {
     Failure::new(exit, format!(" {why}"))
 }
 
 /// Prints an error without the `Error:` prefix, and exits with code 1.
 fn plain_failure(why: impl Display) -> Failure {
     eprintln!("{why}");
-    Failure::silent(Exit::Error)
+    Failure::silent(ExitKind::Error)
 }
 
 fn print_line(line: impl Display) -> Result<(), Failure> {

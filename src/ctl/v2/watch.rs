@@ -9,7 +9,7 @@ use super::client::{Client, Request};
 use super::response::Event;
 use super::{SERVER_ERROR, command, failure, keys, plain_failure, print_line, until_interrupted};
 use crate::args::{Flag, Parsed, Values};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::{Command, Environment};
 use crate::client::v2::target;
 use crate::ctl::commands::exec_command::start_error;
@@ -113,7 +113,7 @@ async fn exec_watch(
         (Some(1..), [key, program, arguments @ ..]) => (key, program, arguments),
         // Without `--` after the key, etcd's `exec-watch` takes the last argument as the key.
         (_, [program, arguments @ .., key]) => (key, program, arguments),
-        _ => return Err(failure(Exit::BadArgs, "key and command to exec required")),
+        _ => return Err(failure(ExitKind::BadArgs, "key and command to exec required")),
     };
     let mut watcher = Watcher::new(client, key.as_bytes(), command, &parsed.values);
     let mut running: Vec<Child> = Vec::new();

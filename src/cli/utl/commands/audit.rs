@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{WRITE_OUT, command};
 use crate::args::{Parsed, flags};
 use crate::audit::{Report, Siblings, Verifier, in_order, open_log, siblings};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
 use crate::types::hash::Sha256;
@@ -47,7 +47,7 @@ fn verify(parsed: &Parsed) -> Result<(), Failure> {
     let mut files: Vec<PathBuf> = parsed.arguments.iter().map(PathBuf::from).collect();
     let mut newest = None;
     let mut unread = Vec::new();
-    let failed = |text: String| Failure::new(Exit::Error, text);
+    let failed = |text: String| Failure::new(ExitKind::Error, text);
     let mut verifier = Verifier::new(anchors(parsed)?);
     match &files[..] {
         [] => return Err(Failure::bad_args("audit verify needs the file of an audit log")),

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{WRITE_OUT, command};
 use crate::args::Parsed;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed};
@@ -50,7 +50,7 @@ fn keygen(parsed: &Parsed) -> Result<(), Failure> {
             }
             _ => io_error(&error),
         };
-        Failure::new(Exit::Error, format!("cannot write a master key to {path:?}: {why}"))
+        Failure::new(ExitKind::Error, format!("cannot write a master key to {path:?}: {why}"))
     })?;
     eprintln!("keep a copy of {path:?} on another machine: without it the data is lost");
     show(format!("Master key ID: {id}\n").as_bytes())
@@ -109,7 +109,7 @@ fn status(parsed: &Parsed) -> Result<(), Failure> {
     let is_mixed = is_changing || !others.is_empty();
     if is_mixed || files.cipher(&keys).map_err(|error| failed(&error))?.is_none() {
         return Err(Failure::new(
-            Exit::Error,
+            ExitKind::Error,
             format!("not all data is encrypted with master key {key}"),
         ));
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::args::{Flag, Parsed, flags};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::commands::command;
 use crate::cli::utl::data_dir::{failed, path};
@@ -55,7 +55,8 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
     let _owner =
         as_owner(&data_dir, wal.as_deref(), Reading::All).map_err(|error| failed(&error))?;
     let new = NewDataDir::begin_with(&data_dir, wal.as_deref(), &master_keys(&parsed.values)?);
-    let new = new.map_err(|error| Failure::new(Exit::Error, error.to_string()))?.marked_if(&stop);
+    let new =
+        new.map_err(|error| Failure::new(ExitKind::Error, error.to_string()))?.marked_if(&stop);
     let drop_v2 = parsed.values.get(&DROP_V2);
     let drop_v2_auth = parsed.values.get(&DROP_V2_AUTH);
     let old =

@@ -4,7 +4,7 @@ mod revocations;
 
 use self::revocations::{CLIENT_CRL_FILE, PEER_CRL_FILE};
 use crate::args::{Flag, Parsed};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::commands::command;
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory};
@@ -55,9 +55,9 @@ fn run(parsed: &Parsed) -> Result<(), Failure> {
         RevertError::Backup(error) => backup_failure(error),
         RevertError::Storage(StorageError::Locked { .. }) => {
             let text = format!("{} is in use: stop its member first", data_dir.display());
-            Failure::new(Exit::Error, text)
+            Failure::new(ExitKind::Error, text)
         }
-        error => Failure::new(Exit::Error, error.to_string()),
+        error => Failure::new(ExitKind::Error, error.to_string()),
     })?;
     let Some(reverted) = reverted else {
         eprintln!("{} already is a data directory of the Go etcd", data_dir.display());

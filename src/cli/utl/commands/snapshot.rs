@@ -14,7 +14,7 @@ use crate::backup::own_data::snapshot;
 use crate::backup::restore::{self, Snapshot};
 use crate::backup::snapshot_file;
 use crate::backup::status::{self, Status};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::{show, show_help};
 use crate::cli::command::runtime::block_on;
 use crate::cli::command::{Arguments, Command};
@@ -128,7 +128,7 @@ pub fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let values = &parsed.values;
     let bump = bump(values)?;
     let _owner = as_output_owner(parsed)?;
-    let failure = |text: String| Failure::new(Exit::Error, text);
+    let failure = |text: String| Failure::new(ExitKind::Error, text);
     let founding = block_on(new_cluster(parsed)).map_err(failure)??;
     let identity = founding.identity;
     let stop = interrupt_flag()?;
@@ -262,7 +262,7 @@ fn lock_database(path: &Path) -> Result<Option<File>, Failure> {
     if flock_with_timeout(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK) {
         let advice = "stop that server, or wait longer with --timeout";
         let text = format!("{} is locked by another process: {advice}", path.display());
-        return Err(Failure::new(Exit::Error, text));
+        return Err(Failure::new(ExitKind::Error, text));
     }
     Ok(Some(file))
 }
@@ -284,7 +284,7 @@ pub(super) fn open(path: &Path, parsed: &Parsed) -> Result<Contents, Failure> {
             path.display(),
             member.display()
         );
-        return Err(Failure::new(Exit::Error, text));
+        return Err(Failure::new(ExitKind::Error, text));
     }
     // Stat the snapshot file first, as etcd does, so that a missing one gets the same error.
     std::fs::metadata(path).map_err(|source| {

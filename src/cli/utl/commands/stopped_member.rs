@@ -11,7 +11,7 @@ use crate::backup::own_data::MemberDirs;
 use crate::backup::own_data::snapshot::MemberCopy;
 use crate::backup::{BackupError, own_data};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show_help;
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed, open, path};
 use crate::cli::utl::encryption::{KEY, OLD_KEYS, master_keys};
@@ -76,7 +76,7 @@ fn check_v2_store(parsed: &Parsed) -> Result<(), Failure> {
         let content = V2Content::read(&data_dir, wal_dir.as_deref()).map_err(backup_failure)?;
         if !content.is_empty() {
             let text = format!("detected custom content in v2store: {content}");
-            return Err(Failure::new(Exit::Error, text));
+            return Err(Failure::new(ExitKind::Error, text));
         }
     } else {
         let keys = master_keys(&parsed.values)?;
@@ -84,7 +84,7 @@ fn check_v2_store(parsed: &Parsed) -> Result<(), Failure> {
             count_own_nodes(&data_dir, wal_dir.as_deref(), &keys).map_err(backup_failure)?;
         if count > 0 {
             let text = format!("detected custom content in v2store: {count} keys and directories");
-            return Err(Failure::new(Exit::Error, text));
+            return Err(Failure::new(ExitKind::Error, text));
         }
     }
     show_help("No custom content found in both v2store and WAL records.\n")
@@ -119,7 +119,7 @@ pub fn defrag(parsed: &Parsed) -> Result<(), Failure> {
     let dir = data_dir.display();
     let keys = master_keys(&parsed.values)?;
     let sizes = own_data::defragment(&data_dir, wal_dir.as_deref(), &keys).map_err(|error| {
-        Failure::new(Exit::Error, format!("Failed to defragment etcd data[{dir}] ({error})"))
+        Failure::new(ExitKind::Error, format!("Failed to defragment etcd data[{dir}] ({error})"))
     })?;
     let before = size(sizes.before);
     let after = size(sizes.after);

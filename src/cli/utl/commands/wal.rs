@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{WRITE_OUT, command};
 use crate::args::{Parsed, flags};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed};
@@ -182,5 +182,5 @@ fn damaged(wal: &Inspection, cause: &WalError) -> Failure {
 }
 
 fn error(message: impl Display) -> Failure {
-    Failure::new(Exit::Error, message.to_string())
+    Failure::new(ExitKind::Error, message.to_string())
 }

@@ -12,7 +12,7 @@ use crate::archive::store::Store;
 use crate::archive::{ArchiveError, moment};
 use crate::args::{Flag, Values};
 use crate::backup::BackupError;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 pub(in crate::ctl) use crate::cli::utl::encryption::{
     ENCRYPT_TO, IDENTITY, identities, recipients,
 };
@@ -103,11 +103,11 @@ pub(in crate::ctl) fn scratch_dir(values: &Values) -> PathBuf {
 pub(in crate::ctl) fn failed(error: ArchiveError) -> Failure {
     match error {
         ArchiveError::Interrupted | ArchiveError::Backup(BackupError::Interrupted) => {
-            Failure::new(Exit::Interrupted, error.to_string())
+            Failure::new(ExitKind::Interrupted, error.to_string())
         }
         ArchiveError::Backup(error) => backup_failure(error),
         ArchiveError::Location { .. } => Failure::bad_args(error.to_string()),
-        error => Failure::new(Exit::Error, error.to_string()),
+        error => Failure::new(ExitKind::Error, error.to_string()),
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
         ];
         for (failure, expected) in refusals {
             let Failure { exit, message } = failure.expect(expected);
-            assert_eq!(exit, Exit::BadArgs);
+            assert_eq!(exit, ExitKind::BadArgs);
             assert!(message.as_ref().unwrap().contains(expected), "{message:?}");
         }
     }

@@ -18,7 +18,7 @@ use crate::archive::moment::{self, display};
 use crate::archive::names::Time;
 use crate::args::{Parsed, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::print::Format;
 use crate::cli::utl::encryption::identities;
@@ -144,7 +144,7 @@ fn summarise(searched: &[Searched]) -> Result<(), Failure> {
     }
     if searched.iter().any(|timeline| !timeline.skipped.is_empty()) {
         let text = "a part of the archive could not be searched, so changes may be missing above";
-        return Err(Failure::new(Exit::Error, text));
+        return Err(Failure::new(ExitKind::Error, text));
     }
     Ok(())
 }

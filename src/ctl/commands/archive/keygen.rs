@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::args::{Parsed, flags};
 use crate::backup::encryption;
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::ctl::commands::command;
 use crate::files::create_private;
@@ -33,7 +33,7 @@ fn keygen(parsed: &Parsed) -> Result<(), Failure> {
         ));
     };
     let pair = encryption::generate(parsed.values.get(&POST_QUANTUM))
-        .map_err(|why| Failure::new(Exit::BadFeature, why))?;
+        .map_err(|why| Failure::new(ExitKind::BadFeature, why))?;
     create_private(Path::new(path), pair.identity.as_bytes()).map_err(|error| {
         let why = match error.kind() {
             io::ErrorKind::AlreadyExists => {
@@ -41,7 +41,7 @@ fn keygen(parsed: &Parsed) -> Result<(), Failure> {
             }
             _ => io_error(&error),
         };
-        Failure::new(Exit::Error, format!("cannot create {path:?}: {why}"))
+        Failure::new(ExitKind::Error, format!("cannot create {path:?}: {why}"))
     })?;
     show(format!("{}\n", pair.recipient).as_bytes())
 }

@@ -18,7 +18,7 @@ use super::flags::{
 use crate::archive::agent::{Agent, Event, Monitor, Settings};
 use crate::args::{Flag, Parsed, Values, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::ctl::commands::command;
 use crate::ctl::progress::Progress;
 use crate::ctl::session::{Environment, Session, block_on};
@@ -66,7 +66,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let store = store(&parsed.values)?;
     let settings = settings(&parsed.values, &session)?;
     let mut signals = Signals::listen_to_stops().map_err(|error| {
-        Failure::new(Exit::Error, format!("cannot listen for signals: {error}"))
+        Failure::new(ExitKind::Error, format!("cannot listen for signals: {error}"))
     })?;
     let registry = Registry::new();
     let progress = Mutex::new(Progress::new());
@@ -88,7 +88,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     };
     tokio::select! {
         ended = agent.run(&stop) => ended.map_err(failed),
-        () = stopping => Err(Failure::new(Exit::Interrupted, "interrupted: the last changes may be missing")),
+        () = stopping => Err(Failure::new(ExitKind::Interrupted, "interrupted: the last changes may be missing")),
     }
 }
 

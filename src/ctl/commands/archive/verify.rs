@@ -8,7 +8,7 @@ use crate::archive::moment::{self, display, display_length};
 use crate::archive::names::Time;
 use crate::archive::verify::{self, Verified};
 use crate::args::{Parsed, flags};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::offline::interrupt_flag;
@@ -52,7 +52,7 @@ async fn verify(parsed: &Parsed) -> Result<(), Failure> {
         let text = format!(
             "the archive did not pass: failures {failures}, {counts}; `etcdctl archive list` shows the spans"
         );
-        return Err(Failure::new(Exit::Error, text));
+        return Err(Failure::new(ExitKind::Error, text));
     };
     let age = began.since(end.time);
     let ahead = end.time.since(Time::now());
@@ -66,7 +66,7 @@ async fn verify(parsed: &Parsed) -> Result<(), Failure> {
         let text = format!(
             "the archive is intact, but not within --max-age: it {ends}; check that its agent runs"
         );
-        return Err(Failure::new(Exit::Error, text));
+        return Err(Failure::new(ExitKind::Error, text));
     }
     show(format!("The archive {ends}\nVerified: {counts}\n").as_bytes())
 }

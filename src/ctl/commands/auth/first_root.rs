@@ -3,7 +3,7 @@
 
 use super::{ROOT, enable_with_root};
 use crate::certs::CertificateInfo;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::client::{Client, Options};
 use crate::ctl::session::{Session, client_failure};
 use crate::files;
@@ -31,12 +31,13 @@ pub(super) fn check_certificate(session: &Session) -> Result<(), Failure> {
         "nothing was changed, because there is no user root: connect with a certificate whose common \
          name is root, or {REMEDY}"
     );
-    Err(Failure::new(Exit::Error, text))
+    Err(Failure::new(ExitKind::Error, text))
 }
 
 /// Adds root and enables authentication. Undoes both if the caller is not root then.
 pub(super) async fn enable(session: &Session) -> Result<(), Failure> {
-    let secret = random::<24>().map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
+    let secret =
+        random::<24>().map_err(|error| Failure::new(ExitKind::Error, error.to_string()))?;
     let name = ROOT.to_owned();
     let password = hex(&secret);
     let user = Some((name.clone(), password.clone()));
@@ -57,5 +58,5 @@ pub(super) async fn enable(session: &Session) -> Result<(), Failure> {
          the members with --client-cert-auth, or {REMEDY}",
         refusal.message.unwrap_or_default()
     );
-    Err(Failure::new(Exit::Error, text))
+    Err(Failure::new(ExitKind::Error, text))
 }

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use crate::args::Parsed;
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::auth as print;
 use crate::ctl::commands::command;
@@ -70,7 +70,7 @@ async fn enable_with_root(session: &Session) -> Result<(), Failure> {
     let client = &session.client;
     let try_it =
         || session.call(client, async { client.auth().auth_enable(AuthEnableRequest {}).await });
-    let refused = |status: Status| Failure::new(Exit::Error, describe(&status));
+    let refused = |status: Status| Failure::new(ExitKind::Error, describe(&status));
     match try_it().await {
         Ok(_) => return Ok(()),
         Err(status) if status.message() == NO_ROOT_ROLE => {}

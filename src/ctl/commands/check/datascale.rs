@@ -2,7 +2,7 @@
 
 use crate::args::{Parsed, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::print::endpoints::size;
 use crate::ctl::commands::check::workload::Workload;
@@ -65,14 +65,14 @@ async fn datascale(parsed: &mut Parsed, environment: &Environment) -> Result<(),
     let (outcome, after) = interruptible(&parsed.values, &work.prefix, check).await?;
     if let Some(signal) = outcome.stopped {
         let text = format!("{}: what was written has been removed again", signal.name());
-        return Err(Failure::new(Exit::Interrupted, text));
+        return Err(Failure::new(ExitKind::Interrupted, text));
     }
     if !outcome.errors.is_empty() {
         let errors = outcome.errors.iter();
         let errors = errors.map(|(error, count)| format!("FAIL: ERROR({error}) -> {count}\n"));
         let text = format!("FAIL: too many errors\n{}", errors.collect::<String>());
         show(text.as_bytes())?;
-        return Err(Failure::silent(Exit::Error));
+        return Err(Failure::silent(ExitKind::Error));
     }
     let used = after.saturating_sub(before);
     let each = used / pairs.max(1);

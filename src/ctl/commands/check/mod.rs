@@ -13,7 +13,7 @@ use tonic::Status;
 
 use crate::args::{Flag, Values};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::client::retry::is_transient;
 use crate::ctl::commands::command;
@@ -48,7 +48,7 @@ pub(in crate::ctl) fn load<T: Copy>(values: &Values, loads: [T; 4]) -> Result<T,
     let found = LOADS.iter().zip(loads).find(|(names, _)| names.contains(&wanted));
     found
         .map(|(_, load)| load)
-        .ok_or_else(|| Failure::new(Exit::BadFeature, format!("unknown load option {wanted}")))
+        .ok_or_else(|| Failure::new(ExitKind::BadFeature, format!("unknown load option {wanted}")))
 }
 
 /// Fails if there are keys under `prefix`, because the cleanup would delete them. etcd quotes the
@@ -67,7 +67,7 @@ pub(in crate::ctl) async fn require_empty_prefix(
     let quoted = go_formats::quote(prefix.as_bytes());
     let command = format!("{quote}etcdctl del --prefix {prefix}{quote}");
     let text = format!("prefix {quoted} has keys. Delete with {command} first");
-    Err(Failure::new(Exit::InvalidInput, text))
+    Err(Failure::new(ExitKind::InvalidInput, text))
 }
 
 fn range(prefix: &str) -> (Bytes, Bytes) {
@@ -98,7 +98,7 @@ pub(in crate::ctl) async fn interruptible<T>(
         biased;
         signal = abandoned => {
             let text = format!("{}: {}", signal.name(), unfinished_cleanup(prefix));
-            Err(Failure::new(Exit::Interrupted, text))
+            Err(Failure::new(ExitKind::Interrupted, text))
         }
         ended = check => ended,
     }
@@ -113,8 +113,9 @@ fn unfinished_cleanup(prefix: &str) -> String {
 }
 
 fn listen_to_stops() -> Result<Signals, Failure> {
-    Signals::listen_to_stops()
-        .map_err(|error| Failure::new(Exit::Error, format!("cannot listen for signals: {error}")))
+    Signals::listen_to_stops().map_err(|error| {
+        Failure::new(ExitKind::Error, format!("cannot listen for signals: {error}"))
+    })
 }
 
 /// Deletes the written keys, then compacts and defragments if the flags say so.
@@ -125,7 +126,7 @@ pub(in crate::ctl) async fn clean_up(
 ) -> Result<(), Failure> {
     let deleted = delete_keys(session, prefix).await.map_err(|status| {
         eprintln!("warning: {}", unfinished_cleanup(prefix));
-        Failure::new(Exit::Error, describe(&status))
+        Failure::new(ExitKind::Error, describe(&status))
     })?;
     if values.get(&AUTO_COMPACT) {
         let revision = deleted.header.map_or(0, |header| header.revision);
@@ -141,7 +142,7 @@ pub(in crate::ctl) async fn clean_up(
             let client = session.at(endpoint)?;
             let request = DefragmentRequest {};
             let ended = session.call(&client, client.maintenance().defragment(request)).await;
-            ended.map_err(|status| Failure::new(Exit::Error, describe(&status)))?;
+            ended.map_err(|status| Failure::new(ExitKind::Error, describe(&status)))?;
             show(format!("Defragmented {quoted}\n").as_bytes())?;
         }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::args::{Parsed, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::ctl::commands::check::workload::{Outcome, Workload};
 use crate::ctl::commands::check::{
@@ -109,7 +109,7 @@ fn verdict(rate: u64, outcome: &Outcome) -> Result<(), Failure> {
     lines.push(advice(rate, kept_up, outcome));
     lines.push(if good { "PASS" } else { "FAIL" }.to_owned());
     show((lines.join("\n") + "\n").as_bytes())?;
-    if good { Ok(()) } else { Err(Failure::silent(Exit::Error)) }
+    if good { Ok(()) } else { Err(Failure::silent(ExitKind::Error)) }
 }
 
 fn advice(rate: u64, kept_up: bool, outcome: &Outcome) -> String {

@@ -1,6 +1,6 @@
 //! Reads the resident memory of the first endpoint's server from its `/metrics`.
 
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::client::Client;
 
 const NAME: &str = "process_resident_memory_bytes ";
@@ -9,7 +9,7 @@ pub(in crate::ctl) async fn memory(client: &Client) -> Result<u64, Failure> {
     let endpoint = client.endpoints().first().map_or("", |endpoint| endpoint.text.as_str());
     let to_failure = |why: String| {
         let text = format!("cannot read the memory of {endpoint} from its /metrics: {why}");
-        Failure::new(Exit::Error, text)
+        Failure::new(ExitKind::Error, text)
     };
     let text = client.page("/metrics").await.map_err(to_failure)?;
     let value = text.lines().find_map(|line| line.strip_prefix(NAME));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::client::Client;
 use crate::ctl::commands::check::latencies::Latencies;
 use crate::ctl::commands::check::listen_to_stops;
@@ -43,7 +43,7 @@ impl Workload {
     /// Runs the workload with one connection per client. A first signal stops it once the puts in
     /// flight have finished; a second signal stops it at once.
     pub(in crate::ctl) async fn write(&self, session: &Session) -> Result<Outcome, Failure> {
-        let failed = |text: String| Failure::new(Exit::Error, text);
+        let failed = |text: String| Failure::new(ExitKind::Error, text);
         let mut signals = listen_to_stops()?;
         let begun = Instant::now();
         let next = Arc::new(AtomicU64::new(0));

@@ -34,7 +34,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::archive::flags::ARCHIVE;
 use crate::args::{Flag, Parsed, Values, flags};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
 use crate::cli::print::Format;
@@ -155,7 +155,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     }
     match report.exit_code() {
         0 => Ok(()),
-        code => Err(Failure::silent(Exit::Child(code))),
+        code => Err(Failure::silent(ExitKind::Child(code))),
     }
 }
 

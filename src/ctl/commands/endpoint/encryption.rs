@@ -5,7 +5,7 @@ use tonic::{Code, Response};
 
 use crate::args::Parsed;
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::{Format, table};
 use crate::client::Client;
@@ -62,7 +62,7 @@ async fn encryption(parsed: &mut Parsed, environment: &Environment) -> Result<()
         Format::Protobuf => return Err(Failure::unsupported("protobuf")),
     };
     show(text.as_bytes())?;
-    if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+    if failed { Err(Failure::silent(ExitKind::Error)) } else { Ok(()) }
 }
 
 /// `None` if the member's data is in plaintext.

@@ -2,7 +2,7 @@
 
 use crate::args::{Flag, Parsed};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::endpoints::hashes;
 use crate::ctl::commands::command;
@@ -38,5 +38,5 @@ async fn hash(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
         }
     }
     show(hashes(session.output, &all)?.as_bytes())?;
-    last.map_or(Ok(()), |why| Err(Failure::new(Exit::Error, why)))
+    last.map_or(Ok(()), |why| Err(Failure::new(ExitKind::Error, why)))
 }

@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 
 use crate::args::Parsed;
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::{Format, Health, render_health};
 use crate::client::Client;
@@ -55,7 +55,7 @@ async fn health(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
             eprintln!("{endpoint} is unhealthy: failed to commit proposal: {error}");
         }
     }
-    Err(Failure::new(Exit::Error, "unhealthy cluster"))
+    Err(Failure::new(ExitKind::Error, "unhealthy cluster"))
 }
 
 async fn probe(session: &Session, endpoint: String) -> Health {

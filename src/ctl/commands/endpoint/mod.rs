@@ -8,7 +8,7 @@ pub(super) mod status;
 
 use crate::args::{Flag, Parsed};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::ctl::commands::command;
 use crate::ctl::session::Session;
 use crate::proto::etcdserverpb::MemberListRequest;
@@ -40,7 +40,7 @@ async fn members(session: &Session) -> Result<Vec<String>, Failure> {
         session.call(&session.client, cluster.member_list(request)).await.map_err(|status| {
             let why = describe(&status);
             let text = format!("failed to fetch endpoints from etcd cluster member list: {why}");
-            Failure::new(Exit::Error, text)
+            Failure::new(ExitKind::Error, text)
         })?;
     for member in response.members.iter().filter(|member| member.client_ur_ls.is_empty()) {
         eprintln!(

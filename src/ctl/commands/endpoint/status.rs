@@ -2,7 +2,7 @@
 
 use crate::args::Parsed;
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::Format;
 use crate::cli::print::endpoints::{ServerStatus, statuses};
@@ -44,5 +44,5 @@ async fn status(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
         }
     }
     show(statuses(session.output, &all)?.as_bytes())?;
-    if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+    if failed { Err(Failure::silent(ExitKind::Error)) } else { Ok(()) }
 }

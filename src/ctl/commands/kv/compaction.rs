@@ -2,7 +2,7 @@
 
 use crate::args::{Flag, Parsed};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::ctl::commands::command;
 use crate::ctl::session::{Environment, Session, block_on};
@@ -30,7 +30,7 @@ async fn compaction(parsed: &mut Parsed, environment: &Environment) -> Result<()
         return Err(Failure::bad_args("compaction command needs 1 argument"));
     };
     let revision = go_formats::parse_int(&revision.to_string_lossy(), 10)
-        .map_err(|why| Failure::new(Exit::Error, why))?;
+        .map_err(|why| Failure::new(ExitKind::Error, why))?;
     let session = Session::open(&mut parsed.values, environment).await?;
     let request = CompactionRequest { revision, physical: parsed.values.get(&PHYSICAL) };
     session.request(session.client.kv().compact(request)).await?;

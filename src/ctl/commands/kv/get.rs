@@ -6,7 +6,7 @@ use tonic::Response;
 
 use crate::args::{Flag, Parsed, Values, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::print::{Format, KvResponse, Output, render};
 use crate::ctl::commands::command;
@@ -159,7 +159,7 @@ pub(in crate::ctl) fn is_serializable(values: &Values) -> Result<bool, Failure> 
         "s" => Ok(true),
         other => {
             let text = format!("unknown consistency flag {}", go_formats::quote(other.as_bytes()));
-            Err(Failure::new(Exit::BadFeature, text))
+            Err(Failure::new(ExitKind::BadFeature, text))
         }
     }
 }
@@ -169,7 +169,7 @@ fn bounds(values: &Values, flags: [&Flag<i64>; 2], name: &str) -> Result<(i64, i
     let [min, max] = flags.map(|flag| values.get(flag).max(0));
     if max > 0 && min > max {
         let text = format!("getMin{name}Rev(={min}) > getMax{name}Rev(={max})");
-        return Err(Failure::new(Exit::BadFeature, text));
+        return Err(Failure::new(ExitKind::BadFeature, text));
     }
     Ok((min, max))
 }
@@ -177,7 +177,7 @@ fn bounds(values: &Values, flags: [&Flag<i64>; 2], name: &str) -> Result<(i64, i
 fn sorting(values: &Values) -> Result<(SortOrder, SortTarget), Failure> {
     let order = values.text(&ORDER);
     let target = values.text(&SORT_BY);
-    let bad = |what, value| Failure::new(Exit::BadFeature, format!("bad sort {what} {value}"));
+    let bad = |what, value| Failure::new(ExitKind::BadFeature, format!("bad sort {what} {value}"));
     let order = match order.to_uppercase().as_str() {
         "" => SortOrder::None,
         "ASCEND" => SortOrder::Ascend,
@@ -246,14 +246,14 @@ mod tests {
     #[test]
     fn conflicting_get_flags_fail_with_the_exit_codes_of_etcdctl() {
         for (line, exit) in [
-            ("a --prefix --from-key", Exit::BadArgs),
-            ("a --keys-only --count-only", Exit::BadArgs),
-            ("a b --prefix", Exit::BadArgs),
-            ("a --consistency x", Exit::BadFeature),
-            ("a --order x", Exit::BadFeature),
-            ("a --sort-by x", Exit::BadFeature),
-            ("a --min-mod-rev 5 --max-mod-rev 4", Exit::BadFeature),
-            ("a --min-create-rev 5 --max-create-rev 4", Exit::BadFeature),
+            ("a --prefix --from-key", ExitKind::BadArgs),
+            ("a --keys-only --count-only", ExitKind::BadArgs),
+            ("a b --prefix", ExitKind::BadArgs),
+            ("a --consistency x", ExitKind::BadFeature),
+            ("a --order x", ExitKind::BadFeature),
+            ("a --sort-by x", ExitKind::BadFeature),
+            ("a --min-mod-rev 5 --max-mod-rev 4", ExitKind::BadFeature),
+            ("a --min-create-rev 5 --max-create-rev 4", ExitKind::BadFeature),
         ] {
             assert_eq!(read(line).unwrap_err().exit, exit, "{line}");
         }

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::types::go_formats;
 
 /// Splits a line at whitespace. Double-quoted words take Go's escapes, and single-quoted words are
@@ -19,7 +19,7 @@ pub(in crate::ctl) fn words(line: &[u8]) -> Result<Vec<OsString>, Failure> {
         };
         rest = match quoted {
             Some((word, after)) if *first == b'"' => {
-                let invalid = || Failure::new(Exit::InvalidInput, "invalid syntax");
+                let invalid = || Failure::new(ExitKind::InvalidInput, "invalid syntax");
                 words.push(go_formats::scan_quoted(word).ok_or_else(invalid)?.0);
                 after
             }
@@ -67,7 +67,7 @@ mod tests {
         let bad = words(br#"put a "bad\q""#).unwrap_err();
         assert_eq!(
             (bad.exit, bad.message.unwrap().as_str()),
-            (Exit::InvalidInput, "invalid syntax")
+            (ExitKind::InvalidInput, "invalid syntax")
         );
         assert_eq!(words(b"\"\\xff\" \xff").unwrap().len(), 2, "bytes need not be text");
     }

@@ -6,7 +6,7 @@ use std::io::BufRead;
 use crate::args;
 use crate::args::{Parsed, Spec, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::print::KvResponse;
 use crate::ctl::ETCDCTL;
@@ -88,7 +88,7 @@ fn section<T>(
 }
 
 fn invalid(message: impl Into<String>) -> Failure {
-    Failure::new(Exit::InvalidInput, message)
+    Failure::new(ExitKind::InvalidInput, message)
 }
 
 /// Parses a comparison such as `mod("key") > "0"`. Text after the value is ignored.
@@ -218,7 +218,7 @@ fn named(word: &OsString) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn refused<T>(result: Result<T, Failure>) -> (Exit, String) {
+    fn refused<T>(result: Result<T, Failure>) -> (ExitKind, String) {
         let failure = result.err().unwrap();
         (failure.exit, failure.message.unwrap())
     }
@@ -246,7 +246,10 @@ mod tests {
                 "malformed comparison: mod(\"a\") == \"1\" (unknown operator ==)",
             ),
         ] {
-            assert_eq!(refused(compare(line.as_bytes())), (Exit::InvalidInput, error.to_owned()));
+            assert_eq!(
+                refused(compare(line.as_bytes())),
+                (ExitKind::InvalidInput, error.to_owned())
+            );
         }
     }
 
@@ -261,12 +264,12 @@ mod tests {
         assert_eq!((&get.range_end[..], get.min_mod_revision), (&b"b"[..], 3));
         assert!(matches!(read("del a"), Request::RequestDeleteRange(_)));
         for (line, exit) in [
-            ("put", Exit::InvalidInput),
-            ("put a", Exit::BadArgs),
-            ("bogus a", Exit::InvalidInput),
-            ("get a --stream", Exit::InvalidInput),
-            ("get a --help", Exit::InvalidInput),
-            ("get a --order x", Exit::BadFeature),
+            ("put", ExitKind::InvalidInput),
+            ("put a", ExitKind::BadArgs),
+            ("bogus a", ExitKind::InvalidInput),
+            ("get a --stream", ExitKind::InvalidInput),
+            ("get a --help", ExitKind::InvalidInput),
+            ("get a --order x", ExitKind::BadFeature),
         ] {
             assert_eq!(refused(operation(Level::V3_5, line.as_bytes())).0, exit, "{line}");
         }
@@ -280,7 +283,7 @@ mod tests {
         let lengths = (whole.compare.len(), whole.success.len(), whole.failure.len());
         assert_eq!(lengths, (1, 2, 0));
         for cut in ["", "\n\n", "\n\nput a b", "mod(\"a\") = \"0\"\n\n\nget a\n"] {
-            let eof = (Exit::InvalidInput, "EOF".to_owned());
+            let eof = (ExitKind::InvalidInput, "EOF".to_owned());
             assert_eq!(refused(read(&mut cut.as_bytes(), Level::V3_5, false)), eof, "{cut:?}");
         }
     }

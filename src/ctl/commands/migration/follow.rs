@@ -9,7 +9,7 @@ use rustix::process::umask;
 
 use crate::args::{Parsed, Values, flags};
 use crate::backup::BackupError;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::command::{Arguments, Command};
 use crate::cli::utl::encryption::{KEY, master_keys};
@@ -61,7 +61,7 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
         return Err(Failure::bad_args("follow needs --data-dir, the new data directory"));
     };
     let wal = path(&NEW_WAL_DIR);
-    let unusable = |error: StorageError| Failure::new(Exit::Error, error.to_string());
+    let unusable = |error: StorageError| Failure::new(ExitKind::Error, error.to_string());
     let _owner = as_owner(&data_dir, wal.as_deref(), Reading::All).map_err(unusable)?;
     NewDataDir::mark(&data_dir, wal.as_deref()).map_err(unusable)?;
     let session = Session::open(&mut parsed.values, environment).await?;
@@ -134,10 +134,10 @@ fn summarize(followed: &Followed, data_dir: &Path) -> Result<(), Failure> {
 pub(super) fn failed(error: FollowError) -> Failure {
     match error {
         FollowError::Backup(BackupError::Interrupted) => {
-            Failure::new(Exit::Interrupted, error.to_string())
+            Failure::new(ExitKind::Interrupted, error.to_string())
         }
         FollowError::Backup(error) => backup_failure(error),
-        error => Failure::new(Exit::Error, error.to_string()),
+        error => Failure::new(ExitKind::Error, error.to_string()),
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::follow::failed;
 use crate::args::{Parsed, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::ctl::commands::command;
 use crate::ctl::global_flags::COMMAND_TIMEOUT;
@@ -64,7 +64,7 @@ async fn check_followers(session: &Session, limit: Duration) -> Result<(), Failu
          revision\". An abandoned move is forgotten {ANNOUNCEMENT_TTL} seconds after its last \
          follower; --force skips this check"
     );
-    Err(Failure::new(Exit::Error, text))
+    Err(Failure::new(ExitKind::Error, text))
 }
 
 fn describe(Followers { ready, missing }: &Followers) -> String {

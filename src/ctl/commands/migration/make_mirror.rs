@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 
 use crate::args::{Parsed, Values, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::client::watch::Watch;
 use crate::client::{Client, Options};
@@ -172,7 +172,7 @@ struct Mirror {
 impl Mirror {
     fn failed(client: &Client, status: &Status) -> Failure {
         log_failed_call(client, status);
-        Failure::new(Exit::Error, describe(status))
+        Failure::new(ExitKind::Error, describe(status))
     }
 
     fn count(&mut self, more: usize) {
@@ -348,9 +348,9 @@ fn mergeable(groups: &[Vec<RequestOp>], max_ops: usize) -> usize {
 fn ended(response: &WatchResponse) -> Option<Failure> {
     if response.compact_revision != 0 {
         let text = "etcdserver: mvcc: required revision has been compacted";
-        return Some(Failure::new(Exit::Error, text));
+        return Some(Failure::new(ExitKind::Error, text));
     }
-    response.canceled.then(|| Failure::new(Exit::Error, response.cancel_reason.clone()))
+    response.canceled.then(|| Failure::new(ExitKind::Error, response.cancel_reason.clone()))
 }
 
 #[cfg(test)]

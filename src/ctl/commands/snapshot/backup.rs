@@ -15,7 +15,7 @@ use super::save::{remove_abandoned, save_until_signal};
 use crate::archive::names::Time;
 use crate::args::{Flag, Parsed, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::utl::encryption::{ENCRYPT_TO, recipients};
 use crate::ctl::commands::command;
@@ -83,7 +83,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     // This also fails for a member that is down, for which the download would wait.
     if is_encrypted(&session, limit).await? && recipients.is_empty() && !values.get(&PLAINTEXT) {
         return Err(Failure::new(
-            Exit::Error,
+            ExitKind::Error,
             format!(
                 "nothing was saved, because the member encrypts its data at rest: give --encrypt-to or \
              --plaintext; for etcd-backup.timer set BACKUP_ENCRYPT_TO or BACKUP_PLAINTEXT=true in {SETTINGS}"
@@ -121,7 +121,7 @@ fn timestamp(name: &str) -> Option<&str> {
 
 fn unusable(dir: &Path, error: &io::Error) -> Failure {
     Failure::new(
-        Exit::Error,
+        ExitKind::Error,
         format!("cannot keep backups in {}: {}", dir.display(), io_error(error)),
     )
 }

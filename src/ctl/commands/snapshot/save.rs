@@ -16,7 +16,7 @@ use crate::backup::download::{DownloadError, download};
 use crate::backup::encryption::Recipients;
 use crate::cli::command::Command;
 use crate::cli::command::failure::as_go_prints;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::print::endpoints::size;
 use crate::cli::utl::encryption::{ENCRYPT_TO, recipients};
@@ -104,7 +104,7 @@ pub(super) fn remove_abandoned(part: PathBuf) {
 }
 
 fn interrupted(message: impl Into<String>) -> Failure {
-    Failure::new(Exit::Interrupted, message)
+    Failure::new(ExitKind::Interrupted, message)
 }
 
 /// The `.part` file of a download. It is removed on drop unless it has been renamed.

@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::probe::{Observed, Position, Probe, State, interval};
 use super::summary::{MemberRow, Summary};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::client::Client;
 use crate::ctl::session::Session;
 use crate::ctl::session::connection_hints::print_hints;
@@ -232,7 +232,7 @@ impl<'a> Sources<'a> {
                         "{}: top needs the root role; give --user, or the --cert of such a user",
                         escape(reason.as_bytes())
                     );
-                    return Failure::new(Exit::Error, text);
+                    return Failure::new(ExitKind::Error, text);
                 }
                 State::Unsupported => "a Go etcd, an older release or a proxy has no such report",
                 State::Down(reason) => reason.as_str(),
@@ -244,7 +244,10 @@ impl<'a> Sources<'a> {
         for client in given.filter_map(|source| source.client.as_ref()) {
             print_hints(client, &Status::unavailable("no connection")).await;
         }
-        Failure::new(Exit::Error, format!("no member reports its activity: {}", reasons.join("; ")))
+        Failure::new(
+            ExitKind::Error,
+            format!("no member reports its activity: {}", reasons.join("; ")),
+        )
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::time::MissedTickBehavior;
 use super::screen::{View, draw};
 use super::sources::Sources;
 use super::summary::Summary;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::tasks::Signals;
 
 /// Columns and rows of a terminal that does not know its size, such as a serial line.
@@ -33,12 +33,12 @@ enum End {
 pub(super) async fn run(sources: &mut Sources<'_>, view: View) -> Result<(), Failure> {
     match interact(sources, view).await {
         Ok(End::Quit) => Ok(()),
-        Ok(End::Signal) => Err(Failure::silent(Exit::Interrupted)),
+        Ok(End::Signal) => Err(Failure::silent(ExitKind::Interrupted)),
         Ok(End::NoReports(summary)) => Err(sources.failure(&summary).await),
         Err(error) => {
             // `eprintln!` would panic if the terminal is gone.
             let _ = writeln!(stderr(), "Error: cannot use the terminal: {error}; try --once");
-            Err(Failure::silent(Exit::Error))
+            Err(Failure::silent(ExitKind::Error))
         }
     }
 }

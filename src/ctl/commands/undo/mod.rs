@@ -9,7 +9,7 @@ use bytes::Bytes;
 use self::print::{Style, keys};
 use crate::args::{Parsed, flags};
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::command::output::show;
 use crate::cli::print::Format;
 use crate::ctl::commands::archive::flags::{
@@ -115,7 +115,7 @@ fn confirm(count: usize) -> Result<(), Failure> {
     if is_read && matches!(line.trim().to_lowercase().as_str(), "y" | "yes") {
         return Ok(());
     }
-    Err(Failure::new(Exit::Error, "nothing was changed"))
+    Err(Failure::new(ExitKind::Error, "nothing was changed"))
 }
 
 async fn apply(undo: &Undo, plan: Plan, style: Style) -> Result<(), Failure> {
@@ -129,7 +129,7 @@ async fn apply(undo: &Undo, plan: Plan, style: Style) -> Result<(), Failure> {
             applied.changed,
             keys(all)
         );
-        return Err(Failure::new(Exit::Error, text));
+        return Err(Failure::new(ExitKind::Error, text));
     }
     show(style.applied(&applied).as_bytes())?;
     let count =
@@ -149,13 +149,13 @@ async fn apply(undo: &Undo, plan: Plan, style: Style) -> Result<(), Failure> {
             keys(large)
         ),
     };
-    Err(Failure::new(Exit::Error, text))
+    Err(Failure::new(ExitKind::Error, text))
 }
 
 fn failure(error: UndoError) -> Failure {
     match error {
         UndoError::Archive(error) => failed(error),
         UndoError::NeedsArchive => Failure::bad_args(error.to_string()),
-        error => Failure::new(Exit::Error, error.to_string()),
+        error => Failure::new(ExitKind::Error, error.to_string()),
     }
 }

@@ -12,7 +12,7 @@ use tonic::Status;
 
 use crate::args::Parsed;
 use crate::cli::command::Command;
-use crate::cli::command::failure::{Exit, Failure, describe};
+use crate::cli::command::failure::{ExitKind, Failure, describe};
 use crate::cli::command::output::show;
 use crate::cli::print::{KvResponse, Output, render};
 use crate::client::Client;
@@ -60,7 +60,7 @@ async fn watch(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fai
     let session = Session::open(&mut parsed.values, environment).await?;
     let (_progress_requests, progress) = broadcast::channel(PENDING_PROGRESS);
     Watcher::new(&session, spec, progress).run().await?;
-    Err(Failure::new(Exit::Interrupted, "watch is canceled by the server"))
+    Err(Failure::new(ExitKind::Interrupted, "watch is canceled by the server"))
 }
 
 fn without_preset(environment: &Environment) -> Environment {
@@ -86,7 +86,7 @@ async fn interactive(session: Arc<Session>, preset: &Preset) -> Result<(), Failu
         };
         let Some(line) = line else {
             let text = "error reading watch request line: EOF";
-            return Err(Failure::new(Exit::InvalidInput, text));
+            return Err(Failure::new(ExitKind::InvalidInput, text));
         };
         let words = interactive_words::words(line.as_bytes())?;
         match words.first().and_then(|word| word.to_str()) {
@@ -138,7 +138,7 @@ fn input_lines() -> Result<mpsc::Receiver<String>, Failure> {
     std::thread::Builder::new()
         .name("stdin".to_owned())
         .spawn(reader)
-        .map_err(|error| Failure::new(Exit::Error, format!("cannot read commands: {error}")))?;
+        .map_err(|error| Failure::new(ExitKind::Error, format!("cannot read commands: {error}")))?;
     Ok(receiver)
 }
 
@@ -267,7 +267,7 @@ fn run_command(words: &[OsString], revision: i64, event: &Event) -> Result<(), F
     let Some(error) = error else { return Ok(()) };
     let words: Vec<String> = words.iter().map(quoted).collect();
     eprintln!("command [{}] error ({error})", words.join(" "));
-    Err(Failure::silent(Exit::Error))
+    Err(Failure::silent(ExitKind::Error))
 }
 
 fn quoted(word: &OsString) -> String {

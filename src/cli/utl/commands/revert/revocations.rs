@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::args::{Flag, Parsed};
 use crate::certs::{Layout, RevocationList, Side};
-use crate::cli::command::failure::{Exit, Failure};
+use crate::cli::command::failure::{ExitKind, Failure};
 use crate::cli::utl::data_dir::path;
 use crate::files::{self, Access, Reading, Replacement};
 use crate::storage::datadir::{as_owner, passed_crl_file};
@@ -39,7 +39,7 @@ pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
                 "the store is reverted, but {shown} is not written: {error}; fix \
                 that, and run this again"
             );
-            Failure::new(Exit::Error, text)
+            Failure::new(ExitKind::Error, text)
         })?;
         eprintln!("start the Go etcd with --{}={shown}, which is made from {sources:?}", flag.name);
     }
