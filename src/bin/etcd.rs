@@ -6,9 +6,11 @@ mod entrypoint;
 mod tls_environment;
 
 use std::ffi::OsString;
+use std::io::Write;
 use std::process::ExitCode;
 
 use etcd::cli;
+use etcd::cli::command::output::show;
 use etcd::config::{self, Exit};
 use etcd::server::{self, Ending};
 use etcd::types::url::mask_logins;
@@ -61,23 +63,34 @@ fn main() -> ExitCode {
     match ending {
         Err(mut exit) => {
             // As in etcd the usage goes to standard error, and must come before the long list of flags.
-            eprint!("{}", mask_logins(&std::mem::take(&mut exit.stderr)));
+            print_error(&std::mem::take(&mut exit.stderr));
             print_exit(&exit)
         }
         Ok(Ok(Ending::Signal(signal))) => end_by(signal.number()),
         Ok(Ok(Ending::Removed)) => ExitCode::SUCCESS,
         Ok(Ok(Ending::Failed)) => ExitCode::FAILURE,
         Ok(Err(error)) => {
-            eprintln!("etcd: {}", mask_logins(&error.to_string()));
+            print_error(&format!("etcd: {error}\n"));
             ExitCode::FAILURE
         }
     }
 }
 
 fn print_exit(exit: &Exit) -> ExitCode {
-    print!("{}", mask_logins(&exit.stdout));
-    eprint!("{}", mask_logins(&exit.stderr));
+    let shown = show(mask_logins(&exit.stdout).as_bytes());
+    print_error(&exit.stderr);
+    if let Err(failure) = shown {
+        if let Some(message) = failure.message {
+            print_error(&format!("etcd: {message}\n"));
+        }
+        return ExitCode::from(failure.exit.code());
+    }
     ExitCode::from(u8::try_from(exit.code).unwrap_or(u8::MAX))
+}
+
+fn print_error(text: &str) {
+    // There is nowhere to report that standard error cannot be written.
+    let _unwritten = std::io::stderr().write_all(mask_logins(text).as_bytes());
 }
 
 /// Ends the process by the signal's default action, as etcd does: systemd and shells check for it.
