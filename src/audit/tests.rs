@@ -286,7 +286,7 @@ fn an_error_in_a_policy_has_its_line() {
         ("rules:\n- kinds: [read]", 2, "needs `record"),
         ("rules:\n- record: yes please", 2, "true or false"),
         ("rules:\n- record: true\n  kinds: [reed]", 3, "unknown kind"),
-        ("rules:\n- record: false\n  users: []", 3, "not empty"),
+        ("rules:\n- record: false\n  users: []", 3, "non-empty"),
         ("rules:\n- record: false\n  user: [a]", 3, "unknown key"),
         ("rules:\n- record: false\n  record: true", 3, "twice"),
         ("rules:\n- record: true\n  prefixes: [/a/*/b]", 3, "is a pattern"),
