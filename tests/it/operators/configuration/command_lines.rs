@@ -102,3 +102,14 @@ fn etcdctl_takes_the_endpoints_numbers_and_durations_of_go() {
 fn real_etcdctl_takes_the_same_spellings() {
     get_with_each_spelling(&reference::folder().join("etcdctl"));
 }
+
+#[test]
+fn help_into_a_closed_pipe_does_not_panic() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    // Another test's child may hold the reading end between its fork and its exec.
+    eventually("a closed pipe", || std::io::Write::write(&mut &writer, b"\n").err());
+    let mut command = Command::new(Kind::Ours.program("etcd"));
+    command.arg("--help").stdout(writer.try_clone().unwrap()).stderr(writer);
+    assert_eq!(command.status().unwrap().code(), Some(141));
+}
