@@ -10,9 +10,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::task::AtomicWaker;
+use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -99,6 +99,23 @@ pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) {
     }
 }
 
+/// Opens a stream that itself polls the futures which `open` passes to [`spawn`]. They run only
+/// while the stream is polled, and end with it.
+pub(crate) fn within_stream<S>(open: impl FnOnce() -> S) -> BoxStream<'static, S::Item>
+where
+    S: Stream + Send + 'static,
+{
+    let set = Arc::new(FutureSet::default());
+    // This keeps the set from starting a task.
+    set.incoming.lock().is_running = true;
+    let mut opened = Box::pin(CURRENT_SET.sync_scope(Arc::clone(&set), open));
+    let mut spawned = take(&mut set.incoming.lock().queue);
+    Box::pin(stream::poll_fn(move |context| {
+        spawned.retain_mut(|future| future.as_mut().poll(context).is_pending());
+        opened.as_mut().poll_next(context)
+    }))
+}
+
 fn start(future: BoxedFuture) {
     Handle::current().spawn(Repoll::new(future));
 }
@@ -148,5 +165,27 @@ mod tests {
             }
         })
         .await;
+    }
+
+    #[tokio::test]
+    async fn a_stream_runs_its_futures_without_a_task_and_ends_them() {
+        let (requests, mut received) = tokio::sync::mpsc::channel::<u32>(1);
+        let mut responses = within_stream(|| {
+            let (sender, receiver) = tokio::sync::mpsc::channel(1);
+            spawn(async move {
+                while let Some(number) = received.recv().await {
+                    sender.send(number + 1).await.unwrap();
+                }
+            });
+            tokio_stream::wrappers::ReceiverStream::new(receiver)
+        });
+        for number in 0..3 {
+            let (response, sent) = tokio::join!(responses.next(), requests.send(number));
+            sent.unwrap();
+            assert_eq!(response, Some(number + 1));
+        }
+        assert_eq!(Handle::current().metrics().num_alive_tasks(), 0);
+        drop(responses);
+        assert!(requests.is_closed());
     }
 }

@@ -40,7 +40,7 @@ use crate::proto::peer::{
 use crate::state::{Reader, SnapshotInbox};
 use crate::storage::damage::DamageRecord;
 use crate::storage::disk_space::{FreeSpace, Space};
-use crate::tasks::{Stage, Supervisor};
+use crate::tasks::{Stage, Supervisor, joined};
 use crate::transport::Identity;
 use crate::types::ids::MemberId;
 
@@ -230,7 +230,10 @@ impl Raft for PeerService {
             stream::once(ready(())).filter_map(move |()| ready(refusal.get().cloned().map(Err)));
         let history = self.history.clone();
         let id = self.links.identity().member;
-        let responses = self.core.stream_append(requests).map(move |response| {
+        // In a task of its own, openraft's reader would wake both its core and this connection for
+        // each message, and with them a second worker.
+        let responses = joined::within_stream(|| self.core.stream_append(requests));
+        let responses = responses.map(move |response| {
             let response = response.map_err(|error| gone(&error))?;
             history.check_peer(from)?;
             let acknowledged = acknowledged.load(Ordering::Relaxed);
