@@ -13,8 +13,8 @@ use crate::storage::fjall_workarounds::pending_writes::{MAX_GATHERED_BYTES, Stag
 /// whenever a view holds it.
 const MAX_OTHER_BYTES: u64 = 4 << 20;
 /// Records that arrive quickly make tables of this size, because the WAL's sync waits behind each.
-const QUICK_TABLE_BYTES: u64 = 16 << 20;
-const QUICK_FILL: Duration = Duration::from_secs(2);
+const QUICK_TABLE_BYTES: u64 = 8 << 20;
+const QUICK_FILL: Duration = Duration::from_secs(1);
 /// Slower ones make a table like a memtable's, if they fill it within this time.
 const SLOW_FILL: Duration = Duration::from_secs(90);
 /// After a compaction, fjall rewrites a small store once it has four new tables. With smaller tables
@@ -72,7 +72,7 @@ impl Engine {
     }
 
     /// The size at which the memtable of records is sealed.
-    pub(super) fn memtable_bytes(&self) -> u64 {
+    fn memtable_bytes(&self) -> u64 {
         let stored = self.database().map_or(0, |open| open.space(Space::Records).disk_space());
         Space::Records.flush_bytes(stored)
     }

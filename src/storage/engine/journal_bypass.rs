@@ -16,9 +16,8 @@ use crate::failpoint::{self, Point, scaled};
 use crate::storage::fjall_workarounds::pending_writes::Changes;
 use crate::storage::fjall_workarounds::write_stall;
 
-/// Fewer bytes go through the journal, unless they would fill a memtable: a table costs a dozen syncs
-/// and an open file.
-const MIN_BYTES: u64 = 8 << 20;
+/// Fewer bytes go through the journal: a table costs a dozen syncs and an open file.
+const MIN_BYTES: u64 = 4 << 20;
 
 /// A batch that is split into records for a table of their own, and the rest.
 struct Bypass {
@@ -72,8 +71,7 @@ impl Engine {
     /// Prepares `changes` to bypass the journal, if they can. Undoing that deletes a range of keys,
     /// so all of them must be new.
     fn prepare_bypass(&self, changes: &Changes) -> Result<Option<Bypass>, StorageError> {
-        let min_bytes = scaled(MIN_BYTES).min(self.memtable_bytes());
-        let Some((first, bypass)) = Bypass::of(changes, min_bytes) else { return Ok(None) };
+        let Some((first, bypass)) = Bypass::of(changes, scaled(MIN_BYTES)) else { return Ok(None) };
         let database = self.database()?;
         let from = (Bound::Included(&first[..]), Bound::Unbounded);
         if database.space(Space::Records).range::<&[u8], _>(from).next().is_some() {
