@@ -29,7 +29,7 @@ impl Database {
     pub(super) fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
         let errors_before = EngineErrors::now();
         let db = fjall::Database::builder(dir)
-            .cache_size(options.cache_bytes.min(cache_bytes(dir)))
+            .cache_size(options.cache_bytes - options.unused_cache_bytes(dir))
             .max_cached_files(Some(open_file_limit::for_tables()))
             .worker_threads(options.worker_threads.max(1))
             // Disables fjall's own memtable rotation for old journals; `writing.rs` does it at safe
@@ -71,10 +71,14 @@ impl Database {
     }
 }
 
-fn cache_bytes(dir: &Path) -> u64 {
-    let tables = dir.join("keyspaces/1/tables").read_dir().into_iter().flatten().flatten();
-    let stored: u64 = tables.filter_map(|table| Some(table.metadata().ok()?.len())).sum();
-    MIN_CACHE_BYTES.max(stored / STORED_PER_CACHED)
+impl Options {
+    /// The part of [`Self::cache_bytes`] that the database in `dir` is too small for, if it is opened
+    /// now.
+    pub(crate) fn unused_cache_bytes(&self, dir: &Path) -> u64 {
+        let tables = dir.join("keyspaces/1/tables").read_dir().into_iter().flatten().flatten();
+        let stored: u64 = tables.filter_map(|table| Some(table.metadata().ok()?.len())).sum();
+        self.cache_bytes.saturating_sub(MIN_CACHE_BYTES.max(stored / STORED_PER_CACHED))
+    }
 }
 
 /// Refuses a journal truncation that removes the batch with sequence number `newest` or an older
