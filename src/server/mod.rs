@@ -81,7 +81,8 @@ pub fn run(loaded: Loaded, reread: &Reread<'_>) -> Result<Ending, ServerError> {
     open_file_limit::raise_limit();
     let stall_timer = StallTimer::new().map_err(ServerError::Runtime)?;
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    stall_timer.follow(runtime.thread_name("etcd-worker").enable_all());
+    runtime.thread_name("etcd-worker").enable_all();
+    stall_timer.follow(&mut runtime, free_memory::collect_if_requested);
     let runtime = runtime.build().map_err(ServerError::Runtime)?;
     let ending = runtime.block_on(serve(loaded, log.clone(), reread, inherited, stall_timer));
     log.flush();

@@ -11,7 +11,7 @@ use super::constant_metrics::{register_settings, registry};
 use super::damage::DamageWatch;
 use super::error::{ServerError, recorded};
 use super::first_comparison::{compare_before_serving, initial_corruption_check, is_filled};
-use super::free_memory::evict_old_events;
+use super::free_memory::{evict_old_events, release_unused};
 use super::listeners::Listeners;
 use super::open_stores::{StoreOpener, Stores};
 use super::own_membership::{record_membership, show_if_moved, warn_if_moved};
@@ -385,6 +385,7 @@ fn start_maintenance(config: &Config, parts: &Shared<'_>) -> Lessor {
     }
     .start(parts.supervisor);
     evict_old_events(parts.reader.clone(), parts.supervisor);
+    release_unused(parts.reader.clone(), parts.supervisor);
     QuotaWatch {
         id: parts.node.id(),
         reader: parts.reader.clone(),

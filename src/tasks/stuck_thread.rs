@@ -54,10 +54,12 @@ impl StallTimer {
         Ok(Arc::new(timer))
     }
 
-    /// Makes the timer stop while all workers of a runtime are parked.
-    pub(crate) fn follow(self: &Arc<Self>, runtime: &mut Builder) {
+    /// Makes the timer stop while all workers of a runtime are parked. A runtime has only one such
+    /// hook, so this also has each worker call `before_park`.
+    pub(crate) fn follow(self: &Arc<Self>, runtime: &mut Builder, before_park: fn()) {
         let timer = Arc::clone(self);
         runtime.on_thread_park(move || {
+            before_park();
             if let Some(workers) = &mut *timer.workers.lock() {
                 workers.parked += 1;
                 workers.are_idle = workers.parked == Handle::current().metrics().num_workers();
@@ -154,7 +156,7 @@ mod tests {
     fn the_timer_stops_in_an_idle_runtime_and_still_frees_the_driver_of_a_blocked_worker() {
         let timer = StallTimer::new().unwrap();
         let mut builder = Builder::new_multi_thread();
-        timer.follow(builder.worker_threads(2).enable_all());
+        timer.follow(builder.worker_threads(2).enable_all(), || ());
         let runtime = builder.build().unwrap();
         let _entered = runtime.enter();
         let _supervisor = Supervisor::with_stall_timer(Arc::clone(&timer)).unwrap();

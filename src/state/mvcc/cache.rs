@@ -4,10 +4,11 @@
 //! writer. Each shard evicts with the CLOCK (second chance) algorithm.
 //!
 //! The cache starts with a fraction of its budget and grows on read misses, so a write-only
-//! workload uses little memory.
+//! workload uses little memory. It starts over when it is hardly used.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
+use std::mem::{replace, take};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -23,6 +24,8 @@ const OVERHEAD: usize = 128;
 
 /// The record cache starts with its byte budget divided by this number.
 const INITIAL_DIVISOR: usize = 8;
+/// A shard counts as unused if it has more records than this for each hit or insertion.
+const MAX_RECORDS_PER_USE: usize = 32;
 
 /// A cache of MVCC records by revision, limited to a budget of bytes.
 #[derive(Debug)]
@@ -33,14 +36,7 @@ pub struct ValueCache {
 impl ValueCache {
     /// Creates a cache of at most `budget` bytes including overhead. Zero disables it.
     pub fn new(budget: usize) -> Self {
-        let max_budget = budget / SHARDS;
-        let shard = || {
-            Mutex::new(Shard {
-                budget: max_budget / INITIAL_DIVISOR,
-                max_budget,
-                ..Shard::default()
-            })
-        };
+        let shard = || Mutex::new(Shard::new(budget / SHARDS));
         Self { shards: std::iter::repeat_with(shard).take(SHARDS).collect() }
     }
 
@@ -77,6 +73,20 @@ impl ValueCache {
         }
     }
 
+    /// Empties the shards that were hardly used since the last call.
+    pub fn release_unused(&self) {
+        for shard in &self.shards {
+            let mut shard = shard.lock();
+            if take(&mut shard.uses).saturating_mul(MAX_RECORDS_PER_USE) < shard.ring.len() {
+                let empty = Shard::new(shard.max_budget);
+                let released = replace(&mut *shard, empty);
+                // Readers need not wait while the records are freed.
+                drop(shard);
+                drop(released);
+            }
+        }
+    }
+
     /// The cache shard of a revision; neighbouring revisions go to different shards.
     fn shard(&self, at: Revision) -> Option<&Mutex<Shard>> {
         let position = at.main.wrapping_add(at.sub).cast_unsigned() as usize;
@@ -93,6 +103,8 @@ struct Shard {
     budget: usize,
     /// Upper limit in bytes to which the cache shard's budget may grow.
     max_budget: usize,
+    /// Hits and insertions since the last [`ValueCache::release_unused`].
+    uses: usize,
 }
 
 #[derive(Debug)]
@@ -110,9 +122,14 @@ impl Entry {
 }
 
 impl Shard {
+    fn new(max_budget: usize) -> Self {
+        Self { budget: max_budget / INITIAL_DIVISOR, max_budget, ..Self::default() }
+    }
+
     fn get(&mut self, at: Revision) -> Option<Bytes> {
         let entry = self.ring.get_mut(*self.positions.get(&at)?)?;
         entry.used = true;
+        self.uses += 1;
         Some(entry.record.clone())
     }
 
@@ -124,6 +141,7 @@ impl Shard {
         while self.bytes + entry.cost() > self.budget {
             self.evict_one();
         }
+        self.uses += 1;
         self.bytes += entry.cost();
         self.positions.insert(at, self.ring.len());
         self.ring.push(entry);
@@ -238,5 +256,21 @@ mod tests {
         let none = ValueCache::new(0);
         none.insert(Revision::new(1, 0), &record(1));
         assert_eq!(none.get(Revision::new(1, 0)), None);
+    }
+
+    #[test]
+    fn records_are_released_only_after_a_period_with_hardly_any_use() {
+        let cache = ValueCache::new(64 << 20);
+        let all = || (0..6_400).map(|main| Revision { main, sub: 0 });
+        let read = |count| all().take(count).filter_map(|at| cache.get(at)).count();
+        all().for_each(|at| cache.insert(at, &Bytes::from_static(b"record")));
+        for count in [640, 6_400, 64] {
+            cache.release_unused();
+            assert_eq!(read(count), count);
+        }
+        cache.release_unused();
+        assert_eq!(read(6_400), 0);
+        all().for_each(|at| cache.insert_missed(at, b"record"));
+        assert_eq!(read(6_400), 6_400);
     }
 }

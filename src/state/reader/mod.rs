@@ -94,6 +94,11 @@ impl Reader {
         self.shared.published.load().records.engine.clone()
     }
 
+    /// Frees the cached records if they were hardly used since the last call.
+    pub fn release_unused_records(&self) {
+        self.shared.published.load().records.cache.release_unused();
+    }
+
     pub fn damage(&self) -> DamageRecord {
         self.shared.published.load().records.engine.damage().clone()
     }
