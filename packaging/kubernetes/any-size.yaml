@@ -268,7 +268,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: etcd-label-860ca6c5
+  name: etcd-label-22b7f68b
   labels:
     app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd-label
