@@ -96,9 +96,16 @@ fn whatever_fails_no_promise_is_broken() {
     println!("{seeds} seeds from {first} on took {took:?}, {failed} failed");
     assert_eq!(failed, 0, "seeds failed; what they said stands above");
     if seeds >= SEEDS {
-        let reports = reports.into_inner();
+        let mut reports = reports.into_inner();
+        // Every change of timing redraws the seeds, so a rare case may need further ones.
+        let mut further = first + seeds..first + SEARCHED_SEEDS;
         for counter in [&accidents::COUNTERS[..], &leases::COUNTERS, &watches::COUNTERS].concat() {
-            assert!(total(&reports, counter) > 0, "no seed has counted any {counter}");
+            while total(&reports, counter) == 0 {
+                let Some(seed) = further.next() else {
+                    panic!("no seed has counted any {counter}")
+                };
+                reports.push(play(seed).unwrap_or_else(|output| panic!("seed {seed}: {output}")));
+            }
         }
     }
 }
