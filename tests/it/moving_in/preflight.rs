@@ -193,7 +193,7 @@ fn keys_of_api_version_2_pass_unless_users_guard_them() {
     let endpoint = format!("--endpoints=http://{}", sole.address);
     add.env_clear().env("ETCDCTL_API", "2").args([&*endpoint, "--total-timeout=60s"]);
     assert!(add.args(["user", "add", "alice:secret"]).output().unwrap().status.success());
-    of_process(&sole.process, &[]).passes(&["left behind (v2 users 1"]);
+    of_process(&sole.process, &[]).passes(&["not imported (v2 users 1"]);
     super::v2::guard(&sole.address);
     of_process(&sole.process, &[]).refuses("v2 users 2");
     sole.process.kill();
