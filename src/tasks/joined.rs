@@ -169,9 +169,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_runs_its_futures_without_a_task_and_ends_them() {
-        let (requests, mut received) = tokio::sync::mpsc::channel::<u32>(1);
+        let (requests, mut received) = mpsc::channel::<u32>(1);
         let mut responses = within_stream(|| {
-            let (sender, receiver) = tokio::sync::mpsc::channel(1);
+            let (sender, receiver) = mpsc::channel(1);
             spawn(async move {
                 while let Some(number) = received.recv().await {
                     sender.send(number + 1).await.unwrap();
