@@ -141,7 +141,7 @@ impl Pki {
             New::public(certificate, made.certificate(), self.cas_owner),
         ])?;
         steps.push(Step::new(certificate, replaced, what));
-        steps.push(Step::new(key, replaced, "its key: never leaves this directory"));
+        steps.push(Step::new(key, replaced, "its key: keep it secret"));
         Ok(Some(made))
     }
 
