@@ -230,9 +230,10 @@ impl Raft for PeerService {
             stream::once(ready(())).filter_map(move |()| ready(refusal.get().cloned().map(Err)));
         let history = self.history.clone();
         let id = self.links.identity().member;
-        // In a task of its own, openraft's reader would wake both its core and this connection for
-        // each message, and with them a second worker.
-        let responses = joined::within_stream(|| self.core.stream_append(requests));
+        // In a task of its own, openraft's reader wakes a second worker for each message. That pays
+        // only for entries, which that worker receives while the core writes.
+        let open = || self.core.stream_append(requests);
+        let responses = if is_heartbeats { joined::within_stream(open) } else { open().boxed() };
         let responses = responses.map(move |response| {
             let response = response.map_err(|error| gone(&error))?;
             history.check_peer(from)?;
