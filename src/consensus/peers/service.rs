@@ -230,8 +230,8 @@ impl Raft for PeerService {
             stream::once(ready(())).filter_map(move |()| ready(refusal.get().cloned().map(Err)));
         let history = self.history.clone();
         let id = self.links.identity().member;
-        // In a task of its own, openraft's reader wakes a second worker for each message. That pays
-        // only for entries, which that worker receives while the core writes.
+        // In a task of its own, openraft's reader wakes a second worker for each message. That worker
+        // can receive further entries while the core writes, but has nothing to do for a heartbeat.
         let open = || self.core.stream_append(requests);
         let responses = if is_heartbeats { joined::within_stream(open) } else { open().boxed() };
         let responses = responses.map(move |response| {
