@@ -111,7 +111,8 @@ fn passwords_follow_their_directory_and_equal_ones_are_not_set_again() {
     root.out("user add root --no-password");
     root.out("role add extra");
     root.out("user grant-role root extra");
-    root.out(&apply);
+    let first = root.run(&apply);
+    assert!(first.code == Some(0) && first.stderr.contains("the role extra again"), "{first:?}");
     assert_eq!(root.out("user get root"), "User: root\nRoles: extra root\n");
     assert!(caller("alice:a").may("put app/a 1"));
     let status = root.out("auth status");

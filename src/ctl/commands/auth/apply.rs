@@ -108,6 +108,11 @@ async fn apply(session: Session, wanted: AuthFile, passwords: &Passwords) -> Res
         let mut held = Vec::new();
         if has_root {
             held = roles_of(&session, ROOT).await?;
+            for role in held.iter().filter(|role| *role != ROOT) {
+                eprintln!(
+                    "Warning: user root is deleted and added again; if that is interrupted, grant it the role {role} again"
+                );
+            }
             delete_user(&session, ROOT).await?;
         }
         add_user(&session, ROOT, Some(password)).await?;
