@@ -319,7 +319,8 @@ impl HistoryGuard {
                     "remote-peer-id" = %by,
                     "--force-new-cluster on a peer has removed this member, whose store may have \
                      writes that the forced one lacks; keep this data directory, or save it with \
-                     `etcdutl snapshot save`, until you know that they are not needed"
+                     `etcdutl snapshot save`, until you know that they are not needed, even if \
+                     the log says that it must be removed"
                 );
             });
         }
