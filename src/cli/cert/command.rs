@@ -38,7 +38,7 @@ pub(super) const ADDRESS: Flag<String> =
     Flag::new("address", "The address or host name at which other machines reach this one.")
         .placeholder("HOST");
 pub(super) const NOW: Flag<bool> =
-    Flag::new("now", "Also enable and start etcd.service, and wait until the member votes.");
+    Flag::new("now", "Enable and start etcd.service, and wait until the member votes.");
 pub(super) const ENDPOINTS: Flag<Vec<String>> =
     Flag::new("endpoints", "Client URLs of the cluster.")
         .default("https://127.0.0.1:2379")

@@ -10,8 +10,9 @@ use crate::issuer::Role;
 
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
-Finds out why this machine's member is out of its cluster, repairs that, starts etcd.service, and waits
-until the member votes.
+Finds out why this machine's member is out of its cluster, and repairs that. If the member is
+etcd.service, the command starts it and waits until it votes, with or without --now. Otherwise --now is
+refused, and you start the member yourself.
 
   lost or refused data   the member is added again, as a learner that is promoted once it has caught up
   a damaged file         its store is set aside, and it is added again
