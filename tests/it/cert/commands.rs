@@ -58,6 +58,22 @@ fn init_makes_everything_and_a_second_run_changes_nothing() {
 }
 
 #[test]
+fn issue_advises_the_other_kind_only_while_it_is_missing() {
+    let certs = CertDir::new();
+    certs.run(&["init"]).good();
+    for (first, second, rest) in
+        [("server", "peer", &["db2"][..]), ("peer", "server", &["db3", "--out=db3"][..])]
+    {
+        let issue = |kind: &str| certs.run(&[&["issue", kind][..], rest].concat()).good().stdout;
+        let one = issue(first);
+        assert!(one.contains(&format!("etcd cert issue {second} {}", rest[0])), "{one}");
+        assert_eq!(one.contains(" --out "), rest.len() == 2, "{one}");
+        let both = issue(second);
+        assert!(both.contains("copy the contents") && !both.contains("cert issue"), "{both}");
+    }
+}
+
+#[test]
 fn file_modes_do_not_depend_on_the_umask() {
     for (umask, command) in [("077", "init"), ("000", "init"), ("077", "csr"), ("000", "csr")] {
         let certs = CertDir::new();

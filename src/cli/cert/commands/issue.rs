@@ -10,7 +10,7 @@ use crate::cli::command::Command;
 use crate::files::parent;
 use crate::issuer::IssuerAddress;
 use crate::types::hex::hex;
-use crate::types::shell::shell_word;
+use crate::types::shell::{shell_path, shell_word};
 
 flags! { FLAGS + [SAN, TTL, FORCE];
     OUT: String = "out", "Write into this directory. A client's files belong to its owner.", placeholder("DIR");
@@ -216,7 +216,6 @@ fn report_names(files: &Files, leaf: &Leaf, report: &mut Report) -> Result<(), C
 }
 
 fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> Vec<String> {
-    let name = shell_word(name);
     match (purpose, &destination.trust) {
         (Purpose::Client, trust) => {
             let root = trust.as_ref().unwrap_or(pki.layout()).root();
@@ -224,15 +223,28 @@ fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> V
             vec![format!("use it:\n{etcdctl} get foo")]
         }
         (_, Some(trust)) => {
-            let other = if purpose == Purpose::Server { "peer" } else { "server" };
+            let (other, kind) = if purpose == Purpose::Server {
+                (Purpose::Peer, "peer")
+            } else {
+                (Purpose::Server, "server")
+            };
             let dir = trust.dir().display();
-            vec![
-                format!("copy the contents of {dir} to /etc/etcd/pki of that machine"),
-                format!(
-                    "a member needs both kinds; the other one: etcd cert issue {other} {name}{}",
+            let mut next =
+                vec![format!("copy the contents of {dir} to /etc/etcd/pki of that machine")];
+            if !trust.pair(other, name).certificate.exists() {
+                let is_default = trust.dir() == pki.layout().nodes_dir().join(name);
+                let out = if is_default {
+                    String::new()
+                } else {
+                    format!(" --out {}", shell_path(trust.dir()))
+                };
+                next.push(format!(
+                    "a member needs both kinds; the other one: etcd cert issue {kind} {}{out}{}",
+                    shell_word(name),
                     dir_flag(pki.layout())
-                ),
-            ]
+                ));
+            }
+            next
         }
         (_, None) => Vec::new(),
     }
