@@ -61,7 +61,7 @@ class Cluster:
         database.install_certificates(*go_etcd.CLIENT_FILES)
 
     def make_certificates(self):
-        """docs/certificates.md: Make an authority, Certificates for other machines and clients."""
+        """docs/certificates.md: Make a CA and the first certificates, Certificates for other machines and clients."""
         self.first.run(f"etcd cert init --san {self.first.address}")
         self.first.run("etcd cert issue client patroni")
         for host in self.hosts[1:]:
@@ -132,7 +132,7 @@ class Cluster:
         self.wait_until_healthy()
 
     def rotate_ca(self):
-        """docs/certificates.md: Replace the authorities."""
+        """docs/certificates.md: Replace the CAs."""
         old = shutil.copytree(database.PKI, WORK / "pki-before-rotation")
         self.first.run("etcd cert rotate-ca start")
         self.give_patroni_its_certificate()
