@@ -40,6 +40,7 @@ STEPS
 
 serve_through_updates() {
   local root=$work/update-root part
+  [[ -n ${ETCD_EARLIER_DIR:-} ]] || echo "LEFT OUT: the previous programs in updates; today's stand in"
   build_previous
   for part in update-rpm update-deb; do
     cp -a "$base" "$root"
