@@ -35,8 +35,10 @@ pub(crate) fn variables(bytes: &[u8]) {
     let pairs = pairs.map(|(name, text)| (name.to_owned(), text.to_owned()));
     let named = pairs.clone().filter(|(name, _)| name.starts_with("ETCD_")).count();
     let found = env::parse(pairs, &BTreeMap::new());
-    let messages = found.errors.len() + found.warnings.len();
-    assert!(messages <= named, "{messages} lines about {named} variables");
+    // A comment in a value draws a warning, and may make the value invalid as well.
+    let comments = found.warnings.iter().filter(|line| line.ends_with(environment_file::COMMENT));
+    let messages = found.errors.len() + found.warnings.len() - comments.count();
+    assert!(messages <= named && found.warnings.len() <= named, "{named} variables: {found:?}");
 }
 
 /// Parses the text as a value of every setting, and checks that durations survive a round trip.

@@ -13,12 +13,14 @@ use crate::types::fuzz::{Seed, in_temp_dir};
 /// a round trip.
 pub(crate) fn header(bytes: &[u8]) {
     let block = bytes.get(..BLOCK).unwrap_or(bytes);
-    let unfinished = Header::is_unfinished(block);
-    if let Ok(header) = Header::decode(block) {
-        assert!(!unfinished && header.encode() == block);
-    }
     let mut sealed = block.to_vec();
     Header::seal(&mut sealed);
+    let unfinished = Header::is_unfinished(block);
+    if let Ok(header) = Header::decode(block) {
+        assert!(sealed == block, "a wrong checksum is accepted");
+        // libFuzzer also finds checksums for blocks with another fill, which the decoder ignores.
+        assert!(!unfinished || header.encode() != block);
+    }
     if let Ok(header) = Header::decode(&sealed) {
         assert_eq!(Header::decode(&header.encode()).as_ref(), Ok(&header));
     }
