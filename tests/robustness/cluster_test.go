@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/tests/v3/framework/e2e"
@@ -42,7 +43,9 @@ type member struct {
 	dataDir string
 	process *exec.Cmd
 	pid     atomic.Int64
-	// Its requests are not in the history, so it must not change keys.
+	// A removed member may exit by itself, with status 0.
+	isRemoved bool
+	// Its requests are not in the history, so it must not change keys while one is recorded.
 	client *clientv3.Client
 }
 
@@ -109,6 +112,7 @@ func (c *cluster) start(m *member, flags ...string) {
 	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	require.NoError(c.t, process.Start())
 	m.process = process
+	m.isRemoved = false
 	m.pid.Store(int64(process.Process.Pid))
 }
 
@@ -116,14 +120,16 @@ func (c *cluster) signal(m *member, signal syscall.Signal) {
 	require.NoError(c.t, m.process.Process.Signal(signal))
 }
 
-// kill signals all members before it waits for any, so that they die together.
+// kill signals all members before it waits for any, so that they die together. One that had already ended fails the test.
 func (c *cluster) kill(members ...*member) {
 	running := slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.process == nil })
 	for _, m := range running {
 		c.signal(m, syscall.SIGKILL)
 	}
 	for _, m := range running {
-		_ = m.process.Wait()
+		if err := m.process.Wait(); err != nil || !m.isRemoved {
+			assert.EqualError(c.t, err, "signal: killed", "%s ended before it was killed", m.name())
+		}
 		m.process = nil
 		m.client.Close()
 	}

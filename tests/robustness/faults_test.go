@@ -34,7 +34,7 @@ var faults = []fault{
 	{name: "cut-one-link", inject: cutOneLink},
 	{name: "slow-network", inject: slowNetwork},
 	{name: "move-leader", inject: moveLeader},
-	{name: "defragment", inject: defragment},
+	{name: "request-defragmentation", inject: requestDefragmentation},
 	{name: "replace-member", inject: replaceMember},
 }
 
@@ -112,13 +112,21 @@ func moveLeader(c *cluster) {
 	for range c.members {
 		c.await("a transfer of leadership", func(ctx context.Context) error {
 			leader := c.leader()
-			_, err := leader.client.MoveLeader(ctx, c.status(c.next(leader)).Header.MemberId)
-			return err
+			successor := c.next(leader)
+			if _, err := leader.client.MoveLeader(ctx, c.status(successor).Header.MemberId); err != nil {
+				return err
+			}
+			// On a busy machine an election can undo a transfer, so this is a reason to try again.
+			if c.leader() != successor {
+				return errors.New("it was acknowledged, but another member leads")
+			}
+			return nil
 		})
 	}
 }
 
-func defragment(c *cluster) {
+// requestDefragmentation may rewrite nothing: a member does so only if its waste exceeds both 1 MiB and an eighth of its data.
+func requestDefragmentation(c *cluster) {
 	for _, m := range c.members {
 		_, err := m.client.Defragment(c.t.Context(), m.url(firstClientPort))
 		require.NoError(c.t, err)
@@ -129,6 +137,7 @@ func replaceMember(c *cluster) {
 	leader := c.leader()
 	m := c.next(leader)
 	id := c.status(m).Header.MemberId
+	m.isRemoved = true
 	c.await("the removal of "+m.name(), func(ctx context.Context) error {
 		_, err := leader.client.MemberRemove(ctx, id)
 		return ignore(err, rpctypes.ErrMemberNotFound)
