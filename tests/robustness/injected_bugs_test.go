@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/anishathalye/porcupine"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"go.etcd.io/etcd/tests/v3/robustness/report"
@@ -23,6 +24,7 @@ var bugs = []struct {
 }{
 	{"stale-read", "linearization: Failure: illegal", staleRead},
 	{"wrong-read-at-revision", "serializable: Failure: response didn't match", wrongReadAtRevision},
+	{"read-at-future-revision", "serializable: Failure: request about a future rev", readAtFutureRevision},
 	{"event-of-another-key", "not matching watch filter", inWatch(eventOfAnotherKey)},
 	{"swapped-events", "broke Ordered", inWatch(swappedEvents)},
 	{"repeated-event", "broke Unique", inWatch(repeatedEvent)},
@@ -35,6 +37,11 @@ var bugs = []struct {
 }
 
 func TestInjectedBugs(t *testing.T) {
+	// These come first, because the recorded cluster holds its ports until this test ends.
+	for _, d := range divergences {
+		t.Run(d.name, d.test)
+	}
+
 	recorded := record(t, wholeHistory, fault{name: "move-leader", inject: moveLeader})
 	load := func(t *testing.T) history {
 		clients, err := report.LoadClientReports(recorded.saved)
@@ -92,6 +99,38 @@ func wrongReadAtRevision(h *history) bool {
 		}
 	}
 	return false
+}
+
+// readAtFutureRevision ends the history with a put that no WAL has, and a read at its revision.
+// Without the put, linearization would fail first, and the suite would skip the check of the read.
+func readAtFutureRevision(h *history) bool {
+	replay := model.NewReplay(h.persisted)
+	event := replay.Events[len(replay.Events)-1]
+	state, err := replay.StateForRevision(event.Revision)
+	if err != nil {
+		return false
+	}
+	var last porcupine.Operation
+	for _, c := range h.clients {
+		for _, operation := range c.KeyValue {
+			if operation.Return > last.Return {
+				last = operation
+			}
+		}
+	}
+	put := model.EtcdOperation{Type: model.PutOperation, Put: model.PutOptions{Key: event.Key, Value: model.ToValueOrHash("lost")}}
+	read := model.RangeRequest{RangeOptions: model.RangeOptions{Start: event.Key}, Revision: event.Revision + 1}
+	var added report.ClientReport
+	for _, request := range []model.EtcdRequest{
+		{Type: model.Txn, Txn: &model.TxnRequest{OperationsOnSuccess: []model.EtcdOperation{put}}},
+		{Type: model.Range, Range: &read},
+	} {
+		last = porcupine.Operation{ClientId: last.ClientId, Input: request, Call: last.Return + 1, Return: last.Return + 2}
+		state, last.Output = state.Step(request)
+		added.KeyValue = append(added.KeyValue, last)
+	}
+	h.clients = append(h.clients, added)
+	return true
 }
 
 // inWatch offers a change each watch that has a start revision and three responses with events, until it takes one.

@@ -79,11 +79,15 @@ func record(t *testing.T, w workload, f fault) history {
 	require.NoError(t, err)
 	files.SetClientReports(h.clients)
 	require.NoError(t, files.SaveEtcdData())
-	c.awaitServing()
-	assert.NoError(t, client.CheckEndOfTestHashKV(t.Context(), c.forSuite()))
+	assert.NoError(t, compareHashes(c))
 	c.kill(c.members...)
 	h.persisted = persistedRequests(t, c.members)
 	return h
+}
+
+func compareHashes(c *cluster) error {
+	c.awaitServing()
+	return client.CheckEndOfTestHashKV(c.t.Context(), c.forSuite())
 }
 
 func runClients(c *cluster, w workload, f fault) []report.ClientReport {
