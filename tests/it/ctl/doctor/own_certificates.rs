@@ -188,7 +188,8 @@ fn after_a_refused_join_no_start_is_advised() {
     assert!(refused.stderr.contains("the new keys and certificates stay"), "{refused:?}");
     let learner = added.split_whitespace().nth(1).unwrap();
     first.operator.succeed(&format!("etcdctl member remove {learner}"));
-    let report = operator.report();
+    // The first member may have polled its issuer before that was started.
+    let report = operator.loses(&["issuer-down"]);
     assert_eq!(report["findings"][0]["id"], "join-unfinished");
     assert_lacks(&report, "systemctl restart");
     assert_lacks(&report, "start the server");
