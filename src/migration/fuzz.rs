@@ -19,8 +19,13 @@ pub(crate) fn log(bytes: &[u8]) {
             return;
         }
         if let Ok(log) = GoLog::read(folder, 0) {
+            // A snapshot of a later term may lie below entries that were never committed.
+            let ends_in_snapshot = log.marks.contains(&log.last);
             for entry in log.entries.values() {
-                assert!(entry.index <= log.last.1, "{entry:?} is beyond the newest one");
+                assert!(
+                    ends_in_snapshot || entry.index <= log.last.1,
+                    "{entry:?} is beyond the newest one"
+                );
                 let _ =
                     (request(entry), alarm_change(entry), freezes(entry), plain_password(entry));
             }
