@@ -10,7 +10,7 @@
 //! | `frame.rs`, `header.rs` | the encoding of a segment |
 //! | `extent.rs`, `map.rs`, `log.rs` | the index range, entry locations, and unwritten entries |
 //! | `shared.rs`, `writer.rs` | the queue and the sync thread |
-//! | `segment_pool.rs` | the helper thread |
+//! | `segment_pool.rs`, `prefill.rs` | the helper thread |
 //! | `read.rs` | reading entries of an open WAL |
 //! | `recover.rs`, `scan.rs`, `window.rs` | recovery, which distinguishes torn writes from damage |
 //! | `encrypted.rs` | encryption of entries, and a change of its key |
@@ -32,6 +32,7 @@ mod header;
 mod inspect;
 mod log;
 mod map;
+mod prefill;
 mod read;
 mod recover;
 mod scan;

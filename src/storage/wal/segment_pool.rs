@@ -9,24 +9,22 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tracing::{error, info, warn};
 
 use super::disk::{Disk, DiskFile};
 use super::map::Segment;
+use super::prefill::{piece_bytes, write_zeros};
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION, segment_name};
 use super::shared::Failure;
 use crate::failpoint::{self, Point};
 use crate::storage::disk_space::is_full;
 
 /// Bytes of zeros written to a new WAL segment between two syncs.
-const STEP: usize = 1 << 20;
-/// Bytes per `write` of zeros. Linux caches a large write as one folio, and every later small
-/// write would dirty all of it.
-const WRITE: usize = 4 << 10;
+const STEP: u64 = 1 << 20;
 /// Pause between the steps of zero-filling a segment; leaves the disk idle about half the time.
 const PAUSE: Duration = Duration::from_millis(8);
 /// Bytes of a removed segment truncated per step, about 2 ms of disk time; see
@@ -72,6 +70,8 @@ pub(crate) struct SegmentPool {
     published: Condvar,
     /// Set when the active segment is nearly full, so that zeros are written without pauses.
     hurry: AtomicBool,
+    /// Bytes written to the WAL since the last prefill began.
+    appended: AtomicU64,
     low_space: AtomicBool,
     /// Whether a WAL write is waiting for disk space.
     stalled: AtomicBool,
@@ -94,6 +94,7 @@ impl SegmentPool {
             wake: Condvar::new(),
             published: Condvar::new(),
             hurry: AtomicBool::new(false),
+            appended: AtomicU64::new(0),
             low_space: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
         }
@@ -153,6 +154,10 @@ impl SegmentPool {
         self.hurry.store(hurry, Ordering::Relaxed);
         self.state.lock().wanted = wanted;
         self.wake.notify_one();
+    }
+
+    pub(crate) fn count_appended(&self, bytes: u64) {
+        self.appended.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Queues purged segments for removal, oldest first.
@@ -329,16 +334,15 @@ impl SegmentPool {
 
     /// Fills a new segment with zeros. Returns false if the WAL was closed meanwhile.
     fn zero(&self, tmp: &Path, file: &dyn DiskFile) -> io::Result<bool> {
-        let zeros = vec![0; WRITE];
+        let began = Instant::now();
+        self.appended.store(0, Ordering::Relaxed);
         let mut offset = 0;
         while offset < self.segment_bytes {
-            let len = usize::try_from(self.segment_bytes - offset).unwrap_or(STEP).min(STEP);
-            for done in (0..len).step_by(WRITE) {
-                let zeros = zeros.get(..len - done).unwrap_or(&zeros);
-                file.write(zeros, offset + done as u64).map_err(named("write", tmp))?;
-            }
+            let end = self.segment_bytes.min(offset + STEP);
+            let piece = piece_bytes(self.appended.load(Ordering::Relaxed), Instant::now() - began);
+            write_zeros(file, offset..end, piece).map_err(named("write", tmp))?;
             file.sync().map_err(named("fsync", tmp))?;
-            offset += len as u64;
+            offset = end;
             let mut state = self.state.lock();
             if !state.stopping && !self.hurry.load(Ordering::Relaxed) && offset < self.segment_bytes
             {

@@ -316,6 +316,7 @@ impl Writer {
         failpoint::hit(Point::WalWritten);
         let bytes = self.end() - self.offset;
         self.offset += bytes;
+        self.spares.count_appended(bytes);
         // The cap keeps a single huge write from counting for thousands of small ones.
         let counted = bytes.min(16 * LARGE_WRITE);
         self.recent_bytes = self.recent_bytes - self.recent_bytes / AVERAGED_WRITES + counted;
