@@ -12,6 +12,7 @@ declare -A commit_of=(
   [0.12.0]=4499c4d16f2d1381521b9bc69e77e886d672ecbe
   [0.13.0]=2ceac6cbcf7cc0daeab8c579c6c74d09fd51c807
   [0.14.0]=f5bb1b5e387e652dbb4b8dbbd68bbe3586aaa35e
+  [0.15.0]=f37e3920ce8ad98b1432b460aec641cffc787f5f
 )
 # shellcheck disable=SC2034 # for the scripts that source this one
 oldest_commit=e857114f54211aee5601ad715657d53d7ab86663
