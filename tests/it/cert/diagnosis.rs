@@ -150,6 +150,26 @@ fn verify_distinguishes_dates_and_purpose_from_a_wrong_chain() {
 }
 
 #[test]
+fn status_flags_a_certificate_that_is_unfit_for_its_file() {
+    for (from, to, usage) in [
+        ("server", "peer", "clientAuth"),
+        ("server", "clients/server", "clientAuth"),
+        ("clients/admin", "peer", "serverAuth"),
+        ("clients/admin", "server", "serverAuth"),
+    ] {
+        let certs = CertDir::ready();
+        for end in ["crt", "key"] {
+            let path = |stem| certs.path(&format!("{stem}.{end}"));
+            std::fs::copy(path(from), path(to)).unwrap();
+        }
+        let status = certs.run(&["status"]);
+        assert_eq!(status.code, Some(1), "{}", status.stdout);
+        assert!(row(&status, &format!("{to}.crt")).contains(usage), "{}", status.stdout);
+        assert!(row(&status, &format!("{from}.crt")).ends_with(" ok"), "{}", status.stdout);
+    }
+}
+
+#[test]
 fn status_flags_a_certificate_of_an_unknown_ca() {
     let certs = CertDir::ready();
     let stranger = CertDir::ready();

@@ -286,7 +286,7 @@ fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, CommandE
             }
         }
     }
-    for (_, files) in layout.leaves() {
+    for (stem, files) in layout.leaves() {
         let path = &files.certificate;
         // Only the leaf gets a row; the rest of the file is its CA chain.
         let Some(mut found) = rows_of(path, &label(path), "-", context).into_iter().next() else {
@@ -296,6 +296,7 @@ fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, CommandE
         let signers = Side::ALL.map(|side| layout.ca(side));
         let problems = [
             problem(&found, &files, &lists),
+            chain.first().and_then(|leaf| missing_usage(&stem, leaf)),
             foreign(&chain, &[&signers[0], &signers[1], &layout.root()]),
         ];
         problems.into_iter().flatten().for_each(|problem| found.add(problem));
@@ -338,6 +339,20 @@ fn foreign(chain: &[CertificateInfo], ca_files: &[&Path]) -> Option<String> {
         let issuer = &leaf.issuer_name;
         format!("issued by {issuer:?}, which is not a CA in {}", dir.display())
     })
+}
+
+/// Reports an extended key usage that the file's place in the directory needs, and `leaf` lacks.
+fn missing_usage(stem: &str, leaf: &CertificateInfo) -> Option<String> {
+    let must_serve = !stem.starts_with("clients/");
+    let must_connect = !must_serve || stem.ends_with("peer");
+    let missing = if must_serve && !leaf.serves {
+        "serverAuth"
+    } else if must_connect && !leaf.connects {
+        "clientAuth"
+    } else {
+        return None;
+    };
+    Some(format!("lacks the key usage {missing}: put the right certificate here"))
 }
 
 /// A problem of a leaf certificate other than its dates: revocation, or its key file.
