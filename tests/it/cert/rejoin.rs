@@ -63,6 +63,11 @@ fn a_member_that_cannot_start_for_damage_rejoins_and_keeps_that_store() {
         flip_all(&data, kind);
         second.start();
         assert_eq!(second.member.as_mut().unwrap().wait_end().code(), Some(1));
+        let lock = std::fs::File::open(data.join("lock")).unwrap();
+        lock.lock().unwrap();
+        assert_refused(&second.etcd("rejoin"), "stop the member");
+        assert_eq!(second.id_in(&first.wait_for_voters(3)), old);
+        lock.unlock().unwrap();
         let rejoined = second.etcd("rejoin");
         assert!(rejoined.stdout.contains("has a damaged file"), "{}", rejoined.stdout);
         rejoined.good();

@@ -20,7 +20,10 @@ use crate::cli::cert::machine::systemctl;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::config::{Config, MemberFile};
 use crate::issuer::{self, EnrolClient, IssuerAddress, IssuerError, Token};
+use crate::lifecycle::Repair;
 use crate::proto::enrol::Applicant;
+use crate::storage::StorageError;
+use crate::storage::datadir::StoppedMember;
 use crate::types::hash::sha256;
 use crate::types::url::{Scheme, Url};
 
@@ -326,6 +329,9 @@ impl<'a> Member<'a> {
         let credentials = bootstrap::peer_credentials(&wanted)?;
         let repair = context::block_on(bootstrap::diagnose(&wanted, credentials.as_ref()))??;
         self.lines.push(repair.to_string());
+        if !is_managed && matches!(repair, Repair::Rejoin { .. }) {
+            check_stopped(&wanted)?;
+        }
         let changed = self.machine.changed(&self.settings)?;
         let restarts = repair.is_needed()
             || changed.iter().any(|key| ![INITIAL_CLUSTER, INITIAL_STATE].contains(key));
@@ -405,6 +411,18 @@ impl<'a> Member<'a> {
             report.next(&[format!("start the member, unless it runs; {then}:\n{start}")]);
         }
         report
+    }
+}
+
+/// A store in use cannot be set aside, which would only show after the member list has changed.
+fn check_stopped(config: &Config) -> Result<(), CommandError> {
+    match StoppedMember::open(&config.member.data_dir, None) {
+        Err(StorageError::Locked { path }) => Err(CommandError::Failed(format!(
+            "the member must be added again, but another process has locked {}; stop the member, \
+             and repeat the command",
+            path.display()
+        ))),
+        _ => Ok(()),
     }
 }
 
