@@ -17,7 +17,7 @@ use tracing::{error, info, warn};
 
 use super::disk::{Disk, DiskFile};
 use super::map::Segment;
-use super::prefill::{piece_bytes, write_zeros};
+use super::prefill::{chunk_bytes, write_zeros};
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION, segment_name};
 use super::shared::Failure;
 use crate::failpoint::{self, Point};
@@ -339,8 +339,8 @@ impl SegmentPool {
         let mut offset = 0;
         while offset < self.segment_bytes {
             let end = self.segment_bytes.min(offset + STEP);
-            let piece = piece_bytes(self.appended.load(Ordering::Relaxed), Instant::now() - began);
-            write_zeros(file, offset..end, piece).map_err(named("write", tmp))?;
+            let chunk = chunk_bytes(self.appended.load(Ordering::Relaxed), Instant::now() - began);
+            write_zeros(file, offset..end, chunk).map_err(named("write", tmp))?;
             file.sync().map_err(named("fsync", tmp))?;
             offset = end;
             let mut state = self.state.lock();
