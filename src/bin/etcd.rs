@@ -3,6 +3,7 @@
 
 mod allocator;
 mod entrypoint;
+mod exit;
 mod tls_environment;
 
 use std::ffi::OsString;
@@ -15,7 +16,11 @@ use etcd::config::{self, Exit};
 use etcd::server::{self, Ending};
 use etcd::types::url::mask_logins;
 
-fn main() -> ExitCode {
+fn main() {
+    exit::at_once(run());
+}
+
+fn run() -> ExitCode {
     if let Some(code) = entrypoint::dispatch() {
         return code;
     }

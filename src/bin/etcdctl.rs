@@ -8,10 +8,9 @@ mod allocator;
 mod archive;
 #[path = "../ctl/mod.rs"]
 mod ctl;
+mod exit;
 #[path = "../undo/mod.rs"]
 mod undo;
-
-use std::process::ExitCode;
 
 // With these, `crate::` means the same here as in the library's build for tests and fuzzing.
 use etcd::{
@@ -19,12 +18,12 @@ use etcd::{
     tasks, telemetry, transport, types,
 };
 
-fn main() -> ExitCode {
+fn main() {
     allocator::tune();
     files::distrust_other_users();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     // Skip variables that are not UTF-8: none of them can be an `ETCDCTL_*` setting.
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    ctl::run(&arguments, environment)
+    exit::at_once(ctl::run(&arguments, environment));
 }

@@ -1,14 +1,13 @@
 //! The tool for data directories and snapshot files.
 
 mod allocator;
+mod exit;
 
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
+fn main() {
     allocator::tune();
     etcd::files::distrust_other_users();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    etcd::cli::utl::run(&arguments, environment)
+    exit::at_once(etcd::cli::utl::run(&arguments, environment));
 }

@@ -8,6 +8,7 @@ mod connect;
 mod doctor;
 mod emulated_version;
 mod ends;
+mod exit_handlers;
 mod ignored_flags;
 mod login;
 mod outage;

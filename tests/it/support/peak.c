@@ -2,10 +2,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-__attribute__((destructor)) static void end(void) {
+void _exit(int code) {
     const char *path = getenv("PEAK");
     FILE *from = fopen("/proc/self/status", "r"), *to = path ? fopen(path, "w") : NULL;
     if (!from || !to) abort();
     for (int byte; (byte = fgetc(from)) != EOF;) fputc(byte, to);
     if (fclose(to)) abort();
+    _Exit(code);
 }
