@@ -88,7 +88,8 @@ const ERROR_CODES: [ChangeError; 13] = [
 pub(crate) struct Changed {
     /// The member that was added, removed or changed.
     pub id: MemberId,
-    /// The 1-based index of the membership entry.
+    /// The 1-based index of the membership entry, or 0 if nobody is to wait for the entry, because
+    /// it cannot be committed before a further member starts.
     pub index: u64,
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Instant;
 
 use openraft::async_runtime::WatchReceiver;
@@ -241,11 +242,18 @@ impl Inner {
     ) -> Result<Changed, ChangeError> {
         let limit = self.shared.limits.timeout();
         let log_id = tokio::select! {
-            written = written => outcome(written)?,
-            held = self.replicated_to_old_quorum(observed) => held,
+            written = written => Some(outcome(written)?),
+            held = self.replicated_to_old_quorum(observed) => self.can_commit().then_some(held),
             () = tokio::time::sleep(limit) => return Err(ChangeError::Timeout),
         };
-        Ok(Changed { id, index: log_id.index + 1 })
+        Ok(Changed { id, index: log_id.map_or(0, |log_id| log_id.index + 1) })
+    }
+
+    /// Whether a majority of the voters of the newest membership entry responds.
+    fn can_commit(&self) -> bool {
+        let newest = Arc::clone(&self.core.metrics().borrow_watched().membership_config);
+        let responding = newest.voter_ids().filter(|id| self.responded_recently(MemberId(*id)));
+        responding.count() > newest.voter_ids().count() / 2
     }
 
     /// Waits until a quorum of the voters of `before` has stored the next membership entry.

@@ -32,6 +32,8 @@ use crate::types::ids::MemberId;
 
 /// How long to wait for a leader change before the request is sent to the leader again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest wait for a decided change to be applied; well below etcdctl's timeout of 5 s.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub struct Changes {
@@ -136,12 +138,12 @@ impl Changes {
 }
 
 impl Inner {
-    /// Waits up to an election timeout for entry `index` to be applied. It may never commit while
-    /// the new quorum depends on a member that has not started.
+    /// Waits briefly for entry `index` to be applied. The entry does not commit if the new quorum
+    /// needs a voter that has just died.
     async fn wait_applied(&self, index: u64) {
         let mut applied = self.shared.progress.watch_applied();
         let reached = applied.wait_for(|(applied, _)| *applied >= index);
-        let _ = tokio::time::timeout(self.shared.limits.election, reached).await;
+        let _ = tokio::time::timeout(self.shared.limits.election.min(APPLY_TIMEOUT), reached).await;
     }
 
     /// After a retried change was refused, checks whether the first attempt had succeeded, and

@@ -51,6 +51,22 @@ async fn a_cluster_behind_certificates_grows() {
     cluster.same_everywhere().await;
 }
 
+/// The election timeout outlasts the default timeout of `etcdctl`, so the command fails if any step of
+/// it waits for that long.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_add_responds_although_the_new_quorum_needs_the_new_member() {
+    let mut cluster = Cluster::start(Plan::of(1).with_mutual_tls().paced(500, 20_000)).await;
+    put(&cluster.members[0].client, "old", "1").await;
+    let second = cluster.prepare();
+    let peer_urls = format!("--peer-urls={}", cluster.members[second].peer_url());
+    let printed = cluster.etcdctl(0, &["--command-timeout=10s", "member", "add", "m1", &peer_urls]);
+    assert!(printed.contains("ETCD_INITIAL_CLUSTER_STATE=\"existing\""), "{printed}");
+    let listed = cluster.own_list(0).await;
+    cluster.joins(second, &listed);
+    cluster.restart(second).await;
+    assert_eq!(get(&cluster.members[second].client, "old").await.as_deref(), Some("1"));
+}
+
 /// How long a member waits for the outcome of a write.
 fn request_timeout(cluster: &Cluster) -> Duration {
     Duration::from_secs(5) + 2 * cluster.election_timeout()
