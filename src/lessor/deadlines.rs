@@ -67,6 +67,8 @@ pub(super) struct Deadlines {
     /// The lease clock, which skips long process stalls; `last_tick` is when it last advanced.
     elapsed: Duration,
     last_tick: Instant,
+    /// Whether an election or a pause has extended all leases since [`Self::take_extended`].
+    is_extended: bool,
 }
 
 impl Deadlines {
@@ -78,6 +80,7 @@ impl Deadlines {
             every,
             elapsed: Duration::ZERO,
             last_tick: now,
+            is_extended: false,
         }
     }
 
@@ -86,7 +89,23 @@ impl Deadlines {
         let passed = now.saturating_duration_since(self.last_tick);
         self.last_tick = now;
         self.elapsed += passed.min(MAX_STEP);
+        self.is_extended |= passed > MAX_STEP;
         passed.saturating_sub(MAX_STEP)
+    }
+
+    /// Whether all leases were extended since the last call.
+    pub(super) fn take_extended(&mut self) -> bool {
+        std::mem::take(&mut self.is_extended)
+    }
+
+    /// Lets a lease expire after `left`, unless it expires sooner.
+    pub(super) fn shorten(&mut self, id: LeaseId, left: Duration) {
+        let deadline = self.elapsed.saturating_add(left);
+        if let Some(tracked) = self.leases.get_mut(&id).filter(|it| deadline < it.deadline) {
+            tracked.deadline = deadline;
+            tracked.next_check = deadline;
+            self.expiry.push(Reverse((deadline, id)));
+        }
     }
 
     /// Adds a lease of the replicated table, unless this grant of its ID is known already.
@@ -180,6 +199,7 @@ impl Deadlines {
     /// Like [`Self::promote`], for a leader that regains its quorum within its term. Its
     /// revocations may still commit, so those leases stay expired.
     pub(super) fn resume(&mut self, extend: Duration) {
+        self.is_extended = true;
         self.expiry.clear();
         self.checkpoints.clear();
         let deadline = |tracked: &Tracked| {

@@ -37,6 +37,7 @@ impl Inner {
         // the other.
         let mut revokes = FuturesUnordered::new();
         let mut checkpoints = FuturesUnordered::new();
+        let mut v2_corrections = FuturesUnordered::new();
         let mut expired = Expired::default();
         let mut term = leadership.borrow().term;
         loop {
@@ -76,6 +77,13 @@ impl Inner {
                     }
                 }
                 Some(()) = checkpoints.next() => {}
+                Some(()) = v2_corrections.next() => {}
+            }
+            if self.leading_term().is_some()
+                && v2_corrections.is_empty()
+                && self.deadlines.lock().take_extended()
+            {
+                v2_corrections.push(self.restore_v2_deadlines());
             }
             if let Some(term) = self.leading_term().filter(|_| revokes.is_empty()) {
                 let batches = self.next_revokes(&mut expired);

@@ -19,6 +19,7 @@ mod remote;
 mod revocation;
 #[cfg(test)]
 mod tests;
+mod v2_expiry;
 
 pub use remote::LeaseService;
 

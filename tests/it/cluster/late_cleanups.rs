@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use etcd::proto::etcdserverpb::LeaseLeasesRequest;
+use etcd::proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest};
 use tokio::task::{block_in_place, spawn_blocking};
 
-use crate::support::cluster::requests::{prefix, range, rpc, time_to_live};
+use crate::support::cluster::requests::{grant, prefix, range, rpc, rpc_briefly, time_to_live};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
 use crate::support::process::Process;
@@ -36,6 +36,51 @@ async fn a_v2_key_whose_write_timed_out_lasts_as_long_as_its_ttl() {
 
     let leases = rpc(client.lease().lease_leases(LeaseLeasesRequest {})).await.unwrap().leases;
     assert!(leases.len() == 1 && is_there().await, "the key was deleted before its time");
+}
+
+/// An election gives a lease of API version 3 its whole TTL again, and a pause extends it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_v2_key_keeps_its_expiry_time_across_elections_restarts_and_pauses() {
+    const TTL: i64 = 600;
+    for size in [3, 1] {
+        let mut cluster = Cluster::start(Plan::of(size).flags(&["--enable-v2"])).await;
+        let leader = cluster.leader().await;
+        let address = cluster.members[leader].client_address();
+        let client = cluster.client(leader);
+        let v3_lease = grant(&client, TTL).await;
+        let put =
+            |form: &str| block_in_place(|| http::send_form(&address, "PUT", "/v2/keys/k", form));
+        assert_eq!(put(&format!("value=1&ttl={TTL}")).status, 201);
+        let v2_lease = range(&client, prefix("/_etcd/v2/")).await.kvs[0].lease;
+        let left = async |id| {
+            let request = LeaseTimeToLiveRequest { id, keys: false };
+            Some(rpc_briefly(client.lease().lease_time_to_live(request)).await.ok()?.ttl)
+        };
+        let lags_by = async |seconds| {
+            comes_true("the v2 key to keep its time", async || {
+                (left(v3_lease).await? - left(v2_lease).await? >= seconds).then_some(())
+            })
+            .await;
+        };
+        comes_true("time to pass", async || (left(v2_lease).await? < TTL - 4).then_some(())).await;
+        cluster.kill(leader);
+        cluster.restart(leader).await;
+        lags_by(3).await;
+        if size > 1 {
+            continue;
+        }
+        let lag = left(v3_lease).await.unwrap() - left(v2_lease).await.unwrap();
+        cluster.pause(leader);
+        // The pause is the fault, and the first two seconds of a pause extend no lease.
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        cluster.resume(leader);
+        lags_by(lag + 3).await;
+        assert_eq!(put("value=2&ttl=2").status, 200);
+        cluster.kill(leader);
+        cluster.restart(leader).await;
+        let is_gone = async || range(&client, prefix("/_etcd/v2/")).await.count == 0;
+        comes_true("the expiry", async || is_gone().await.then_some(())).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
