@@ -16,7 +16,9 @@ use tokio::time::timeout;
 use super::backend::Backend;
 use super::http::respond;
 use crate::audit::{OK, Pending};
-use crate::bootstrap::{REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step};
+use crate::bootstrap::{
+    DEFAULTS_3_3_PATH, REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step,
+};
 use crate::consensus::{Change, ChangeError};
 use crate::lifecycle::{ListedMember, Position, Standing, Witness};
 use crate::proto::etcdserverpb::Member;
@@ -31,8 +33,13 @@ const UNVERIFIED: &str = "authentication is enabled, and the peer port verifies 
 pub(super) fn router(backend: &Arc<Backend>) -> Router {
     Router::new()
         .route(STANDING_PATH, get(standing))
+        .route(DEFAULTS_3_3_PATH, get(defaults_3_3))
         .route(REPAIR_PATH, post(repair))
         .with_state(Arc::clone(backend))
+}
+
+async fn defaults_3_3(State(backend): State<Arc<Backend>>) -> Response {
+    respond::json_line(&(backend.settings.has_defaults_3_3 && backend.settings.enable_v2))
 }
 
 async fn standing(State(backend): State<Arc<Backend>>) -> Response {

@@ -3,13 +3,15 @@
 use futures::future::join_all;
 
 use super::founders::PlanError;
-use super::inquiry::Inquiry;
+use super::inquiry::{Inquiry, parse};
 use super::probe::{self, Dialer};
 use super::programs::is_go_etcd;
+use super::repair_messages::DEFAULTS_3_3_PATH;
 use super::resolve::resolve;
 use crate::config::{Config, InitialMember};
 use crate::lifecycle::{JoinError, ListedCluster, ListedMember, Refusal};
 use crate::types::ids::{ClusterId, MemberId};
+use crate::types::origin::Origin;
 use crate::types::url::Url;
 use crate::types::version::{self, Minor};
 
@@ -23,6 +25,19 @@ impl Inquiry<'_> {
     ) -> Result<(), PlanError> {
         let checked = check_program(self.initial_config(), self.dialer(), url, cluster, own).await;
         checked.map_err(|error| self.explain(error.into()).into())
+    }
+
+    /// Whether another member of `cluster` serves API version 2 with the defaults of etcd 3.3.
+    pub async fn has_defaults_3_3(&self, own: MemberId, cluster: &ListedCluster) -> bool {
+        let origin = cluster.witness.as_ref().and_then(|witness| witness.origin.as_ref());
+        if origin == Some(&Origin::Bootstrapped) {
+            return false;
+        }
+        let others = cluster.members.iter().filter(|member| member.id != own.0);
+        let urls = parse(others.flat_map(|member| &member.peer_urls));
+        let limit = probe::RESTART_TIMEOUT + self.initial_config().member.election_timeout;
+        let request = |url| probe::get::<bool>(url, DEFAULTS_3_3_PATH, self.dialer(), limit);
+        probe::survey(&urls, request, |_, has| *has).await.views.iter().any(|(_, has)| *has)
     }
 
     /// Adds to a failed join that `--initial-cluster` gives this member's name to another one.

@@ -35,5 +35,7 @@ pub use proxied_cluster::{ClusterUrls, cluster_urls, initial_peer_urls};
 pub use rejoin::{
     RejoinError, diagnose, next_repair, repair, set_aside, standings, stored_identity,
 };
-pub use repair_messages::{REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step};
+pub use repair_messages::{
+    DEFAULTS_3_3_PATH, REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step,
+};
 pub use successor::{check_not_replaced, watch_for_successor};

@@ -6,6 +6,8 @@ use crate::types::history::HistoryId;
 
 /// `GET` yields a [`crate::lifecycle::Standing`].
 pub const STANDING_PATH: &str = "/members/standing";
+/// `GET` yields whether the member serves API version 2 since its cluster was converted from etcd 3.3.
+pub const DEFAULTS_3_3_PATH: &str = "/members/defaults-3.3";
 /// `POST` takes a [`RepairRequest`], and yields `Result<u64, Refusal>` with a member's ID.
 pub const REPAIR_PATH: &str = "/members/repair";
 

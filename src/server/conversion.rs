@@ -129,9 +129,10 @@ async fn build(
     Ok(converted)
 }
 
-/// The settings of a member whose store is open, with the defaults of the release that it came from.
-pub(super) fn settings(config: &Config) -> Config {
-    let is_of_3_3 = inherit_defaults_3_3(&config.member.data_dir);
+/// The settings of a member whose store is open, with the defaults of the release that its cluster
+/// came from.
+pub(super) fn settings(config: &Config, joins_3_3: bool) -> Config {
+    let is_of_3_3 = inherit_defaults_3_3(&config.member.data_dir, joins_3_3);
     Config { member: config.member.after_conversion(is_of_3_3), ..config.clone() }
 }
 

@@ -78,7 +78,7 @@ pub(super) async fn start(
     let Opened { stores, mut bound, entry, pod, access, audit } = opened;
     let Stores { mut data_dir, space, wal, recovered, machine, reader, compacts_near_quota } =
         stores;
-    let config = &conversion::settings(config);
+    let config = &conversion::settings(config, entry.joins_3_3);
     let pending = conversion::pending_v2(config)?;
     register_settings(config, compacts_near_quota, &registry);
     let identity = entry.identity;

@@ -39,6 +39,8 @@ pub(super) struct Entry {
     pub(super) peers: Vec<(MemberId, Vec<String>)>,
     /// Whether the data directory was the Go etcd's.
     pub(super) is_converted: bool,
+    /// Whether the cluster that the member joins has the defaults of etcd 3.3.
+    pub(super) joins_3_3: bool,
     /// Whether only an operator can repair the member, so that another start would be no different.
     pub(super) needs_operator: bool,
 }
@@ -197,11 +199,13 @@ impl<'a> Steps<'a> {
             }
             Step::Join { member, url, cluster } => {
                 self.inquiry.check_can_join(member, &url, &cluster).await?;
+                let joins_3_3 = self.inquiry.has_defaults_3_3(member, &cluster).await;
                 let entry = self.entry(Identity { member, cluster: cluster.id }, Bootstrap::Join);
                 let peers = cluster.members.into_iter().map(|it| (MemberId(it.id), it.peer_urls));
                 return Ok(Some(Entry {
                     witness: cluster.witness,
                     peers: peers.collect(),
+                    joins_3_3,
                     ..entry
                 }));
             }
@@ -268,6 +272,7 @@ impl<'a> Steps<'a> {
             witness: None,
             peers: Vec::new(),
             is_converted,
+            joins_3_3: false,
             needs_operator: false,
         }
     }

@@ -156,6 +156,8 @@ settings! {
         pub enable_v2_is_set: bool,
         /// Whether `cors` was configured.
         pub cors_is_set: bool,
+        /// Whether the member has the defaults of etcd 3.3, from which its cluster was converted.
+        pub has_defaults_3_3: bool,
     }
 }
 
@@ -163,6 +165,7 @@ impl Member {
     /// These settings for a member that came from the Go etcd, whose release 3.3 has other defaults.
     pub(crate) fn after_conversion(&self, is_of_3_3: bool) -> Self {
         let mut member = self.clone();
+        member.has_defaults_3_3 = is_of_3_3;
         member.enable_v2 |= is_of_3_3 && !self.enable_v2_is_set;
         if is_of_3_3 && !self.cors_is_set {
             member.cors.clear();

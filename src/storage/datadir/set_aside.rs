@@ -105,13 +105,14 @@ pub fn set_aside_under_other_keys(
     Ok(stores)
 }
 
-/// Whether the open store in `root` has [`DEFAULTS_3_3`], which it takes over from the store that
-/// was set aside last. After a conversion that is the Go etcd's, which has none.
-pub fn inherit_defaults_3_3(root: &Path) -> bool {
+/// Whether the open store in `root` has [`DEFAULTS_3_3`], which it takes over from the cluster that
+/// it joins, or from the store that was set aside last. After a conversion that is the Go etcd's,
+/// which has none.
+pub fn inherit_defaults_3_3(root: &Path, cluster_has: bool) -> bool {
     if defaults_3_3(root).exists() {
         return true;
     }
-    let is_inherited = had_defaults_3_3(root);
+    let is_inherited = cluster_has || had_defaults_3_3(root);
     if is_inherited && let Err(error) = format::write_atomically(&defaults_3_3(root), b"") {
         tracing::warn!(%error, "cannot record the defaults of etcd 3.3; the next start tries again");
     }
@@ -180,18 +181,18 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let root = home.path();
         fs::create_dir(root.join(MEMBER)).unwrap();
-        assert!(!inherit_defaults_3_3(root));
-        fs::write(root.join(MEMBER).join(DEFAULTS_3_3), b"").unwrap();
+        assert!(!inherit_defaults_3_3(root, false));
+        assert!(inherit_defaults_3_3(root, true));
         let kept = set_aside(root, None).unwrap().unwrap();
         fs::create_dir(root.join(MEMBER)).unwrap();
-        assert!(inherit_defaults_3_3(root));
+        assert!(inherit_defaults_3_3(root, false));
         fs::remove_dir_all(kept).unwrap();
-        assert!(inherit_defaults_3_3(root));
+        assert!(inherit_defaults_3_3(root, false));
         let new = root.join("new");
         fs::create_dir_all(new.join(MEMBER)).unwrap();
         fs::write(new.join(FORMAT), b"").unwrap();
         replace_store(root, None, &new, &root.join("kept")).unwrap();
-        assert!(inherit_defaults_3_3(root));
+        assert!(inherit_defaults_3_3(root, false));
     }
 
     #[test]

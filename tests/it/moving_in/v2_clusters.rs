@@ -161,6 +161,26 @@ async fn the_defaults_of_etcd_3_3_apply_only_to_its_members() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs real etcd"]
+async fn a_member_that_joins_empty_serves_version_2_if_its_cluster_came_from_etcd_3_3() {
+    for (release, status) in [(reference::oldest(), 200), (reference::patched(), 404)] {
+        let mut old = OldCluster::start(&release, 3, &[]).await;
+        old.kill_all();
+        old.start_ours().await;
+        let status_at = |address: String| request(&address, "GET", "/v2/keys/").status;
+        old.cluster.kill(2);
+        fs::remove_dir_all(old.cluster.members[2].data()).unwrap();
+        old.cluster.launch_with(2, &["--auto-rejoin"]);
+        old.cluster.wait_ready(2).await;
+        eventually("the rejoined member", || (status_at(old.address(2)) == status).then_some(()));
+        let added = old.cluster.grow(0).await;
+        old.cluster.kill(added);
+        old.cluster.restart(added).await;
+        assert_eq!(status_at(old.address(added)), status);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn a_store_converts_once_its_v2_authentication_is_off_wherever_it_is_kept() {
     for flags in [&[][..], &["--experimental-enable-v2v3=/p"]] {
         let mut old = OldCluster::start(&reference::oldest(), 1, flags).await;
