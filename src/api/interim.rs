@@ -1,18 +1,22 @@
 //! What a member serves before its store is open: while it converts a data directory of the Go
-//! etcd, or waits as a pod.
+//! etcd, waits as a pod, or finds out whether the other members call it.
+
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Bytes;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use axum::routing::{any, post};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::http::respond;
-use crate::bootstrap::{GO_LOG_PATH, GoLogEnd, PREPARED_PATH, Prepared};
+use crate::bootstrap::{GO_LOG_PATH, GoLogEnd, Identity, PREPARED_PATH, Prepared};
+use crate::consensus::recipient;
 
 const CONVERTING: &str =
     "this member converts its data directory, or waits for the others to do so\n";
+const STARTING: &str = "this member is starting\n";
 
 pub fn converting() -> Router {
     only_live(CONVERTING)
@@ -20,6 +24,20 @@ pub fn converting() -> Router {
 
 pub fn waiting() -> Router {
     only_live("this pod waits for its cluster; its log has the reason\n")
+}
+
+pub fn starting() -> Router {
+    only_live(STARTING)
+}
+
+/// Notifies `called` when a peer request for the member `own` arrives.
+pub fn awaiting_call(own: Identity, called: Arc<Notify>) -> Router {
+    starting().fallback(async move |headers: HeaderMap| {
+        if recipient(&headers) == Some(own) {
+            called.notify_one();
+        }
+        unavailable(STARTING)
+    })
 }
 
 /// The member is alive, so that a liveness probe does not end a long wait, and nothing more.

@@ -14,7 +14,7 @@ use crate::lifecycle::{
     Contents, Facts, Flags, Initial, ListedCluster, ListedMember, Moved, OpenStore, PodFacts,
     Standing, Step, Survey, decide,
 };
-use crate::storage::{StorageError, datadir, go_etcd_data};
+use crate::storage::{StorageError, datadir, go_etcd_data, location_mark};
 use crate::transport::Credentials;
 use crate::types::ids::MemberId;
 use crate::types::url::Url;
@@ -89,6 +89,8 @@ impl<'a> Inquiry<'a> {
         };
         self.fatal_damage.take_if(|_| self.facts.contents.store().is_none());
         self.facts.differing_kept = datadir::differing_stores_set_aside(&member.data_dir);
+        self.facts.is_relocated =
+            self.facts.contents.store().is_some() && location_mark::is_relocated(&member.data_dir);
         self.facts.hides_go_data =
             member.data_dir_follows && go_etcd_data::beside(&member.data_dir).is_some();
         self.read_member_file();
@@ -141,8 +143,10 @@ impl<'a> Inquiry<'a> {
         self.take_steps(true).await
     }
 
-    /// Like [`Self::next_step`], but stops before discovery, which registers this member.
+    /// Like [`Self::next_step`], but stops before discovery, which registers this member. It
+    /// assumes that the other members reach this machine, whose ports a running member may have.
     pub async fn preview(&mut self) -> Result<Step, PlanError> {
+        self.facts.is_called = Some(true);
         self.take_steps(self.config.cluster.discovery == Discovery::Static).await
     }
 

@@ -35,7 +35,7 @@ pub use force_new_cluster::{stored_last_entry, stored_members};
 pub use members::{Change, ChangeError};
 pub use membership::{Configuration, Founding, Member, term_of};
 pub use node::Node;
-pub use peers::{PeerChannel, PeerIdentity, PeerService, PeerState, PeerStatistics};
+pub use peers::{PeerChannel, PeerIdentity, PeerService, PeerState, PeerStatistics, recipient};
 pub use propose::proposer::Proposer;
 pub use read::linearizable_reads::LinearReader;
 pub use replay::{CastVote, Unapplied, decode_frame, replay};

@@ -6,14 +6,11 @@ use super::contents::{Contents, Remains};
 use super::damage::automatic_repair;
 use super::facts::{Facts, OpenStore};
 use super::first_start::first_start;
-use super::peers::Standing;
+use super::forcing::resumes_beside;
 use super::pod;
 use super::refusal::{Obstacle, Refusal};
 use super::repair::{Cause, Repair};
 use super::step::{Note, Step, Wait};
-use crate::types::history::History;
-use crate::types::ids::MemberId;
-use crate::types::origin::Origin;
 
 /// `Break` has the next step; `Continue` has a finding for the later rules.
 pub(super) type Rule<T> = ControlFlow<Step, T>;
@@ -44,8 +41,8 @@ fn next_step(facts: &Facts) -> Rule<Step> {
         Contents::Converting => return Break(Step::UndoConversion),
         Contents::GoEtcd if !flags.converts => return Break(Step::Refuse(Refusal::GoEtcd)),
         Contents::GoEtcd => {
-            let is_alone = pod::converts_alone(facts)?
-                || flags.force_new && majority_without_this(facts)?.is_none();
+            let is_alone =
+                pod::converts_alone(facts)? || flags.force_new && resumes_beside(facts)?.is_none();
             return Break(Step::Convert { is_alone });
         }
         // A joining member receives all data from the cluster.
@@ -73,7 +70,7 @@ fn next_step(facts: &Facts) -> Rule<Step> {
         _ => return first_start(facts, intent.only_joins),
     }
     if flags.force_new {
-        match majority_without_this(facts)? {
+        match resumes_beside(facts)? {
             Some(serving) => intent.note = Note::NotForced(serving),
             None => intent.forces = true,
         }
@@ -86,44 +83,8 @@ pub(super) fn known<T>(fact: Option<&T>, step: Step) -> Rule<&T> {
     fact.map_or(Break(step), Continue)
 }
 
-fn open_store(facts: &Facts) -> Rule<&OpenStore> {
+pub(super) fn open_store(facts: &Facts) -> Rule<&OpenStore> {
     known(facts.open.as_ref(), Step::OpenStore)
-}
-
-/// The members that serve this store's history or its successor without it, if they are a majority. A
-/// copy of the store at another address takes nothing from them, and so has none.
-fn majority_without_this(facts: &Facts) -> Rule<Option<Vec<MemberId>>> {
-    let store = open_store(facts)?;
-    let own = store.identity.member.0;
-    let entry = store.members.iter().find(|member| member.id == own);
-    if store.members.iter().all(|member| member.id == own)
-        || entry.is_some_and(|entry| facts.moved_from(entry).is_some())
-    {
-        return Continue(None);
-    }
-    let standings = known(facts.standings.as_ref(), Step::SurveyStandings)?;
-    let is_fellow = |other: &&Standing| {
-        other.cluster == store.identity.cluster.0
-            && other.member != own
-            && other.lineage.history != History::Blank
-            && facts.contents.store().map_or_else(
-                || other.origin.as_ref().is_none_or(Origin::has_data),
-                |store| {
-                    other.replaces(store.lineage.history)
-                        || !store.party().has_other_data_than(other.party_facing(MemberId(own)))
-                },
-            )
-    };
-    let fellows: Vec<&Standing> =
-        standings.views.iter().map(|(_, standing)| standing).filter(is_fellow).collect();
-    let mut serving: Vec<MemberId> = fellows.iter().map(|it| MemberId(it.member)).collect();
-    serving.sort_unstable();
-    serving.dedup();
-    // They may be in the election that this member's restart has caused.
-    let voters = store.members.iter().filter(|member| !member.is_learner);
-    let responding = voters.clone().filter(|voter| serving.contains(&MemberId(voter.id)));
-    let is_majority = 2 * responding.count() > voters.count();
-    Continue((is_majority || fellows.iter().any(|it| it.has_quorum)).then_some(serving))
 }
 
 /// Whether `--auto-rejoin` or `--rejoin-on-damage` applies to this start.

@@ -19,6 +19,10 @@ pub struct Facts {
     pub awaited_recovery: Option<AwaitedRecovery>,
     /// Whether the data directory is only a default, and data of a Go etcd lies near it.
     pub hides_go_data: bool,
+    /// Whether the store last ran in another directory: it was copied or moved since.
+    pub is_relocated: bool,
+    /// Whether the other members' calls to this member arrive at this process.
+    pub is_called: Option<bool>,
     /// The stores that differed from the cluster, and that this machine has set aside and still keeps.
     pub differing_kept: usize,
     /// `None` outside a StatefulSet.
@@ -116,6 +120,8 @@ impl Facts {
             member_file: Ok(None),
             awaited_recovery: None,
             hides_go_data: false,
+            is_relocated: false,
+            is_called: None,
             differing_kept: 0,
             pod: None,
             initial: None,

@@ -12,6 +12,7 @@ mod decide;
 mod diagnose;
 mod facts;
 mod first_start;
+mod forcing;
 mod meeting;
 mod new_cluster;
 mod peers;
@@ -42,7 +43,7 @@ pub use pod::{
 pub use processes::{Calling, Processes, Route};
 pub use record::{Beginning, Exclusion, HistoryRecord, Witness};
 pub use recovery::{Objection, RecoveryFacts, RecoveryPlan, plan_recovery};
-pub use refusal::{JoinError, MemberFileError, Obstacle, Refusal};
+pub use refusal::{Doubt, JoinError, MemberFileError, Obstacle, Refusal};
 pub use repair::{Cause, Contact, Entry, Repair};
 pub use step::{Note, Step, Wait};
 pub use trail::Trail;

@@ -41,9 +41,25 @@ pub enum Refusal {
          delete {}", .0.display()
     )]
     AwaitsRecovery(PathBuf),
+    #[error(
+        "--force-new-cluster is set while a majority of the cluster runs, and it is unclear whether \
+         this is member {member} or a copy of that member: {doubt}. If this is the member, remove \
+         --force-new-cluster. To run a copy as a cluster of its own, set --listen-peer-urls and \
+         --initial-advertise-peer-urls to an address or port that no member has"
+    )]
+    CopyOrOriginal { member: MemberId, doubt: Doubt },
     /// The store cannot be opened, with this error.
     #[error("{0}")]
     Damaged(String),
+}
+
+/// Why a forced start is neither clearly the original member nor clearly a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Doubt {
+    #[error("the data directory was copied or moved, but this process has the member's peer URL")]
+    Relocated,
+    #[error("the other members do not reach this process at the member's peer URL")]
+    NotCalled,
 }
 
 impl Refusal {

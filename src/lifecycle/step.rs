@@ -46,6 +46,8 @@ pub enum Step {
     ListMembers,
     MatchUrls(ListedCluster),
     SurveyStandings,
+    /// Listen on the peer port for a call to this member.
+    AwaitCall,
 
     // These change the facts.
     UndoConversion,
@@ -125,6 +127,7 @@ impl Step {
             Self::ListMembers => "list-members",
             Self::MatchUrls(_) => "match-urls",
             Self::SurveyStandings => "survey-standings",
+            Self::AwaitCall => "await-call",
             Self::UndoConversion => "undo-conversion",
             Self::Convert { .. } => "convert",
             Self::Repair(_) => "repair",
@@ -151,7 +154,10 @@ impl fmt::Display for Step {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = match self {
             Self::Resume(_) | Self::OpenStore => "the data directory holds a store",
-            Self::ForceNew => "a new cluster is to be forced, and no majority serves without it",
+            Self::ForceNew => {
+                "a new cluster is to be forced, and this store is a copy or no majority serves \
+                 without it"
+            }
             Self::Bootstrap { .. } => {
                 "there is no data, this member is in the initial cluster, and no peer reports \
                  that it has served"
@@ -167,6 +173,10 @@ impl fmt::Display for Step {
             Self::ListMembers => "the other members may know whether this one has served",
             Self::MatchUrls(_) => "no listed member has the advertised peer URLs as written",
             Self::SurveyStandings => "the other members may know this one with another store",
+            Self::AwaitCall => {
+                "a new cluster is to be forced while a majority serves, which calls the original \
+                 member and no copy of it"
+            }
             Self::UndoConversion => "a conversion was interrupted",
             Self::Convert { .. } => "the data directory is the Go etcd's",
             Self::Repair(repair) => return repair.fmt(out),

@@ -2,6 +2,7 @@
 //! shuts it down in order.
 
 mod auth_tokens;
+mod awaited_call;
 mod certificates;
 mod constant_metrics;
 mod conversion;

@@ -18,6 +18,7 @@ use crate::storage::datadir::{self, DataDir, GoDataDir};
 use crate::storage::disk_space::{FreeSpace, Space};
 use crate::storage::encryption::MasterKeys;
 use crate::storage::engine::{self, Engine};
+use crate::storage::location_mark;
 use crate::storage::wal::{Recovered, Synced, Wal, WalOptions};
 use crate::tasks::Supervisor;
 use crate::telemetry::metrics::{Registry, buckets};
@@ -135,6 +136,9 @@ impl StoreOpener<'_> {
         };
         if entry.is_new() {
             data_dir.mark_started(entry.identity.to_text().as_bytes())?;
+        }
+        if let Err(error) = location_mark::write(data_dir.root(), data_dir.root()) {
+            tracing::warn!(%error, "cannot write member/location; the next start tries again");
         }
         Ok(Stores { data_dir, space, wal, recovered, machine, reader, compacts_near_quota })
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::awaited_call::is_called;
 use super::conversion;
 use super::error::ServerError;
 use super::listeners::Listeners;
@@ -211,6 +212,7 @@ impl<'a> Steps<'a> {
             }
             Step::Refuse(refusal) => return Err(self.refuse(refusal)),
             Step::OpenStore => self.open_store().await?,
+            Step::AwaitCall => self.await_call().await?,
             Step::UndoConversion => {
                 GoDataDir::clean_up(&config.member.data_dir, config.member.wal_dir.as_deref())?;
                 self.inquiry.reread()?;
@@ -320,6 +322,14 @@ impl<'a> Steps<'a> {
         let members = members.into_iter().map(ListedMember::from).collect();
         self.inquiry.set_open(OpenStore { identity, is_log_empty, members }).await;
         self.reporter.set_phase(Phase::Waiting(SEARCHING));
+        Ok(())
+    }
+
+    async fn await_call(&mut self) -> Result<(), ServerError> {
+        let Some(store) = &self.inquiry.facts.open else { return self.open_store().await };
+        let election_timeout = self.config.member.election_timeout;
+        let is_called = is_called(store.identity, self.bound, election_timeout).await?;
+        self.inquiry.facts.is_called = Some(is_called);
         Ok(())
     }
 

@@ -27,6 +27,7 @@ pub mod go_etcd_data;
 pub(crate) mod gradual_removal;
 pub mod history_file;
 mod keyspace;
+pub(crate) mod location_mark;
 pub mod new_data_dir;
 pub mod proxy_dir;
 pub mod read_at;

@@ -18,6 +18,7 @@ use super::error::StorageError;
 use super::file_ops::{copy_owner, create_durably, remove, rename};
 use super::format;
 use super::history_file::HistoryFile;
+use super::location_mark;
 use super::scratch::ScratchFile;
 use crate::files;
 use crate::lifecycle::HistoryRecord;
@@ -151,8 +152,11 @@ impl NewDataDir {
         self.dir.as_mut().map_or(Ok(()), |dir| dir.share_key_of(source, masters))
     }
 
-    /// Takes the history and the incarnation of the data directory `source`, of which this is a copy.
+    /// Takes the history and the incarnation of the data directory `source`, and records that this is a
+    /// copy of it.
     pub fn share_history_of(&self, source: &Path) -> Result<(), StorageError> {
+        location_mark::write(&self.staging, source)
+            .map_err(StorageError::io("record the location of", source))?;
         let record = HistoryFile::of(source).read()?;
         record.map_or(Ok(()), |record| self.set_history(&record))
     }

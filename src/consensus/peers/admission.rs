@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use http::HeaderMap;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
@@ -16,6 +17,7 @@ use super::history::{
 use crate::lifecycle::{Conflict, Witness};
 use crate::telemetry::rate_limited_log::RateLimitedLog;
 use crate::transport::Credentials;
+use crate::types::identity::Identity;
 use crate::types::ids::{ClusterId, MemberId};
 
 /// Headers of every peer request; the IDs are hexadecimal, as in etcd.
@@ -73,6 +75,12 @@ impl PeerIdentity {
             dialer: None,
         }
     }
+}
+
+/// The member to which a peer request is addressed.
+pub fn recipient(headers: &HeaderMap) -> Option<Identity> {
+    let id = |name| u64::from_str_radix(headers.get(name)?.to_str().ok()?, 16).ok();
+    Some(Identity { member: MemberId(id(TO)?), cluster: ClusterId(id(CLUSTER)?) })
 }
 
 /// Checks the identity headers of peer requests.

@@ -26,7 +26,7 @@ mod term_queries;
 mod tunnel;
 mod wire;
 
-pub use admission::PeerIdentity;
+pub use admission::{PeerIdentity, recipient};
 pub(crate) use compare::{Compared, Comparer, Depth};
 pub(crate) use connections::Links;
 pub use connections::PeerChannel;

@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::lifecycle::{
-    ClusterRecord, Damage, Failure, Flags, Initial, ListedMember, PodFacts, PodStage, Recovery,
-    Remembered, RestoreProgress, Store, Survey,
+    ClusterRecord, Damage, Doubt, Failure, Flags, Initial, ListedMember, PodFacts, PodStage,
+    Recovery, Remembered, RestoreProgress, Standing, Store, Survey,
 };
-use crate::types::history::{HistoryId, Lineage};
+use crate::types::history::{History, HistoryId, Lineage};
 use crate::types::identity::Identity;
-use crate::types::ids::ClusterId;
+use crate::types::ids::{ClusterId, MemberId};
 use crate::types::url::Url;
 
 const IDENTITY: Identity = Identity { member: MemberId(1), cluster: ClusterId(9) };
@@ -106,7 +106,7 @@ fn all_pods() -> Vec<Option<PodFacts>> {
     records.into_iter().map(pod).map(Some).chain([None]).collect()
 }
 
-/// Facts of which nothing is left to find out, with each combination of six switches.
+/// Facts of which nothing is left to find out, with each combination of eight switches.
 fn all_facts(contents: &Contents, survey: &Survey<Standing>, pod: Option<&PodFacts>) -> Vec<Facts> {
     let file = Remembered {
         identity: IDENTITY,
@@ -121,6 +121,7 @@ fn all_facts(contents: &Contents, survey: &Survey<Standing>, pod: Option<&PodFac
     let facts = |switches: u8| {
         let [joins, force_new, auto_rejoin, rejoins_on_damage, converts, has_file] =
             [1, 2, 4, 8, 16, 32].map(|bit| switches & bit != 0);
+        let [is_relocated, is_called] = [64, 128].map(|bit| switches & bit != 0);
         let name = "m1".to_owned();
         let peer_urls = vec![url(1)];
         let flags = Flags {
@@ -146,10 +147,12 @@ fn all_facts(contents: &Contents, survey: &Survey<Standing>, pod: Option<&PodFac
                 is_log_empty: false,
                 members: members(false),
             }),
+            is_relocated,
+            is_called: Some(is_called),
             ..Facts::new(flags, contents.clone())
         }
     };
-    (0..64).map(facts).collect()
+    (0..=u8::MAX).map(facts).collect()
 }
 
 /// Whether the facts permit the step.
@@ -157,6 +160,8 @@ fn is_safe(facts: &Facts, step: &Step) -> bool {
     let record = facts.pod.as_ref().and_then(|pod| pod.record.as_ref().ok());
     let mut others = facts.standings.iter().flat_map(|it| &it.views).map(|(_, other)| other);
     let own = facts.contents.store().map(|store| store.lineage.history);
+    let is_called = facts.is_called == Some(true);
+    let is_copy = facts.is_relocated && !is_called;
     match step {
         Step::Bootstrap { .. } => {
             facts.contents == Contents::EMPTY
@@ -176,6 +181,7 @@ fn is_safe(facts: &Facts, step: &Step) -> bool {
             other.has_quorum
                 && own.iter().chain(&recorded).all(|it| !it.differs_from(other.lineage.history))
         }),
+        Step::ForceNew if facts.flags.force_new && is_copy => true,
         Step::ForceNew => {
             (facts.flags.force_new || record.is_some_and(|record| record.request.is_some()))
                 && !others.any(|other| {
@@ -184,10 +190,13 @@ fn is_safe(facts: &Facts, step: &Step) -> bool {
                         && own == Some(other.lineage.history)
                 })
         }
+        Step::Resume(Note::NotForced(_)) if facts.is_relocated || !is_called => false,
         Step::Resume(_) => own.is_some() && facts.contents.fatal_damage().is_none(),
-        Step::OpenStore | Step::ReadInitialCluster | Step::ListMembers | Step::SurveyStandings => {
-            false
-        }
+        Step::OpenStore
+        | Step::ReadInitialCluster
+        | Step::ListMembers
+        | Step::SurveyStandings
+        | Step::AwaitCall => false,
         _ => true,
     }
 }
@@ -212,5 +221,28 @@ fn no_fact_that_shows_data_leads_to_a_bootstrap_and_no_store_is_given_up_without
     }
     for name in taken {
         assert!(table.contains(&format!("`{name}`")), "docs/architecture.md lacks the step {name}");
+    }
+}
+
+#[test]
+fn a_forced_start_beside_a_majority_resumes_the_original_forces_a_copy_and_refuses_in_doubt() {
+    let combinations = all_contents().into_iter().flat_map(|contents| {
+        all_surveys().into_iter().flat_map(move |survey| all_facts(&contents, &survey, None))
+    });
+    let is_original = |facts: &Facts| matches!(decide(facts), Step::Resume(Note::NotForced(_)));
+    let originals: Vec<Facts> = combinations.filter(is_original).collect();
+    assert!(!originals.is_empty());
+    let refusal = |doubt| Step::Refuse(Refusal::CopyOrOriginal { member: IDENTITY.member, doubt });
+    for original in originals {
+        for (is_relocated, is_called, expected) in [
+            (false, None, Step::AwaitCall),
+            (true, None, Step::AwaitCall),
+            (true, Some(false), Step::ForceNew),
+            (true, Some(true), refusal(Doubt::Relocated)),
+            (false, Some(false), refusal(Doubt::NotCalled)),
+        ] {
+            let facts = Facts { is_relocated, is_called, ..original.clone() };
+            assert_eq!(decide(&facts), expected, "{facts:#?}");
+        }
     }
 }

@@ -213,6 +213,7 @@ impl World {
             }
             Step::MatchUrls(_) => facts.matched = Some(Err(JoinError::Empty)),
             Step::SurveyStandings => facts.standings = Some(self.standings(known, reached)),
+            Step::AwaitCall => facts.is_called = Some(true),
             _ => return false,
         }
         true
