@@ -81,7 +81,10 @@ need_component() { # SUBCOMMAND COMPONENT
 
 # A test that lacks one of these reports its own skip.
 get_test_tools() {
-  apt_install unshare:util-linux ip:iproute2 openssl:openssl curl:curl systemd-analyze:systemd
+  local nss=()
+  compgen -G '/usr/lib/*/libcurl-nss.so.4' >/dev/null || nss+=(libcurl3-nss:libcurl3-nss)
+  dpkg-query --status nss-plugin-pem >/dev/null 2>&1 || nss+=(nss-plugin-pem:nss-plugin-pem)
+  apt_install unshare:util-linux ip:iproute2 openssl:openssl curl:curl systemd-analyze:systemd python3:python3 "${nss[@]}"
 }
 
 get_reference() {

@@ -3,12 +3,14 @@
 use std::fmt;
 use std::path::Path;
 
-use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm, SigningKey};
+use rcgen::{KeyPair, PKCS_RSA_SHA256, PublicKeyData, RsaKeySize, SignatureAlgorithm, SigningKey};
 use rustls::pki_types::PrivatePkcs8KeyDer;
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
+use x509_parser::public_key::PublicKey;
 use zeroize::Zeroize;
 
-use super::CertError;
 use super::store::read;
+use super::{CertError, CertificateInfo};
 use crate::types::hash::sha1;
 use crate::types::hex::hex;
 use crate::types::{keys, pem};
@@ -32,6 +34,50 @@ impl Secret {
 impl fmt::Debug for Secret {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("Secret(..)")
+    }
+}
+
+/// The kinds of keys that are generated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum KeyType {
+    /// ECDSA on P-256.
+    #[default]
+    Ecdsa,
+    /// For clients that can use no other key, such as curl with NSS.
+    Rsa(RsaKeySize),
+}
+
+impl KeyType {
+    pub fn parse(name: &str) -> Option<Self> {
+        match name {
+            "ecdsa" => Some(Self::Ecdsa),
+            "rsa" => Some(Self::Rsa(RsaKeySize::_2048)),
+            _ => None,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ecdsa => "ecdsa",
+            Self::Rsa(_) => "rsa",
+        }
+    }
+
+    /// The type of a new key: the `requested` one, or else that of the certificate that it replaces.
+    pub fn choose(requested: Option<Self>, replaced: Option<&CertificateInfo>) -> Self {
+        let kept = replaced.map(|replaced| Self::succeeding(&replaced.spki)).unwrap_or_default();
+        requested.filter(|requested| requested.name() != kept.name()).unwrap_or(kept)
+    }
+
+    /// An RSA key is succeeded by one of its size, and any other key by one of the default type.
+    fn succeeding(spki: &[u8]) -> Self {
+        let Ok((_, info)) = SubjectPublicKeyInfo::from_der(spki) else { return Self::default() };
+        let Ok(PublicKey::RSA(key)) = info.parsed() else { return Self::default() };
+        Self::Rsa(match key.key_size() {
+            ..=2048 => RsaKeySize::_2048,
+            2049..=3072 => RsaKeySize::_3072,
+            _ => RsaKeySize::_4096,
+        })
     }
 }
 
@@ -63,8 +109,23 @@ impl SigningKey for Key {
 impl Key {
     /// Generates an ECDSA P-256 key.
     pub fn generate() -> Result<Self, CertError> {
+        Self::generate_as(KeyType::default())
+    }
+
+    /// An RSA key can take seconds.
+    pub fn generate_as(key_type: KeyType) -> Result<Self, CertError> {
+        let pair = match key_type {
+            KeyType::Ecdsa => KeyPair::generate(),
+            KeyType::Rsa(size) => KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, size),
+        };
         let to_error = |source| CertError::Generate { subject: "a key".to_owned(), source };
-        KeyPair::generate().map(Box::new).map(Self).map_err(to_error)
+        pair.map(Box::new).map(Self).map_err(to_error)
+    }
+
+    /// Whether this key is what `requested` names; any key is if nothing is requested.
+    pub fn satisfies(&self, requested: Option<KeyType>) -> bool {
+        let own = KeyType::succeeding(&self.subject_public_key_info());
+        requested.is_none_or(|requested| requested.name() == own.name())
     }
 
     /// Reads a PEM key file; `None` if the file does not exist.

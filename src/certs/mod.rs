@@ -22,7 +22,7 @@ pub use crl_file::{RevocationList, Revoked};
 pub use holder::{ISSUER_NAME, ISSUER_USER, is_reserved, issuer_mark};
 pub use inspect::member_mark;
 pub use issue::{Issued, Leaf, Purpose, Validity};
-pub use key::{Key, Secret};
+pub use key::{Key, KeyType, Secret};
 pub use names::{full_name, host_name, own_names};
 pub use pki::{
     ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, Phase, Pki,

@@ -68,7 +68,8 @@ impl Login {
         let known = || IssuerAddress::read(&path)?.ok_or_else(missing);
         TrustUpdater::anonymous(layout).poll(&known()?, 0).await?.install(layout)?;
         let known = known()?;
-        let renewal = Renewal { signer: Signer::Remote(&known), trust, now, force: false };
+        let signer = Signer::Remote { address: &known, key_type: None };
+        let renewal = Renewal { signer, trust, now, force: false };
         if let Outcome::Replaced { client_urls: endpoints, .. } =
             renewal.ensure(&files, &wanted).await?
             && !endpoints.is_empty()

@@ -6,9 +6,9 @@ use tokio::task::spawn_blocking;
 use zeroize::Zeroizing;
 
 use crate::certs::{
-    Action, Ca, CertError, CertificateInfo, Files, Key, Layout, Leaf, New, Owner, Pki, Present,
-    Purpose, Reason, Secret, Step, TrustState, Verdict, Wanted, certificates_in, make_dir, read,
-    verdict, write_all,
+    Action, Ca, CertError, CertificateInfo, Files, Key, KeyType, Layout, Leaf, New, Owner, Pki,
+    Present, Purpose, Reason, Secret, Step, TrustState, Verdict, Wanted, certificates_in, make_dir,
+    read, verdict, write_all,
 };
 use crate::files::parent;
 use crate::issuer::{EnrolClient, IssuerAddress, IssuerError};
@@ -19,7 +19,8 @@ pub enum Signer<'a> {
     /// The CA keys on this machine. The lifetime stays unless `life` is given.
     Local { pki: &'a Pki, life: Option<Duration> },
     /// An issuer, by right of the old certificate and its key.
-    Remote(&'a IssuerAddress),
+    /// Without a `key_type`, the new key has that of the old one.
+    Remote { address: &'a IssuerAddress, key_type: Option<KeyType> },
     /// A CA from a Kubernetes Secret, which keeps no records.
     Secret { ca: &'a Ca, leaf: &'a Leaf },
 }
@@ -50,7 +51,7 @@ impl Renewal<'_> {
         let replaced = |steps| Outcome::Replaced { steps, client_urls: Vec::new() };
         let is_completed = files.complete()?;
         match self.judge(files, wanted)? {
-            Verdict::Keep { .. } if self.force => {}
+            Verdict::Keep { .. } if self.force || self.changes_key_type(files) => {}
             Verdict::Keep { .. } if is_completed => {
                 return Ok(replaced(step("an interrupted renewal was completed")));
             }
@@ -68,11 +69,11 @@ impl Renewal<'_> {
         }
         match self.signer {
             Signer::Local { pki, life } => Ok(replaced(pki.renew(files, &wanted.hosts, life)?)),
-            Signer::Remote(address) => {
+            Signer::Remote { address, key_type } => {
                 let (mut info, old) = files.load()?;
                 // The CSR requests the names that are left.
                 info.hosts.retain(|host| !wanted.drops(host));
-                let new = Key::generate()?;
+                let new = new_key(KeyType::choose(key_type, Some(&info))).await?;
                 let renewed = EnrolClient::of(address).renew(&info, &old, &new).await?;
                 write(files.clone(), renewed.certificate, new).await?;
                 Ok(Outcome::Replaced {
@@ -88,13 +89,25 @@ impl Renewal<'_> {
         }
     }
 
+    fn changes_key_type(&self, files: &Files) -> bool {
+        let requested = match self.signer {
+            Signer::Local { pki, .. } => pki.key_type(),
+            Signer::Remote { key_type, .. } => key_type,
+            Signer::Secret { .. } => None,
+        };
+        requested.is_some_and(|requested| {
+            let present = KeyType::choose(None, certificates_in(&files.certificate).first());
+            requested.name() != present.name()
+        })
+    }
+
     /// Fails for a key that cannot be read, long before that lets the certificate expire.
     fn judge(&self, files: &Files, wanted: &Wanted) -> Result<Verdict, CertError> {
         let has_key = read(&files.key)?.map(Zeroizing::new).is_some();
         let mut present = Present::read(files);
         let dir = match self.signer {
             Signer::Local { pki, .. } => pki.layout().clone(),
-            Signer::Remote(_) | Signer::Secret { .. } => Layout::around(&files.certificate),
+            Signer::Remote { .. } | Signer::Secret { .. } => Layout::around(&files.certificate),
         };
         // Beside an issuer's directory nothing is renewed without its key, so only the dates count.
         if !has_key && dir.is_separated() {
@@ -109,7 +122,7 @@ impl Renewal<'_> {
             (Signer::Local { .. }, Reason::Revoked) if !self.force => {
                 Some("--force makes another with a new key, for its rightful owner")
             }
-            (Signer::Remote(_), Reason::Revoked | Reason::OtherKey) => Some(
+            (Signer::Remote { .. }, Reason::Revoked | Reason::OtherKey) => Some(
                 "run `etcd cert token create` on a machine that can issue, and then \
                  `etcd cert join TOKEN --force` here, with the flags of the first join",
             ),
@@ -130,10 +143,16 @@ pub fn issue_chain(ca: &Ca, leaf: &Leaf) -> Result<(String, Secret), CertError> 
 /// Has an issuer sign a new administrator's certificate for this member.
 pub async fn request_admin(address: &IssuerAddress, layout: &Layout) -> Result<(), IssuerError> {
     let (peer, key) = layout.pair(Purpose::Peer, "").load()?;
-    let new = Key::generate()?;
+    let replaced = certificates_in(&layout.admin().certificate);
+    let new = new_key(KeyType::choose(None, replaced.first())).await?;
     let chain = EnrolClient::of(address).administer(&peer, &key, &new).await?;
     make_dir(&layout.clients_dir(), 0o700, Owner::of(layout.dir())?)?;
     write(layout.admin(), chain, new).await
+}
+
+async fn new_key(key_type: KeyType) -> Result<Key, IssuerError> {
+    let generated = spawn_blocking(move || Key::generate_as(key_type)).await;
+    Ok(generated.map_err(|error| IssuerError::BadResponse(error.to_string()))??)
 }
 
 /// Replaces a certificate and its key, and the PEM bundle of the two if there is one.

@@ -200,7 +200,7 @@ impl Renewer {
             return request_admin(&known, &Layout::around(&self.files.certificate)).await;
         }
         let renewal = Renewal {
-            signer: Signer::Remote(&known),
+            signer: Signer::Remote { address: &known, key_type: None },
             trust: self.trust(),
             now: unix_time(),
             force: false,

@@ -7,13 +7,26 @@ use super::{ADMIN, Action, Files, Lifetimes, Pki, Side, Step};
 use crate::certs::issue::{Leaf, Purpose, Validity};
 use crate::certs::store::{New, certificates_in, read, read_public, write_all};
 use crate::certs::{
-    Ca, CertError, CertificateInfo, Issued, Key, Layout, Present, Request, TrustState, Verdict,
-    Wanted, member_mark, verdict,
+    Ca, CertError, CertificateInfo, Issued, Key, KeyType, Layout, Present, Request, TrustState,
+    Verdict, Wanted, member_mark, verdict,
 };
 
 impl Pki {
     pub fn validity(&self, life: Duration) -> Validity {
         Validity::starting(self.now, life)
+    }
+
+    /// Without a type, a new key has that of the certificate which it replaces.
+    pub fn set_key_type(&mut self, key_type: Option<KeyType>) {
+        self.key_type = key_type;
+    }
+
+    pub fn key_type(&self) -> Option<KeyType> {
+        self.key_type
+    }
+
+    fn new_key(&self, replaced: Option<&CertificateInfo>) -> Result<Key, CertError> {
+        Key::generate_as(KeyType::choose(self.key_type, replaced))
     }
 
     /// The CAs that sign, and what they have revoked.
@@ -69,8 +82,18 @@ impl Pki {
         let action = if existing.is_some() { Action::Replaced } else { Action::Made };
         let replaced =
             existing.as_deref().and_then(|text| CertificateInfo::from_pem("", text).ok());
+        let replaced = replaced.as_deref().and_then(<[CertificateInfo]>::first);
         let key = match (existing, self.layout.read_leaf_key(&files.key)?) {
-            _ if force => Key::generate()?,
+            _ if force => self.new_key(replaced)?,
+            (_, Some(key)) if !key.satisfies(self.key_type) => {
+                return Err(CertError::Exists {
+                    path: files.key.clone(),
+                    detail:
+                        "is not of the type in --key-type; to replace it, renew its certificate \
+                             with that flag (see `etcd cert renew --help`)"
+                            .to_owned(),
+                });
+            }
             (Some(text), Some(key)) => {
                 check_pair(files, &text, &key)?;
                 return Ok(vec![Step::new(&files.certificate, Action::Kept, what)]);
@@ -85,7 +108,7 @@ impl Pki {
                 });
             }
             (None, Some(key)) => key,
-            (None, None) => Key::generate()?,
+            (None, None) => self.new_key(None)?,
         };
         if let Some(dir) = files.certificate.parent() {
             self.make_dir(dir)?;
@@ -94,9 +117,7 @@ impl Pki {
             Some(foreign_ca) => {
                 (foreign_ca.issue_for(leaf, &key)?, foreign_ca.certificate().to_owned())
             }
-            None => {
-                self.issue(leaf, &key, replaced.as_deref().and_then(<[CertificateInfo]>::first))?
-            }
+            None => self.issue(leaf, &key, replaced)?,
         };
         self.write_leaf(files, &issued, &tail)?;
         let key = Step::new(&files.key, action, "its private key: keep it secret");
@@ -182,7 +203,7 @@ impl Pki {
         if let Some(life) = life {
             leaf.validity = self.validity(life);
         }
-        let (issued, tail) = self.issue(&leaf, &Key::generate()?, Some(info))?;
+        let (issued, tail) = self.issue(&leaf, &self.new_key(Some(info))?, Some(info))?;
         self.write_leaf(files, &issued, &tail)?;
         let what = format!("{} {:?}", leaf.purpose.describe(), leaf.name());
         let mut steps = vec![

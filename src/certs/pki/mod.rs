@@ -39,7 +39,7 @@ use std::time::Duration;
 use rustix::fs::OFlags;
 
 use super::store::{Owner, certificates_in};
-use super::{Ca, CertError, CertificateInfo, Purpose};
+use super::{Ca, CertError, CertificateInfo, KeyType, Purpose};
 use crate::files::{Resolved, parent};
 
 /// What a command did to a file.
@@ -83,6 +83,8 @@ pub struct Pki {
     cas_owner: Option<Owner>,
     owner: Option<Owner>,
     ca_owner: Option<Owner>,
+    /// The type that the operator has requested for the keys of new certificates.
+    key_type: Option<KeyType>,
     now: Duration,
     _lock: File,
 }
@@ -147,7 +149,7 @@ impl Pki {
         let ca_owner = Owner::of(&ca)?;
         let cas = layout.of_issuer();
         let cas_owner = Owner::of(cas.dir())?;
-        Ok(Self { layout, cas, cas_owner, owner, ca_owner, now, _lock: lock })
+        Ok(Self { layout, cas, cas_owner, owner, ca_owner, key_type: None, now, _lock: lock })
     }
 
     /// Fails if this machine's server has moved on to a CA that the issuer's directory lacks. That

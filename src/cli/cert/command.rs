@@ -10,6 +10,7 @@ use crate::args::{
     Dialect, Flag, HELP, Kind, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values, flags,
     secret,
 };
+use crate::certs::KeyType;
 use crate::cli::command::failure::Failure;
 use crate::cli::command::output::show_exit;
 use crate::cli::command::{Command, Environment, variables};
@@ -29,6 +30,12 @@ pub(super) const SAN: Flag<Vec<String>> =
     Flag::new("san", "More host names and addresses for the certificate.").placeholder("NAME,…");
 pub(super) const TTL: Flag<String> =
     Flag::new("ttl", "Validity, such as 12h, 1d12h, 2w or 10y.").placeholder("90d");
+pub(super) const KEY_TYPE: Flag<String> = Flag::new(
+    "key-type",
+    "Type of new keys, which renewals keep. Default: that of the old key, or else ecdsa.\n    \
+     curl on CentOS 7 needs rsa.",
+)
+.placeholder("ecdsa|rsa");
 pub(super) const CACERT: Flag<String> =
     Flag::new("cacert", "Trusted CA bundle; ca.crt of the directory if not given.")
         .placeholder("FILE");
@@ -193,6 +200,14 @@ impl Args {
 
     pub(super) fn on(&self, flag: &Flag<bool>) -> bool {
         self.values.get(flag)
+    }
+
+    pub(super) fn key_type(&self) -> Result<Option<KeyType>, CommandError> {
+        let unknown =
+            |name| CommandError::Usage(format!("--key-type is ecdsa or rsa, not {name:?}"));
+        self.get(&KEY_TYPE)
+            .map(|name| KeyType::parse(name).ok_or_else(|| unknown(name)))
+            .transpose()
     }
 
     pub(super) fn list(&self, flag: &Flag<Vec<String>>) -> Vec<String> {

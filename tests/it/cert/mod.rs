@@ -9,6 +9,7 @@ mod enrol;
 mod flood;
 mod holders;
 mod issuers;
+mod key_types;
 mod leave;
 mod load;
 mod machines;

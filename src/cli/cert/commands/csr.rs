@@ -8,14 +8,14 @@ use crate::certs::{
     Action, Key, Leaf, Lifetimes, New, Owner, Pki, Present, Purpose, Request, Step, Validity,
     Wanted, check_name, is_reserved, own_names, read, sibling, verdict, write_all,
 };
-use crate::cli::cert::command::{Args, FORCE, SAN, TTL, command, perform};
+use crate::cli::cert::command::{Args, FORCE, KEY_TYPE, SAN, TTL, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag, timestamp};
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
 use crate::types::hex::hex;
 use crate::types::shell::{shell_path, shell_word};
 
-flags! { CSR_FLAGS + [SAN];
+flags! { CSR_FLAGS + [SAN, KEY_TYPE];
     OUT: String = "out", "Write into this directory.", placeholder("DIR");
     FORCE_REQUEST: bool = "force", "Replace an existing request. The key is never replaced.";
 }
@@ -83,7 +83,7 @@ pub(in crate::cli::cert) fn request(
         validity: Validity::starting(context.now, Lifetimes::default().leaf),
     };
     let csr = sibling(&files.key, "csr");
-    let steps = write_request(&files.key, &csr, &leaf, owner, args.on(&FORCE_REQUEST))?;
+    let steps = write_request(&files.key, &csr, &leaf, owner, args)?;
     let mut report = Report::default();
     report.steps(&steps);
     if !leaf.hosts.is_empty() {
@@ -124,8 +124,10 @@ fn write_request(
     csr: &Path,
     leaf: &Leaf,
     owner: Option<Owner>,
-    force: bool,
+    args: &Args,
 ) -> Result<Vec<Step>, CommandError> {
+    let force = args.on(&FORCE_REQUEST);
+    let key_type = args.key_type()?;
     let step = |path: &Path, action, what: &str| Step {
         path: path.to_owned(),
         action,
@@ -133,12 +135,19 @@ fn write_request(
     };
     let mut steps = Vec::new();
     let key = match Key::read(key_path)? {
+        Some(key) if !key.satisfies(key_type) => {
+            return Err(CommandError::Failed(format!(
+                "{} is not of the type in --key-type, and may be in use: move it away, or name \
+                 another directory with --out",
+                key_path.display()
+            )));
+        }
         Some(key) => {
             steps.push(step(key_path, Action::Kept, "the key"));
             key
         }
         None => {
-            let key = Key::generate()?;
+            let key = Key::generate_as(key_type.unwrap_or_default())?;
             write_all(&[New::private(key_path, key.secret().expose(), owner)])?;
             steps.push(step(key_path, Action::Made, "the private key; it stays on this machine"));
             key

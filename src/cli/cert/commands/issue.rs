@@ -2,7 +2,7 @@
 
 use crate::args::flags;
 use crate::certs::{Action, Files, Layout, Leaf, Owner, Pki, Purpose, Step, check_name, write_all};
-use crate::cli::cert::command::{Args, FORCE, SAN, TTL, command, perform};
+use crate::cli::cert::command::{Args, FORCE, KEY_TYPE, SAN, TTL, command, perform};
 use crate::cli::cert::context::{self, Context, dir_flag};
 use crate::cli::cert::machine::settings::client_urls;
 use crate::cli::cert::report::{CommandError, Report};
@@ -12,7 +12,7 @@ use crate::issuer::IssuerAddress;
 use crate::types::hex::hex;
 use crate::types::shell::{shell_path, shell_word};
 
-flags! { FLAGS + [SAN, TTL, FORCE];
+flags! { FLAGS + [SAN, TTL, KEY_TYPE, FORCE];
     OUT: String = "out", "Write into this directory. A client's files belong to its owner.", placeholder("DIR");
     BUNDLE: String = "bundle",
         "Also write certificate, issuer and key into one .pem file.", placeholder("pem");
@@ -57,6 +57,7 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         }
     };
     let mut pki = Pki::open(context::layout(args)?, context.now)?;
+    pki.set_key_type(args.key_type()?);
     let leaf = leaf(&pki, purpose, name, args)?;
     let issuer = issuer(&pki, purpose, args)?;
     let destination = destination(&pki, purpose, name, args)?;

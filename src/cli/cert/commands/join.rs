@@ -5,10 +5,10 @@ use std::io::{self, BufRead as _, BufReader, Read};
 
 use crate::args::{Spec, flags};
 use crate::certs::{Layout, Purpose, check_name};
-use crate::cli::cert::command::{ADDRESS, Args, NOW, SAN, command, perform};
+use crate::cli::cert::command::{ADDRESS, Args, KEY_TYPE, NOW, SAN, command, perform};
 use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::machine::applications::{self, Registration};
-use crate::cli::cert::machine::enrolment::Enrolment;
+use crate::cli::cert::machine::enrolment::{Enrolment, NewKeys};
 use crate::cli::cert::machine::member::Member;
 use crate::cli::cert::report::{CommandError, Report};
 use crate::cli::command::Command;
@@ -17,7 +17,7 @@ use crate::files::Resolved;
 use crate::issuer::{Role, Token};
 use crate::types::url::Url;
 
-flags! { pub(in crate::cli::cert) FLAGS + [ADDRESS, NOW, SAN];
+flags! { pub(in crate::cli::cert) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE];
     TOKEN_FILE: String = "token-file",
         "Read the token from this file, which hides it from `ps`. The token `-` is standard input.", placeholder("FILE");
     CLIENT_URL: String = "client-url",
@@ -118,7 +118,8 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let layout = home.clone().map_or_else(|| context::layout(args), Ok)?;
     let registration = Registration::prepare(&token.name, &layout, args)?;
     let wanted = [(Purpose::Client, Vec::new())];
-    let enrolment = Enrolment::request(token, &layout, &wanted, args.on(&FORCE), None, context)?;
+    let keys = NewKeys { force: args.on(&FORCE), key_type: args.key_type()? };
+    let enrolment = Enrolment::request(token, &layout, &wanted, keys, None, context)?;
     let mut steps = enrolment.install(context)?;
     enrolment.finish()?;
     let endpoints = reached(token, enrolment.enrolled.client_urls);

@@ -1,7 +1,7 @@
 //! `etcd rejoin`: repairs this machine's member.
 
 use super::join::{FLAGS, token};
-use crate::cli::cert::command::{Args, command, perform_as};
+use crate::cli::cert::command::{Args, KEY_TYPE, command, perform_as};
 use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::machine::member::Member;
 use crate::cli::cert::report::{CommandError, Report};
@@ -38,6 +38,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         return Err(CommandError::Usage(
             "the token is for a client; a member needs --role member".to_owned(),
         ));
+    }
+    if token.is_none() {
+        args.warn_of(&[*KEY_TYPE], "without a token");
     }
     context::readable_layout(args)?;
     Member::plan(token, args, context)?.rejoin()

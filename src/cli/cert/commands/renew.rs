@@ -7,7 +7,7 @@ use crate::certs::{
     Action, Cas, CertError, CertificateInfo, Files, Layout, Pki, Reason, ServerNames, Step,
     TrustState, Verdict, Wanted, certificates_in,
 };
-use crate::cli::cert::command::{Args, command, perform};
+use crate::cli::cert::command::{Args, KEY_TYPE, command, perform};
 use crate::cli::cert::context::{self, Context, short_duration};
 use crate::cli::cert::machine::applications::{self, APPLICATIONS_DIR};
 use crate::cli::cert::report::{CommandError, Report};
@@ -15,7 +15,7 @@ use crate::cli::command::Command;
 use crate::issuer::{IssuerAddress, IssuerError, parse_issuers};
 use crate::renewal::{Outcome, Poll, Renewal, Signer, TrustUpdater};
 
-flags! { FLAGS + [APPLICATIONS_DIR];
+flags! { FLAGS + [APPLICATIONS_DIR, KEY_TYPE];
     APPLICATIONS: bool = "applications",
         "Renew the certificates of `etcd cert join --owner` instead, and run their commands.";
     ALL: bool = "all", "Check all certificates, as when no name is given.";
@@ -31,7 +31,8 @@ flags! { FLAGS + [APPLICATIONS_DIR];
 
 pub(in crate::cli) static COMMAND: Command = Command {
     description: "\
-Keeps the names, purpose and length of validity, and makes a new key. Without a name all certificates
+Keeps the names, purpose, key type and length of validity, and makes a new key. With --key-type,
+a certificate whose key is of the other type is renewed now. Without a name all certificates
 of the directory are checked; a name is `server`, `peer`, that of a client, or that of a node. A
 running server rereads the new files by itself; clients usually must be reloaded. It suits a daily timer,
 because it skips certificates that are not due.
@@ -40,7 +41,8 @@ Revoked certificates are renewed only with --force.
 On a machine without CA keys an issuer named in issuer.json renews the certificates and updates the
 trusted CAs. This is how clients that joined stay valid. The exit code is 1 if it refuses one.",
     example: "cert renew
-cert renew server --san db1.example.org",
+cert renew server --san db1.example.org
+cert renew admin --key-type rsa",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
     ..command("cert renew", "[NAME…|--all] [flags]", "Renews certificates that have passed two thirds of their validity")
@@ -48,7 +50,7 @@ cert renew server --san db1.example.org",
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&APPLICATIONS) {
-        args.warn_of(&[*SAN, *TTL, *IF_NEEDED], "with --applications");
+        args.warn_of(&[*SAN, *TTL, *KEY_TYPE, *IF_NEEDED], "with --applications");
         return applications::renew_all(args, args.on(&FORCE), &args.list(&ISSUER));
     }
     args.warn_of(&[*APPLICATIONS_DIR], "without --applications");
@@ -89,7 +91,9 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
             "--issuer is for a machine that has joined and has no CA keys".to_owned(),
         ));
     }
-    locally(&pki?, leaves, args, context)
+    let mut pki = pki?;
+    pki.set_key_type(args.key_type()?);
+    locally(&pki, leaves, args, context)
 }
 
 /// Renewal beside the CA keys.
@@ -160,8 +164,8 @@ fn by_issuer(
     results.steps.push(Step { path: layout.root(), action, what });
     let known = IssuerAddress::read(&layout.issuer())?.unwrap_or(known);
     let trust = TrustState { cas: Cas::Any, revoked: poll.revoked_serials()? };
-    let mut renewal =
-        Renewal { signer: Signer::Remote(&known), trust, now: context.now, force: args.on(&FORCE) };
+    let signer = Signer::Remote { address: &known, key_type: args.key_type()? };
+    let mut renewal = Renewal { signer, trust, now: context.now, force: args.on(&FORCE) };
     for (stem, files) in leaves {
         renewal.trust.cas = match poll.trust().filter(|_| stem.starts_with("clients/")) {
             Some(trust) => {

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::certs::{
-    Action, CertError, CertificateInfo, Key, Layout, Leaf, New, Owner, Pki, Present, Purpose, Side,
-    Step, Validity, certificates_in, is_reserved, lock_dir, read, set_cas_aside, write_all,
+    Action, CertError, CertificateInfo, Key, KeyType, Layout, Leaf, New, Owner, Pki, Present,
+    Purpose, Side, Step, Validity, certificates_in, is_reserved, lock_dir, read, set_cas_aside,
+    write_all,
 };
 use crate::cli::cert::context::{self, Context};
 use crate::cli::cert::report::CommandError;
@@ -21,6 +22,13 @@ use crate::types::hash::sha256;
 use crate::types::hex::hex;
 use crate::types::pki_files::JOINING;
 
+/// What `--force` and `--key-type` say of the private keys.
+#[derive(Clone, Copy)]
+pub(in crate::cli::cert) struct NewKeys {
+    pub(in crate::cli::cert) force: bool,
+    pub(in crate::cli::cert) key_type: Option<KeyType>,
+}
+
 /// A redeemed token.
 pub(in crate::cli::cert) struct Enrolment<'a> {
     token: &'a Token,
@@ -34,13 +42,13 @@ pub(in crate::cli::cert) struct Enrolment<'a> {
 
 impl<'a> Enrolment<'a> {
     /// Has the issuer sign a certificate for each purpose and its SANs. Only the new private keys
-    /// are written yet, under names of their own. Existing keys are reused, except with `force` and
-    /// for a replacement.
+    /// are written yet, under names of their own. Existing keys are reused, except with `force`, for
+    /// a replacement, and if they have another type than the requested one.
     pub(in crate::cli::cert) fn request(
         token: &'a Token,
         layout: &'a Layout,
         wanted: &[(Purpose, Vec<String>)],
-        force: bool,
+        NewKeys { force, key_type }: NewKeys,
         applicant: Option<Applicant>,
         context: &Context,
     ) -> Result<Self, CommandError> {
@@ -65,7 +73,13 @@ impl<'a> Enrolment<'a> {
             .collect();
         let mut requests = Vec::new();
         for (purpose, hosts) in wanted {
-            let key = key(token, layout, *purpose, force || new_keys, owner)?;
+            let key = key(
+                token,
+                layout,
+                *purpose,
+                NewKeys { force: force || new_keys, key_type },
+                owner,
+            )?;
             let validity = Validity::starting(context.now, Duration::from_secs(60));
             let common_name = token.name.clone();
             let hosts = hosts.clone();
@@ -233,16 +247,18 @@ fn key(
     token: &Token,
     layout: &Layout,
     purpose: Purpose,
-    is_new: bool,
+    NewKeys { force, key_type }: NewKeys,
     owner: Option<Owner>,
 ) -> Result<Key, CommandError> {
-    let path = &layout.pair(purpose, &token.name).key;
-    let pending = pending(path, token);
-    if let Some(key) = layout.read_leaf_key(&pending)? {
+    let files = layout.pair(purpose, &token.name);
+    let pending = pending(&files.key, token);
+    let is_wanted = |key: &Key| key.satisfies(key_type);
+    if let Some(key) = layout.read_leaf_key(&pending)?.filter(is_wanted) {
         return Ok(key);
     }
-    let kept = if is_new { None } else { layout.read_leaf_key(path)? };
-    let key = kept.map_or_else(Key::generate, Ok)?;
+    let kept = if force { None } else { layout.read_leaf_key(&files.key)?.filter(is_wanted) };
+    let new_type = KeyType::choose(key_type, certificates_in(&files.certificate).first());
+    let key = kept.map_or_else(|| Key::generate_as(new_type), Ok)?;
     write_all(&[New::private(&pending, key.secret().expose(), owner)])?;
     Ok(key)
 }

@@ -14,7 +14,7 @@ use crate::certs::{
     ADMIN, Action, Layout, Leaf, Lifetimes, Pki, Purpose, Side, Step, full_name, host_name, no_ca,
     own_names, separate_cas, write_all,
 };
-use crate::cli::cert::command::{ADDRESS, Args, FORCE, NOW, SAN, TTL, command, perform};
+use crate::cli::cert::command::{ADDRESS, Args, FORCE, KEY_TYPE, NOW, SAN, TTL, command, perform};
 use crate::cli::cert::commands::init::described_set::Set;
 use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice};
 use crate::cli::cert::machine::Machine;
@@ -29,7 +29,7 @@ use crate::issuer::{IssuerAddress, PORT};
 use crate::types::shell::shell_word;
 use crate::types::url::Url;
 
-flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, FORCE];
+flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE];
     CA_TTL: String = "ca-ttl", "Validity of the CAs.", placeholder("10y");
     SET: String = "set",
         "Also make what this file describes: more members, clients, and clients of another\n    \
@@ -83,7 +83,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&IF_NEEDED) {
-        let unused = [*ADDRESS, *CA_TTL, *CONFIG_OUT, *NOW, *SET, *TTL];
+        let unused = [*ADDRESS, *CA_TTL, *CONFIG_OUT, *KEY_TYPE, *NOW, *SET, *TTL];
         args.warn_of(&unused, "with --if-needed");
         return first_start::run(args, context);
     }
@@ -110,7 +110,9 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
         ca: life(&CA_TTL, set.ca_ttl, usual.ca)?,
         leaf: life(&TTL, set.leaf_ttl, usual.leaf)?,
     };
-    let pki = Pki::create(layout, context::owner(args.get(&OWNER))?, context.now)?;
+    let key_type = args.key_type()?;
+    let mut pki = Pki::create(layout, context::owner(args.get(&OWNER))?, context.now)?;
+    pki.set_key_type(key_type);
     let mut report = Report::default();
     let mut steps = make(&pki, &config, args, lives, configured.is_some(), &mut report)?;
     if configured.is_some() {

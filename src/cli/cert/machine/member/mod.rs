@@ -4,7 +4,7 @@ mod certificates;
 
 use std::time::{Duration, Instant};
 
-use super::enrolment::Enrolment;
+use super::enrolment::{Enrolment, NewKeys};
 use crate::bootstrap::{self, stored_identity};
 use crate::certs::{Action, Side, Step, certificates_in, remove_file};
 use crate::cli::cert::command::{Args, NOW, SAN};
@@ -175,8 +175,9 @@ impl<'a> Member<'a> {
             registers: !may_replace && (store.is_none() || force),
             replaces: may_replace,
         };
+        let keys = NewKeys { force, key_type: self.args.key_type()? };
         let enrolment =
-            Enrolment::request(&token, &layout, &hosts, force, Some(applicant), self.context)?;
+            Enrolment::request(&token, &layout, &hosts, keys, Some(applicant), self.context)?;
         for name in enrolment.lost_names(&self.args.list(&SAN)) {
             self.report.warn(format!("the new certificates are not valid for {name:?}; if clients use that name, see `etcd cert names --help`"));
         }
