@@ -42,6 +42,7 @@ fn run() -> ExitCode {
         Some((first, rest)) if first == "label-pods" => {
             return print_exit(&cli::label_pods::run(rest));
         }
+        Some((first, rest)) if first == "reload" => return print_exit(&cli::reload::run(rest)),
         Some((first, rest)) if first == "cert" => return cli::cert::run(rest, environment()),
         Some((first, rest)) if first == "rejoin" => return cli::cert::rejoin(rest, environment()),
         #[cfg(feature = "tools")]

@@ -87,6 +87,7 @@ static COMMANDS: &[&Command] = &[
     #[cfg(feature = "tools")]
     &super::cert::recovery::COMMAND,
     &cert::rejoin::COMMAND,
+    &command("reload", "Sends SIGHUP to a server or an issuer"),
 ];
 
 const fn command(path: &'static str, about: &'static str) -> Command {

@@ -11,6 +11,7 @@ pub mod label_pods;
 pub mod preflight;
 #[cfg(feature = "tools")]
 pub mod print;
+pub mod reload;
 pub mod srv_endpoints;
 pub mod tcp_gateway;
 #[cfg(feature = "tools")]

@@ -55,6 +55,9 @@ Usage:
   etcd rejoin [TOKEN]
     Bring this machine's member back after a lost disk, a new address or expired certificates.
 
+  etcd reload PID
+    Run by `systemctl reload`: make that server read its certificates again and reopen its logs.
+
   etcd label-pods STATEFULSET
     Run by the Helm chart before an upgrade: give older pods the label that its Services select.
 

@@ -1,13 +1,12 @@
 //! Certificates while authentication is enabled: JSON clients, joins, rotation, renewal and backups.
 
-use std::process::Command;
-
 use serde_json::Value;
 
 use crate::cert::access::{ctl, post};
 use crate::cert::enrol::{self, Addresses};
 use crate::cert::load::{point_at, url};
 use crate::cert::{CertDir, members};
+use crate::support::backup_unit;
 use crate::support::cluster::address;
 use crate::support::command::CommandOutput;
 use crate::support::reference;
@@ -267,12 +266,7 @@ fn the_roles_for_backups_and_joins_grant_nothing_else() {
 
 /// The command of `etcd-backup.service`, with the variables that the manual gives it.
 fn back_up(users: &Users<'_>) -> CommandOutput {
-    let unit = include_str!("../../../systemd/etcd-backup.service");
-    let script = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/bin/sh -euc '"));
-    let script = script.unwrap().trim_end_matches('\'').replace("$$", "$").replace("%%", "%");
-    let programs = Kind::Ours.program("etcdctl").parent().unwrap().display().to_string();
-    let mut command = Command::new("/bin/sh");
-    command.args(["-euc", &script]).env_clear().env("PATH", format!("{programs}:/usr/bin:/bin"));
+    let mut command = backup_unit::command(&users.certs.path("backups"));
     command.envs([("BACKUP_KEEP", "1"), ("ETCDCTL_ENDPOINTS", &users.url)]);
     command.envs([("ETCDCTL_DIAL_TIMEOUT", "30s"), ("ETCDCTL_COMMAND_TIMEOUT", "30s")]);
     for (name, file) in [

@@ -81,6 +81,7 @@ fn bash_completes_the_flags_and_subcommands_of_the_daemon() {
                 "preflight",
                 "recover",
                 "rejoin",
+                "reload",
             ][..],
         ),
         (&["--data-d"], &["--data-dir"]),

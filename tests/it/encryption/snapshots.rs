@@ -102,16 +102,9 @@ fn the_backup_timer_encrypts_and_counts_both_kinds_of_files() {
     ] {
         fs::write(home.path("backups").join(name), "older").unwrap();
     }
-    let unit = include_str!("../../../systemd/etcd-backup.service");
-    let script = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/bin/sh -euc '"));
-    let script = script.unwrap().trim_end_matches('\'').replace("$$", "$").replace("%%", "%");
     let etcdctl = home.command("etcdctl");
-    let programs = std::path::Path::new(etcdctl.get_program()).parent().unwrap().display();
-    let output = std::process::Command::new("/bin/sh")
-        .args(["-euc", &script])
-        .env_clear()
+    let output = crate::support::backup_unit::command(&home.path("backups"))
         .envs(etcdctl.get_envs().filter_map(|(name, value)| Some((name, value?))))
-        .env("PATH", format!("{programs}:/usr/bin:/bin"))
         .env("ETCDCTL_ENDPOINTS", &member.address)
         .env("BACKUP_DIR", home.path("backups"))
         .env("BACKUP_KEEP", "2")

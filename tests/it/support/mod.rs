@@ -1,6 +1,7 @@
 //! Shared test helpers: child processes, clusters, clients, polling, and the location of real etcd.
 
 pub(crate) mod allowed;
+pub(crate) mod backup_unit;
 pub(crate) mod bare_http2;
 pub(crate) mod clock;
 pub(crate) mod cluster;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use crate::support::allowed::skip;
+use crate::support::backup_unit;
 use crate::support::cluster::address;
 use crate::support::server::{Kind, Server};
 
@@ -98,7 +99,7 @@ fn root() -> tempfile::TempDir {
         let text = "[Unit]\nDescription=x\nDefaultDependencies=no\n";
         std::fs::write(units.join(format!("{target}.target")), text).unwrap();
     }
-    for program in ["usr/bin/etcd", "usr/bin/etcdctl", "bin/sh"] {
+    for program in ["usr/bin/etcd", "usr/bin/etcdctl"] {
         let path = root.path().join(program);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::copy("/bin/true", path).unwrap();
@@ -206,7 +207,6 @@ const KNOWN_TO_219: &[&str] = &[
     "EnvironmentFile",
     "ExecStartPre",
     "ExecStart",
-    "ExecStartPost",
     "ExecReload",
     "Restart",
     "RestartSec",
@@ -350,15 +350,7 @@ fn the_renewal_reads_the_settings_of_the_service() {
 
 /// Runs the command of the backup unit as systemd would, with its files in `backups`.
 fn back_up(server: &Server, url: &str, keep: &str) -> Output {
-    let text = std::fs::read_to_string(unit_dir().join("etcd-backup.service")).unwrap();
-    let command = settings(&text).into_iter().find(|(key, _)| *key == "ExecStart").unwrap().1;
-    let script = command.strip_prefix("/bin/sh -euc '").unwrap().strip_suffix('\'').unwrap();
-    let script = script.replace("$$", "$").replace("%%", "%");
-    let programs = Kind::Ours.program("etcdctl").parent().unwrap().display().to_string();
-    Command::new("/bin/sh")
-        .args(["-euc", &script])
-        .env_clear()
-        .env("PATH", format!("{programs}:/usr/bin:/bin"))
+    backup_unit::command(&server.home().join("backups"))
         .env("ETCDCTL_ENDPOINTS", url)
         .env("ETCDCTL_DIAL_TIMEOUT", "5s")
         .env("BACKUP_DIR", server.home().join("backups"))
@@ -398,4 +390,51 @@ fn the_backup_keeps_the_newest_files_and_removes_none_when_it_fails() {
     let nowhere = format!("http://{}", address::reserve());
     assert!(!back_up(&server, &nowhere, "1").status.success());
     assert_eq!(names(), kept);
+}
+
+#[test]
+fn a_backup_in_another_directory_is_noted_in_the_usual_one() {
+    let server = Server::start(&Kind::Ours);
+    let [usual, other] = ["backups", "other"].map(|name| server.home().join(name));
+    let back_up_in = |dir: &Path| {
+        let mut command = backup_unit::command(&usual);
+        command.env("ETCDCTL_ENDPOINTS", server.url()).env("BACKUP_DIR", dir);
+        // An empty variable counts as unset.
+        command.envs(
+            ["MAX_DISK_PERCENT", "PLAINTEXT", "ENCRYPT_TO"].map(|it| (format!("BACKUP_{it}"), "")),
+        );
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        std::fs::read_to_string(usual.join("elsewhere")).ok()
+    };
+    assert_eq!(back_up_in(&usual.join(".")), None);
+    assert_eq!(back_up_in(&other), Some(format!("{}\n", other.display())));
+    assert_eq!(std::fs::read_dir(other).unwrap().count(), 1);
+}
+
+/// SELinux logs a denial when a unit with `NoNewPrivileges` runs a shell.
+#[test]
+fn the_units_run_only_our_programs() {
+    for unit in services() {
+        let text = in_effect(unit, CURRENT);
+        let commands = settings(&text).into_iter().filter(|(key, _)| key.starts_with("Exec"));
+        for (key, command) in commands {
+            let program = command.split(' ').next().unwrap();
+            assert!(
+                ["/usr/bin/etcd", "/usr/bin/etcdctl"].contains(&program),
+                "{unit}: {key}={command}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_reload_command_signals_one_process_and_never_a_group() {
+    let mut server = Server::start(&Kind::Ours);
+    let reload = |pid: &str| Kind::Ours.command("etcd").args(["reload", pid]).output().unwrap();
+    assert!(reload(&server.process.pid().to_string()).status.success());
+    server.process.wait_line("the reload", |line| line.contains("reload").then_some(()));
+    for not_a_process in ["0", "", "etcd"] {
+        assert_eq!(reload(not_a_process).status.code(), Some(2), "{not_a_process:?}");
+    }
 }

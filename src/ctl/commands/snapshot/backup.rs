@@ -10,6 +10,7 @@ use rustix::fs::statvfs;
 use tokio::time::timeout;
 use tonic::{Code, Response, Status};
 
+use super::backup_service::{apply_variables, note_directory};
 use super::retention::{Disk, plan};
 use super::save::{remove_abandoned, save_until_signal};
 use crate::archive::names::Time;
@@ -31,14 +32,16 @@ const CHECK_BYTES: u64 = 4 << 20;
 /// What age adds to a file, generously: a header, and the size divided by this.
 const HEADER_BYTES: u64 = 4096;
 const OVERHEAD_DIVISOR: u64 = 2048;
-const SETTINGS: &str = "/etc/etcd/backup.conf";
+pub(super) const SETTINGS: &str = "/etc/etcd/backup.conf";
 
-const KEEP: Flag<u64> = Flag::new("keep", "how many backups are kept").default("7");
-const MAX_DISK_PERCENT: Flag<u64> =
+pub(super) const KEEP: Flag<u64> = Flag::new("keep", "how many backups are kept").default("7");
+pub(super) const MAX_DISK_PERCENT: Flag<u64> =
     Flag::new("max-disk-percent", "share of the disk that the backups may take; 0 checks no space")
         .default("25");
-flags! { FLAGS + [KEEP, MAX_DISK_PERCENT, ENCRYPT_TO];
-    PLAINTEXT: bool = "plaintext", "allow a file in plaintext although the member encrypts its data";
+pub(super) const PLAINTEXT: Flag<bool> =
+    Flag::new("plaintext", "allow a file in plaintext although the member encrypts its data");
+flags! { FLAGS + [KEEP, MAX_DISK_PERCENT, ENCRYPT_TO, PLAINTEXT];
+    SERVICE: bool = "service", "take the settings from the BACKUP_* variables of etcd-backup.service";
     FORGET: bool = "forget", "save nothing, and delete the cluster's record of its newest backup";
 }
 
@@ -57,8 +60,8 @@ pub(in crate::ctl) static COMMAND: Command = Command {
 
 async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     let values = &mut parsed.values;
-    let dir = match (parsed.arguments.as_slice(), values.get(&FORGET)) {
-        ([dir], false) => std::path::absolute(dir).map_err(|it| unusable(Path::new(dir), &it))?,
+    let named = match (parsed.arguments.as_slice(), values.get(&FORGET)) {
+        ([dir], false) => Path::new(dir),
         ([], true) => {
             let session = Session::open(values, environment).await?;
             let request = RecordBackupRequest::default();
@@ -67,6 +70,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         }
         _ => return Err(Failure::bad_args("snapshot backup needs either a directory or --forget")),
     };
+    let elsewhere = if values.get(&SERVICE) { apply_variables(values, environment)? } else { None };
+    let dir = elsewhere.map_or(named, Path::new);
+    let dir = std::path::absolute(dir).map_err(|it| unusable(dir, &it))?;
     let keep = usize::try_from(values.get(&KEEP)).unwrap_or(usize::MAX);
     let percent = values.get(&MAX_DISK_PERCENT);
     if keep == 0 || percent > 100 {
@@ -101,6 +107,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     };
     save_until_signal(&session, &path, &recipients, &mut admit).await.map_err(advise_login)?;
     show(format!("Snapshot saved at {}\n", path.display()).as_bytes())?;
+    if elsewhere.is_some() {
+        note_directory(named, &dir);
+    }
     record(&session, &path, limit).await;
     backups.remove_after(backups.kept).map_err(|it| unusable(&dir, &it))
 }

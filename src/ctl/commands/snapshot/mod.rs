@@ -1,6 +1,7 @@
 //! The `snapshot` commands. `restore` and `status` run the code of `etcdutl`.
 
 pub(super) mod backup;
+mod backup_service;
 mod retention;
 pub(super) mod save;
 

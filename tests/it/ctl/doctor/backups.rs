@@ -2,6 +2,7 @@
 
 use super::{Operator, advised, assert_has, finding};
 use crate::support::allowed::own_disk;
+use crate::support::backup_unit;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::server::{Kind, Server};
 
@@ -26,8 +27,8 @@ impl Operator {
 
 /// What `etcd-backup.service` runs.
 fn service() -> String {
-    let command = UNIT.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
-    format!("set -a; . ./backup.conf; {}", command.replace("$$", "$"))
+    let arguments = backup_unit::arguments("backups".as_ref()).join(" ");
+    format!("set -a; . ./backup.conf; etcdctl {arguments}")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
