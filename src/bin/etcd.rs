@@ -7,13 +7,13 @@ mod exit;
 mod tls_environment;
 
 use std::ffi::OsString;
-use std::io::Write;
 use std::process::ExitCode;
 
 use etcd::cli;
-use etcd::cli::command::output::show;
+use etcd::cli::command::output::{severity, show};
 use etcd::config::{self, Exit};
 use etcd::server::{self, Ending};
+use etcd::telemetry::logging::{Severity, journal_stream};
 use etcd::types::url::mask_logins;
 
 fn main() {
@@ -69,7 +69,8 @@ fn run() -> ExitCode {
     match ending {
         Err(mut exit) => {
             // As in etcd the usage goes to standard error, and must come before the long list of flags.
-            print_error(&std::mem::take(&mut exit.stderr));
+            print_stderr(&exit);
+            exit.stderr.clear();
             print_exit(&exit)
         }
         Ok(Ok(Ending::Signal(signal))) => end_by(signal.number()),
@@ -84,7 +85,7 @@ fn run() -> ExitCode {
 
 fn print_exit(exit: &Exit) -> ExitCode {
     let shown = show(mask_logins(&exit.stdout).as_bytes());
-    print_error(&exit.stderr);
+    print_stderr(exit);
     if let Err(failure) = shown {
         if let Some(message) = failure.message {
             print_error(&format!("etcd: {message}\n"));
@@ -94,9 +95,12 @@ fn print_exit(exit: &Exit) -> ExitCode {
     ExitCode::from(u8::try_from(exit.code).unwrap_or(u8::MAX))
 }
 
+fn print_stderr(exit: &Exit) {
+    journal_stream::print(severity(exit), &mask_logins(&exit.stderr));
+}
+
 fn print_error(text: &str) {
-    // There is nowhere to report that standard error cannot be written.
-    let _unwritten = std::io::stderr().write_all(mask_logins(text).as_bytes());
+    journal_stream::print(Severity::Error, &mask_logins(text));
 }
 
 /// Ends the process by the signal's default action, as etcd does: systemd and shells check for it.
@@ -105,6 +109,7 @@ fn end_by(signal: i32) -> ExitCode {
     if std::process::id() == 1 {
         return ExitCode::SUCCESS;
     }
+    journal_stream::wait_until_filed();
     // Re-raising returns only if the signal cannot be sent; exit code 128 + N then reports it.
     let _unsent = signal_hook::low_level::emulate_default_handler(signal);
     ExitCode::from(u8::try_from(128 + signal).unwrap_or(u8::MAX))

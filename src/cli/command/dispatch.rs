@@ -8,6 +8,7 @@ use super::find::{Found, find, unknown};
 use super::output::show_help;
 use super::{Command, Run, Tool};
 use crate::args::{self, HELP, Parsed};
+use crate::telemetry::logging::{Severity, journal_stream};
 use crate::types::url::mask_logins;
 use crate::types::version::Level;
 
@@ -65,7 +66,7 @@ pub fn explain(tool: &'static Tool, level: Level, topic: &[OsString]) -> Result<
 pub fn finish(result: Result<(), Failure>) -> ExitCode {
     let Err(failure) = result else { return ExitCode::SUCCESS };
     if let Some(message) = failure.message {
-        eprintln!("Error: {}", mask_logins(&message));
+        journal_stream::print(Severity::Error, &format!("Error: {}\n", mask_logins(&message)));
     }
     ExitCode::from(failure.exit.code())
 }

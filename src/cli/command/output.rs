@@ -2,6 +2,7 @@ use std::io::Write;
 
 use super::failure::{ExitKind, Failure};
 use crate::config;
+use crate::telemetry::logging::{Severity, journal_stream};
 
 /// Writes to standard output. A closed pipe, as after `| head`, ends the command.
 pub fn show(text: &[u8]) -> Result<(), Failure> {
@@ -15,12 +16,17 @@ pub fn show(text: &[u8]) -> Result<(), Failure> {
 /// Prints the whole output of a command, and fails with its exit code unless that is 0.
 pub fn show_exit(exit: &config::Exit) -> Result<(), Failure> {
     let shown = show(exit.stdout.as_bytes());
-    eprint!("{}", exit.stderr);
+    journal_stream::print(severity(exit), &exit.stderr);
     shown?;
     match u8::try_from(exit.code).unwrap_or(u8::MAX) {
         0 => Ok(()),
         code => Err(Failure::silent(ExitKind::Child(code))),
     }
+}
+
+/// The priority that the journal gives to the standard error of a command.
+pub fn severity(exit: &config::Exit) -> Severity {
+    if exit.code == 0 { Severity::Warn } else { Severity::Error }
 }
 
 /// Writes to standard output, ignoring a closed pipe.

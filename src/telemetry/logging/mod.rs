@@ -11,6 +11,7 @@
 
 mod backups;
 mod bridge;
+pub mod journal_stream;
 mod line;
 mod output;
 mod queue;

@@ -3,13 +3,11 @@
 use std::borrow::Cow;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::os::fd::AsFd;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::fstat;
-
 use super::LogError;
+use super::journal_stream::{is_journal, with_priority};
 use super::queue::Line;
 use super::rotate::{Rotating, Rotation};
 
@@ -83,22 +81,12 @@ impl Output {
     }
 }
 
-/// Whether a standard stream is connected to the journal: its device and inode match
-/// `JOURNAL_STREAM` (systemd.exec(5)).
-fn is_journal(stream: impl AsFd) -> bool {
-    let named = std::env::var("JOURNAL_STREAM").unwrap_or_default();
-    fstat(stream).is_ok_and(|found| named == format!("{}:{}", found.st_dev, found.st_ino))
-}
-
-/// The bytes for a standard stream. For the journal, each line gets a priority prefix
-/// (sd-daemon(3)).
+/// The bytes for a standard stream. For the journal, each line gets a priority prefix.
 fn for_stream(line: &Line, journal: bool) -> Cow<'_, [u8]> {
     if !journal {
         return Cow::Borrowed(line.text.as_bytes());
     }
-    let priority = line.severity.priority();
-    let lines = line.text.lines().map(|text| format!("<{priority}>{text}\n"));
-    Cow::Owned(lines.collect::<String>().into_bytes())
+    Cow::Owned(with_priority(&line.text, line.severity).into_bytes())
 }
 
 /// Opens `path` for appending, with the mode the umask leaves.

@@ -2,6 +2,7 @@
 
 mod cis;
 mod first_start;
+mod journal;
 mod notify;
 mod status;
 mod unit_file;
