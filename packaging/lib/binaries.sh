@@ -103,6 +103,8 @@ check_binaries() { # FOLDER
     [[ -n ${BINARIES:-} ]] || check_compiled "$1/$name"
     say "$name needs $newest at most"
   done
+  (. "$packaging/lib/other-etcd.sh" && is_our_program "$1/etcd") ||
+    fail "etcd lacks the mark of other-etcd.sh, so later packages would refuse to update it"
 }
 
 check_compiled() { # PROGRAM

@@ -9,6 +9,13 @@ fi
 
 clocked() { find "$1" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +; }
 
+# Prints a script with the text of other-etcd.sh in place of the line that sources it.
+with_guard() { # SCRIPT [SED-SCRIPT-FOR-THAT-TEXT]
+  local line='^\. packaging/lib/other-etcd\.sh$'
+  sed -e '/^# shellcheck /d' -e "${2:-}" "$packaging/lib/other-etcd.sh" |
+    sed -e "\|$line|{r /dev/stdin" -e 'd}' "$1"
+}
+
 make_tar() {
   local name=etcd-v$version-linux-$arch folder file
   folder=$work/tar/$name
@@ -43,6 +50,7 @@ make_rpm() {
   put 644 "$source/CHANGELOG.md" "$tree/usr/share/doc/etcd/CHANGELOG.md"
   install -d -m 700 "$tree"/var/lib/etcd{,-archive} "$tree"/var/log/etcd{,-issuer} "$tree"/etc/etcd/pki{,-issuer}
   clocked "$tree"
+  with_guard "$packaging/rpm/etcd.spec" 's/%/%%/g' >"$work/rpm/etcd.spec"
   rpmbuild -bb --quiet --nodeps --target "$machine-linux" \
     --define "_topdir $work/rpm/top" --define "tree $tree" \
     --define "package_version $version" --define "package_release $release" \
@@ -52,7 +60,7 @@ make_rpm() {
     --define "__os_install_post %{nil}" \
     --define "_buildhost localhost" --define "use_source_date_epoch_as_buildtime 1" \
     --define "clamp_mtime_to_source_date_epoch 1" --define "_unitdir /usr/lib/systemd/system" \
-    "$packaging/rpm/etcd.spec" >"$work/rpmbuild.log" 2>&1 || fail "rpmbuild failed: $(cat "$work/rpmbuild.log")"
+    "$work/rpm/etcd.spec" >"$work/rpmbuild.log" 2>&1 || fail "rpmbuild failed: $(cat "$work/rpmbuild.log")"
   rpm_file=etcd-$version-$release.$machine.rpm
   mv "$work/rpm/top/RPMS/$machine/$rpm_file" "$out/$rpm_file"
 }
@@ -75,7 +83,10 @@ make_deb() {
   deb_changelog | gzip -9n >"$doc/changelog.Debian.gz"
   put 644 "$packaging/deb/copyright" "$doc/copyright"
   put 644 "$packaging/deb/lintian-overrides" "$tree/usr/share/lintian/overrides/etcd"
-  for script in preinst postinst prerm postrm; do put 755 "$packaging/deb/$script" "$tree/DEBIAN/$script"; done
+  with_guard "$packaging/deb/preinst" >"$work/deb/preinst"
+  for script in "$work/deb/preinst" "$packaging"/deb/{postinst,prerm,postrm}; do
+    put 755 "$script" "$tree/DEBIAN/${script##*/}"
+  done
   put 644 "$packaging/deb/conffiles" "$tree/DEBIAN/conffiles"
   sed -e "s/@VERSION@/$version-$release/" -e "s/@ARCH@/$arch/" \
     -e "s/@SIZE@/$(du -k --apparent-size --summarize --exclude=DEBIAN "$tree" | cut -f 1)/" \

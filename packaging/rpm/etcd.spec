@@ -73,12 +73,8 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %pre
 # CentOS 7's Go etcd has this package's name, so any yum update comes here, and this program cannot join its cluster.
 # When this scriptlet fails, rpm leaves the old package as it is.
-pid=0
-if [ -d /run/systemd/system ]; then
-  pid=$(systemctl show --property MainPID etcd.service 2>/dev/null | cut -d= -f2)
-fi
-# Every Go program has a section of this name.
-is_go() { grep -qsF .gopclntab "$@"; }
+. packaging/lib/other-etcd.sh
+
 # No file of this package is installed yet, but the process that installs it has the package open.
 unpack_program() {
   for file in /proc/$PPID/fd/*; do
@@ -96,79 +92,111 @@ passes_preflight() (
   unpack_program || exit
   # With a setting of its own, it would not check the service.
   for name in $(env | sed -n 's/^\(ETCD_[A-Z0-9_]*\)=.*/\1/p'); do unset "$name"; done
+  settings=$("$program" config show 2>&1) || { echo "$settings"; exit 1; }
+  case $settings in
+  *"ExecStart runs another program"*) echo "etcd: etcd.service starts a script, whose flags are unknown"; exit 1 ;;
+  esac
   # As for the Go etcd, nothing will count beside a configuration file.
-  settings=$("$program" config show 2>&1)
   file=$(echo "$settings" | sed -n 's/^note: loaded server configuration from //p')
   [ -z "$file" ] || cd "$(echo "$settings" | sed -n 's/^note: .*; relative paths begin at //p')" || exit
   report=$("$program" preflight ${file:+"--config-file=$file"})
   status=$?
-  # Without data there is nothing to convert, and the package starts nothing.
-  case $report in *"holds no data of the Go etcd"*) exit 0 ;; esac
+  case $report in
+  *"holds no data of the Go etcd, but a store of this program"*) exit 0 ;;
+  # Without data there is nothing to convert, and the package starts nothing. But an etcd that runs has data somewhere.
+  *"holds no data of the Go etcd"*) [ -n "$runs$(go_data)" ] || exit 0 ;;
+  esac
   echo "$report"
   exit "$status"
 )
-unit=/etc/systemd/system/etcd.service
-old=
-if is_go "/proc/$pid/exe" && [ "$(readlink "/proc/$pid/exe" | sed 's/ (deleted)$//')" != /usr/bin/etcd ]; then
-  cat >&2 <<TEXT
-etcd: not installed, because this machine has the Go etcd, which stays as it is.
-etcd.service runs $(readlink "/proc/$pid/exe"), which this package would not replace. Exchange that program instead:
-docs/moving-in.md has the steps.
-TEXT
-  exit 1
-elif is_go /usr/bin/etcd "/proc/$pid/exe"; then
-  if [ "${REPLACE_GO_ETCD:-}" != yes ] && [ "${REPLACE_GO_ETCD:-}" != unchecked ]; then
-    cat >&2 <<'TEXT'
-etcd: not installed, because this machine has the Go etcd, which stays as it is.
-This package is another program, and a cluster runs only one of the two. To move to it, with the same settings and data:
-  REPLACE_GO_ETCD=yes yum update etcd
-First read docs/moving-in.md, "Replace the distribution's package".
-To keep the Go etcd and update everything else: yum update --exclude=etcd
-TEXT
-    exit 1
-  fi
-  if [ "$REPLACE_GO_ETCD" = yes ] && ! passes_preflight >&2; then
-    cat >&2 <<'TEXT'
-etcd: not installed, because this machine has the Go etcd, which stays as it is, and `etcd preflight` has not passed.
+
+# The argument counts the packages of this name, this one included.
+verb=install theirs=
+if [ $1 -gt 1 ]; then
+  verb=update
+  is_our_unit %{_unitdir}/etcd.service || theirs=yes
+fi
+find_other_etcd "$theirs"
+case $other:${REPLACE_GO_ETCD:-} in
+:* | *:unchecked | remains:yes | remains:later) ;;
+member:yes)
+  passes_preflight >&2 || refuse "$found, and \`etcd preflight\` has not passed" <<'TEXT'
 Resolve what it refuses: see docs/moving-in.md. REPLACE_GO_ETCD=unchecked skips the check.
 TEXT
-    exit 1
-  fi
-  old=$(env -i /usr/bin/etcd --version | sed -n 's/^etcd Version: //p')
-  old=${old:-unknown}
-  # The old unit goes on as the administrator's, so that no default of ours applies to its member.
-  if [ ! -e $unit ] && [ -e %{_unitdir}/etcd.service ]; then cp %{_unitdir}/etcd.service $unit || exit 1; fi
-  # rpm replaces this file if it was never edited.
-  if [ -e /etc/etcd/etcd.conf ]; then cp -a /etc/etcd/etcd.conf /etc/etcd/etcd.conf.go-etcd || exit 1; fi
-fi
-# What the next scriptlet needs: the version that is replaced, and owners and modes that rpm is about to reset. Under a
-# unit of the administrator's, these directories may be another user's.
-mkdir -p /run/etcd-package
-echo "$old" >/run/etcd-package/replaced
-if [ -e $unit ]; then
-  stat -L -c '%%a %%u:%%g %%n' /var/lib/etcd /var/log/etcd /etc/etcd/pki 2>/dev/null
-fi >/run/etcd-package/directories
-getent group etcd >/dev/null || groupadd -r etcd
+  ;;
+member:*)
+  refuse "$found" <<TEXT
+This package is another program, and a cluster runs only one of the two. To move to it, with the same settings and data:
+  REPLACE_GO_ETCD=yes yum $verb etcd
+First read docs/moving-in.md, "Replace the distribution's package".
+To keep the other etcd and update everything else: yum update --exclude=etcd
+TEXT
+  ;;
+*)
+  refuse "$found" <<TEXT
+To install the package, start nothing and leave the data as it is:
+  REPLACE_GO_ETCD=later yum $verb etcd
+First read docs/moving-in.md, "Replace the distribution's package".
+TEXT
+  ;;
+esac
+
+# Without these users, rpm would give their directories to root.
+getent group etcd >/dev/null || groupadd -r etcd || exit 1
 getent passwd etcd >/dev/null ||
-  useradd -r -g etcd -d /var/lib/etcd -s /sbin/nologin -c "etcd key-value store" etcd
-getent group etcd-issuer >/dev/null || groupadd -r etcd-issuer
+  useradd -r -g etcd -d /var/lib/etcd -s /sbin/nologin -c "etcd key-value store" etcd || exit 1
+getent group etcd-issuer >/dev/null || groupadd -r etcd-issuer || exit 1
 getent passwd etcd-issuer >/dev/null ||
-  useradd -r -g etcd-issuer -d / -s /sbin/nologin -c "etcd certificate issuer" etcd-issuer
+  useradd -r -g etcd-issuer -d / -s /sbin/nologin -c "etcd certificate issuer" etcd-issuer || exit 1
+
+# What the next scriptlet needs: the version that is replaced, and owners and modes that rpm is about to reset. Under a
+# unit of the administrator's, or with the data of another etcd, these directories may be another user's.
+old=
+if [ "$other" = member ]; then
+  file=/usr/bin/etcd
+  [ -z "$process" ] || file=$process/exe
+  old=$(timeout 10 env -i "$file" --version 2>/dev/null </dev/null | sed -n 's/^etcd Version: //p')
+  old=${old:-unknown}
+fi
+mkdir -p /run/etcd-package && echo "$old" >/run/etcd-package/replaced || exit 1
+if [ -n "$other" ] || [ "${unit:-%{_unitdir}/etcd.service}" != %{_unitdir}/etcd.service ] || displaces_unit; then
+  for directory in /var/lib/etcd /var/log/etcd /etc/etcd/pki; do
+    [ ! -e $directory ] || stat -L -c '%%a %%u:%%g %%n' $directory || exit 1
+  done
+fi >/run/etcd-package/directories || exit 1
+keep_unit
+# rpm replaces the other package's file if it was never edited.
+if [ -n "$theirs" ] && [ -e /etc/etcd/etcd.conf ]; then
+  cp -a /etc/etcd/etcd.conf /etc/etcd/etcd.conf.go-etcd || exit 1
+fi
 exit 0
 
 %post
-old=$(cat /run/etcd-package/replaced)
-while read -r mode owner directory; do
-  chown "$owner" "$directory" && chmod "$mode" "$directory"
-done </run/etcd-package/directories
+if [ -e /etc/etcd/etcd.conf.go-etcd ]; then mv /etc/etcd/etcd.conf.go-etcd /etc/etcd/etcd.conf || exit 1; fi
+own_unit=
+for directory in /etc /run /usr/local/lib; do
+  [ ! -e $directory/systemd/system/etcd.service ] || own_unit=yes
+done
+if old=$(cat /run/etcd-package/replaced 2>/dev/null); then
+  while read -r mode owner directory; do
+    chown "$owner" "$directory" && chmod "$mode" "$directory" || exit 1
+  done </run/etcd-package/directories || exit 1
+elif [ -n "$own_unit" ]; then
+  cat >&2 <<'TEXT'
+etcd: NOT STARTED, because /run/etcd-package is missing, which says whether this package has replaced another etcd.
+Check the owners of /var/lib/etcd, /var/log/etcd and /etc/etcd/pki. If it has replaced one, then run:
+  /usr/lib/etcd/replace-go-etcd
+TEXT
+  exit 1
+fi
 if [ -n "$old" ]; then
-  if [ -e /etc/etcd/etcd.conf.go-etcd ]; then mv /etc/etcd/etcd.conf.go-etcd /etc/etcd/etcd.conf; fi
-  /usr/lib/etcd/replace-go-etcd "$old"
+  /usr/lib/etcd/replace-go-etcd "$old" checked
   exit
 fi
-# The system's presets decide whether the service is enabled; CentOS's leave it disabled.
+# The system's presets decide whether the service is enabled; CentOS's leave it disabled. They would also disable a
+# service that the administrator had before.
 if [ $1 -eq 1 ]; then
-  systemctl preset etcd.service >/dev/null 2>&1 || :
+  [ -n "$own_unit" ] || systemctl preset etcd.service >/dev/null 2>&1 || :
   /usr/lib/etcd/prepare-timers new
 fi
 if [ -d /run/systemd/system ]; then

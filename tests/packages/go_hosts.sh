@@ -1,5 +1,5 @@
 # Three hosts with CentOS 7's etcd, TLS by its old variables, a writer, and a client that watches a key of API
-# version 2. They move in by the manual's blocks, and back.
+# version 2. They refuse a plain update, move in by the manual's blocks, and back.
 # shellcheck shell=bash disable=SC2154 # run and hosts.sh set the variables
 
 network=atomic.io/network/config
@@ -70,6 +70,18 @@ nothing_is_lost() { # VERSION-THAT-RUNS
   v2_nodes 2 >"$work/hosts/nodes"
 }
 
+installation_of() { # NUMBER
+  on "$1" sh -c 'rpm --query etcd && systemctl show --property MainPID etcd && systemctl cat etcd &&
+    cksum /usr/bin/etcd /etc/etcd/etcd.conf'
+}
+refuses_plain_update() { # NUMBER
+  local before
+  before=$(installation_of "$1")
+  refused "the etcd of host $1 has no section .gopclntab" grep -F .gopclntab "$(host_root "$1")/usr/bin/etcd"
+  check "host $1 refuses a plain update" fails_with 'REPLACE_GO_ETCD=yes yum update etcd' on "$1" /usr/local/bin/yum update
+  check "host $1 has the same package, process, unit and settings" diff <(echo "$before") <(installation_of "$1")
+}
+
 move_three_hosts() {
   local number
   fetched "$centos_etcd" || { skipped "three hosts of etcd 3.3.11, which micromamba fetches" && return; }
@@ -90,6 +102,10 @@ move_three_hosts() {
   watcher=$!
   is_whole 1 2 3
   at 1 member list >"$work/hosts/members"
+  v2_nodes 2 >"$work/hosts/nodes"
+
+  for number in 1 2 3; do refuses_plain_update "$number"; done
+  nothing_is_lost 3.3
 
   for number in 1 2 3; do
     play_on "$number" "$blocks/preflight"

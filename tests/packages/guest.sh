@@ -383,6 +383,7 @@ leaves() {
 . /guest/guest_units.sh
 . /guest/guest_manual.sh
 . /guest/guest_go_etcd.sh
+. /guest/guest_guards.sh
 . /guest/guest_update.sh
 
 case $1 in
@@ -402,6 +403,8 @@ update-rpm) updates_by_yum ;;
 update-deb) updates_by_apt ;;
 manual) plays_the_manual ;;
 go-rpm) replaces_centos_etcd ;;
+guards-rpm) guards_the_rpm ;;
+guards-deb) guards_the_deb ;;
 go-deb) replaces_debian_etcd ;;
 go-deb-again) back; both_are_there; there_and_back ;;
 esac

@@ -21,27 +21,38 @@ go_etcd_serves() { # FILE-OF-SETTINGS
 
 installation() {
   shows MainPID
-  systemctl is-enabled etcd
-  systemctl cat etcd
+  systemctl is-enabled etcd 2>&1 || true
+  systemctl cat etcd 2>&1 || true
   find /usr/bin/etcd* /etc/etcd /etc/default/etcd -type f -exec cksum {} + 2>/dev/null | sort || true
   rpm --query etcd || true
   dpkg-query --show --showformat '${Package} ${Version} ${db:Status-Status}\n' 'etcd*' 2>/dev/null | grep -v not-installed || true
 }
 
-changes_nothing() { # COMMAND...
-  local before said
+changes_nothing() { # PATTERN-OF-THE-REASON COMMAND...
+  local reason=$1 before said
+  shift
   before=$(installation)
   if said=$("$@" 2>&1); then echo "$said"; echo "this was not to succeed: $*"; return 1; fi
-  [[ $said == *"this machine has the Go etcd"*"docs/moving-in.md"* ]] || { echo "$said"; return 1; }
+  echo "$said" >/guest/refusal
+  [[ $said == *"etcd: not installed, because "* && $said == *$reason* ]] || { echo "$said"; return 1; }
   diff <(echo "$before") <(installation) || { echo "$said"; return 1; }
-  ok "$*: refused with the steps to migrate, and nothing has changed"
+  ok "$*: refused with '$reason', and nothing has changed"
 }
+# Runs the commands of the last refusal as they are printed, or those that match.
+follow_advice() { # [PATTERN]
+  # apt gives the scripts a terminal, which ends lines with a carriage return.
+  tr -d '\r' </guest/refusal | grep -E '^  (REPLACE_GO_ETCD=|apt-get |systemctl |/usr/lib/etcd/)' |
+    grep -- "${1:-.}" >/guest/advice
+  play /guest/advice
+}
+by_yum_steps='is no release of this program*REPLACE_GO_ETCD=yes yum update etcd*docs/moving-in.md'
+by_apt_steps='apt-get remove *etcd-server etcd-client*REPLACE_GO_ETCD=yes apt-get install etcd*docs/moving-in.md'
 still_serves() { [ "$(at_old_url get --print-value-only of-old)" = theirs ]; }
 
 serves_the_same() {
   eventually is ActiveState active
   systemctl --quiet is-enabled etcd
-  "/proc/$(shows MainPID)/exe" --version | grep 'etcd in Rust' >/dev/null
+  runs_ours
   still_serves
   [ "$(at_old_url get --print-value-only --rev=2 of-old)" = earlier ]
   diff <(echo "$old_member") <(at_old_url member list | cut -d, -f1-5)
@@ -58,15 +69,18 @@ unpackaged_is_left_alone() { # COMMAND...
     >/etc/systemd/system/etcd.service
   systemctl daemon-reload
   systemctl start etcd
-  changes_nothing "$@"
+  changes_nothing 'etcd.service runs /opt/go-etcd/etcd*docs/moving-in.md' "$@"
   systemctl stop etcd
   rm -r /etc/systemd/system/etcd.service /opt/go-etcd
   systemctl daemon-reload
 }
 
+unpack_our_program() {
+  tar -C /root --strip-components=1 --wildcards --no-wildcards-match-slash -xzf /srv/etcd/etcd-v*-linux-amd64.tar.gz '*/etcd'
+}
 # The bare program finds the settings in the unit, and without a unit in the process.
 passes_preflight() { # DATA-DIRECTORY
-  tar -C /root --strip-components=1 --wildcards --no-wildcards-match-slash -xzf /srv/etcd/etcd-v*-linux-amd64.tar.gz '*/etcd'
+  unpack_our_program
   [[ $(bash /guest/play.sh /guest/blocks/preflight) == *etcd.service*"$1"*" runs"* ]]
   [[ $(bare env SYSTEMD_UNIT_PATH=/nowhere /root/etcd preflight) == *"process $(shows MainPID)"*"$1"*" runs"* ]]
   ok "etcd preflight finds the member by itself, and refuses nothing"
@@ -79,27 +93,32 @@ old_settings() {
   id etcd
 }
 
-replaces_centos_etcd() {
-  local before pid
+centos_etcd_serves() {
   mkdir -p /etc/yum.repos.d /etc/sysconfig /etc/systemd/system/etcd.service.d /etc/etcd/pki
   printf '[base]\nname=base\nbaseurl=file:///srv/theirs\ngpgcheck=0\n' >/etc/yum.repos.d/base.repo
   # The package's own etcd.conf is not edited, so rpm would replace it.
   printf '[Service]\nEnvironmentFile=/etc/sysconfig/etcd\n' >/etc/systemd/system/etcd.service.d/override.conf
   yum --quiet install etcd >/dev/null
+  refused grep -F .gopclntab /usr/bin/etcd
   go_etcd_serves /etc/sysconfig/etcd
   v2 set /flannel network >/dev/null
   cp /guest/blocks/repository /etc/yum.repos.d/etcd.repo
-  changes_nothing yum update
+}
+
+replaces_centos_etcd() {
+  local before pid
+  centos_etcd_serves
+  changes_nothing "$by_yum_steps" yum update
   still_serves
   yum --quiet update --exclude=etcd
   passes_preflight /var/lib/etcd/default.etcd
   systemctl stop etcd
   # It would come back at the next boot, and find its program gone.
-  changes_nothing yum update
+  changes_nothing "$by_yum_steps" yum update
   systemctl start etcd
   v2 --total-timeout=60s user add root:pw >/dev/null
   v2 --total-timeout=60s auth enable >/dev/null
-  changes_nothing env REPLACE_GO_ETCD=yes yum update etcd
+  changes_nothing 'has not passed*docs/moving-in.md' env REPLACE_GO_ETCD=yes yum update etcd
   v2 --total-timeout=60s --timeout=60s --username root:pw auth disable >/dev/null
   before=$(old_settings)
   play /guest/blocks/yum-replace
@@ -118,7 +137,8 @@ replaces_centos_etcd() {
   unpackaged_is_left_alone env REPLACE_GO_ETCD=yes yum update etcd
 }
 
-runs_go() { grep -qF .gopclntab "/proc/$(shows MainPID)/exe"; }
+runs_go() { "/proc/$(shows MainPID)/exe" --version | grep '^Go Version: go' >/dev/null; }
+runs_ours() { "/proc/$(shows MainPID)/exe" --version | grep 'etcd in Rust' >/dev/null && is ActiveState active; }
 returns_after_a_forgotten_revert() {
   systemctl stop etcd
   play /guest/blocks/yum-back
@@ -154,26 +174,31 @@ install_metapackage() {
 replaces_debian_etcd() {
   dpkg -i /srv/theirs/*.deb >/dev/null
   go_etcd_serves /etc/default/etcd
-  changes_nothing bash -e /guest/blocks/apt-install
-  changes_nothing dpkg -i /srv/etcd/etcd_*.deb
+  changes_nothing "$by_apt_steps" bash -e /guest/blocks/apt-install
+  changes_nothing "$by_apt_steps" dpkg -i /srv/etcd/etcd_*.deb
   install_metapackage
-  changes_nothing apt-get upgrade
-  changes_nothing apt-get dist-upgrade --autoremove --purge
+  changes_nothing "$by_apt_steps" apt-get upgrade
+  changes_nothing "$by_apt_steps" apt-get dist-upgrade --autoremove --purge
   still_serves
   apt-mark hold etcd >/dev/null
   apt-get -qq dist-upgrade >/dev/null
   apt-mark unhold etcd >/dev/null
   passes_preflight /var/lib/etcd/default
   systemctl stop etcd
-  changes_nothing apt-get upgrade
-  # Without the variable, nothing of the old member is taken over.
-  sed 's/REPLACE_GO_ETCD=yes //' /guest/blocks/apt-replace >/guest/apt-only
-  bash /guest/play.sh /guest/apt-only >/guest/apt
-  grep -q 'this package has replaced' /guest/apt
-  grep -q 'REPLACE_GO_ETCD=yes apt-get install --reinstall etcd' /guest/apt
+  changes_nothing "$by_apt_steps" apt-get upgrade
+  follow_advice remove
+  changes_nothing 'REPLACE_GO_ETCD=yes apt-get install etcd*REPLACE_GO_ETCD=later' apt-get install etcd
+  # With this value, nothing of the old member is taken over.
+  follow_advice later
+  grep -q 'this package has replaced' /guest/advice.out
+  grep -q 'REPLACE_GO_ETCD=yes apt-get install --reinstall etcd' /guest/advice.out
   refuses_to_begin
   unpackaged_is_left_alone apt-get install --reinstall etcd
   brings_keys_over
+  apt-get -qq remove etcd >/dev/null
+  apt-get -qq install etcd >/dev/null
+  systemctl start etcd
+  ok "ours is installed again without consent beside its own data and the old"
   REPLACE_GO_ETCD=yes apt-get -qq install --reinstall etcd >/dev/null
   eventually holds foo bar
   ok "the variable does not lead a service with data of its own back to the old data"
@@ -245,7 +270,7 @@ there_and_back() {
   goes_back_to_debian
   refused test -e /usr/lib/systemd/system/etcd-renew.service
   [ "$(plain get --print-value-only of-old)" = theirs ]
-  changes_nothing apt-get install --purge etcd
+  changes_nothing "$by_apt_steps" apt-get install --purge etcd
   adds_second_go_member
   first_member_waits_and_goes_back
   cluster_is_exchanged

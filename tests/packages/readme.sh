@@ -50,6 +50,7 @@ read_manual() {
   name_block apt-replace moving-in.md packages 'yes apt-get install'
   name_block yum-back moving-in.md packages 'yum downgrade'
   name_block apt-back moving-in.md packages 'apt-get install etcd-server'
+  name_block exchange moving-in.md packages 'install ./etcd'
   name_block mirror moving-in.md packages make-mirror
   name_block users clusters.md packages 'auth enable'
   name_block not-root clusters.md packages sudo

@@ -60,3 +60,11 @@ serve_after_centos() {
   fi
   boot_new "$work/stand-ins/RPMS" go-rpm
 }
+meet_other_etcds() {
+  boot_new "$debian_etcd" guards-deb
+  if ! fetched "$centos_etcd"; then
+    skipped "the guards of the rpm beside etcd 3.3.11, which micromamba fetches"
+    return
+  fi
+  boot_new "$work/stand-ins/RPMS" guards-rpm
+}
