@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::harness::state::{History, State};
 use super::harness::{Agent, Archive, assert_mentions, endpoints, single, write};
-use super::restore::etcdctl;
+use super::restore::as_root;
 use crate::support::cluster::Cluster;
 use crate::support::cluster::requests::put;
 
@@ -21,7 +21,7 @@ fn readable(object: &Path) -> Vec<&'static str> {
 
 async fn put_markers(cluster: &Cluster) {
     put(&cluster.client(0), "marker-key", "marker-value").await;
-    etcdctl(&cluster.members[0].client_url(), "user add marker-user:secret");
+    as_root(&cluster.members[0].client_url(), "user add marker-user:secret");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

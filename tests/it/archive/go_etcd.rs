@@ -4,7 +4,7 @@ use std::process::Command;
 
 use super::harness::state::{State, connect};
 use super::harness::{Archive, endpoints, single, write};
-use super::restore::{assert_restores_all, change_everything, etcdctl};
+use super::restore::{as_root, assert_restores_all, change_everything};
 use crate::support::cluster::requests::{grant, put_held};
 use crate::support::command::succeeds;
 use crate::support::reference;
@@ -43,7 +43,7 @@ async fn standard_tools_unpack_a_snapshot_that_the_go_etcd_restores() {
     let client = cluster.client(0);
     write(&client, "value", 10).await;
     put_held(&client, "held", grant(&client, 5000).await).await;
-    etcdctl(&cluster.members[0].client_url(), "user add someone:secret");
+    as_root(&cluster.members[0].client_url(), "user add someone:secret");
     let key = archive.keygen("archive.key");
     archive.agent(&endpoints(&cluster), &["--encrypt-to", &key]).stop();
 

@@ -7,7 +7,7 @@ use etcd::types::clock::unix_time;
 
 use super::harness::state::{History, connect};
 use super::harness::{Archive, assert_mentions, endpoint, endpoints, single, write};
-use super::restore::etcdctl;
+use super::restore::as_root;
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::requests::put;
 use crate::support::server::{Kind, Server};
@@ -15,8 +15,8 @@ use crate::support::server::{Kind, Server};
 const ROOT: &str = "--user=root:root-password";
 
 fn add_root(url: &str) {
-    etcdctl(url, "user add root:root-password");
-    etcdctl(url, "user grant-role root root");
+    as_root(url, "user add root:root-password");
+    as_root(url, "user grant-role root root");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -29,7 +29,7 @@ async fn an_agent_that_auth_enable_locks_out_ends_and_a_standby_takes_over() {
     anonymous.wait_health(200);
     standby.wait_health(200);
     add_root(&url);
-    etcdctl(&url, "auth enable");
+    as_root(&url, "auth enable");
     assert_mentions(&anonymous.refusal(), &["gives up", "needs the role root"]);
 
     let client = connect(&url).await;
@@ -54,11 +54,11 @@ async fn an_agent_that_may_read_the_keys_but_no_longer_the_users_is_not_healthy(
         "user grant-role agent root",
         "auth enable",
     ] {
-        etcdctl(&url, line);
+        as_root(&url, line);
     }
     let mut agent = archive.agent(&endpoints(&cluster), &["--user=agent:secret"]);
     agent.wait_health(200);
-    etcdctl(&url, "user revoke-role agent root");
+    as_root(&url, "user revoke-role agent root");
     assert_mentions(&agent.wait_health(503), &["needs the role root"]);
     assert_eq!(agent.metric("restorable"), 0.0);
     assert_mentions(&agent.refusal(), &["gives up"]);
@@ -173,7 +173,7 @@ async fn idle_agents_add_no_lines_to_the_audit_log() {
     assert!(is_quiet, "{}", fs::read_to_string(&log).unwrap());
     assert_mentions(&fs::read_to_string(&log).unwrap(), &["\"method\":\"Progress\""]);
 
-    etcdctl(&server.url(), "user add someone:secret");
+    as_root(&server.url(), "user add someone:secret");
     let client = connect(&server.url()).await;
     archive.wait_polled(&client).await;
     active.wait_revision(put(&client, "key", "value").await);

@@ -7,7 +7,7 @@ use etcd::types::clock::unix_time;
 
 use super::harness::state::{History, State, compact, connect};
 use super::harness::{Archive, assert_mentions, endpoint, endpoints, single, write};
-use super::restore::etcdctl;
+use super::restore::as_root;
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::requests::grant;
 use crate::support::server::{Kind, Server};
@@ -22,7 +22,7 @@ async fn a_restore_to_a_revision_lacks_what_changed_after_it_without_a_revision(
     let client = cluster.client(0);
     let url = cluster.members[0].client_url();
     let mut agent = archive.agent(&endpoints(&cluster), &[]);
-    etcdctl(&url, "user add earlier:secret");
+    as_root(&url, "user add earlier:secret");
     archive.wait_polled(&client).await;
     let revision = write(&client, "value", 2).await;
     let wanted = State::of(&client).await;
@@ -31,8 +31,8 @@ async fn a_restore_to_a_revision_lacks_what_changed_after_it_without_a_revision(
     archive.succeeds(&["snapshot"]);
     agent.stop();
     let agent = archive.agent(&endpoints(&cluster), &[]);
-    etcdctl(&url, "user delete earlier");
-    etcdctl(&url, "user add later:secret");
+    as_root(&url, "user delete earlier");
+    as_root(&url, "user add later:secret");
     grant(&client, 5000).await;
     compact(&client, revision - 1).await;
     archive.wait_polled(&client).await;
@@ -55,7 +55,7 @@ async fn clock_was_ahead(ahead: Duration, restarts: bool) -> Archive {
     archive.environment.extend(clock.environment());
     let client = cluster.client(0);
     let url = cluster.members[0].client_url();
-    etcdctl(&url, "user add leaving:secret");
+    as_root(&url, "user add leaving:secret");
     write(&client, "value", 2).await;
     clock.set(ahead);
     let mut agent = archive.agent(&endpoints(&cluster), &[]);
@@ -67,7 +67,7 @@ async fn clock_was_ahead(ahead: Duration, restarts: bool) -> Archive {
         clock.set(Duration::ZERO);
         agent.wait_timelines(2);
     }
-    etcdctl(&url, "user delete leaving");
+    as_root(&url, "user delete leaving");
     archive.wait_polled(&client).await;
     agent.terminate();
     assert_eq!(archive.restored_state(&[]).await, State::of(&client).await);

@@ -4,7 +4,7 @@ use etcd::types::clock::unix_time;
 
 use super::harness::state::State;
 use super::harness::{Archive, assert_mentions, endpoints, single, write};
-use super::restore::etcdctl;
+use super::restore::as_root;
 use crate::support::server::Kind;
 use crate::support::terminal::Terminal;
 
@@ -88,7 +88,7 @@ async fn an_agent_that_cannot_work_says_so_at_its_start() {
         "user add app:secret",
         "auth enable",
     ] {
-        etcdctl(&url, line);
+        as_root(&url, line);
     }
     for (flag, message) in [
         ("--user=app:secret", "needs the role root"),

@@ -12,12 +12,11 @@ use super::harness::{Agent, Archive, assert_mentions, endpoints, single, write};
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::requests::{delete, get, grant, one, put, put_held, put_op, rpc, txn};
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::command::succeeds;
-use crate::support::server::Kind;
+use crate::support::command::{etcdctl, succeeds};
 
 /// Runs `etcdctl` as root.
-pub(super) fn etcdctl(url: &str, line: &str) -> String {
-    succeeds(Kind::Ours.etcdctl(url).arg("--user=root:root-password").args(line.split(' ')))
+pub(super) fn as_root(url: &str, line: &str) -> String {
+    succeeds(&mut etcdctl(url, &format!("--user=root:root-password {line}")))
 }
 
 /// Changes every kind of data while an agent runs. Returns the states in between, each at the
@@ -46,22 +45,22 @@ pub(super) async fn change_everything(
     put_held(&client, "revoked/2", revoked).await;
     let success = vec![put_op("b", "1"), put_op("a", "2")];
     txn(&client, TxnRequest { success, ..TxnRequest::default() }).await;
-    etcdctl(url, "role add reader");
-    etcdctl(url, "role grant-permission --prefix=true reader read key/");
-    etcdctl(url, "user add someone:secret");
-    etcdctl(url, "user add leaving:secret");
+    as_root(url, "role add reader");
+    as_root(url, "role grant-permission --prefix=true reader read key/");
+    as_root(url, "user add someone:secret");
+    as_root(url, "user add leaving:secret");
     checkpoint().await;
 
     rpc(client.lease().lease_revoke(LeaseRevokeRequest { id: revoked })).await.unwrap();
     assert!(delete(&client, "a").await);
     compact(&client, write(&client, "compacted", 6).await - 2).await;
-    etcdctl(url, "user delete leaving");
-    etcdctl(url, "user grant-role someone reader");
+    as_root(url, "user delete leaving");
+    as_root(url, "user grant-role someone reader");
     checkpoint().await;
 
-    etcdctl(url, "user add root:root-password");
-    etcdctl(url, "user grant-role root root");
-    etcdctl(url, "auth enable");
+    as_root(url, "user add root:root-password");
+    as_root(url, "user grant-role root root");
+    as_root(url, "auth enable");
     checkpoint().await;
     states
 }

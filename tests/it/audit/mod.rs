@@ -52,11 +52,6 @@ fn run(program: &str, words: &[&str]) -> Output {
     Kind::Ours.command(program).args(words).output().unwrap()
 }
 
-/// Runs `etcdctl` with words that are separated by spaces.
-fn etcdctl(server: &Server, words: &str) -> Output {
-    Kind::Ours.etcdctl(&server.url()).args(words.split(' ')).output().unwrap()
-}
-
 /// The report of `etcdutl audit verify` on an intact log.
 fn verify(log: &Path) -> Value {
     let output = run("etcdutl", &["audit", "verify", log.to_str().unwrap(), "-w", "json"]);

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{LOG, etcdctl, get, keys, line, matching, put, start, stop, verify};
+use super::{LOG, get, keys, line, matching, put, start, stop, verify};
 use crate::durability::shim;
 use crate::support::http;
 use crate::support::server::{Kind, Server};
@@ -90,9 +90,9 @@ fn endpoint_health_passes_on_a_full_audit_disk_but_reads_no_value() {
     let server = start_on_bad_disk(dir.path(), "refuse");
     line(&log, &json!({"method": "Start"}));
     fs::write(&rules, "write audit.log 28\n").unwrap();
-    let health = etcdctl(&server, "endpoint health");
+    let health = server.etcdctl("endpoint health").output().unwrap();
     assert!(health.status.success(), "{health:?}");
-    assert!(etcdctl(&server, "member list").status.success());
+    assert!(server.etcdctl("member list").output().unwrap().status.success());
     assert_eq!(get(&server, "other").status, 503);
     let range = json!({"key": "aGVhbHRo", "range_end": "AA=="});
     assert_eq!(super::post(&server, "/v3/kv/range", &range).status, 503);

@@ -11,7 +11,7 @@ use etcd::proto::v3lockpb::lock_client::LockClient;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use serde_json::json;
 
-use super::{LOG, TO_FILE, etcdctl, keys, line, lines, matching, post, put, start, stop, verify};
+use super::{LOG, TO_FILE, keys, line, lines, matching, post, put, start, stop, verify};
 use crate::support::http;
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
@@ -42,7 +42,7 @@ fn logins_refusals_and_changes_are_recorded_without_secrets() {
         (true, format!("{root} del --prefix /app/")),
         (true, format!("{root} snapshot save {}", server.home().join("s.db").display())),
     ] {
-        let output = etcdctl(&server, &words);
+        let output = server.etcdctl(&words).output().unwrap();
         assert_eq!(output.status.success(), succeeds, "{words}: {output:?}");
     }
     let login = post(&server, "/v3/auth/authenticate", &json!({"name": "app", "password": SECRET}));
@@ -146,10 +146,10 @@ fn leases_are_recorded_with_their_keys_from_grant_to_revocation_or_expiry() {
     ] {
         assert_eq!(post(&server, &format!("/v3/{path}"), &body).status, 200);
     }
-    let listed = String::from_utf8(etcdctl(&server, "lease list").stdout).unwrap();
+    let listed = String::from_utf8(server.etcdctl("lease list").output().unwrap().stdout).unwrap();
     let lease = listed.lines().last().unwrap();
     assert_eq!(lease, "000000000000001a");
-    assert!(etcdctl(&server, &format!("lease revoke {lease}")).status.success());
+    assert!(server.etcdctl(&format!("lease revoke {lease}")).output().unwrap().status.success());
     for method in ["LeaseGrant", "LeaseKeepAlive"] {
         line(&log, &json!({"method": method, "lease": lease, "result": "OK"}));
     }
@@ -189,7 +189,8 @@ fn a_certificate_without_a_common_name_is_named_by_its_uri() {
     let flags = pki.server_flags();
     let flags: Vec<_> = flags.iter().map(String::as_str).chain([TO_FILE]).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
-    let output = etcdctl(&server, &format!("{} put k v", pki.client_flags("uri").join(" ")));
+    let output =
+        server.etcdctl(&format!("{} put k v", pki.client_flags("uri").join(" "))).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     line(&server.home().join(LOG), &json!({"method": "Put", "certificate": URI}));
 }

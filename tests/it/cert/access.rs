@@ -22,12 +22,12 @@ use crate::support::server::{Kind, Server};
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// The real etcdctl, or ours where there is none.
-fn etcdctl() -> PathBuf {
+fn real_or_our_etcdctl() -> PathBuf {
     reference::optional().map_or_else(|| Kind::Ours.program("etcdctl"), |dir| dir.join("etcdctl"))
 }
 
 pub(super) fn ctl(url: &str, ca: &Path, pair: Option<&Path>, words: &[&str]) -> CommandOutput {
-    let mut command = Command::new(etcdctl());
+    let mut command = Command::new(real_or_our_etcdctl());
     command.env_clear().args(["--dial-timeout=2s", "--command-timeout=4s", "--endpoints", url]);
     command.arg("--cacert").arg(ca);
     if let Some(pair) = pair {

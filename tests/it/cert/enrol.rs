@@ -60,7 +60,7 @@ pub(super) fn start(home: &Path) -> Process {
     Process::start(&mut command)
 }
 
-pub(super) fn etcdctl(certs: &CertDir, at: SocketAddr, words: &[&str]) -> CommandOutput {
+pub(super) fn as_admin(certs: &CertDir, at: SocketAddr, words: &[&str]) -> CommandOutput {
     let admin = certs.path("clients/admin");
     ctl(&format!("https://{at}"), &certs.path("ca.crt"), Some(&admin), words)
 }
@@ -87,16 +87,16 @@ pub(super) fn found(certs: &CertDir, at: Addresses) -> Process {
 
 pub(super) fn three_voters(certs: &CertDir, addresses: &[Addresses]) {
     eventually("three voters", || {
-        let listed = etcdctl(certs, addresses[0].0, &["member", "list"]);
+        let listed = as_admin(certs, addresses[0].0, &["member", "list"]);
         let voters = listed.stdout.lines().filter(|line| line.ends_with("false")).count();
         (voters == 3).then_some(())
     });
     for (number, at) in addresses.iter().enumerate() {
         let value = format!("through {number}");
         eventually("a write through each member", || {
-            (etcdctl(certs, at.0, &["put", "k", &value]).code == Some(0)).then_some(())
+            (as_admin(certs, at.0, &["put", "k", &value]).code == Some(0)).then_some(())
         });
-        assert_eq!(etcdctl(certs, at.0, &["get", "k"]).good().stdout, format!("k\n{value}\n"));
+        assert_eq!(as_admin(certs, at.0, &["get", "k"]).good().stdout, format!("k\n{value}\n"));
     }
 }
 
@@ -110,7 +110,7 @@ fn two_tokens_and_two_joins_make_three_voters() {
     let homes: Vec<PathBuf> = ["m2", "m3"].iter().map(|name| certs.home.dir().join(name)).collect();
     let tokens = ["m2", "m3"].map(|name| token(&certs, &issuer, "member", name, &[]));
     eventually("a write", || {
-        (etcdctl(&certs, addresses[0].0, &["put", "k", "1"]).code == Some(0)).then_some(())
+        (as_admin(&certs, addresses[0].0, &["put", "k", "1"]).code == Some(0)).then_some(())
     });
     let joins = |index: usize| {
         let at = addresses[index + 1];
@@ -155,9 +155,9 @@ fn a_member_that_replaces_another_joins_with_a_token() {
     let mut first = found(&certs, old);
     let issuer = serve(&certs, &["--endpoints", &format!("https://{}", old.0)]);
     eventually("a write", || {
-        (etcdctl(&certs, old.0, &["put", "k", "1"]).code == Some(0)).then_some(())
+        (as_admin(&certs, old.0, &["put", "k", "1"]).code == Some(0)).then_some(())
     });
-    let listed = etcdctl(&certs, old.0, &["member", "list"]).good().stdout;
+    let listed = as_admin(&certs, old.0, &["member", "list"]).good().stdout;
     let id = listed.split(',').next().unwrap();
     let urls = [format!("--client-url=https://{}", new.0), format!("--peer-url=https://{}", new.1)];
     let mut command = Kind::Ours.command("etcdctl");
@@ -171,7 +171,7 @@ fn a_member_that_replaces_another_joins_with_a_token() {
     let _second = start(&home);
     assert_eq!(first.wait_end().code(), Some(0), "{:?}", first.output());
     eventually("the new member to have what the old one had", || {
-        let got = etcdctl(&certs, new.0, &["get", "k"]);
+        let got = as_admin(&certs, new.0, &["get", "k"]);
         (got.stdout == "k\n1\n").then_some(())
     });
 }
@@ -288,7 +288,7 @@ fn a_dead_member_is_replaced_by_the_commands_that_are_printed() {
     // The peer URL is in use, so this request only probes the cluster's health and adds no member.
     let taken = format!("--peer-urls=https://{}", first.1);
     eventually("the others to miss it", || {
-        let refused = etcdctl(certs, first.0, &["member", "add", "x", "--learner", &taken]);
+        let refused = as_admin(certs, first.0, &["member", "add", "x", "--learner", &taken]);
         refused.stderr.contains("unhealthy cluster").then_some(())
     });
     let home = certs.home.path("new");

@@ -350,9 +350,9 @@ fn a_lost_issuers_certificate_is_shown_before_new_cas_sign_and_does_not_survive_
     lost.enter("cert join", &first.token("m2", CAN_ISSUE)).good();
     lost.start_issuer();
     wait_until_known(&first, &[&lost]);
-    let listed = first.etcdctl("member list").good().stdout;
+    let listed = first.as_admin("member list").good().stdout;
     let learner = listed.lines().find(|line| line.ends_with("true")).unwrap();
-    first.etcdctl(&format!("member remove {}", learner.split(',').next().unwrap())).good();
+    first.as_admin(&format!("member remove {}", learner.split(',').next().unwrap())).good();
     first.etcd("cert revoke m2").good();
     let rotate = |words: &str| {
         first.etcd(&format!("cert rotate-ca {words} --endpoints={}", url(first.at.0)))

@@ -46,8 +46,8 @@ pub(super) fn remove(member: &Machine, at: &Machine, voters: usize) {
     let id = member.id_in(&at.wait_for_voters(voters));
     eventually("its poll", || has_file(at, &format!("ca/reports/{id}.json")).then_some(()));
     eventually("the removal", || {
-        at.etcdctl(&format!("member remove {id}"));
-        let listed = at.etcdctl("member list");
+        at.as_admin(&format!("member remove {id}"));
+        let listed = at.as_admin("member list");
         (listed.code == Some(0) && !listed.stdout.contains(&id)).then_some(())
     });
 }
@@ -142,11 +142,11 @@ fn a_member_without_ca_keys_dismisses_another_and_ends_its_issuer() {
         )
     };
     for (user, role) in [("root", "root"), ("admin", "root"), ("etcd-issuer", "etcd:join")] {
-        first.etcdctl(&format!("role add {role}"));
-        first.etcdctl(&format!("user add {user} --no-password")).good();
-        first.etcdctl(&format!("user grant-role {user} {role}")).good();
+        first.as_admin(&format!("role add {role}"));
+        first.as_admin(&format!("user add {user} --no-password")).good();
+        first.as_admin(&format!("user grant-role {user} {role}")).good();
     }
-    first.etcdctl("auth enable").good();
+    first.as_admin("auth enable").good();
     assert_refused(&second.etcd("cert leave m1"), "nothing was changed");
     assert_refused(&second.etcd("cert leave m9"), "no record of a member certificate");
     third.enter("cert join", &first.token("m3", &["--can-issue"])).good();

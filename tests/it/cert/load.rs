@@ -36,7 +36,7 @@ impl Cluster {
         let issuer = enrol::serve(&certs, &["--endpoints", &url(addresses[0].0)]);
         point_at(&certs, &issuer);
         eventually("a write", || {
-            let put = enrol::etcdctl(&certs, addresses[0].0, &["put", "k", "1"]);
+            let put = enrol::as_admin(&certs, addresses[0].0, &["put", "k", "1"]);
             (put.code == Some(0)).then_some(())
         });
         for (addr, name) in addresses[1..].iter().zip(["m2", "m3"]) {

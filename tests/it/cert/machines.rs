@@ -105,25 +105,25 @@ impl Machine {
     }
 
     /// Runs `etcdctl` at this member, with this machine's own administrator's certificate.
-    pub(super) fn etcdctl(&self, words: &str) -> CommandOutput {
-        enrol::etcdctl(&self.certs, self.at.0, &words.split(' ').collect::<Vec<_>>())
+    pub(super) fn as_admin(&self, words: &str) -> CommandOutput {
+        enrol::as_admin(&self.certs, self.at.0, &words.split(' ').collect::<Vec<_>>())
     }
 
     pub(super) fn put(&self, key: &str, value: &str) {
         let put = format!("put {key} {value}");
-        eventually("a write", || (self.etcdctl(&put).code == Some(0)).then_some(()));
+        eventually("a write", || (self.as_admin(&put).code == Some(0)).then_some(()));
     }
 
     pub(super) fn wait_for_value(&self, key: &str, value: &str) {
         let get = format!("get {key}");
         let expected = format!("{key}\n{value}\n");
-        eventually("the value", || (self.etcdctl(&get).stdout == expected).then_some(()));
+        eventually("the value", || (self.as_admin(&get).stdout == expected).then_some(()));
     }
 
     /// Waits until the cluster consists of so many started voters; returns the member list.
     pub(super) fn wait_for_voters(&self, count: usize) -> String {
         eventually("the voters", || {
-            let listed = self.etcdctl("member list").stdout;
+            let listed = self.as_admin("member list").stdout;
             let is_voter = |line: &str| line.contains(", started,") && line.ends_with("false");
             (listed.lines().count() == count && listed.lines().all(is_voter)).then_some(listed)
         })

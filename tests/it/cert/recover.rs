@@ -23,12 +23,12 @@ impl Machine {
     }
 
     fn revision(&self) -> i64 {
-        self.etcdctl("get k -w json").good().json()["header"]["revision"].as_i64().unwrap()
+        self.as_admin("get k -w json").good().json()["header"]["revision"].as_i64().unwrap()
     }
 
     fn back_up(&self) -> String {
         let path = self.file("etcd-20260102T030405Z.db").display().to_string();
-        self.etcdctl(&format!("snapshot save {path}")).good();
+        self.as_admin(&format!("snapshot save {path}")).good();
         path
     }
 
@@ -52,7 +52,7 @@ impl Machine {
 
     fn wait_for_learners(&self, voters: usize, learners: usize) -> String {
         eventually("the members", || {
-            let listed = self.etcdctl("member list").stdout;
+            let listed = self.as_admin("member list").stdout;
             let count = |end| {
                 listed.lines().filter(|it| it.contains(", started,") && it.ends_with(end)).count()
             };
@@ -100,7 +100,7 @@ fn a_backup_replaces_a_cluster_only_by_force_and_the_former_members_serve_nothin
     first.start();
     first.wait_for_value("k", "1");
     assert_eq!((first.revision(), first.settings()), (seen + BUMP, settings));
-    assert!(first.etcdctl(&format!("get k --rev={seen}")).stderr.contains("compacted"));
+    assert!(first.as_admin(&format!("get k --rev={seen}")).stderr.contains("compacted"));
     for former in [&mut second, &mut third] {
         former.exits_with("has replaced the history");
     }
@@ -194,7 +194,7 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
     second.enter("cert join", &first.token("m2", &[])).good();
     second.start();
     let id = standby.id_in(&first.wait_for_learners(2, 1));
-    assert!(first.etcdctl(&format!("member promote {id}")).stderr.contains("is a standby"));
+    assert!(first.as_admin(&format!("member promote {id}")).stderr.contains("is a standby"));
     assert_says(&standby.etcd("rejoin").good(), &["nothing to repair"]);
     standby.stop_member();
     fs::remove_dir_all(standby.file("far.etcd")).unwrap();
@@ -203,7 +203,7 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
     first.wait_for_learners(2, 1);
     first.put("k", "2");
     eventually("the standby's copy", || {
-        (standby.etcdctl("get k --consistency=s").stdout == "k\n2\n").then_some(())
+        (standby.as_admin("get k --consistency=s").stdout == "k\n2\n").then_some(())
     });
 
     eventually("its mark", || fs::read(standby.file("far.etcd/member/contact")).ok()?.pop());

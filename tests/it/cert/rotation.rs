@@ -120,7 +120,7 @@ fn a_member_that_is_down_blocks_a_rotation_unless_it_is_forced() {
     assert!(forced.stderr.contains("continuing because of --force"), "{}", forced.stderr);
     assert_eq!(forced.json()["phase"], "reissuing");
     eventually("a write through those that are up", || {
-        let put = enrol::etcdctl(&cluster.certs, cluster.addresses[0].0, &["put", "k", "2"]);
+        let put = enrol::as_admin(&cluster.certs, cluster.addresses[0].0, &["put", "k", "2"]);
         (put.code == Some(0)).then_some(())
     });
     // The old CAs are still trusted, so the member can come back and catch up with the rotation.
@@ -231,7 +231,7 @@ fn a_client_with_the_first_root_gets_in_after_two_replacements_that_went_as_prin
         }
     };
     eventually("a write", || {
-        (enrol::etcdctl(&certs, addr.0, &["put", "k", "1"]).code == Some(0)).then_some(())
+        (enrol::as_admin(&certs, addr.0, &["put", "k", "1"]).code == Some(0)).then_some(())
     });
     let rotate = |verb: &str, limit: &str| {
         let timeout = format!("--timeout={limit}");
@@ -277,7 +277,7 @@ fn an_aborted_rotation_restores_the_old_cas() {
         certs.run(&["rotate-ca", verb, &timeout, "--endpoints", &url(addr.0)])
     };
     eventually("a write", || {
-        (enrol::etcdctl(&certs, addr.0, &["put", "k", "1"]).code == Some(0)).then_some(())
+        (enrol::as_admin(&certs, addr.0, &["put", "k", "1"]).code == Some(0)).then_some(())
     });
     // The member's `issuer.json` has the wrong port, so it cannot report that it trusts the new
     // CAs.
@@ -293,10 +293,10 @@ fn an_aborted_rotation_restores_the_old_cas() {
         let facts = CertificateInfo::from_pem("", &text).unwrap().remove(0);
         (facts.issuer == issuers[0]).then_some(())
     });
-    enrol::etcdctl(&certs, addr.0, &["put", "k", "2"]).good();
+    enrol::as_admin(&certs, addr.0, &["put", "k", "2"]).good();
     rotate("abort", "60s").good();
     assert_eq!(subjects(&certs.path("ca.crt")), old);
-    enrol::etcdctl(&certs, addr.0, &["put", "k", "3"]).good();
+    enrol::as_admin(&certs, addr.0, &["put", "k", "3"]).good();
     let nothing = rotate("abort", "0s").good();
     assert!(nothing.stdout.contains("No CA is being replaced"), "{}", nothing.stdout);
 }

@@ -215,7 +215,7 @@ fn a_client_with_authentication() {
         "user grant-role app app",
         "auth enable",
     ] {
-        machine.etcdctl(line).good();
+        machine.as_admin(line).good();
     }
     let run = |line: &str| {
         let words: Vec<_> = line.split(' ').chain(["--command-timeout=30s"]).collect();

@@ -5,7 +5,6 @@ mod writing;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::Output;
 
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::auth_client::AuthClient;
@@ -30,12 +29,8 @@ use crate::support::wait::{comes_true, eventually, within};
 const BLOB: usize = 32 << 10;
 const PAGE: usize = 4096;
 
-fn etcdctl(kind: &Kind, server: &Server, words: &str) -> Output {
-    kind.etcdctl(&server.url()).current_dir(server.home()).args(words.split(' ')).output().unwrap()
-}
-
 fn run_etcdctl(server: &Server, words: &str) -> String {
-    let output = etcdctl(&Kind::Ours, server, words);
+    let output = server.etcdctl(words).output().unwrap();
     assert!(output.status.success(), "{words}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
@@ -185,7 +180,7 @@ async fn a_server_that_is_written_to_is_taken_over_to_the_last_write() {
         run_etcdctl(&source, &format!("compaction {}", newest[9..].split(',').next().unwrap()));
         go_on(&source, seed + 300, 100).await;
         run_etcdctl(&source, "freeze");
-        let refused = etcdctl(&Kind::Ours, &source, "put a b");
+        let refused = source.etcdctl("put a b").output().unwrap();
         assert!(!refused.status.success(), "{refused:?}");
         let ended = tokio::task::block_in_place(|| follower.wait_end());
         assert!(ended.success(), "{}", follower.output().join("\n"));
@@ -297,7 +292,7 @@ async fn users_log_in_at_real_etcd_as_before() {
     compare(&server).await;
     run_etcdctl(&server, "auth enable");
     for who in ["", "--user=ann:other "] {
-        let refused = etcdctl(&Kind::Ours, &server, &format!("{who}snapshot save no.db"));
+        let refused = server.etcdctl(&format!("{who}snapshot save no.db")).output().unwrap();
         assert_eq!(refused.status.code(), Some(5), "{refused:?}");
         assert!(
             !server.home().join("no.db").exists() && !server.home().join("no.db.part").exists()
@@ -315,7 +310,7 @@ async fn users_log_in_at_real_etcd_as_before() {
             "--user=ann:no get a/1",
         ];
         let output_of = |words: &str| {
-            let output = etcdctl(&Kind::Ours, server, words);
+            let output = server.etcdctl(words).output().unwrap();
             (output.status.code(), String::from_utf8(output.stdout).unwrap())
         };
         outputs.push(request.map(output_of));
@@ -369,7 +364,7 @@ async fn wrong_counters_fail_one_snapshot_and_the_next_is_measured() {
     batch.put(Space::Meta, b"freed", &(bytes / 8).to_be_bytes());
     batch.commit().unwrap();
     server.restart();
-    let failed = etcdctl(&Kind::Ours, &server, "snapshot save s.db");
+    let failed = server.etcdctl("snapshot save s.db").output().unwrap();
     assert!(String::from_utf8_lossy(&failed.stderr).contains("pages, expected"), "{failed:?}");
     assert!(!server.home().join("s.db").exists());
     run_etcdctl(&server, "snapshot save s.db");

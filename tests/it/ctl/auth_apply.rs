@@ -4,9 +4,9 @@ use std::fs;
 
 use etcd::certs::Purpose;
 
-use super::{etcdctl, run};
+use super::run;
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::command::{CommandOutput, TIMEOUTS};
+use crate::support::command::{CommandOutput, TIMEOUTS, bare_etcdctl};
 use crate::support::pki::{Pki, valid};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -30,7 +30,7 @@ struct Caller(String, Vec<String>);
 
 impl Caller {
     fn run(&self, line: &str) -> CommandOutput {
-        run(etcdctl(&self.0).args(TIMEOUTS).args(&self.1).args(line.split(' ')))
+        run(bare_etcdctl(&self.0).args(TIMEOUTS).args(&self.1).args(line.split(' ')))
     }
 
     fn out(&self, line: &str) -> String {

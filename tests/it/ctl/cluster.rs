@@ -2,9 +2,10 @@
 
 use std::io::Write;
 
-use super::{etcdctl, run};
+use super::run;
 use crate::support::cluster::requests::{move_leader, put};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::bare_etcdctl;
 use crate::support::http;
 use crate::support::process::Process;
 
@@ -24,11 +25,11 @@ async fn requests_that_a_learner_refuses_are_retried_on_another_member() {
         for words in
             [&["put", "k", "v"][..], &["get", "k"], &["member", "list"], &["lease", "list"]]
         {
-            let ended = run(etcdctl(&endpoints).arg("--command-timeout=1h").args(words));
+            let ended = run(bare_etcdctl(&endpoints).arg("--command-timeout=1h").args(words));
             assert_eq!(ended.code, Some(0), "{words:?}: {ended:?}");
         }
     }
-    let mut alone = etcdctl(&cluster.members[learner].client_address());
+    let mut alone = bare_etcdctl(&cluster.members[learner].client_address());
     let alone = run(alone.args(["--command-timeout=1h", "get", "k"]));
     let words = "Error: etcdserver: rpc not supported for learner\n";
     assert!(alone.code == Some(1) && alone.stderr.ends_with(words), "{alone:?}");
@@ -43,7 +44,7 @@ async fn requests_that_a_learner_refuses_are_retried_on_another_member() {
     let voter = http::request(&cluster.members[0].client_address(), "GET", "/readyz/non_learner");
     assert_eq!((voter.status, voter.body.as_str()), (200, "ok\n"));
     // Retrying on another learner fails in the same way.
-    let mut alone = etcdctl(&format!("{0},{0}", cluster.members[learner].client_address()));
+    let mut alone = bare_etcdctl(&format!("{0},{0}", cluster.members[learner].client_address()));
     let alone = run(alone.args(["get", "k"]));
     assert!(alone.code == Some(1) && alone.stderr.ends_with(words), "{alone:?}");
 }
@@ -56,7 +57,7 @@ async fn member_add_warns_about_a_duplicate_name() {
     let endpoint = cluster.members[0].client_address();
     let urls = format!("--peer-urls={}", cluster.members[index].peer_url());
     let name = cluster.members[0].name.clone();
-    let added = run(etcdctl(&endpoint).args(["member", "add", &name, &urls, "--learner"]));
+    let added = run(bare_etcdctl(&endpoint).args(["member", "add", &name, &urls, "--learner"]));
     assert_eq!(added.code, Some(0), "{added:?}");
     assert!(added.stdout.contains(" added as learner to cluster "), "{added:?}");
     let id = cluster.id(0).await;
@@ -96,7 +97,7 @@ async fn reads_go_through_while_leadership_moves() {
         let reads =
             [&["get", "k"][..], &["member", "list"], &["lease", "list"], &["alarm", "list"]];
         let start = |words: &&[&str]| {
-            Process::start(etcdctl(&endpoints).arg("--command-timeout=1h").args(*words))
+            Process::start(bare_etcdctl(&endpoints).arg("--command-timeout=1h").args(*words))
         };
         let reads: Vec<Process> = reads.iter().map(start).collect();
         move_leader(&cluster.client(leader), next).await.unwrap();
@@ -112,7 +113,7 @@ async fn a_watch_outlives_a_leader_and_not_the_quorum() {
     let leader = cluster.leader().await;
     put(&cluster.client(leader), "k", "first").await;
     let mut watch =
-        Process::start(etcdctl(&all_endpoints(&cluster)).args(["watch", "k", "--rev=1"]));
+        Process::start(bare_etcdctl(&all_endpoints(&cluster)).args(["watch", "k", "--rev=1"]));
     watch.wait_line("the first event", |line| (line == "first").then_some(()));
     cluster.kill(leader);
     let next = cluster.leader().await;
@@ -131,7 +132,7 @@ async fn a_watch_resumes_after_its_last_progress_notification() {
     let client = cluster.client(0);
     put(&client, "k", "first").await;
     let (typed, mut typing) = std::io::pipe().unwrap();
-    let mut command = etcdctl(&cluster.members[0].client_address());
+    let mut command = bare_etcdctl(&cluster.members[0].client_address());
     let mut watch = Process::start_on(command.args(["watch", "-i"]), typed.into());
     writeln!(typing, "watch k --rev=1").unwrap();
     watch.wait_line("the first event", |line| (line == "first").then_some(()));

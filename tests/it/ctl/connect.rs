@@ -13,7 +13,7 @@ use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 use crate::support::{own_network, reference};
 
-fn etcdctl(words: &[&str]) -> Command {
+fn etcdctl_with(words: &[&str]) -> Command {
     let mut command = Kind::Ours.command("etcdctl");
     command.args(words);
     command
@@ -33,7 +33,7 @@ fn flags_hold_over_variables_and_variables_over_the_users_file() {
     std::fs::create_dir(file.parent().unwrap()).unwrap();
     let run = |text: &str, variable: &str, words: &[&str]| {
         std::fs::write(&file, text).unwrap();
-        let mut command = etcdctl(words);
+        let mut command = etcdctl_with(words);
         command.env("XDG_CONFIG_HOME", dir.path()).env("ETCDCTL_ENDPOINTS", variable);
         ended(&mut command)
     };
@@ -104,7 +104,8 @@ fn endpoints_that_hang_refuse_or_are_gone_hold_nothing_up() {
     let endpoints = format!("--endpoints={silent},127.0.0.1:1,{}", server.address());
     // Repeat, because the first endpoint is chosen at random.
     for _ in 0..6 {
-        let put = ended(&mut etcdctl(&[&NO_TIMEOUTS[..], &[&endpoints, "put", "a", "b"]].concat()));
+        let put =
+            ended(&mut etcdctl_with(&[&NO_TIMEOUTS[..], &[&endpoints, "put", "a", "b"]].concat()));
         assert_eq!((put.0, put.1.as_str()), (Some(0), "OK\n"), "{put:?}");
     }
 }
@@ -114,10 +115,10 @@ fn endpoints_share_the_work() {
     let servers = [Server::start(&Kind::Ours), Server::start(&Kind::Ours)];
     for (name, server) in ["one\n", "two\n"].iter().zip(&servers) {
         let endpoints = format!("--endpoints={}", server.address());
-        assert_eq!(ended(&mut etcdctl(&[&endpoints, "put", "name", name.trim()])).0, Some(0));
+        assert_eq!(ended(&mut etcdctl_with(&[&endpoints, "put", "name", name.trim()])).0, Some(0));
     }
     let both = format!("--endpoints={},{}", servers[0].address(), servers[1].address());
-    let get_name = || ended(&mut etcdctl(&[&both, "get", "name", "--print-value-only"])).1;
+    let get_name = || ended(&mut etcdctl_with(&[&both, "get", "name", "--print-value-only"])).1;
     for name in ["one\n", "two\n"] {
         eventually("a response from each", || (get_name() == name).then_some(()));
     }
@@ -128,12 +129,12 @@ fn a_watch_goes_on_at_another_endpoint() {
     let mut servers = [Server::start(&Kind::Ours), Server::start(&Kind::Ours)];
     let put = |server: &Server, value: &str| {
         let endpoints = format!("--endpoints={}", server.address());
-        assert_eq!(ended(&mut etcdctl(&[&endpoints, "put", "k", value])).0, Some(0));
+        assert_eq!(ended(&mut etcdctl_with(&[&endpoints, "put", "k", value])).0, Some(0));
     };
     put(&servers[0], "from 0");
     put(&servers[1], "from 1");
     let both = format!("--endpoints={},{}", servers[0].address(), servers[1].address());
-    let mut watch = Process::start(&mut etcdctl(&[&both, "watch", "k", "--rev=1"]));
+    let mut watch = Process::start(&mut etcdctl_with(&[&both, "watch", "k", "--rev=1"]));
     let first: usize = watch.wait_line("the first event", |line| {
         line.strip_prefix("from ").and_then(|n| n.parse().ok())
     });
@@ -146,7 +147,7 @@ fn a_watch_goes_on_at_another_endpoint() {
 
 /// The hints a failed command gives.
 fn hints(words: &[&str]) -> Vec<String> {
-    let (code, out, err) = ended(&mut etcdctl(words));
+    let (code, out, err) = ended(&mut etcdctl_with(words));
     assert_eq!((code, out.as_str()), (Some(1), ""), "{err}");
     assert!(err.ends_with("Error: context deadline exceeded\n"), "{err}");
     let hints = err.lines().filter_map(|line| line.strip_prefix("hint: "));
@@ -241,11 +242,11 @@ fn insecure_skip_tls_verify_works_with_an_https_endpoint_alone() {
     let endpoints = format!("--endpoints={}", server.url());
     let limits = ["--dial-timeout=1s", "--command-timeout=2s"];
     let words = [&endpoints, "--insecure-skip-tls-verify", "put", "a", "b"];
-    assert_eq!(ended(etcdctl(&words).args(NO_TIMEOUTS)).1, "OK\n");
+    assert_eq!(ended(etcdctl_with(&words).args(NO_TIMEOUTS)).1, "OK\n");
     // TLS is not used if neither the endpoint's scheme nor a flag selects it.
     let plain = format!("--endpoints={}", server.address());
     let words = [&limits[..], &[&plain, "--insecure-skip-tls-verify", "put", "a", "b"]].concat();
-    assert_eq!(ended(&mut etcdctl(&words)).0, Some(1));
+    assert_eq!(ended(&mut etcdctl_with(&words)).0, Some(1));
     let Some(dir) = reference::optional() else { return };
     let mut theirs = Command::new(dir.join("etcdctl"));
     let (code, timeouts) = match reference::level() {
@@ -269,7 +270,7 @@ fn a_server_with_automatic_certificates_is_explained_and_reached() {
     let own = server.home().join("data/fixtures/client/cert.pem");
     for trust in ["--insecure-skip-tls-verify", &format!("--cacert={}", own.display())] {
         let words = [endpoints.as_str(), trust, "put", "a", "b"];
-        assert_eq!(ended(&mut etcdctl(&words)).1, "OK\n", "{trust}");
+        assert_eq!(ended(&mut etcdctl_with(&words)).1, "OK\n", "{trust}");
     }
 }
 

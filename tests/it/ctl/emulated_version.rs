@@ -1,7 +1,8 @@
 //! `etcdctl --emulated-version`: where it is read from, and that it alone selects the layout.
 
-use super::{ended, etcdctl, run};
+use super::{ended, run};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::bare_etcdctl;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 
@@ -14,7 +15,7 @@ fn the_level_comes_from_flag_variable_or_file_and_version_reports_it() {
     std::fs::create_dir(file.parent().unwrap()).unwrap();
     let with = |text: &str, variable: &str, words: &[&str]| {
         std::fs::write(&file, text).unwrap();
-        let mut command = etcdctl("127.0.0.1:1");
+        let mut command = bare_etcdctl("127.0.0.1:1");
         command.env("XDG_CONFIG_HOME", dir.path()).env("ETCDCTL_EMULATED_VERSION", variable);
         run(command.args(words))
     };
@@ -74,7 +75,7 @@ async fn the_layout_follows_the_level_of_etcdctl_and_not_that_of_the_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let print = |words: &[&str]| {
         eventually("a command to succeed", || {
-            let mut command = etcdctl(&cluster.members[0].client_url());
+            let mut command = bare_etcdctl(&cluster.members[0].client_url());
             command.current_dir(dir.path()).args(cluster.client_flags());
             Some(run(command.args(words)))
                 .filter(|ended| ended.code == Some(0))

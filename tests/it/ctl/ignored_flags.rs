@@ -1,8 +1,8 @@
 //! The commands that etcd lacks obey each flag, or say that they do not.
 
+use super::run;
 use super::variables::{complete, offline, own_commands};
-use super::{etcdctl, run};
-use crate::support::command::CommandOutput;
+use crate::support::command::{CommandOutput, bare_etcdctl};
 use crate::support::server::{Kind, Server};
 
 fn is_reported(ended: &CommandOutput, flag: &str) -> bool {
@@ -80,7 +80,7 @@ fn settings_for_all_commands_get_a_warning_and_etcds_commands_stay_silent() {
     }
     for line in ["put k v --hex -w json", "version -w table", "ls --hex"] {
         let ended =
-            run(etcdctl(server.address()).arg("--command-timeout=1m").args(line.split(' ')));
+            run(bare_etcdctl(server.address()).arg("--command-timeout=1m").args(line.split(' ')));
         assert_eq!((ended.code, ended.stderr.as_str()), (Some(0), ""), "{line}");
     }
 }

@@ -1,7 +1,8 @@
 //! `etcdctl` with authentication: failed logins, and expired tokens.
 
-use super::{ended, etcdctl, programs, run};
+use super::{ended, programs, run};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::bare_etcdctl;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
@@ -53,14 +54,14 @@ async fn commands_log_in_again_when_their_token_is_gone() {
     cluster.etcdctl(0, &["auth", "enable"]);
     let address = cluster.members[0].client_address();
     let as_root = |words: &[&str]| {
-        let mut command = etcdctl(&address);
+        let mut command = bare_etcdctl(&address);
         command.arg("--user=root:pw").args(NO_TIMEOUTS).args(words);
         command
     };
     let value = |key: &str| run(&mut as_root(&["get", key, "--print-value-only"])).stdout;
     let source = Server::start(&Kind::Ours);
     let mirror = ["make-mirror", "--dest-user=root:pw", &address];
-    let mut mirror = Process::start(etcdctl(source.address()).args(NO_TIMEOUTS).args(mirror));
+    let mut mirror = Process::start(bare_etcdctl(source.address()).args(NO_TIMEOUTS).args(mirror));
     assert_eq!(ended(&source, &["put", "m", "1"]).code, Some(0));
     eventually("the first copy", || (value("m") == "1\n").then_some(()));
     let mut holding = Process::start(&mut as_root(&["lock", "l"]));

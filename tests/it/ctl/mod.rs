@@ -22,7 +22,7 @@ use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, Stdio};
 
-use crate::support::command::CommandOutput;
+use crate::support::command::{CommandOutput, bare_etcdctl};
 use crate::support::pki::Pki;
 use crate::support::process::Process;
 use crate::support::reference;
@@ -31,12 +31,6 @@ use crate::support::server::{Kind, Server};
 /// Our programs, and etcd's if they are available.
 fn programs() -> Vec<Kind> {
     [Kind::Ours].into_iter().chain(reference::optional().map(Kind::Reference)).collect()
-}
-
-fn etcdctl(endpoint: &str) -> Command {
-    let mut command = Kind::Ours.command("etcdctl");
-    command.arg(format!("--endpoints={endpoint}"));
-    command
 }
 
 fn run(command: &mut Command) -> CommandOutput {
@@ -52,7 +46,7 @@ fn run_with(command: &mut Command, input: &str) -> CommandOutput {
 }
 
 fn ended(server: &Server, words: &[&str]) -> CommandOutput {
-    run(etcdctl(server.address()).args(words))
+    run(bare_etcdctl(server.address()).args(words))
 }
 
 #[test]
@@ -110,10 +104,10 @@ fn exit_codes_distinguish_kinds_of_failure() {
     }
     let none = run(Command::new(Kind::Ours.program("etcdctl")).args(["--endpoints=", "get", "a"]));
     assert_eq!(none.code, Some(2), "{none:?}");
-    let late = run(etcdctl(dead).args(["--command-timeout=2s", "get", "a"]));
+    let late = run(bare_etcdctl(dead).args(["--command-timeout=2s", "get", "a"]));
     assert_eq!(late.code, Some(1));
     assert!(late.stderr.contains("connect: connection refused"), "the cause is reported: {late:?}");
-    let sick = run(etcdctl(dead).args(["--command-timeout=200ms", "endpoint", "health"]));
+    let sick = run(bare_etcdctl(dead).args(["--command-timeout=200ms", "endpoint", "health"]));
     assert_eq!(sick.code, Some(1));
     assert!(sick.stderr.ends_with("Error: unhealthy cluster\n"), "{sick:?}");
 }
@@ -122,7 +116,7 @@ fn exit_codes_distinguish_kinds_of_failure() {
 fn keys_and_values_need_not_be_text() {
     let server = Server::start(&Kind::Ours);
     let key = OsStr::from_bytes(b"k\xff\x01");
-    let put = run(etcdctl(server.address()).arg("put").arg(key).arg("<&>\n"));
+    let put = run(bare_etcdctl(server.address()).arg("put").arg(key).arg("<&>\n"));
     assert_eq!(put.code, Some(0), "{put:?}");
     assert_eq!(
         ended(&server, &["get", "k", "--prefix", "--hex", "--keys-only"]).stdout,
@@ -130,7 +124,7 @@ fn keys_and_values_need_not_be_text() {
     );
     let fields = ended(&server, &["get", "k", "--prefix", "-w", "fields"]).stdout;
     assert!(fields.contains("\"Key\" : \"k\\xff\\x01\"\n\"CreateRevision\" : "), "{fields}");
-    let piped = run_with(etcdctl(server.address()).args(["put", "piped"]), "two\nlines\n");
+    let piped = run_with(bare_etcdctl(server.address()).args(["put", "piped"]), "two\nlines\n");
     assert_eq!(piped.stdout, "OK\n");
     let value = ended(&server, &["get", "piped", "--print-value-only"]).stdout;
     assert_eq!(value, "two\nlines\n\n");
@@ -143,7 +137,7 @@ fn watches_run_commands_with_the_event_in_the_environment() {
         assert_eq!(ended(&server, words).code, Some(0));
     }
     let script = "echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE";
-    let mut watch = etcdctl(server.address());
+    let mut watch = bare_etcdctl(server.address());
     watch.env("PATH", "/usr/bin:/bin");
     watch.args(["watch", "w", "--rev=2", "--", "sh", "-c", script]);
     let mut watch = Process::start(&mut watch);
@@ -162,7 +156,7 @@ fn watches_run_commands_with_the_event_in_the_environment() {
         "\"PUT\" \"w\" \"2\"",
     ];
     assert_eq!(watch.output().get(..11).unwrap_or_default(), expected);
-    let mut failing = etcdctl(server.address());
+    let mut failing = bare_etcdctl(server.address());
     failing.env("PATH", "/usr/bin:/bin").args(["watch", "w", "--rev=2", "--", "false"]);
     let failing = run(&mut failing);
     assert_eq!(failing.code, Some(1));
@@ -173,7 +167,7 @@ fn watches_run_commands_with_the_event_in_the_environment() {
 fn typed_watches_run_side_by_side() {
     let server = Server::start(&Kind::Ours);
     assert_eq!(ended(&server, &["put", "a", "1"]).code, Some(0));
-    let mut command = etcdctl(server.address());
+    let mut command = bare_etcdctl(server.address());
     command.args(["watch", "-i"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
     let mut input = child.stdin.take().unwrap();

@@ -1,7 +1,7 @@
 //! Commands that clean up after a signal, while members of a production cluster are cut off.
 
-use super::etcdctl;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::bare_etcdctl;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 
@@ -9,7 +9,7 @@ const PREFIX: &str = "/etcdctl-check-perf/";
 
 fn start(cluster: &Cluster, members: &[usize], words: &[&str]) -> Process {
     let urls: Vec<String> = members.iter().map(|one| cluster.members[*one].client_url()).collect();
-    Process::start(etcdctl(&urls.join(",")).args(cluster.client_flags()).args(words))
+    Process::start(bare_etcdctl(&urls.join(",")).args(cluster.client_flags()).args(words))
 }
 
 fn has_keys(cluster: &Cluster, member: usize) -> bool {

@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 
 use etcd::types::version::Level;
 
-use crate::support::command::{err, out};
+use crate::support::command::{bare_etcdctl, err, out};
 use crate::support::pki::Pki;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
@@ -15,14 +15,14 @@ use crate::support::terminal::Terminal;
 use crate::support::wait::eventually;
 use crate::support::{http, reference};
 
-fn etcdctl(server: &Server) -> Command {
-    let mut command = super::etcdctl(server.address());
+fn etcdctl_in_home(server: &Server) -> Command {
+    let mut command = bare_etcdctl(server.address());
     command.current_dir(server.home());
     command
 }
 
 fn run(server: &Server, words: &[&str]) -> Output {
-    etcdctl(server).args(words).output().unwrap()
+    etcdctl_in_home(server).args(words).output().unwrap()
 }
 
 fn value(server: &Server, key: &str) -> String {
@@ -64,7 +64,7 @@ fn an_interrupted_snapshot_leaves_no_file() {
     let dir = reference::folder();
     let server = Server::start(&Kind::Reference(dir));
     server.process.signal("STOP");
-    let mut saving = Process::start(etcdctl(&server).args(["snapshot", "save", "s.db"]));
+    let mut saving = Process::start(etcdctl_in_home(&server).args(["snapshot", "save", "s.db"]));
     let part = server.home().join("s.db.part");
     eventually("the unfinished file", || part.exists().then_some(()));
     saving.signal("INT");
@@ -84,7 +84,7 @@ fn a_mirror_follows_puts_and_deletes() {
         assert!(run(&source, &["put", key, value]).status.success());
     }
     let words = ["make-mirror", "--prefix=a/", "--dest-prefix=z/", copy.address()];
-    let mut mirror = Process::start(etcdctl(&source).args(words));
+    let mut mirror = Process::start(etcdctl_in_home(&source).args(words));
     eventually("the copy of what was there", || (value(&copy, "z/a/2") == "two\n").then_some(()));
     assert_eq!(value(&copy, "z/1"), "one\n");
     assert!(run(&source, &["put", "a/3", "three"]).status.success());
@@ -134,7 +134,8 @@ fn an_interrupted_check_leaves_nothing() {
     for (check, prefix) in
         [("perf", "/etcdctl-check-perf/"), ("datascale", "/etcdctl-check-datascale/")]
     {
-        let mut checking = Process::start(etcdctl(&server).args(["check", check, "--load=l"]));
+        let mut checking =
+            Process::start(etcdctl_in_home(&server).args(["check", check, "--load=l"]));
         eventually("the first writes", || (!keys(prefix).is_empty()).then_some(()));
         checking.signal("INT");
         let code = checking.wait_end().code();
@@ -151,7 +152,8 @@ fn an_interrupted_check_leaves_nothing() {
 /// Starts a check on a server of its own, and kills the server once the check writes.
 fn check_without_a_server(check: &str, timeout: &str) -> Process {
     let server = Server::start(&Kind::Ours);
-    let checking = Process::start(etcdctl(&server).args(["check", check, "--load=l", timeout]));
+    let checking =
+        Process::start(etcdctl_in_home(&server).args(["check", check, "--load=l", timeout]));
     let first_key = ["get", "", "--prefix", "--keys-only", "--limit=1"];
     eventually("the first writes", || (!out(&run(&server, &first_key)).is_empty()).then_some(()));
     drop(server);
@@ -192,7 +194,7 @@ fn a_mirror_splits_large_transactions() {
     let copy = Server::start(&Kind::Ours);
     let put = |range: std::ops::Range<u32>| {
         let puts: String = range.map(|key| format!("put many{key:03} x\n")).collect();
-        let mut command = etcdctl(&source);
+        let mut command = etcdctl_in_home(&source);
         let mut child =
             command.arg("txn").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
         write!(child.stdin.take().unwrap(), "\n{puts}\n\n").unwrap();
@@ -201,13 +203,13 @@ fn a_mirror_splits_large_transactions() {
     let count =
         || out(&run(&copy, &["get", "many", "--prefix", "--keys-only"])).lines().count() / 2;
     put(0..1);
-    let mut mirror = Process::start(etcdctl(&source).args(["make-mirror", copy.address()]));
+    let mut mirror = Process::start(etcdctl_in_home(&source).args(["make-mirror", copy.address()]));
     eventually("what was there", || (count() == 1).then_some(()));
     put(1..301);
     eventually("what came at once", || (count() == 301).then_some(()));
     let from =
         ["make-mirror", "--rev=2", "--max-txn-ops=10", "--dest-prefix=other/", copy.address()];
-    let _other = Process::start(etcdctl(&source).args(from));
+    let _other = Process::start(etcdctl_in_home(&source).args(from));
     let others =
         || out(&run(&copy, &["get", "other/", "--prefix", "--keys-only"])).lines().count() / 2;
     eventually("the changes from there on", || (others() == 301).then_some(()));
@@ -236,7 +238,7 @@ fn a_check_of_the_memory_reads_the_metrics_with_and_without_tls() {
     let flags = pki.server_flags();
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
-    let mut command = etcdctl(&server);
+    let mut command = etcdctl_in_home(&server);
     command.args(pki.client_flags("client")).args(["check", "datascale"]);
     let ended = command.output().unwrap();
     assert!(ended.status.success(), "{}{}", out(&ended), err(&ended));
@@ -253,7 +255,7 @@ fn the_status_table_shows_when_certificates_expire() {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
     let status = |format: &str| {
-        let mut command = etcdctl(&server);
+        let mut command = etcdctl_in_home(&server);
         command.args(pki.client_flags("client")).args(["endpoint", "status", "-w", format]);
         out(&command.output().unwrap())
     };

@@ -10,10 +10,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::{etcdctl, run, run_with};
+use super::{run, run_with};
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::command::{CommandOutput, TIMEOUTS};
+use crate::support::command::{CommandOutput, TIMEOUTS, bare_etcdctl};
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -36,7 +36,7 @@ impl Tool {
     }
 
     fn command(&self) -> Command {
-        let mut command = etcdctl(&self.endpoints);
+        let mut command = bare_etcdctl(&self.endpoints);
         command.args(&self.flags);
         command
     }

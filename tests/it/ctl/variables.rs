@@ -1,7 +1,7 @@
 //! The commands that etcd's tools lack obey the variable of each of their flags, or refuse to run.
 
-use super::{etcdctl, run};
-use crate::support::command::{CommandOutput, TIMEOUTS};
+use super::run;
+use crate::support::command::{CommandOutput, TIMEOUTS, bare_etcdctl};
 use crate::support::server::{Kind, Server};
 
 /// The commands of etcd's tools. Every other one is ours, also in one of their groups.
@@ -101,7 +101,7 @@ fn every_command_of_our_own_obeys_or_refuses_the_variable_of_each_flag() {
 fn variables_neither_choose_what_to_undo_nor_disturb_other_commands() {
     let server = Server::start(&Kind::Ours);
     let with = |variables: &[(&str, &str)], line: &str| {
-        let mut command = etcdctl(server.address());
+        let mut command = bare_etcdctl(server.address());
         command.args(TIMEOUTS);
         run(command.envs(variables.iter().copied()).args(line.split(' ')))
     };

@@ -214,8 +214,8 @@ async fn retrying_put(client: &mut RetryingClient, key: &str, value: &str) -> Re
 }
 
 /// The standard output and the standard error of `etcdctl`, which must succeed.
-fn etcdctl(server: &Server, line: &str) -> [String; 2] {
-    let output = CommandOutput::run(Kind::Ours.etcdctl(&server.url()).args(line.split(' '))).good();
+fn outputs(server: &Server, line: &str) -> [String; 2] {
+    let output = CommandOutput::run(&mut server.etcdctl(line)).good();
     [output.stdout, output.stderr]
 }
 
@@ -223,17 +223,17 @@ fn etcdctl(server: &Server, line: &str) -> [String; 2] {
 fn history_that_a_quota_does_not_bound_gets_a_warning_and_is_listed() {
     let set = "limit set prefix /a/ --quota 200kB";
     let compacting = Server::start_with(&Kind::Ours, "http", &["--auto-compaction-retention=1h"]);
-    assert_eq!(etcdctl(&compacting, set)[1], "");
+    assert_eq!(outputs(&compacting, set)[1], "");
     let server = Server::start(&Kind::Ours);
-    let [out, warning] = etcdctl(&server, set);
+    let [out, warning] = outputs(&server, set);
     assert_eq!(out, "Limit set for prefix /a/: quota 200 kB\n");
     assert!(warning.contains("NOSPACE") && warning.contains("--auto-compaction-retention"));
     for key in ["/a/k", "/a/k", "/a/k", "/a/k", "/b/k", "/b/k"] {
-        etcdctl(&server, &format!("put {key} {}", "v".repeat(100_000)));
+        outputs(&server, &format!("put {key} {}", "v".repeat(100_000)));
     }
-    let listed = || etcdctl(&server, "limit list")[0].clone();
+    let listed = || outputs(&server, "limit list")[0].clone();
     assert_eq!(listed(), "prefix /a/: quota 200 kB, used 100 kB (50%), history 300 kB\n");
-    etcdctl(&server, "compact 7 --physical");
+    outputs(&server, "compact 7 --physical");
     assert!(listed().ends_with("history 0 B\n"), "{}", listed());
 }
 
@@ -241,12 +241,12 @@ fn history_that_a_quota_does_not_bound_gets_a_warning_and_is_listed() {
 fn a_rate_that_applies_to_nobody_gets_a_warning() {
     let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
     let warning = |subject: &str| {
-        etcdctl(&server, &format!("--user=root:p limit set {subject} --requests=9"))[1].clone()
+        outputs(&server, &format!("--user=root:p limit set {subject} --requests=9"))[1].clone()
     };
     assert!(warning("user alice").contains("until `etcdctl auth enable`"));
     assert!(warning("certificate alice").contains("does not require client certificates"));
     for line in ["user add root:p", "user add alice:p", "auth enable"] {
-        etcdctl(&server, line);
+        outputs(&server, line);
     }
     assert!(warning("user alcie").contains("there is no such user"));
     assert_eq!(warning("user alice"), "");

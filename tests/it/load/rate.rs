@@ -70,9 +70,8 @@ impl Member {
 
     /// Runs an `etcdctl` with the certificate `client`.
     fn etcdctl(&self, kind: &Kind, words: &[&str]) -> Output {
-        let flags = self.pki.client_flags("client");
-        let flags = flags.iter().map(String::as_str);
-        etcdctl(kind, &self.server, &flags.chain(words.iter().copied()).collect::<Vec<_>>())
+        let mut command = kind.etcdctl(&self.server.url());
+        command.args(self.pki.client_flags("client")).args(words).output().unwrap()
     }
 
     fn limit(&self, flags: &[&str]) {
@@ -109,10 +108,6 @@ impl Member {
     async fn until_counted(&self, action: &str, count: u64) {
         comes_true(action, async || (self.exceeded(action)? >= count).then_some(())).await;
     }
-}
-
-fn etcdctl(kind: &Kind, server: &Server, words: &[&str]) -> Output {
-    kind.etcdctl(&server.url()).args(words).output().unwrap()
 }
 
 fn printed(output: Output) -> String {
@@ -391,7 +386,7 @@ async fn in_production_a_user_is_limited_on_each_member_and_root_is_not() {
 #[test]
 fn limits_are_set_listed_and_deleted() {
     let server = Server::start(&Kind::Ours);
-    let run = |line: &str| etcdctl(&Kind::Ours, &server, &line.split(' ').collect::<Vec<_>>());
+    let run = |line: &str| server.etcdctl(line).output().unwrap();
     assert_eq!(printed(run("limit list")), "");
     printed(run("put /a/k 123456"));
     assert_eq!(
@@ -442,6 +437,6 @@ async fn the_go_client_retries_a_refused_read_and_a_go_etcd_has_no_limits() {
     assert!(member.exceeded("refused").unwrap() > 2);
     printed(member.etcdctl(&go, &["endpoint", "health"]));
 
-    let complaint = complaint(etcdctl(&Kind::Ours, &Server::start(&go), &["limit", "list"]));
+    let complaint = complaint(Server::start(&go).etcdctl("limit list").output().unwrap());
     assert!(complaint.contains("this server has no limits: it is a Go etcd"), "{complaint}");
 }

@@ -18,18 +18,12 @@ use crate::audit;
 use crate::grpc_proxy::Proxy;
 use crate::support::cluster::requests::{self, put, put_op, refusal};
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::command::stdout_of;
+use crate::support::command::{etcdctl, stdout_of};
 use crate::support::server::{Kind, Server};
 use crate::support::wait::{LIMIT, comes_true, within};
 use crate::support::{reference, session};
 
 const DEFINITIONS: &str = "/registry/apiextensions.k8s.io/customresourcedefinitions/";
-
-fn etcdctl(address: &str, words: &str) -> Command {
-    let mut command = Kind::Ours.etcdctl(address);
-    command.args(words.split(' '));
-    command
-}
 
 fn etcdutl(server: &Server, words: &str) -> Command {
     let mut command = Kind::Ours.command("etcdutl");

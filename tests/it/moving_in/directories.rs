@@ -8,7 +8,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::go_etcd::{GoEtcd, releases};
-use super::{assert_says, etcdctl, etcdutl, import, run, serve, try_etcdctl, try_import};
+use super::{assert_says, etcdctl_ok, etcdutl, import, run, serve, try_etcdctl, try_import};
 use crate::support::reference;
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::eventually;
@@ -31,9 +31,9 @@ fn every_release_is_imported_and_counted() {
         assert_says(&said, "imported revision 5 ");
         assert_says(&said, "carried over: keys 2, leases 1, users 2, roles 1, v2 keys 0, ");
         for line in ["auth enable", "user get late --user=late:word"] {
-            etcdctl(ours.address(), line);
+            etcdctl_ok(ours.address(), line);
         }
-        assert_eq!(etcdctl(ours.address(), "get b --rev=4 --user=root:pw"), "b\n2\n");
+        assert_eq!(etcdctl_ok(ours.address(), "get b --rev=4 --user=root:pw"), "b\n2\n");
     }
 }
 
@@ -53,7 +53,7 @@ fn a_password_that_is_only_in_the_log_comes_along() {
         old.process.kill();
         fs::write(&database, before).unwrap();
         let (ours, _) = import(&old.data(), &[]);
-        etcdctl(ours.address(), "put k v --user=root:pw");
+        etcdctl_ok(ours.address(), "put k v --user=root:pw");
         assert!(!try_etcdctl(ours.address(), "put k v --user=root:wrong").0);
     }
 }
@@ -151,7 +151,7 @@ fn what_is_not_understood_is_an_error() {
 /// Restores a snapshot of a server with the tool of `kind`, into `data` in a new directory.
 fn restore(kind: &Kind, address: &str) -> TempDir {
     let home = TempDir::new().unwrap();
-    etcdctl(address, &format!("snapshot save {}", home.path().join("s.db").display()));
+    etcdctl_ok(address, &format!("snapshot save {}", home.path().join("s.db").display()));
     let (is_done, said) =
         run(Command::new(kind.program("etcdutl")).current_dir(home.path()).args([
             "snapshot",
@@ -175,13 +175,13 @@ fn a_freeze_is_not_carried_along_in_either_direction() {
     let restored = serve(restore(&Kind::Ours, &old.address));
     old.process.kill();
     let (imported, _) = import(&old.data(), &[]);
-    etcdctl(imported.address(), "put other 1");
-    etcdctl(imported.address(), "freeze");
+    etcdctl_ok(imported.address(), "put other 1");
+    etcdctl_ok(imported.address(), "freeze");
     let real = Kind::Reference(reference::patched());
     let back = Server::start_on(&real, restore(&real, imported.address()), &[]);
     for server in [&restored, &back] {
-        assert_eq!(etcdctl(server.address(), "get k"), "k\nbefore\n");
-        etcdctl(server.address(), "put k after");
+        assert_eq!(etcdctl_ok(server.address(), "get k"), "k\nbefore\n");
+        etcdctl_ok(server.address(), "put k after");
     }
     let (is_clean, said) = etcdutl(back.home(), &["check", "v2store", "--data-dir=data"]);
     assert!(is_clean, "{said}");

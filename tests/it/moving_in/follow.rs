@@ -34,7 +34,7 @@ pub(super) fn documented(command: &str, exchanged: &[(&str, &str)]) -> Command {
     shell
 }
 
-fn etcdctl(server: &str, line: &str) {
+fn as_root(server: &str, line: &str) {
     let words: Vec<&str> = line.split(' ').collect();
     let more = ["--user=root:pw", "--endpoints", server];
     let ended = run(&Kind::Ours, "etcdctl", &[&words[..], &more].concat());
@@ -56,18 +56,18 @@ fn users_that_change_while_a_server_is_followed_are_taken_over() {
             follow(source.address(), home.path(), &cluster.each_ref().map(String::as_str));
         follower.wait_line("the same history", |line| line.contains("hands over").then_some(()));
         for line in ["user add later:word", "user grant-role later reader", "user delete someone"] {
-            etcdctl(source.address(), line);
+            as_root(source.address(), line);
         }
         for line in ["user add someone:other", "put last x", "del k1", "freeze"] {
-            etcdctl(source.address(), line);
+            as_root(source.address(), line);
         }
         assert!(follower.wait_end().success(), "{}", follower.output().join("\n"));
         let mut ours = Server::start_on(&Kind::Ours, home, &[]);
-        etcdctl(source.address(), "alarm disarm");
+        as_root(source.address(), "alarm disarm");
         let leases = query(&real, source.address(), "lease list");
         let ids = leases["leases"].as_array().unwrap().iter().map(|it| it["id"].as_i64().unwrap());
         for id in ids.filter(|id| id.to_be_bytes().starts_with(b"foll")) {
-            etcdctl(source.address(), &format!("lease revoke {id:x}"));
+            as_root(source.address(), &format!("lease revoke {id:x}"));
         }
         compare(&real, source.address(), ours.address());
         for login in ["later:word", "root:pw"] {
@@ -103,10 +103,10 @@ fn each_member_of_a_new_cluster_follows_on_its_own() {
         followers.push(follower);
         // Advance the source, so that the next member starts from a different snapshot.
         let newest = query(&real, source.address(), "put more x");
-        etcdctl(source.address(), &format!("compaction {}", newest["header"]["revision"]));
-        etcdctl(source.address(), "put more y");
+        as_root(source.address(), &format!("compaction {}", newest["header"]["revision"]));
+        as_root(source.address(), "put more y");
     }
-    etcdctl(source.address(), "freeze");
+    as_root(source.address(), "freeze");
     for follower in &mut followers {
         assert!(follower.wait_end().success(), "{}", follower.output().join("\n"));
     }

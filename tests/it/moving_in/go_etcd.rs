@@ -6,7 +6,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{etcdctl, try_etcdctl};
+use super::{etcdctl_ok, try_etcdctl};
 use crate::support::cluster::address::reserve;
 use crate::support::http::request;
 use crate::support::process::Process;
@@ -91,7 +91,7 @@ impl GoEtcd {
     }
 
     pub(super) fn ctl(&self, line: &str) -> String {
-        etcdctl(&self.address, line)
+        etcdctl_ok(&self.address, line)
     }
 
     pub(super) fn data(&self) -> PathBuf {

@@ -41,7 +41,7 @@ fn try_etcdctl(address: &str, line: &str) -> (bool, String) {
     run(command.args(["--endpoints", address]).args(timeouts).args(line.split(' ')))
 }
 
-fn etcdctl(address: &str, line: &str) -> String {
+fn etcdctl_ok(address: &str, line: &str) -> String {
     let (is_done, said) = try_etcdctl(address, line);
     assert!(is_done, "{line}: {said}");
     said

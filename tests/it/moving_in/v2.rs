@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::go_etcd::{GoEtcd, releases, serves_v2};
-use super::{assert_says, etcdctl, etcdutl, import, try_etcdctl, try_import};
+use super::{assert_says, etcdctl_ok, etcdutl, import, try_etcdctl, try_import};
 use crate::support::http::{request, send_form};
 use crate::support::random::RngExt;
 use crate::support::reference;
@@ -158,7 +158,7 @@ fn keys_directories_ttls_and_indexes_come_along() {
         assert_says(&said, &format!("keys 1, leases 0, users 0, roles 0, {}", counted(&expected)));
         ours.restart();
         assert_goes_on(ours.address(), last);
-        assert_eq!(etcdctl(ours.address(), "get k --rev=2"), "k\nv\n");
+        assert_eq!(etcdctl_ok(ours.address(), "get k --rev=2"), "k\nv\n");
     }
 }
 
@@ -206,7 +206,7 @@ fn users_of_version_2_are_left_behind_only_with_consent() {
 fn check_v2store_finds_such_keys_in_our_own_directory() {
     let mut ours = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
     let check = |ours: &Server| etcdutl(ours.home(), &["check", "v2store", "--data-dir=data"]);
-    etcdctl(ours.address(), "put k v");
+    etcdctl_ok(ours.address(), "put k v");
     ours.process.kill();
     assert_eq!(
         check(&ours),

@@ -6,7 +6,7 @@ use std::thread;
 use super::follower::Follower;
 use super::go_etcd::GoEtcd;
 use super::v2::{assert_goes_on, counted, get, guard, index, nodes, send, write_at_random};
-use super::{assert_says, etcdctl};
+use super::{assert_says, etcdctl_ok};
 use crate::support::cluster::address::reserve;
 use crate::support::http::request;
 use crate::support::reference;
@@ -41,7 +41,7 @@ fn keys_come_along_over_tls_with_those_written_after_the_freeze() {
                 is_noticed.load(Ordering::Relaxed).then_some(())
             });
         });
-        etcdctl(plain, "freeze");
+        etcdctl_ok(plain, "freeze");
         let waits =
             |line: &str| line.starts_with("waiting for writes of API version 2").then_some(());
         follower.process.wait_line("the wait for clients", waits);
@@ -91,7 +91,7 @@ fn keys_of_our_own_cluster_come_along_once() {
     write_at_random(old.address(), 3, 30);
     let follower = Follower::alone(old.address(), &[]).ready();
     send(old.address(), "PUT", "late", "value=1&ttl=5000");
-    etcdctl(old.address(), "freeze");
+    etcdctl_ok(old.address(), "freeze");
     let (ours, _) = follower.serve();
     assert_eq!(nodes(ours.address()), nodes(old.address()));
     assert_eq!(index(ours.address()), index(old.address()));

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::image::in_image;
 use crate::support::cluster::address;
-use crate::support::command::succeeds;
+use crate::support::command::{etcdctl, succeeds};
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{ALONE, Kind, Server};
@@ -42,10 +42,6 @@ fn fails_with(root: &Path, flags: &[&str], words: &str) {
     assert!(process.output().iter().any(|line| line.contains(words)), "no {words:?}");
 }
 
-fn etcdctl(server: &Server, words: &[&str]) -> String {
-    succeeds(Kind::Ours.etcdctl(server.address()).args(words))
-}
-
 /// Two roots of an image: after a failed start, and with what such a start of 0.7.0 has left.
 fn roots_after_a_failed_start() -> [TempDir; 2] {
     let failed = TempDir::new().unwrap();
@@ -61,7 +57,7 @@ fn roots_after_a_failed_start() -> [TempDir; 2] {
 fn serves_the_key(root: TempDir) {
     let command = daemon(root.path());
     let server = Server::launch(root, "http", command);
-    assert_eq!(etcdctl(&server, &["get", "k"]), "k\nkept\n");
+    assert_eq!(succeeds(&mut etcdctl(server.address(), "get k")), "k\nkept\n");
 }
 
 #[test]
@@ -88,8 +84,8 @@ fn a_failed_first_start_leaves_no_member_directory() {
 fn a_store_that_is_restored_after_a_failed_first_start_serves() {
     let source = Server::start(&Kind::Ours);
     let file = source.home().join("snapshot");
-    etcdctl(&source, &["put", "k", "kept"]);
-    etcdctl(&source, &["snapshot", "save", file.to_str().unwrap()]);
+    succeeds(&mut etcdctl(source.address(), "put k kept"));
+    succeeds(etcdctl(source.address(), "snapshot save").arg(&file));
     for root in roots_after_a_failed_start() {
         let volume = root.path().join("volume");
         let mut restore = Kind::Ours.command("etcdutl");
@@ -104,7 +100,7 @@ fn a_store_that_is_restored_after_a_failed_first_start_serves() {
 #[ignore = "needs real etcd"]
 fn a_go_directory_that_arrives_after_a_failed_first_start_is_converted() {
     let mut source = Server::start(&Kind::Reference(reference::folder()));
-    etcdctl(&source, &["put", "k", "kept"]);
+    succeeds(&mut etcdctl(source.address(), "put k kept"));
     source.process.kill();
     for root in roots_after_a_failed_start() {
         let directories = [source.home().join("data"), root.path().join("volume/default.etcd")];

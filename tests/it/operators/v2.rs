@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use crate::support::cluster::Cluster;
 use crate::support::server::Kind;
 
-fn etcdctl() -> Command {
+fn etcdctl_v2() -> Command {
     let mut command = Kind::Ours.command("etcdctl");
     command.env("ETCDCTL_API", "2").args(["--timeout=60s", "--total-timeout=60s"]);
     command
@@ -24,5 +24,5 @@ fn run_at(cluster: &Cluster, member: usize, words: &[&str]) -> Output {
             .replace("--key=", "--key-file=")
     });
     let url = cluster.members[member].client_url();
-    etcdctl().args(flags).args(["-C", &url]).args(words).output().unwrap()
+    etcdctl_v2().args(flags).args(["-C", &url]).args(words).output().unwrap()
 }

@@ -65,10 +65,10 @@ impl StatefulSet {
 
     /// Runs `etcdctl` with the files that a pod keeps for `kubectl exec`.
     pub(super) fn exec(&self, ordinal: usize, words: &[&str]) -> Output {
-        self.etcdctl(ordinal).args(words).output().unwrap()
+        self.exec_command(ordinal).args(words).output().unwrap()
     }
 
-    pub(super) fn etcdctl(&self, ordinal: usize) -> Command {
+    pub(super) fn exec_command(&self, ordinal: usize) -> Command {
         let address = self.kubelet.address(ordinal, self.kubelet.ports.client);
         let mut command = Kind::Ours.command("etcdctl");
         command.env("ETCDCTL_ENDPOINTS", format!("https://{address}"));

@@ -20,7 +20,7 @@ const FOR_MACHINES: [&str; 7] = [
 /// Waits for a report that has all of `texts`. The command runs with the files of the first of
 /// `pods`, and with its variables if `is_inside`. It is given their addresses, since there is no DNS.
 async fn report(set: &StatefulSet, pods: &[usize], is_inside: bool, texts: &[&str]) -> String {
-    let mut command = set.etcdctl(pods[0]);
+    let mut command = set.exec_command(pods[0]);
     let port = set.kubelet.ports.client;
     let urls = pods.iter().map(|pod| format!("https://{}", set.kubelet.address(*pod, port)));
     command.env("ETCDCTL_ENDPOINTS", urls.collect::<Vec<_>>().join(","));

@@ -38,6 +38,18 @@ impl CommandOutput {
     }
 }
 
+/// Our `etcdctl` with [`TIMEOUTS`]. Single spaces separate the arguments in `line`.
+pub(crate) fn etcdctl(endpoint: &str, line: &str) -> Command {
+    let mut command = Kind::Ours.etcdctl(endpoint);
+    command.args(line.split(' '));
+    command
+}
+
+/// Our `etcdctl` as a user runs it, for tests of its own defaults.
+pub(crate) fn bare_etcdctl(endpoints: &str) -> Command {
+    Kind::Ours.bare_etcdctl(endpoints)
+}
+
 /// Runs our `etcdutl` in `home`.
 pub(crate) fn etcdutl(home: &Path, words: &[&str]) -> Output {
     Kind::Ours.command("etcdutl").current_dir(home).args(words).output().unwrap()

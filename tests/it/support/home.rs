@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::str::SplitWhitespace;
 
 use tempfile::TempDir;
 
@@ -55,8 +56,12 @@ impl Home {
     /// temporary files here.
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut words = line.split_whitespace();
-        let mut command = self.program(words.next().unwrap());
-        command.env("TMPDIR", self.dir()).envs(TIMEOUT_VARIABLES).args(words);
+        self.prepare(Kind::Ours.command(words.next().unwrap()), words)
+    }
+
+    fn prepare(&self, mut command: Command, words: SplitWhitespace<'_>) -> Command {
+        command.current_dir(self.dir()).env("TMPDIR", self.dir());
+        command.envs(TIMEOUT_VARIABLES).args(words);
         command
     }
 
@@ -96,7 +101,8 @@ impl Home {
 impl Member<'_> {
     #[track_caller]
     pub(crate) fn etcdctl(&self, words: &str) -> String {
-        self.home.ok(&format!("etcdctl --endpoints={} {words}", self.address))
+        let command = Kind::Ours.bare_etcdctl(&self.address);
+        stdout_of(&mut self.home.prepare(command, words.split_whitespace()))
     }
 
     pub(crate) fn stop(mut self) {

@@ -6,7 +6,7 @@ use std::process::Command;
 use etcd::types::version::Level;
 use tempfile::TempDir;
 
-use crate::support::command::TIMEOUTS;
+use crate::support::command::{TIMEOUTS, etcdctl};
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 use crate::support::{http, reference};
@@ -41,10 +41,17 @@ impl Kind {
         command
     }
 
+    /// `etcdctl` with no flag but the endpoints, and so with its short default timeouts.
+    pub(crate) fn bare_etcdctl(&self, endpoints: &str) -> Command {
+        let mut command = self.command("etcdctl");
+        command.arg(format!("--endpoints={endpoints}"));
+        command
+    }
+
     /// `etcdctl` for one endpoint, with [`TIMEOUTS`].
     pub(crate) fn etcdctl(&self, endpoint: &str) -> Command {
-        let mut command = self.command("etcdctl");
-        command.args(["--endpoints", endpoint]).args(TIMEOUTS);
+        let mut command = self.bare_etcdctl(endpoint);
+        command.args(TIMEOUTS);
         command
     }
 
@@ -176,6 +183,13 @@ impl Server {
     /// The server's working directory; its data directory is `data` inside it.
     pub(crate) fn home(&self) -> &Path {
         self.home.path()
+    }
+
+    /// [`etcdctl`] for this server, in the server's working directory.
+    pub(crate) fn etcdctl(&self, line: &str) -> Command {
+        let mut command = etcdctl(&self.url(), line);
+        command.current_dir(self.home());
+        command
     }
 }
 

@@ -31,7 +31,7 @@ use crate::support::server::{Kind, Server};
 
 /// An `etcdctl` command whose only variable is `PATH`, where etcdctl 3.7 finds `stty`.
 /// Ours emulates the release of the reference.
-fn etcdctl(program: &Kind, server: &Server) -> Command {
+fn compared_etcdctl(program: &Kind, server: &Server) -> Command {
     let mut command = program.command("etcdctl");
     command.env("PATH", "/usr/bin:/bin").current_dir(server.home());
     command.args(level_flag(program)).arg(format!("--endpoints={}", server.address()));
@@ -44,7 +44,7 @@ fn level_flag(program: &Kind) -> Option<String> {
 
 /// Starts a command that keeps running.
 fn start(program: &Kind, server: &Server, text: &str) -> Process {
-    Process::start(etcdctl(program, server).args(words(text)))
+    Process::start(compared_etcdctl(program, server).args(words(text)))
 }
 
 /// Runs commands with our `etcdctl`, and asserts that they succeed.

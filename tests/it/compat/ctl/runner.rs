@@ -47,7 +47,7 @@ impl<'a> Runner<'a> {
     }
 
     fn run(&self, line: &Line, arguments: &str) -> (Option<i32>, String, String) {
-        let mut child = super::etcdctl(self.program, self.server)
+        let mut child = super::compared_etcdctl(self.program, self.server)
             .envs(line.environment.iter().copied())
             .args(self.flags)
             .args(words(arguments))

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use crate::compat::ctl::{etcdctl, four_ways, line, mask_output, run, start};
+use crate::compat::ctl::{compared_etcdctl, four_ways, line, mask_output, run, start};
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
@@ -42,8 +42,10 @@ fn interactive_watches_match_etcd() {
     four_ways(|program, server| {
         let server = with_history(server);
         let (typed, mut typing) = std::io::pipe().unwrap();
-        let watch =
-            Process::start_on(etcdctl(program, &server).args(["watch", "-i"]), typed.into());
+        let watch = Process::start_on(
+            compared_etcdctl(program, &server).args(["watch", "-i"]),
+            typed.into(),
+        );
         let mut type_line = |text: &str, count: usize| {
             writeln!(typing, "{text}").unwrap();
             wait_for_lines(&watch, count);

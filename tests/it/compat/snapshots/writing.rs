@@ -4,7 +4,7 @@
 use etcd::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
 use tokio::task::block_in_place;
 
-use super::{etcdctl, facts, restored, run_etcdctl};
+use super::{facts, restored, run_etcdctl};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put};
@@ -57,7 +57,7 @@ fn a_name_that_is_too_long_for_a_bbolt_key_is_refused() {
     let longest = "n".repeat(32_768);
     for add in ["role add", "user add --no-password"] {
         run_etcdctl(&server, &format!("{add} {longest}"));
-        let refused = etcdctl(&Kind::Ours, &server, &format!("{add} {longest}n"));
+        let refused = server.etcdctl(&format!("{add} {longest}n")).output().unwrap();
         assert!(String::from_utf8_lossy(&refused.stderr).contains("at most 32768"), "{add}");
     }
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use etcd::proto::etcdserverpb::{AuthenticateRequest, MemberRemoveRequest, RangeRequest};
 use prost::encoding::{bytes, uint64};
 
-use super::super::{assert_says, etcdctl, run, try_etcdctl};
+use super::super::{assert_says, etcdctl_ok, run, try_etcdctl};
 use super::{Log, command, launch_go, releases, revert};
 use crate::durability::full::SmallDisk;
 use crate::durability::power::walk;
@@ -31,7 +31,7 @@ async fn fill(cluster: &mut Cluster) -> (i64, u64) {
     rpc(client.cluster().member_remove(MemberRemoveRequest { id })).await.unwrap();
     cluster.add(0, true).await;
     for line in ["compact 3", "role add r", "user add root:pw", "user grant-role root root"] {
-        etcdctl(&cluster.members[0].client_address(), line);
+        etcdctl_ok(&cluster.members[0].client_address(), line);
     }
     (lease, id)
 }
@@ -47,7 +47,7 @@ async fn every_release_goes_on_with_the_same_data_and_ids() {
         let members = cluster.list(0).await;
         let hash = cluster.hash(0, 0).await;
         let before = cluster.status(0).await;
-        etcdctl(&address, "auth enable");
+        etcdctl_ok(&address, "auth enable");
         let login = AuthenticateRequest { name: "root".into(), password: "pw".into() };
         let token = rpc(client.auth().authenticate(login)).await.unwrap().token;
         cluster.kill(0);
@@ -67,8 +67,8 @@ async fn every_release_goes_on_with_the_same_data_and_ids() {
         request.metadata_mut().insert("token", token.parse().unwrap());
         let refused = rpc(cluster.another_client(0).kv().range(request)).await.unwrap_err();
         assert_eq!(refused.message(), "etcdserver: invalid auth token");
-        assert_eq!(etcdctl(&address, "role list --user=root:pw"), "r\n");
-        etcdctl(&address, "auth disable --user=root:pw");
+        assert_eq!(etcdctl_ok(&address, "role list --user=root:pw"), "r\n");
+        etcdctl_ok(&address, "auth disable --user=root:pw");
 
         let client = cluster.another_client(0);
         cluster.members[0].client = client.clone();
@@ -114,7 +114,7 @@ fn serves(cluster: &mut Cluster, release: Option<&Path>) -> bool {
         (is_serving || process.has_ended()).then_some(is_serving)
     });
     if is_serving {
-        assert_eq!(etcdctl(&address, "get k"), "k\nv\n");
+        assert_eq!(etcdctl_ok(&address, "get k"), "k\nv\n");
     } else {
         assert!(!process.wait_end().success());
     }
@@ -179,7 +179,7 @@ async fn the_output_names_what_the_go_etcd_treats_differently() {
     let address = cluster.members[0].client_address();
     http::request(&address, "PUT", "/v2/keys/old?value=1");
     for line in ["put k v", "limit set user alice --requests 100", "freeze"] {
-        etcdctl(&address, line);
+        etcdctl_ok(&address, line);
     }
     cluster.stop(0);
     let data = cluster.members[0].data();
@@ -200,8 +200,8 @@ async fn the_output_names_what_the_go_etcd_treats_differently() {
     assert!(serves(&mut cluster, Some(&reference::patched())));
     cluster.restart(0).await;
     assert!(!try_etcdctl(&address, "put k w").0);
-    etcdctl(&address, "alarm disarm");
-    etcdctl(&address, "put k w");
+    etcdctl_ok(&address, "alarm disarm");
+    etcdctl_ok(&address, "put k w");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::process::Output;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use super::etcdctl;
+use super::etcdctl_v2;
 use crate::support::command::text;
 use crate::support::http::{request, send_form};
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 
 fn backup(data_dir: &Path, backup_dir: &Path, more: &[&str]) -> Output {
-    let mut command = etcdctl();
+    let mut command = etcdctl_v2();
     command.args(["backup", "--data-dir"]).arg(data_dir).arg("--backup-dir").arg(backup_dir);
     command.args(more).output().unwrap()
 }
@@ -76,7 +76,10 @@ fn a_backup_takes_a_separate_log_and_overwrites_nothing() {
     for (ended, why) in [
         (backup(&server.home().join("none"), &target, &[]), "none"),
         (backup(&data, &target, &[]), "wal"),
-        (etcdctl().args(["backup", "--data-dir", "x"]).output().unwrap(), "\"backup-dir\" not set"),
+        (
+            etcdctl_v2().args(["backup", "--data-dir", "x"]).output().unwrap(),
+            "\"backup-dir\" not set",
+        ),
     ] {
         assert!(ended.status.code() == Some(1) && text(&ended.stderr).contains(why), "{ended:?}");
         assert!(!target.exists());

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use super::{etcdctl, run_at};
+use super::{etcdctl_v2, run_at};
 use crate::support::cluster::address::reserve;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::text;
@@ -88,7 +88,7 @@ fn the_transcript_of_v2_commands_holds_for_the_real_etcdctl_and_the_real_server(
 fn updatedir_sets_the_ttl_of_a_directory() {
     let server = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
     let run = |words: &[&str]| {
-        etcdctl().args(["--no-sync", "-C", server.address()]).args(words).output().unwrap()
+        etcdctl_v2().args(["--no-sync", "-C", server.address()]).args(words).output().unwrap()
     };
     assert!(run(&["set", "/d/key", "kept"]).status.success());
     let updated = text(&run(&["-o", "json", "updatedir", "/d", "--ttl", "1000"]).stdout);
@@ -107,7 +107,7 @@ fn what_is_not_served_of_v2_says_why() {
         (&["role", "add", "x"], 1, "users and roles of API version 2 are not served"),
         (&["auth", "enable"], 1, "users and roles of API version 2 are not served"),
     ] {
-        let ended = etcdctl().args(["--endpoints", &server.url()]).args(words).output().unwrap();
+        let ended = etcdctl_v2().args(["--endpoints", &server.url()]).args(words).output().unwrap();
         assert_eq!(ended.status.code(), Some(code), "{words:?}: {ended:?}");
         assert!(text(&ended.stderr).contains(why), "{words:?}: {ended:?}");
     }
@@ -192,7 +192,7 @@ async fn v2_commands_work_with_certificates_and_change_no_members_once_there_are
         text(&ended.stderr).contains("authentication is on").then_some(())
     });
     let anonymous =
-        etcdctl().args(["-C", &cluster.members[0].client_url(), "ls"]).output().unwrap();
+        etcdctl_v2().args(["-C", &cluster.members[0].client_url(), "ls"]).output().unwrap();
     assert_eq!(anonymous.status.code(), Some(4), "{anonymous:?}");
     cluster.kill(2);
     let degraded = await_health(&cluster, 5, "cluster is degraded\n");

@@ -237,8 +237,7 @@ impl Cluster {
 
     /// Runs `etcdctl` against a member and returns its output; panics if it fails.
     pub(crate) fn etcdctl(&self, member: usize, words: &[&str]) -> String {
-        let mut command = Kind::Ours.command("etcdctl");
-        command.arg("--endpoints").arg(self.members[member].client_url());
+        let mut command = Kind::Ours.bare_etcdctl(&self.members[member].client_url());
         command.envs(TIMEOUT_VARIABLES);
         command.args(self.client_flags());
         let ended = command.args(words).output().unwrap();
