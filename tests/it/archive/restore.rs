@@ -183,7 +183,7 @@ async fn three_members_restored_to_one_revision_form_a_cluster() {
         cluster.wait_ready(member).await;
         assert_eq!(State::of(&cluster.client(member)).await, wanted);
     }
-    let request = crate::support::session::put("after", "x");
+    let request = crate::support::session::put_request("after", "x");
     let write = |client: Client| {
         let request = request.clone();
         async move { client.kv().put(request).await }

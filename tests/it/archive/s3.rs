@@ -16,7 +16,7 @@ use super::merging::{OFTEN, assert_whole, write_singly};
 use super::restore::{assert_restores_all, change_everything};
 use crate::support::cluster::requests::try_put;
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,7 +47,8 @@ async fn a_snapshot_of_several_parts_comes_back_from_a_bucket() {
     for number in 0..6 {
         let mut value = vec![0; 1 << 20];
         random.fill(&mut value);
-        let request = PutRequest { value: value.into(), ..put(&format!("large/{number}"), "") };
+        let request =
+            PutRequest { value: value.into(), ..put_request(&format!("large/{number}"), "") };
         try_put(&client, request).await.unwrap();
     }
     archive.agent(&endpoints(&cluster), &[]).stop();

@@ -85,11 +85,11 @@ fn post(server: &Server, path: &str, body: &Value) -> HttpResponse {
     http::post(server.address(), path, &[], &body.to_string())
 }
 
-fn put(server: &Server, key: &str) -> HttpResponse {
+fn put_json(server: &Server, key: &str) -> HttpResponse {
     post(server, "/v3/kv/put", &json!({"key": STANDARD.encode(key), "value": "dg=="}))
 }
 
-fn get(server: &Server, key: &str) -> HttpResponse {
+fn get_json(server: &Server, key: &str) -> HttpResponse {
     post(server, "/v3/kv/range", &json!({"key": STANDARD.encode(key)}))
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{LOG, get, keys, line, matching, put, start, stop, verify};
+use super::{LOG, get_json, keys, line, matching, put_json, start, stop, verify};
 use crate::durability::shim;
 use crate::support::http;
 use crate::support::server::{Kind, Server};
@@ -32,7 +32,7 @@ fn start_on_bad_disk(dir: &Path, mode: &str) -> Server {
 
 /// Repeats a put until it succeeds: on a busy machine a healthy disk may lag, too.
 fn put_at_last(server: &Server, key: &str) {
-    eventually("a put", || (put(server, key).status == 200).then_some(()));
+    eventually("a put", || (put_json(server, key).status == 200).then_some(()));
 }
 
 #[test]
@@ -44,14 +44,14 @@ fn in_the_refusing_mode_nothing_happens_that_is_not_recorded() {
     for fault in ["write audit.log 28\n", "sync audit.log 5\n"] {
         put_at_last(&server, "before");
         fs::write(&rules, fault).unwrap();
-        let refused = put(&server, "refused");
+        let refused = put_json(&server, "refused");
         assert!(
             refused.status == 503 && refused.body.contains("was not executed"),
             "{}",
             refused.body
         );
         eventually("the metric", || (server.metric(FAILING) == 1.0).then_some(()));
-        assert_eq!(get(&server, "before").status, 503);
+        assert_eq!(get_json(&server, "before").status, 503);
         assert_eq!(http::request(server.address(), "PUT", "/v2/keys/refused").status, 503);
         let mut watch = Socket::open(server.address(), "/v3/watch", &[]).unwrap();
         watch.send(json!({"create_request": {"key": "eA=="}}).to_string());
@@ -66,7 +66,7 @@ fn in_the_refusing_mode_nothing_happens_that_is_not_recorded() {
         fs::remove_file(&rules).unwrap();
         for key in ["refused", "/_etcd/v2/refused"] {
             let read =
-                eventually("a read", || Some(get(&server, key)).filter(|it| it.status == 200));
+                eventually("a read", || Some(get_json(&server, key)).filter(|it| it.status == 200));
             assert!(!read.body.contains("kvs"), "{}", read.body);
         }
     }
@@ -93,14 +93,14 @@ fn endpoint_health_passes_on_a_full_audit_disk_but_reads_no_value() {
     let health = server.etcdctl("endpoint health").output().unwrap();
     assert!(health.status.success(), "{health:?}");
     assert!(server.etcdctl("member list").output().unwrap().status.success());
-    assert_eq!(get(&server, "other").status, 503);
+    assert_eq!(get_json(&server, "other").status, 503);
     let range = json!({"key": "aGVhbHRo", "range_end": "AA=="});
     assert_eq!(super::post(&server, "/v3/kv/range", &range).status, 503);
     fs::remove_file(&rules).unwrap();
     line(&log, &json!({"keys": keys("get", "health"), "result": "OK"}));
     put_at_last(&server, "health");
     fs::write(&rules, "write audit.log 28\n").unwrap();
-    assert_eq!(get(&server, "health").status, 503);
+    assert_eq!(get_json(&server, "health").status, 503);
 }
 
 #[test]
@@ -110,9 +110,9 @@ fn in_the_dropping_mode_requests_go_on_and_lines_wait_for_the_disk() {
     let rules = dir.path().join(RULES);
     let mut server = start_on_bad_disk(dir.path(), "drop");
     fs::write(&rules, "write audit.log 28\n").unwrap();
-    assert_eq!(put(&server, "a").status, 200);
+    assert_eq!(put_json(&server, "a").status, 200);
     eventually("the metric", || (server.metric(FAILING) == 1.0).then_some(()));
-    assert_eq!(put(&server, "b").status, 200);
+    assert_eq!(put_json(&server, "b").status, 200);
     fs::remove_file(&rules).unwrap();
     line(&log, &json!({"keys": keys("put", "b")}));
     eventually("the recovery", || (server.metric(FAILING) == 0.0).then_some(()));
@@ -129,14 +129,14 @@ fn a_receiver_that_lags_or_restarts_refuses_requests_until_it_is_back() {
     let stalled = UnixDatagram::bind(&path).unwrap();
     let output = format!("--audit-log-output=syslog:{}", path.display());
     let server = Server::start_with(&Kind::Ours, "http", &[&output, "--audit-log-mode=refuse"]);
-    eventually("a refusal", || (get(&server, "a").status == 503).then_some(()));
+    eventually("a refusal", || (get_json(&server, "a").status == 503).then_some(()));
     drop(stalled);
     fs::remove_file(&path).unwrap();
     let restarted = UnixDatagram::bind(&path).unwrap();
     // It must read while a request waits: the socket holds fewer lines than the refusals have left.
     let receiver = restarted.try_clone().unwrap();
     let reading = std::thread::spawn(move || while receiver.recv(&mut [0; 1024]).unwrap() > 0 {});
-    eventually("a response", || (get(&server, "a").status == 200).then_some(()));
+    eventually("a response", || (get_json(&server, "a").status == 200).then_some(()));
     restarted.shutdown(std::net::Shutdown::Read).unwrap();
     reading.join().unwrap();
 }
@@ -151,7 +151,7 @@ fn the_chain_goes_on_across_rotation_compression_a_kill_and_logrotate() {
         let txn = json!({"success": vec![&get; 128]});
         assert_eq!(super::post(&server, "/v3/kv/txn", &txn).status, 200);
     }
-    assert_eq!(put(&server, "marker").status, 200);
+    assert_eq!(put_json(&server, "marker").status, 200);
     line(&log, &json!({"keys": keys("put", "marker")}));
     eventually("one compressed file beside the log", || {
         let entries = fs::read_dir(log.parent().unwrap()).unwrap();

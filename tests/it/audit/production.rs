@@ -19,7 +19,10 @@ async fn every_acknowledged_write_is_in_a_log_after_all_members_are_killed() {
     let mut cluster = Cluster::start(plan).await;
     let logs: Vec<_> = cluster.members.iter().map(|member| member.home().join(LOG)).collect();
     let root = cluster.client(0);
-    comes_true("a put", async || requests::try_put(&root, session::put("r", "v")).await.ok()).await;
+    comes_true("a put", async || {
+        requests::try_put(&root, session::put_request("r", "v")).await.ok()
+    })
+    .await;
     let by_root =
         line(&logs[0], &json!({"keys": keys("put", "r"), "user": "root", "result": "OK"}));
     assert!(by_root["subject"].as_str().unwrap().contains("CN=root"), "{by_root}");
@@ -31,7 +34,7 @@ async fn every_acknowledged_write_is_in_a_log_after_all_members_are_killed() {
         client.switch_to(number % 3);
         let key = format!("k{number}");
         let write = |client: Client| {
-            let request = session::put(&key, "v");
+            let request = session::put_request(&key, "v");
             async move { client.kv().put(request).await }
         };
         let revision = client.call(write).await.unwrap().header.unwrap().revision;
@@ -64,7 +67,7 @@ async fn a_deletion_is_traced_across_logrotate_and_an_edit_after_a_kill_is_found
     let granted = cluster.etcdctl(member, &["lease", "grant", "3600"]);
     let id = granted.split(' ').nth(1).unwrap();
     let lease = i64::from_str_radix(id, 16).unwrap();
-    let put = Request::RequestPut(PutRequest { lease, ..session::put("/secrets/a", "v") });
+    let put = Request::RequestPut(PutRequest { lease, ..session::put_request("/secrets/a", "v") });
     let txn = TxnRequest { success: vec![RequestOp { request: Some(put) }], ..Default::default() };
     comes_true("a transaction", async || root.kv().txn(txn.clone()).await.ok()).await;
     assert_eq!(line(&log, &json!({"method": "Txn", "result": "OK"}))["keys"][0]["lease"], id);
@@ -104,6 +107,6 @@ async fn a_cluster_whose_audit_output_fails_refuses_requests_and_is_healthy() {
     socket.shutdown(std::net::Shutdown::Read).unwrap();
     reading.join().unwrap();
     cluster.etcdctl(0, &["endpoint", "health", "--cluster"]);
-    let refused = cluster.client(0).kv().put(session::put("k", "v")).await.unwrap_err();
+    let refused = cluster.client(0).kv().put(session::put_request("k", "v")).await.unwrap_err();
     assert!(refused.message().contains("audit log cannot be written"), "{refused}");
 }

@@ -11,7 +11,7 @@ use etcd::proto::v3lockpb::lock_client::LockClient;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use serde_json::json;
 
-use super::{LOG, TO_FILE, keys, line, lines, matching, post, put, start, stop, verify};
+use super::{LOG, TO_FILE, keys, line, lines, matching, post, put_json, start, stop, verify};
 use crate::support::http;
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
@@ -201,7 +201,7 @@ async fn cancelled_and_undecoded_calls_and_large_responses_have_lines() {
     let log = server.home().join(LOG);
     let mut session = Session::connect(&server.url()).await;
     for index in 0..100 {
-        session.kv.put(session::put(&format!("k{index}"), "v")).await.unwrap();
+        session.kv.put(session::put_request(&format!("k{index}"), "v")).await.unwrap();
     }
     let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
     session.kv.range(all).await.unwrap();
@@ -234,7 +234,7 @@ fn a_key_cannot_forge_a_line_and_verify_names_a_changed_one() {
     let log = server.home().join(LOG);
     let forged = format!("\"}}]}}\n{}\n\u{1b}", line(&log, &json!({"method": "Start"})));
     for key in [&forged, "alice", "z"] {
-        assert_eq!(put(&server, key).status, 200);
+        assert_eq!(put_json(&server, key).status, 200);
     }
     stop(&mut server);
     assert_eq!(lines(&log)[1]["keys"], keys("put", &forged));

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{LOG, TO_FILE, get, keys, line, matching, post, put, start, stop};
+use super::{LOG, TO_FILE, get_json, keys, line, matching, post, put_json, start, stop};
 use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind};
@@ -20,7 +20,10 @@ fn sighup_reloads_the_policy_and_a_bad_one_leaves_the_old() {
     let mut stream = Socket::open(server.address(), "/v3/watch", &[]).unwrap();
     let mut round = |number: u8| {
         for key in [format!("/a/{number}"), format!("/b/{number}")] {
-            assert_eq!((put(&server, &key).status, get(&server, &key).status), (200, 200));
+            assert_eq!(
+                (put_json(&server, &key).status, get_json(&server, &key).status),
+                (200, 200)
+            );
         }
         stream.send(json!({"create_request": {"key": "eA=="}}).to_string());
         assert_eq!(stream.next()["result"]["created"], true);
@@ -59,7 +62,7 @@ fn a_prefix_selects_previous_values_and_discovery_and_an_invalid_txn_has_one_lin
     let mut server = start(&[&flag, "--enable-v2"]);
     let log = server.home().join(LOG);
     let request = json!({"key": "YQ==", "prev_kv": true});
-    assert_eq!(put(&server, "a").status, 200);
+    assert_eq!(put_json(&server, "a").status, 200);
     assert_eq!(post(&server, "/v3/kv/put", &request).status, 200);
     let txn = json!({"success": [{"request_delete_range": request}]});
     assert_eq!(post(&server, "/v3/kv/txn", &txn).status, 200);
@@ -88,7 +91,7 @@ fn a_policy_does_what_was_meant_or_names_the_rule_that_cannot() {
     let is_warning = |line: &str| line.contains("has no effect") && line.contains("\"line\":4");
     server.process.wait_line("the warning", |line| is_warning(line).then_some(()));
     for key in ["/other", "/secrets/tmp/a", "/secrets/a"] {
-        assert_eq!(put(&server, key).status, 200);
+        assert_eq!(put_json(&server, key).status, 200);
     }
     line(&log, &json!({"keys": keys("put", "/secrets/a")}));
     assert_eq!(matching(&log, &json!({"method": "Put"})).len(), 1);

@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use serde_json::json;
 
-use super::{anchor, keys, matching, post, put, stop, verdict, verify};
+use super::{anchor, keys, matching, post, put_json, stop, verdict, verify};
 use crate::support::cluster::address;
 use crate::support::http;
 use crate::support::server::{ALONE, Kind, Server};
@@ -21,7 +21,7 @@ fn datagrams(output: &str) -> (u32, [Vec<u8>; 3]) {
     socket.set_read_timeout(Some(LIMIT)).unwrap();
     let output = format!("--audit-log-output={output}:{}", path.display());
     let mut server = Server::start_with(&Kind::Ours, "http", &[&output]);
-    assert_eq!(put(&server, "a\nb").status, 200);
+    assert_eq!(put_json(&server, "a\nb").status, 200);
     stop(&mut server);
     let receive = |()| {
         let mut buffer = [0; 2048];

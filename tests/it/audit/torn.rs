@@ -4,14 +4,14 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{LOG, keys, line, put, run, start, start_and_stop, verdict, verify};
+use super::{LOG, keys, line, put_json, run, start, start_and_stop, verdict, verify};
 
 /// Kills a server after two puts. Returns the lines before those of the puts, and those two.
 fn lines_of_a_killed_server() -> [String; 3] {
     let mut server = start(&[]);
     let log = server.home().join(LOG);
     for key in ["first", "second"] {
-        put(&server, key);
+        put_json(&server, key);
         line(&log, &json!({"keys": keys("put", key)}));
     }
     server.process.kill();

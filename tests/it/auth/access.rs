@@ -5,7 +5,7 @@ use etcd::proto::authpb::permission::Type;
 use super::calls::{Call, Tokens, play};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 
 /// The expected result of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,8 +39,8 @@ fn table() -> Vec<(Call, [Expect; 3])> {
     vec![
         (Call::Get("a", ""), everybody_logged_in),
         (Call::Get("b", ""), root_alone),
-        (Call::Put(put("a2", "2")), everybody_logged_in),
-        (Call::Put(put("b2", "2")), root_alone),
+        (Call::Put(put_request("a2", "2")), everybody_logged_in),
+        (Call::Put(put_request("b2", "2")), root_alone),
         (Call::Watch("a", ""), everybody_logged_in),
         (Call::Watch("b", ""), root_alone),
         (Call::Compact(1), root_alone),
@@ -89,8 +89,9 @@ fn table() -> Vec<(Call, [Expect; 3])> {
 }
 
 pub(super) async fn prepare(session: &mut Session, tokens: &mut Tokens) {
-    let with_lease =
-        |key, lease| Call::Put(etcd::proto::etcdserverpb::PutRequest { lease, ..put(key, "1") });
+    let with_lease = |key, lease| {
+        Call::Put(etcd::proto::etcdserverpb::PutRequest { lease, ..put_request(key, "1") })
+    };
     let steps = [
         Call::UserAdd("root", "rootpw"),
         Call::Grant("root", "root"),

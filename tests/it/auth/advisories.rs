@@ -17,7 +17,7 @@ use super::calls::{Call, Tokens, play};
 use crate::support::cluster::requests::{one, rpc};
 use crate::support::pki::{Pki, valid};
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{LIMIT, within};
 
 const DENIED: &str = "etcdserver: permission denied";
@@ -111,7 +111,7 @@ async fn cve_2026_33343_nested_transactions_need_key_permissions() {
     let operations = |key: &'static str| {
         [
             Request::RequestRange(RangeRequest { key: key.into(), ..Default::default() }),
-            Request::RequestPut(put(key, "2")),
+            Request::RequestPut(put_request(key, "2")),
             Request::RequestDeleteRange(DeleteRangeRequest {
                 key: key.into(),
                 ..Default::default()
@@ -133,12 +133,16 @@ async fn cve_2026_44283_prev_kv_and_leases_of_puts_in_transactions_need_permissi
     fixture.allow(Type::Write, "w").await;
     for depth in [0, 1] {
         let write = |request| txn(Request::RequestPut(request), depth, false);
-        fixture.check("alice", write(put("w", "1")), "TxnResponse").await;
-        fixture.check("alice", write(PutRequest { prev_kv: true, ..put("w", "2") }), DENIED).await;
+        fixture.check("alice", write(put_request("w", "1")), "TxnResponse").await;
         fixture
-            .check("alice", write(PutRequest { lease: 5, ..put("a2", "1") }), "TxnResponse")
+            .check("alice", write(PutRequest { prev_kv: true, ..put_request("w", "2") }), DENIED)
             .await;
-        fixture.check("alice", write(PutRequest { lease: 6, ..put("a2", "1") }), DENIED).await;
+        fixture
+            .check("alice", write(PutRequest { lease: 5, ..put_request("a2", "1") }), "TxnResponse")
+            .await;
+        fixture
+            .check("alice", write(PutRequest { lease: 6, ..put_request("a2", "1") }), DENIED)
+            .await;
     }
 }
 

@@ -26,7 +26,7 @@ async fn a_token_of_one_member_holds_on_all_and_a_change_through_one_counts_on_a
         // The token works at once, even on a member that has not yet applied the entry that issued
         // it.
         let there = stranger(url).with_token_of(&root);
-        assert!(try_put(&there, session::put("b", url)).await.is_ok());
+        assert!(try_put(&there, session::put_request("b", url)).await.is_ok());
         assert_eq!(get(&there, "b").await.as_ref(), Some(url));
     }
     for round in 0..20 {
@@ -41,7 +41,7 @@ async fn a_token_of_one_member_holds_on_all_and_a_change_through_one_counts_on_a
         assert_eq!(try_get(&elsewhere, "a").await.unwrap(), None);
         let gone = AuthUserDeleteRequest { name };
         rpc(root.auth().user_delete(gone)).await.unwrap();
-        let words = refusal(try_put(&elsewhere, session::put("a", "1")).await).1;
+        let words = refusal(try_put(&elsewhere, session::put_request("a", "1")).await).1;
         let known = ["etcdserver: invalid auth token", "etcdserver: permission denied"];
         // The other member may lag behind the deletion, but the write is rejected in any case.
         let known =

@@ -136,7 +136,8 @@ async fn lease_expiry_and_health_probes_work_with_auth_enabled() {
     let granted = LeaseGrantRequest { id: 0, ttl: 1 };
     comes_true("a key on a lease that has not expired yet", async || {
         let lease = rpc(alice.lease().lease_grant(granted)).await.unwrap().id;
-        let attached = try_put(&alice, PutRequest { lease, ..session::put("a", "1") }).await;
+        let attached =
+            try_put(&alice, PutRequest { lease, ..session::put_request("a", "1") }).await;
         attached.inspect_err(|status| assert_eq!(status.code(), Code::NotFound, "{status}")).ok()
     })
     .await;

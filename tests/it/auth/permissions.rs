@@ -11,7 +11,7 @@ use super::calls::{Call, Tokens, play};
 use crate::compat::side_by_side;
 use crate::support::cluster::requests::op;
 use crate::support::reference;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 
 side_by_side!(keys_are_for_those_who_were_granted_them, keys, reference::patched);
 side_by_side!(permissions_are_checked_in_both_txn_branches, transactions, reference::patched);
@@ -45,10 +45,10 @@ async fn prepare(session: &mut Session, tokens: &mut Tokens) {
         Call::UserAdd("tail", "pw"),
         Call::Grant("tail", "tail"),
         Call::UserAdd("none", "pw"),
-        Call::Put(put("a", "1")),
-        Call::Put(put("b", "2")),
-        Call::Put(put("k", "3")),
-        Call::Put(put("z", "4")),
+        Call::Put(put_request("a", "1")),
+        Call::Put(put_request("b", "2")),
+        Call::Put(put_request("k", "3")),
+        Call::Put(put_request("z", "4")),
         Call::Enable,
         Call::Login("root", "pw"),
         Call::Login("reader", "pw"),
@@ -97,12 +97,12 @@ async fn keys(session: &mut Session) {
         calls.push(Call::Delete(delete(key, end, true)));
     }
     calls.extend([
-        Call::Put(put("a", "5")),
-        Call::Put(put("k", "5")),
-        Call::Put(put("z", "5")),
-        Call::Put(PutRequest { prev_kv: true, ..put("a", "6") }),
-        Call::Put(PutRequest { ignore_value: true, ..put("a", "") }),
-        Call::Put(put("", "6")),
+        Call::Put(put_request("a", "5")),
+        Call::Put(put_request("k", "5")),
+        Call::Put(put_request("z", "5")),
+        Call::Put(PutRequest { prev_kv: true, ..put_request("a", "6") }),
+        Call::Put(PutRequest { ignore_value: true, ..put_request("a", "") }),
+        Call::Put(put_request("", "6")),
         Call::Get("", ""),
         Call::Delete(delete("", "", false)),
         Call::Compact(2),
@@ -132,7 +132,7 @@ fn compare(key: &'static str, end: &'static str) -> Compare {
 }
 
 fn puts(key: &str) -> RequestOp {
-    op(Inner::RequestPut(put(key, "t")))
+    op(Inner::RequestPut(put_request(key, "t")))
 }
 
 fn deletes(key: &'static str, end: &'static str, prev_kv: bool) -> RequestOp {
@@ -174,7 +174,7 @@ async fn transactions(session: &mut Session) {
 async fn leases(session: &mut Session) {
     let mut tokens = Tokens::default();
     prepare(session, &mut tokens).await;
-    let put_on_lease = |key: &str, lease| Call::Put(PutRequest { lease, ..put(key, "l") });
+    let put_on_lease = |key: &str, lease| Call::Put(PutRequest { lease, ..put_request(key, "l") });
     let steps = vec![
         ("nobody", Call::LeaseGrant(1)),
         ("no.1", Call::LeaseGrant(1)),

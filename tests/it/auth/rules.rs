@@ -5,7 +5,7 @@ use etcd::proto::authpb::permission::Type;
 use super::calls::{Call, Tokens, play};
 use crate::compat::side_by_side;
 use crate::support::reference;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 
 side_by_side!(users_and_roles_with_auth_disabled, before, reference::patched);
 side_by_side!(users_and_roles_with_auth_enabled, while_enabled, reference::patched);
@@ -182,7 +182,7 @@ async fn tokens(session: &mut Session) {
     let steps = vec![
         (NOBODY, Call::Login("root", "rootpw")),
         (NOBODY, Call::Login("alice", "pw")),
-        ("alice", Call::Put(put("k", "1"))),
+        ("alice", Call::Put(put_request("k", "1"))),
         ("alice", Call::Get("k", "")),
         ("alice", Call::GetLocal("k", "")),
         // Changes to other users do not invalidate a simple token.
@@ -190,7 +190,7 @@ async fn tokens(session: &mut Session) {
         ("alice", Call::Get("k", "")),
         ("root", Call::Password("alice", "new")),
         ("alice", Call::Get("k", "")),
-        ("alice", Call::Put(put("k", "2"))),
+        ("alice", Call::Put(put_request("k", "2"))),
         (NOBODY, Call::Login("alice", "pw")),
         (NOBODY, Call::Login("alice", "new")),
         ("alice", Call::Get("k", "")),

@@ -33,12 +33,13 @@ async fn nothing_is_hidden_in_a_transaction() {
     put(&root, "b", "secret").await;
     let lease = LeaseGrantRequest { id: 5, ttl: 500 };
     rpc(root.lease().lease_grant(lease)).await.unwrap();
-    let leased = PutRequest { lease: 5, ..session::put("b", "secret") };
+    let leased = PutRequest { lease: 5, ..session::put_request("b", "secret") };
     rpc(root.kv().put(leased)).await.unwrap();
     let get = || op(Inner::RequestRange(RangeRequest { key: "b".into(), ..Default::default() }));
-    let put_b = || op(Inner::RequestPut(session::put("b", "mine")));
-    let lease_5 = || op(Inner::RequestPut(PutRequest { lease: 5, ..session::put("a2", "1") }));
-    let fine = || op(Inner::RequestPut(session::put("a", "1")));
+    let put_b = || op(Inner::RequestPut(session::put_request("b", "mine")));
+    let lease_5 =
+        || op(Inner::RequestPut(PutRequest { lease: 5, ..session::put_request("a2", "1") }));
+    let fine = || op(Inner::RequestPut(session::put_request("a", "1")));
     for depth in 0..4 {
         for in_failure in [false, true] {
             for hidden in [get(), put_b(), lease_5()] {
@@ -46,8 +47,11 @@ async fn nothing_is_hidden_in_a_transaction() {
                 let refused = refusal(rpc(alice.kv().txn(txn)).await);
                 assert_eq!(refused.0, Code::PermissionDenied, "{hidden:?} {depth} {in_failure}");
             }
-            let txn =
-                inside(vec![op(Inner::RequestPut(session::put("a", "1")))], depth, in_failure);
+            let txn = inside(
+                vec![op(Inner::RequestPut(session::put_request("a", "1")))],
+                depth,
+                in_failure,
+            );
             assert!(rpc(alice.kv().txn(txn)).await.is_ok(), "{depth}");
         }
     }
@@ -67,7 +71,7 @@ async fn nothing_is_hidden_in_a_transaction() {
     rpc(auth.role_grant_permission(request)).await.unwrap();
     grant_role(&root, "writer", "w").await.unwrap();
     let writer = login(&server.url(), "writer", "pw").await;
-    let shown = PutRequest { prev_kv: true, ignore_lease: true, ..session::put("b", "x") };
+    let shown = PutRequest { prev_kv: true, ignore_lease: true, ..session::put_request("b", "x") };
     let txn = inside(vec![op(Inner::RequestPut(shown.clone()))], 0, false);
     assert_eq!(refusal(rpc(writer.kv().txn(txn)).await).0, Code::PermissionDenied);
     let unseen = PutRequest { prev_kv: false, ..shown };

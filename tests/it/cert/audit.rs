@@ -7,7 +7,7 @@ use etcd::types::hex::hex;
 use serde_json::json;
 
 use crate::audit::line;
-use crate::cert::revocation::{ctl, put};
+use crate::cert::revocation::{can_put, ctl};
 use crate::cert::{CertDir, enrol};
 use crate::support::process::Process;
 use crate::support::server::Kind;
@@ -29,7 +29,7 @@ fn a_revocation_and_its_effects_are_in_the_audit_log() {
     certs.run(&["revoke", "app"]).good();
     line(&log, &json!({"method": "CertificatesReload", "revoked": "1", "result": "OK"}));
     line(&log, &json!({"method": "ConnectionRevoked", "serial": serial}));
-    assert!(!put(&certs, server.address(), "app", "v"));
+    assert!(!can_put(&certs, server.address(), "app", "v"));
     line(&log, &json!({"method": "Handshake", "listener": "client", "result": "Refused"}));
 }
 

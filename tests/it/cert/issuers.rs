@@ -97,7 +97,7 @@ fn revocations_at_issuers_that_cannot_reach_each_other_are_merged() {
         machine.start();
         machine.start_issuer();
     }
-    third.put("k", "2");
+    third.ensure_put("k", "2");
     eventually("both revocations on the member that made neither", || {
         (!third.admits(&first.certs, "a") && !third.admits(&second.certs, "b")).then_some(())
     });

@@ -21,12 +21,12 @@ fn copy(machine: &Machine) -> CertDir {
 }
 
 fn assert_shut_out(copy: &CertDir, at: &Machine) {
-    at.put("k", "2");
+    at.ensure_put("k", "2");
     eventually("the revocation", || (!at.admits(copy, "admin")).then_some(()));
     for name in ["admin", "peer"] {
         assert_refused(&copy.run(&["renew", name, "--force"]), "was revoked");
     }
-    at.put("k", "3");
+    at.ensure_put("k", "3");
 }
 
 /// Doctor's report, once it has read the issuer's records.
@@ -125,7 +125,7 @@ fn a_lost_issuer_is_removed_and_revoked_and_needs_new_cas() {
     successor.start();
     successor.wait_for_voters(3);
     assert_refused(&first.etcd("cert leave m3"), "its successor runs");
-    successor.put("k", "4");
+    successor.ensure_put("k", "4");
     first.etcd("cert leave m3 --force");
     first.wait_for_voters(2);
 }

@@ -37,7 +37,7 @@ impl Machine {
         first.certs.run(&["init", "--issuer", &url(first.issuer_at)]).good();
         first.member = Some(enrol::found(&first.certs, first.at));
         first.start_issuer();
-        first.put("k", "1");
+        first.ensure_put("k", "1");
         first
     }
 
@@ -109,7 +109,7 @@ impl Machine {
         enrol::as_admin(&self.certs, self.at.0, &words.split(' ').collect::<Vec<_>>())
     }
 
-    pub(super) fn put(&self, key: &str, value: &str) {
+    pub(super) fn ensure_put(&self, key: &str, value: &str) {
         let put = format!("put {key} {value}");
         eventually("a write", || (self.as_admin(&put).code == Some(0)).then_some(()));
     }

@@ -48,7 +48,7 @@ fn member_with(dir: &Path, name: &str, at: Addresses, cluster: &str, more: &[Str
 }
 
 /// Puts a key as the client `admin`; `None` if that fails.
-fn put(certs: &CertDir, at: SocketAddr) -> Option<()> {
+fn put_as_admin(certs: &CertDir, at: SocketAddr) -> Option<()> {
     let mut command = Kind::Ours.command("etcdctl");
     command.arg(format!("--endpoints=https://{at}")).args(certs.client_flags("admin"));
     command.args(["put", "k", "v"]).output().unwrap().status.success().then_some(())
@@ -86,7 +86,7 @@ fn members_call_each_other_with_the_certificate_that_is_named_for_it() {
         let flags = [flag("cert", "crt"), flag("key", "key")];
         members.push(member_with(&dir, name, at, &cluster, &flags));
     }
-    eventually("a write through the cluster", || put(&certs, addresses[0].0));
+    eventually("a write through the cluster", || put_as_admin(&certs, addresses[0].0));
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn three_members_from_one_directory_and_a_client_is_none_of_them() {
         );
         members.push(member(&certs.path(&format!("nodes/{name}")), name, *at, &cluster));
     }
-    eventually("a write through the cluster", || put(&certs, addresses[0].0));
+    eventually("a write through the cluster", || put_as_admin(&certs, addresses[0].0));
     // The peer port refuses a client certificate.
     let url = format!("https://{}", addresses[0].1);
     let result = certs.run(&["verify", &url, "--cacert", "pki/peer-ca.crt"]);

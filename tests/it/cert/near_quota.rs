@@ -33,7 +33,7 @@ fn a_cluster_with_data_keeps_its_history_and_so_does_a_machine_that_joins() {
     first.member = Some(enrol::found(&first.certs, first.at));
     assert!(!settings(&first).contains("compact-near-quota"), "{}", settings(&first));
     first.start_issuer();
-    first.put("k", "2");
+    first.ensure_put("k", "2");
     let second = Machine::new("m2");
     second.enter("cert join", &first.token("m2", &[])).good();
     assert!(settings(&second).contains("compact-near-quota: false\n"), "{}", settings(&second));

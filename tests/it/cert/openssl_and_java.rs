@@ -28,7 +28,7 @@ const NAMES: &str = "-addext subjectAltName=IP:127.0.0.1,DNS:localhost";
 
 /// Starts a server with `server.crt`, `server.key` and `ca.crt`, and puts a key with `client.crt`
 /// and `client.key`.
-fn put(home: &Path) -> Result<(), String> {
+fn serve_and_put(home: &Path) -> Result<(), String> {
     let file = |name: &str| home.join(name).display().to_string();
     let flags = [
         "--client-cert-auth".to_owned(),
@@ -67,7 +67,7 @@ fn one_self_signed_certificate_serves_calls_and_is_trusted() {
         )) else {
             return;
         };
-        assert_eq!(put(home.path()), Ok(()), "{kind}");
+        assert_eq!(serve_and_put(home.path()), Ok(()), "{kind}");
     }
 }
 
@@ -90,9 +90,9 @@ fn old_certificates_and_bare_keys_are_taken_and_strangers_are_not() {
     )) else {
         return;
     };
-    assert_eq!(put(home.path()), Ok(()));
+    assert_eq!(serve_and_put(home.path()), Ok(()));
     fs::rename(home.path().join("forged.crt"), home.path().join("client.crt")).unwrap();
-    let refused = put(home.path()).unwrap_err();
+    let refused = serve_and_put(home.path()).unwrap_err();
     assert!(refused.contains("certificate"), "{refused}");
 }
 

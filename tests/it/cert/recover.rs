@@ -71,7 +71,7 @@ fn assert_says(output: &CommandOutput, texts: &[&str]) {
 fn a_backup_replaces_a_cluster_only_by_force_and_the_former_members_serve_nothing() {
     let [mut first, mut second, mut third] = Machine::three(&[]);
     let backup = first.back_up();
-    first.put("k", "mistake");
+    first.ensure_put("k", "mistake");
     let seen = first.revision();
     assert_refused(&first.etcd("recover --yes"), "a quorum still serves");
     let refused = first.etcd(&format!("recover {backup} --yes"));
@@ -144,7 +144,7 @@ fn a_recovery_that_is_killed_at_any_step_is_repeated_and_acts_once() {
     fs::write(survivor.file("etcd.conf.yml"), survivor.settings() + &more).unwrap();
     survivor.start();
     first.wait_for_voters(2);
-    survivor.put("k", "a-secret-value");
+    survivor.ensure_put("k", "a-secret-value");
     let backup = first.back_up();
     let seen = survivor.revision();
     first.power_off();
@@ -201,14 +201,14 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
     assert_refused(&standby.etcd("recover --force --yes"), "holds no data");
     standby.rejoin();
     first.wait_for_learners(2, 1);
-    first.put("k", "2");
+    first.ensure_put("k", "2");
     eventually("the standby's copy", || {
         (standby.as_admin("get k --consistency=s").stdout == "k\n2\n").then_some(())
     });
 
     eventually("its mark", || fs::read(standby.file("far.etcd/member/contact")).ok()?.pop());
     standby.stop_member();
-    first.put("k", "3");
+    first.ensure_put("k", "3");
     second.stop_member();
     eventually("the lost quorum", || {
         let refused = standby.etcd("recover --yes");
@@ -231,7 +231,7 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
     first.wait_for_voters(3);
     let token = first.token("far", &["--standby"]);
     standby.stop_member();
-    first.put("other", "1");
+    first.ensure_put("other", "1");
     standby.enter("rejoin", &token).good();
     standby.start();
     first.wait_for_learners(2, 1);

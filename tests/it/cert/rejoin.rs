@@ -45,7 +45,7 @@ fn the_first_member_rejoins_after_a_lost_disk_with_authentication_on() {
     second.member.take().unwrap().kill();
     assert_refused(&first.etcd("rejoin"), "quorum");
     second.start();
-    second.put("k", "2");
+    second.ensure_put("k", "2");
     first.etcd("rejoin").good();
     first.start();
     assert_ne!(first.id_in(&third.wait_for_voters(3)), old);
@@ -58,7 +58,7 @@ fn a_member_that_cannot_start_for_damage_rejoins_and_keeps_that_store() {
     let data = second.certs.home.path("m2.etcd");
     for (round, kind) in ["member/format", ".wal"].into_iter().enumerate() {
         let old = second.id_in(&first.wait_for_voters(3));
-        second.put("k", kind);
+        second.ensure_put("k", kind);
         second.member.take().unwrap().kill();
         flip_all(&data, kind);
         second.start();
@@ -87,11 +87,11 @@ fn a_member_moves_and_gets_new_certificates_with_its_data_and_settings() {
     third.power_off();
     assert_refused(&second.enter("rejoin", ""), "no quorum without it");
     third.start();
-    third.put("k", "1");
+    third.ensure_put("k", "1");
     second.power_off();
     second.enter("rejoin", "").good();
     second.start();
-    second.put("k", "2");
+    second.ensure_put("k", "2");
     assert!(has_setting(&second));
 
     third.power_off();
@@ -142,7 +142,7 @@ fn a_node_with_data_gets_a_name_and_an_address_and_a_started_one_joins_it_by_for
         machine.etcd(&format!("cert init --config-out=etcd.conf.yml {urls}")).good();
         add_setting(&machine);
         machine.start();
-        machine.put("k", name);
+        machine.ensure_put("k", name);
         machine.power_off();
         machine
     });
@@ -171,7 +171,7 @@ fn a_former_member_joins_again_after_the_quorum_was_lost() {
     }
     let mut alone = first.command("--config-file=etcd.conf.yml --force-new-cluster");
     first.member = Some(crate::support::process::Process::start(&mut alone));
-    first.put("k", "2");
+    first.ensure_put("k", "2");
     second.etcd(&format!("cert join {}", first.token("m2", &[]))).good();
     second.start();
     first.wait_for_voters(2);

@@ -36,11 +36,11 @@ fn watch(kind: &Kind, certs: &CertDir, address: &str, name: &str) -> Process {
     Process::start(&mut ctl(kind, certs, address, name, &["watch", "k"]))
 }
 
-pub(super) fn put(certs: &CertDir, address: &str, name: &str, value: &str) -> bool {
+pub(super) fn can_put(certs: &CertDir, address: &str, name: &str, value: &str) -> bool {
     ctl(&Kind::Ours, certs, address, name, &["put", "k", value]).output().unwrap().status.success()
 }
 
-/// A put that is expected to succeed, and so need not give up as soon as [`put`] does.
+/// A put that is expected to succeed, and so need not give up as soon as [`can_put`] does.
 fn is_served(certs: &CertDir, address: &str, name: &str, value: &str) -> bool {
     let words = ["--dial-timeout=1m", "--command-timeout=1m", "put", "k", value];
     ctl(&Kind::Ours, certs, address, name, &words).output().unwrap().status.success()
@@ -87,7 +87,7 @@ fn the_watches_of_a_revoked_client_end_and_others_go_on() {
             "{printed}"
         );
     }
-    assert!(!put(&certs, address, "app", "mine"));
+    assert!(!can_put(&certs, address, "app", "mine"));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn revocation_closes_connections_opened_before_a_ca_rotation() {
     let issuer = enrol::serve(&certs, &["--endpoints", &url(addr.0)]);
     point_at(&certs, &issuer);
     let at = addr.0.to_string();
-    eventually("a write", || put(&certs, &at, "admin", "first").then_some(()));
+    eventually("a write", || can_put(&certs, &at, "admin", "first").then_some(()));
     let home = certs.home.path("app");
     let token = enrol::token(&certs, &issuer, "client", "app", &[]);
     let joined = enrol::join(&home, &token, &[]).good().stdout;
@@ -178,7 +178,7 @@ fn a_crl_reaches_every_member_including_those_that_were_down() {
     let start = |at: usize| member(&machine(names[at]), names[at], addresses[at], &cluster);
     let mut members: Vec<Process> = (0..3).map(start).collect();
     let endpoints: Vec<String> = addresses.iter().map(|at| at.0.to_string()).collect();
-    eventually("a cluster", || put(&certs, &endpoints[0], "admin", "first").then_some(()));
+    eventually("a cluster", || can_put(&certs, &endpoints[0], "admin", "first").then_some(()));
     let watchers: Vec<Process> =
         endpoints.iter().map(|at| watch(&Kind::Ours, &certs, at, "app")).collect();
     for (at, watcher) in endpoints.iter().zip(&watchers) {
@@ -188,7 +188,7 @@ fn a_crl_reaches_every_member_including_those_that_were_down() {
     bring(&certs, "m1", &machine("m1"));
     for (at, member) in endpoints.iter().zip(&members) {
         eventually("the end of its connection", || (closed(member) > 0).then_some(()));
-        assert!(!put(&certs, at, "app", "mine"), "{at}");
+        assert!(!can_put(&certs, at, "app", "mine"), "{at}");
         assert!(is_served(&certs, at, "admin", "after"), "{at}");
     }
     // Revoke another client while one member is down.
@@ -197,16 +197,16 @@ fn a_crl_reaches_every_member_including_those_that_were_down() {
     certs.run(&["revoke", "late"]).good();
     bring(&certs, "m1", &machine("m1"));
     eventually("the list on the second", || {
-        (!put(&certs, &endpoints[1], "late", "x")).then_some(())
+        (!can_put(&certs, &endpoints[1], "late", "x")).then_some(())
     });
     members[0].kill();
     members[0] = start(0);
     members[2] = start(2);
-    eventually("the third to serve", || put(&certs, &endpoints[2], "admin", "x").then_some(()));
+    eventually("the third to serve", || can_put(&certs, &endpoints[2], "admin", "x").then_some(()));
     eventually("the list on the third", || {
-        (!put(&certs, &endpoints[2], "late", "x")).then_some(())
+        (!can_put(&certs, &endpoints[2], "late", "x")).then_some(())
     });
-    assert!(!put(&certs, &endpoints[2], "app", "x"));
+    assert!(!can_put(&certs, &endpoints[2], "app", "x"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -221,13 +221,15 @@ async fn crl_changes_under_load_affect_only_revoked_clients() {
         let name = format!("doomed{number}");
         certs.run(&["issue", "client", &name]).good();
         for address in &endpoints {
-            eventually("the client to be let in", || put(certs, address, &name, "x").then_some(()));
+            eventually("the client to be let in", || {
+                can_put(certs, address, &name, "x").then_some(())
+            });
         }
         certs.run(&["revoke", &name]).good();
         // A refused etcdctl waits for its timeout.
         std::thread::scope(|scope| {
             for address in &endpoints {
-                let is_refused = || (!put(certs, address, &name, "x")).then_some(());
+                let is_refused = || (!can_put(certs, address, &name, "x")).then_some(());
                 scope.spawn(move || eventually("its refusal", is_refused));
             }
         });

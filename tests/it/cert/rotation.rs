@@ -13,7 +13,7 @@ use crate::cert::{CertDir, enrol};
 use crate::support::allowed::skip;
 use crate::support::cluster::address;
 use crate::support::command::CommandOutput;
-use crate::support::puts::put;
+use crate::support::puts::connect_and_put;
 use crate::support::reference;
 use crate::support::server::Kind;
 use crate::support::wait::{comes_true, eventually};
@@ -92,8 +92,11 @@ async fn cas_are_rotated_under_load_and_no_client_fails() {
     load.end().await;
     // A client that trusts only the old root still connects, because servers present the
     // cross-signed CA.
-    put(&cluster.options(&kept.join("ca.crt"), &certs.path("clients/admin")), 0).await.unwrap();
-    let refused = put(&cluster.options(&certs.path("ca.crt"), &kept.join("admin")), 0).await;
+    connect_and_put(&cluster.options(&kept.join("ca.crt"), &certs.path("clients/admin")), 0)
+        .await
+        .unwrap();
+    let refused =
+        connect_and_put(&cluster.options(&certs.path("ca.crt"), &kept.join("admin")), 0).await;
     refused.unwrap_err();
     assert!(!certs.path("ca/rotation").exists());
     // A machine that joins now gets only the new root.

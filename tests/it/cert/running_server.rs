@@ -15,7 +15,7 @@ use crate::support::command::CommandOutput;
 use crate::support::http;
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::eventually;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -216,12 +216,12 @@ async fn expiry_refuses_new_connections_and_keeps_open_ones() {
     let mut server = certs.server_in(&Kind::Ours, &[], &environment);
     let options = certs.client(vec![server.url()], "admin");
     let there = Client::connect(&options).await.unwrap();
-    there.kv().put(put("k", "1")).await.unwrap();
+    there.kv().put(put_request("k", "1")).await.unwrap();
     clock.set(100 * DAY);
     wait_log(&mut server, "it expired");
-    there.kv().put(put("k", "2")).await.unwrap();
+    there.kv().put(put_request("k", "2")).await.unwrap();
     let comes = async || match Client::connect(&options).await {
-        Ok(client) => client.kv().put(put("k", "3")).await.is_ok(),
+        Ok(client) => client.kv().put(put_request("k", "3")).await.is_ok(),
         Err(_) => false,
     };
     assert!(!comes().await);

@@ -77,7 +77,10 @@ async fn wait_for_queue(client: &Client, name: &str, leases: &[i64]) {
 /// Waits until what a member proposed so far is applied. Several writes, since a cleanup may follow a proposal.
 async fn flush(client: &Client) {
     for _ in 0..3 {
-        comes_true("a write", async || try_put(client, session::put("flush", "")).await.ok()).await;
+        comes_true("a write", async || {
+            try_put(client, session::put_request("flush", "")).await.ok()
+        })
+        .await;
     }
 }
 

@@ -123,7 +123,7 @@ async fn a_member_that_goes_another_way_is_named_and_serves_no_more() {
     alarmed(&right, &[corrupt(id)]).await;
     // All members refuse writes; the healthy ones still serve reads, the corrupt one does not.
     for client in [&right, &victim] {
-        refused(try_put(client, session::put("k", "other")).await);
+        refused(try_put(client, session::put_request("k", "other")).await);
     }
     assert_eq!(get(&right, "k").await.as_deref(), Some("good"));
     refused(try_get(&victim, "k").await);
@@ -155,7 +155,7 @@ async fn a_member_that_goes_another_way_is_named_and_serves_no_more() {
     let through = cluster.client(through);
     comes_true("the alarm to go for good", async || {
         alarms(&through, 2, id).await;
-        try_put(&through, session::put("k", "good")).await.ok()
+        try_put(&through, session::put_request("k", "good")).await.ok()
     })
     .await;
     cluster.same_everywhere().await;
@@ -200,7 +200,7 @@ async fn without_a_quorum_that_agrees_nobody_is_named() {
     let right = cluster.client(leader);
     put(&right, "k", "good").await;
     alarmed(&right, &[corrupt(0)]).await;
-    refused(try_put(&right, session::put("k", "other")).await);
+    refused(try_put(&right, session::put_request("k", "other")).await);
     // As in etcd, both members keep serving reads, since either may be the correct one.
     let held = [leader, wrong].map(|member| cluster.client(member));
     let mut values = BTreeSet::new();

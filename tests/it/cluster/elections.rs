@@ -32,7 +32,8 @@ async fn leadership(cluster: &Cluster) -> (u64, usize) {
 async fn settled(cluster: &Cluster) -> (u64, usize) {
     for member in cluster.running() {
         let client = cluster.client(member);
-        comes_true("a write", async || try_put(&client, session::put("k", "v")).await.ok()).await;
+        comes_true("a write", async || try_put(&client, session::put_request("k", "v")).await.ok())
+            .await;
     }
     leadership(cluster).await
 }
@@ -71,7 +72,8 @@ async fn a_snapshot_over_a_slow_link_causes_no_election() {
     for (number, bytes) in std::iter::repeat_n(1 << 20, megabytes).chain([8; 30]).enumerate() {
         let value: Vec<u8> =
             (0..bytes / 8).flat_map(|_| random.u64(..u64::MAX).to_le_bytes()).collect();
-        let request = PutRequest { value: value.into(), ..session::put(&number.to_string(), "") };
+        let request =
+            PutRequest { value: value.into(), ..session::put_request(&number.to_string(), "") };
         let put = |client: etcd::client::Client| {
             let request = request.clone();
             async move { client.kv().put(request).await }

@@ -86,7 +86,7 @@ async fn a_leader_that_was_cut_off_ends_no_lease_that_its_successor_renewed() {
     for number in 0..STUCK {
         let client = cluster.client(before);
         clients.spawn(async move {
-            let _ = client.kv().put(session::put(&format!("stuck-{number}"), "v")).await;
+            let _ = client.kv().put(session::put_request(&format!("stuck-{number}"), "v")).await;
         });
     }
     comes_true("the old leader to end leases, or to give up", async || {
@@ -110,7 +110,7 @@ async fn a_leader_that_was_cut_off_ends_no_lease_that_its_successor_renewed() {
 /// Grants a short lease and attaches a key, unless the lease has expired by then.
 async fn abandon_with_key(mut client: RetryingClient) {
     let lease = client.grant(GRANTED).await;
-    let request = &PutRequest { lease, ..session::put(&format!("held/{lease}"), "") };
+    let request = &PutRequest { lease, ..session::put_request(&format!("held/{lease}"), "") };
     let attach = |client: Client| async move { client.kv().put(request.clone()).await };
     if let Err(status) = client.call(attach).await {
         assert_eq!(status.code(), Code::NotFound, "{status}");
@@ -130,7 +130,8 @@ async fn a_watcher_gets_a_revision_for_each_of_many_leases_that_expire_together(
     // Grant one lease first, so that all clones of the client share its login.
     client.grant(GRANTED).await;
     join_all((0..MANY).map(|_| abandon_with_key(client.clone()))).await;
-    let mark = |client: Client| async move { client.kv().put(session::put("held/", "")).await };
+    let mark =
+        |client: Client| async move { client.kv().put(session::put_request("held/", "")).await };
     let marked = client.call(mark).await.unwrap().header.unwrap().revision;
 
     let mut held = HashSet::new();

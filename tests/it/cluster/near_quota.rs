@@ -20,7 +20,7 @@ const COMPACTED: &str = "compacted the oldest history to stay within the space q
 const COMPACTIONS: &str = "etcd_rs_quota_compactions_total";
 
 async fn put_large(client: &Client, key: &str) -> Result<i64, Status> {
-    try_put(client, session::put(key, &"v".repeat(200_000))).await
+    try_put(client, session::put_request(key, &"v".repeat(200_000))).await
 }
 
 /// Repeats a write that an election on a busy machine has ended, but none that was refused.
@@ -77,7 +77,7 @@ async fn history_stops_no_write_and_live_data_does_until_it_is_deleted() {
         (alarms(&client).await == [AlarmType::Nospace]).then_some(())
     })
     .await;
-    let small = try_put(&client, session::put("small", "1")).await;
+    let small = try_put(&client, session::put_request("small", "1")).await;
     assert_eq!(small.unwrap_err().message(), NO_SPACE);
 
     for number in 0..10 {

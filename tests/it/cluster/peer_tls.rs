@@ -72,7 +72,7 @@ async fn stays_outside(cluster: &mut Cluster, certificate: &Path, key: &Path, wh
     for node in rest {
         put(&cluster.members[node].client, "inside", "1").await;
     }
-    let refused = try_put(&cluster.members[outside].client, session::put("outside", "1"));
+    let refused = try_put(&cluster.members[outside].client, session::put_request("outside", "1"));
     let refused = tokio::time::timeout(cluster.election_timeout() * 2, refused).await;
     assert!(!matches!(refused, Ok(Ok(_))), "{refused:?}");
     assert_eq!(cluster.status(leader).await.raft_term, term);
@@ -172,14 +172,16 @@ async fn a_member_whose_certificate_is_revoked_under_load_is_shut_out_until_it_h
     load.progress(10).await;
     std::fs::write(&list, cluster.pki().list("own", 2)).unwrap();
     within("the member to be shut out", async {
-        let through = || try_put(&cluster.members[outside].client, session::put("outside", "1"));
+        let through =
+            || try_put(&cluster.members[outside].client, session::put_request("outside", "1"));
         while let Ok(Ok(_)) = tokio::time::timeout(cluster.election_timeout(), through()).await {}
     })
     .await;
     load.progress(10).await;
     issue(cluster.pki());
     within("the member to belong to them again", async {
-        let through = || try_put(&cluster.members[outside].client, session::put("outside", "2"));
+        let through =
+            || try_put(&cluster.members[outside].client, session::put_request("outside", "2"));
         while !matches!(
             tokio::time::timeout(cluster.election_timeout(), through()).await,
             Ok(Ok(_))

@@ -33,7 +33,8 @@ async fn a_retrying_client_is_a_user_and_outlasts_members_and_tokens() {
     (0..3).for_each(|member| cluster.kill(member));
     (1..3).for_each(|member| cluster.launch(member));
     client.switch_to(0);
-    let write = |client: Client| async move { client.kv().put(session::put("a", "1")).await };
+    let write =
+        |client: Client| async move { client.kv().put(session::put_request("a", "1")).await };
     client.call(write).await.unwrap();
     assert_ne!(client.member(), 0);
     comes_true("the lock", async || client.try_lock("lock", lease).await.ok()).await;

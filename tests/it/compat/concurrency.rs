@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 
 use crate::compat::side_by_side;
 use crate::support::cluster::requests::prefix;
-use crate::support::session::{Session, mask, put};
+use crate::support::session::{Session, mask, put_request};
 use crate::support::wait::{comes_true, within};
 
 side_by_side!(locks, play_locks);
@@ -223,7 +223,7 @@ async fn play_observers(session: &mut Session) {
     record_leader(session, &mut leaders).await;
     // Keys outside the election's prefix, and one queued behind the leader.
     for key in ["e", "e0", "e/other"] {
-        session.kv.put(put(key, "x")).await.unwrap();
+        session.kv.put(put_request(key, "x")).await.unwrap();
     }
     proclaim(session, led.clone(), "third").await;
     record_leader(session, &mut leaders).await;

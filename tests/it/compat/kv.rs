@@ -8,7 +8,7 @@ use etcd::proto::etcdserverpb::{
 };
 
 use crate::compat::side_by_side;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 
 side_by_side!(range_options, play_range);
 side_by_side!(put_options, play_put);
@@ -44,7 +44,7 @@ async fn fill(session: &mut Session) {
         ("\u{7f}", "x"),
         ("c", "50"),
     ] {
-        let request = put(key, value);
+        let request = put_request(key, value);
         let result = session.kv.put(request.clone()).await;
         session.keep(request, result);
     }
@@ -53,7 +53,7 @@ async fn fill(session: &mut Session) {
         let result = session.kv.delete_range(request.clone()).await;
         session.keep(request, result);
     }
-    let request = put("e", "back");
+    let request = put_request("e", "back");
     let result = session.kv.put(request.clone()).await;
     session.keep(request, result);
 }
@@ -123,26 +123,31 @@ async fn filtered_ranges(session: &mut Session) {
 
 async fn play_put(session: &mut Session) {
     let mut requests = vec![
-        put("", "x"),
-        put("k", ""),
-        put("k", "1"),
-        PutRequest { prev_kv: true, ..put("k", "2") },
-        PutRequest { prev_kv: true, ..put("fresh", "2") },
-        PutRequest { ignore_value: true, ..put("k", "") },
-        PutRequest { ignore_value: true, ..put("k", "no") },
-        PutRequest { ignore_value: true, ..put("none", "") },
-        PutRequest { ignore_lease: true, ..put("k", "3") },
-        PutRequest { ignore_lease: true, ..put("none", "3") },
-        PutRequest { ignore_lease: true, lease: 5, ..put("k", "3") },
-        PutRequest { ignore_lease: true, ignore_value: true, prev_kv: true, ..put("k", "") },
-        PutRequest { ignore_lease: true, ignore_value: true, lease: 5, ..put("k", "v") },
-        PutRequest { ignore_value: true, lease: 5, ..put("k", "v") },
-        PutRequest { lease: 404, ..put("k", "3") },
-        PutRequest { lease: -404, ..put("k", "3") },
-        PutRequest { lease: 404, ignore_value: true, ..put("none", "") },
-        put("k", "3"),
+        put_request("", "x"),
+        put_request("k", ""),
+        put_request("k", "1"),
+        PutRequest { prev_kv: true, ..put_request("k", "2") },
+        PutRequest { prev_kv: true, ..put_request("fresh", "2") },
+        PutRequest { ignore_value: true, ..put_request("k", "") },
+        PutRequest { ignore_value: true, ..put_request("k", "no") },
+        PutRequest { ignore_value: true, ..put_request("none", "") },
+        PutRequest { ignore_lease: true, ..put_request("k", "3") },
+        PutRequest { ignore_lease: true, ..put_request("none", "3") },
+        PutRequest { ignore_lease: true, lease: 5, ..put_request("k", "3") },
+        PutRequest {
+            ignore_lease: true,
+            ignore_value: true,
+            prev_kv: true,
+            ..put_request("k", "")
+        },
+        PutRequest { ignore_lease: true, ignore_value: true, lease: 5, ..put_request("k", "v") },
+        PutRequest { ignore_value: true, lease: 5, ..put_request("k", "v") },
+        PutRequest { lease: 404, ..put_request("k", "3") },
+        PutRequest { lease: -404, ..put_request("k", "3") },
+        PutRequest { lease: 404, ignore_value: true, ..put_request("none", "") },
+        put_request("k", "3"),
     ];
-    requests.push(put("big", &"x".repeat(1 << 20)));
+    requests.push(put_request("big", &"x".repeat(1 << 20)));
     for request in requests {
         let result = session.kv.put(request.clone()).await;
         let shortened =
@@ -150,7 +155,7 @@ async fn play_put(session: &mut Session) {
         session.keep(shortened, result);
     }
     for size in [1_572_800, 1_572_900, 2_000_000, 2_097_000, 2_200_000] {
-        let result = session.kv.put(put("huge", &"x".repeat(size))).await;
+        let result = session.kv.put(put_request("huge", &"x".repeat(size))).await;
         session.keep(format!("put of {size} bytes"), result);
     }
     record_range(session, RangeRequest { keys_only: true, ..range("\0", "\0") }).await;
@@ -220,7 +225,7 @@ async fn play_compaction(session: &mut Session) {
 
 async fn play_hashed_compaction(session: &mut Session) {
     for value in ["1", "2", "3"] {
-        let result = session.kv.put(put("a", value)).await;
+        let result = session.kv.put(put_request("a", value)).await;
         session.keep("put", result);
     }
     let request = DeleteRangeRequest { key: "a".into(), ..DeleteRangeRequest::default() };
@@ -235,7 +240,7 @@ async fn play_hashed_compaction(session: &mut Session) {
 
 /// One transaction deletes everything and writes one key anew; a later write changes what is kept.
 async fn play_rebirth(session: &mut Session) {
-    let result = session.kv.put(put("c", "1")).await;
+    let result = session.kv.put(put_request("c", "1")).await;
     session.keep("put", result);
     let everything = DeleteRangeRequest {
         key: "\0".into(),
@@ -243,9 +248,9 @@ async fn play_rebirth(session: &mut Session) {
         ..DeleteRangeRequest::default()
     };
     let ops = [
-        Request::RequestPut(put("b", "1")),
+        Request::RequestPut(put_request("b", "1")),
         Request::RequestDeleteRange(everything),
-        Request::RequestPut(put("c", "2")),
+        Request::RequestPut(put_request("c", "2")),
     ];
     let success = ops.into_iter().map(|op| RequestOp { request: Some(op) }).collect();
     let result = session.kv.txn(TxnRequest { success, ..TxnRequest::default() }).await;
@@ -255,7 +260,7 @@ async fn play_rebirth(session: &mut Session) {
     for revision in [0, 3] {
         hash(session, revision).await;
     }
-    let result = session.kv.put(put("d", "1")).await;
+    let result = session.kv.put(put_request("d", "1")).await;
     session.keep("put", result);
     for revision in [0, 3, 4] {
         hash(session, revision).await;

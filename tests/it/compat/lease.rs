@@ -9,7 +9,7 @@ use etcd::proto::etcdserverpb::{
 
 use crate::compat::watch::create;
 use crate::compat::{side_by_side, void_after};
-use crate::support::session::{Session, opening, put};
+use crate::support::session::{Session, opening, put_request};
 use crate::support::wait::within;
 
 /// The TTL to which both servers raise a shorter one.
@@ -48,7 +48,7 @@ async fn time_to_live(session: &mut Session, id: i64) {
 }
 
 async fn attach(session: &mut Session, key: &str, lease: i64) {
-    let request = PutRequest { lease, ..put(key, "v") };
+    let request = PutRequest { lease, ..put_request(key, "v") };
     let result = session.kv.put(request.clone()).await;
     session.keep(request, result);
 }

@@ -11,7 +11,7 @@ use etcd::proto::health::HealthCheckRequest;
 use etcd::proto::health::health_client::HealthClient;
 
 use crate::compat::side_by_side;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 
 side_by_side!(members_and_status, play_members);
 side_by_side!(health_service, play_health);
@@ -33,7 +33,7 @@ async fn play_members(session: &mut Session) {
         let result = cluster.member_list(request).await;
         session.keep(request, result);
     }
-    session.kv.put(put("k", "v")).await.unwrap();
+    session.kv.put(put_request("k", "v")).await.unwrap();
     let status = session.maintenance.status(StatusRequest {}).await.unwrap().into_inner();
     let plausible = status.db_size > 0
         && status.db_size_in_use > 0
@@ -90,13 +90,13 @@ async fn play_alarms(session: &mut Session) {
 
 /// Under a NOSPACE alarm, only reads and requests that free space are served.
 async fn play_without_space(session: &mut Session) {
-    session.kv.put(put("a", "1")).await.unwrap();
-    session.kv.put(put("b", "1")).await.unwrap();
+    session.kv.put(put_request("a", "1")).await.unwrap();
+    session.kv.put(put_request("b", "1")).await.unwrap();
     session.lease.lease_grant(LeaseGrantRequest { id: 5, ttl: 600 }).await.unwrap();
     alarm(session, ACTIVATE, 7, NOSPACE).await;
     errors(session).await;
     for (key, value) in [("a", "2"), ("", "2")] {
-        let result = session.kv.put(put(key, value)).await;
+        let result = session.kv.put(put_request(key, value)).await;
         session.keep(key, result);
     }
     let result = session.lease.lease_grant(LeaseGrantRequest { id: 6, ttl: 600 }).await;
@@ -114,18 +114,18 @@ async fn play_without_space(session: &mut Session) {
     let result = session.maintenance.defragment(DefragmentRequest {}).await;
     session.keep("defragment", result);
     alarm(session, DEACTIVATE, 7, NOSPACE).await;
-    let result = session.kv.put(put("a", "3")).await;
+    let result = session.kv.put(put_request("a", "3")).await;
     session.keep("put", result);
 }
 
 /// Under a CORRUPT alarm, writes are rejected and reads are served.
 async fn play_corrupt(session: &mut Session) {
-    session.kv.put(put("a", "1")).await.unwrap();
+    session.kv.put(put_request("a", "1")).await.unwrap();
     session.lease.lease_grant(LeaseGrantRequest { id: 5, ttl: 600 }).await.unwrap();
     for member in [0, 7] {
         alarm(session, ACTIVATE, member, CORRUPT).await;
         errors(session).await;
-        let result = session.kv.put(put("a", "2")).await;
+        let result = session.kv.put(put_request("a", "2")).await;
         session.keep("put", result);
         let delete = DeleteRangeRequest { key: "a".into(), ..DeleteRangeRequest::default() };
         let result = session.kv.delete_range(delete).await;
@@ -133,7 +133,7 @@ async fn play_corrupt(session: &mut Session) {
         let read = TxnRequest { success: vec![reading("a")], ..TxnRequest::default() };
         let result = session.kv.txn(read.clone()).await;
         session.keep("reading txn", result);
-        let write = RequestOp { request: Some(Request::RequestPut(put("a", "3"))) };
+        let write = RequestOp { request: Some(Request::RequestPut(put_request("a", "3"))) };
         let result = session.kv.txn(TxnRequest { success: vec![write], ..read }).await;
         session.keep("writing txn", result);
         let result = session.kv.compact(CompactionRequest { revision: 1, physical: false }).await;
@@ -151,7 +151,7 @@ async fn play_corrupt(session: &mut Session) {
         session.keep("hash", result);
         alarm(session, DEACTIVATE, member, CORRUPT).await;
     }
-    let result = session.kv.put(put("a", "4")).await;
+    let result = session.kv.put(put_request("a", "4")).await;
     session.keep("put", result);
 }
 

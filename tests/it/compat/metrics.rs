@@ -17,7 +17,7 @@ use crate::support::cluster::requests::op;
 use crate::support::http::request;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, WatchSession, put};
+use crate::support::session::{Session, WatchSession, put_request};
 use crate::support::wait::{LIMIT, eventually, within};
 
 /// The name prefixes of etcd's metrics that ours lacks, each with its reason.
@@ -98,12 +98,12 @@ fn range(key: &str, revision: i64) -> RangeRequest {
 /// Runs the workload, and returns a watch that must stay open during the scrape.
 async fn work(session: &mut Session) -> WatchSession {
     for value in ["1", "2", "3"] {
-        session.kv.put(put("k", value)).await.unwrap();
+        session.kv.put(put_request("k", value)).await.unwrap();
     }
-    session.kv.put(put("gone", "soon")).await.unwrap();
+    session.kv.put(put_request("gone", "soon")).await.unwrap();
     let delete = DeleteRangeRequest { key: "gone".into(), ..DeleteRangeRequest::default() };
     session.kv.delete_range(delete).await.unwrap();
-    let op = RequestOp { request: Some(request_op::Request::RequestPut(put("t", "1"))) };
+    let op = RequestOp { request: Some(request_op::Request::RequestPut(put_request("t", "1"))) };
     let txn = TxnRequest { success: vec![op], ..TxnRequest::default() };
     session.kv.txn(txn).await.unwrap();
     work_of_an_api_server(session).await;
@@ -127,7 +127,7 @@ async fn work(session: &mut Session) -> WatchSession {
     let create = watch_request::RequestUnion::CreateRequest(create);
     watch.send(WatchRequest { request_union: Some(create) }).await;
     assert!(watch.next().await.created);
-    session.kv.put(put("w", "1")).await.unwrap();
+    session.kv.put(put_request("w", "1")).await.unwrap();
     assert_eq!(watch.next().await.events.len(), 1);
     watch
 }
@@ -141,7 +141,7 @@ fn get() -> RequestOp {
 }
 
 fn write() -> RequestOp {
-    op(request_op::Request::RequestPut(put(POD, "1")))
+    op(request_op::Request::RequestPut(put_request(POD, "1")))
 }
 
 fn unchanged_since(revision: i64) -> Compare {
@@ -189,13 +189,13 @@ async fn work_of_an_api_server(session: &mut Session) {
 
 /// The other requests that read before they write, and nested transactions.
 async fn more_lookups(session: &mut Session) {
-    session.kv.put(PutRequest { prev_kv: true, ..put("k", "4") }).await.unwrap();
-    session.kv.put(PutRequest { ignore_value: true, ..put("k", "") }).await.unwrap();
+    session.kv.put(PutRequest { prev_kv: true, ..put_request("k", "4") }).await.unwrap();
+    session.kv.put(PutRequest { ignore_value: true, ..put_request("k", "") }).await.unwrap();
     let compare = vec![unchanged_since(0), unchanged_since(7)];
     let success = vec![get()];
     let failure = vec![get(), get()];
     session.kv.txn(TxnRequest { compare, success, failure }).await.unwrap();
-    let kept = PutRequest { ignore_lease: true, prev_kv: true, ..put("k", "5") };
+    let kept = PutRequest { ignore_lease: true, prev_kv: true, ..put_request("k", "5") };
     let inner = TxnRequest {
         compare: vec![unchanged_since(0)],
         success: vec![write(), get(), op(request_op::Request::RequestPut(kept))],

@@ -23,7 +23,7 @@ use crate::differential::{go_on, server_with_history, wait_for_watchers};
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{ALONE, Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{comes_true, eventually, within};
 
 const BLOB: usize = 32 << 10;
@@ -220,7 +220,7 @@ async fn emptied_and_compacting(kind: &Kind, pause: &str) -> Server {
     let server = Server::start_with(kind, "http", &[&limit, &pause]);
     let mut session = Session::connect(&server.url()).await;
     for number in 0..20 {
-        session.kv.put(put("k", &number.to_string())).await.unwrap();
+        session.kv.put(put_request("k", &number.to_string())).await.unwrap();
     }
     run_etcdctl(&server, "del k");
     run_etcdctl(&server, "compaction 21");
@@ -258,11 +258,11 @@ async fn real_etcd_serves_an_empty_store_and_then_large_and_many_keys() {
     let mut session = Session::connect(&server.url()).await;
     for (key, length) in [("large", 1_572_000), ("edge", PAGE - 60), ("more", 1_500_000)] {
         let value = Bytes::from(vec![b'v'; length]);
-        session.kv.put(PutRequest { key: key.into(), value, ..put("", "") }).await.unwrap();
+        session.kv.put(PutRequest { key: key.into(), value, ..put_request("", "") }).await.unwrap();
     }
     for part in 0..20 {
         let put = |number| {
-            let put = put(&format!("{part:03}/{number:04}"), "some value");
+            let put = put_request(&format!("{part:03}/{number:04}"), "some value");
             RequestOp { request: Some(request_op::Request::RequestPut(put)) }
         };
         let success = (0..5000).map(put).collect();
@@ -326,7 +326,7 @@ async fn large_server() -> (Server, u64) {
     let mut session = Session::connect(&server.url()).await;
     for round in 0..40 {
         let value = format!("{round:02}").repeat(1024);
-        let one = |key| request_op::Request::RequestPut(put(&format!("k{key}"), &value));
+        let one = |key| request_op::Request::RequestPut(put_request(&format!("k{key}"), &value));
         let success = (0..128).map(|key| RequestOp { request: Some(one(key)) }).collect();
         session.kv.txn(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
     }
@@ -343,7 +343,7 @@ async fn a_snapshot_of_estimated_length_is_dense_and_can_be_written_to() {
     let write_to = async |server: &Server| {
         let mut session = Session::connect(&server.url()).await;
         let hashed = session.maintenance.hash_kv(HashKvRequest { revision: 0 }).await.unwrap();
-        session.kv.put(put("k7", &"v".repeat(100_000))).await.unwrap();
+        session.kv.put(put_request("k7", &"v".repeat(100_000))).await.unwrap();
         session.kv.compact(CompactionRequest { revision: 40, physical: true }).await.unwrap();
         (hashed.into_inner().hash, facts(server).await)
     };
@@ -401,7 +401,7 @@ async fn a_client_that_pauses_gets_what_compactions_have_dropped_since() {
     let mut session = Session::connect(&server.url()).await;
     let value = Bytes::from(vec![b'v'; 1_000_000]);
     for _ in 0..12 {
-        session.kv.put(PutRequest { value: value.clone(), ..put("k", "") }).await.unwrap();
+        session.kv.put(PutRequest { value: value.clone(), ..put_request("k", "") }).await.unwrap();
     }
     let mut stream = begin(&mut session).await;
     let first = within("a blob", stream.message()).await.unwrap();
@@ -414,7 +414,7 @@ async fn a_client_that_pauses_gets_what_compactions_have_dropped_since() {
             (refused.code() == Code::OutOfRange).then_some(())
         })
         .await;
-        session.kv.put(put("later", "is not in it")).await.unwrap();
+        session.kv.put(put_request("later", "is not in it")).await.unwrap();
         let file = read(stream, first).await;
         assert!(file.len() > 12_000_000);
         assert!(!file.windows(5).any(|text| text == b"later"));
@@ -431,7 +431,7 @@ async fn whoever_goes_away_holds_up_no_compaction() {
     let mut session = Session::connect(&server.url()).await;
     let value = Bytes::from(vec![b'v'; 1_000_000]);
     for _ in 0..5 {
-        session.kv.put(PutRequest { value: value.clone(), ..put("k", "") }).await.unwrap();
+        session.kv.put(PutRequest { value: value.clone(), ..put_request("k", "") }).await.unwrap();
     }
     let mut stream = begin(&mut session).await;
     within("a blob", stream.message()).await.unwrap();
@@ -446,7 +446,7 @@ async fn a_server_stops_while_it_sends_a_snapshot() {
     let mut session = Session::connect(&server.url()).await;
     let value = Bytes::from(vec![b'v'; 1_000_000]);
     for _ in 0..5 {
-        session.kv.put(PutRequest { value: value.clone(), ..put("k", "") }).await.unwrap();
+        session.kv.put(PutRequest { value: value.clone(), ..put_request("k", "") }).await.unwrap();
     }
     let mut stream = begin(&mut session).await;
     within("a blob", stream.message()).await.unwrap();

@@ -7,7 +7,7 @@ use etcd::proto::etcdserverpb::{
 };
 
 use crate::compat::side_by_side;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 
 side_by_side!(comparisons, play_compares);
 side_by_side!(branches_and_order, play_branches);
@@ -51,7 +51,7 @@ async fn play(session: &mut Session, request: TxnRequest) {
 
 async fn seed(session: &mut Session) {
     for (key, value) in [("a", "1"), ("b", "2"), ("b", "3"), ("c", "1"), ("gone", "1")] {
-        let result = session.kv.put(put(key, value)).await;
+        let result = session.kv.put(put_request(key, value)).await;
         session.keep(key, result);
     }
     play(session, always(vec![op_delete("gone", "")])).await;
@@ -94,18 +94,25 @@ async fn play_branches(session: &mut Session) {
         TxnRequest::default(),
         always(vec![op_range("a", "", 0)]),
         always(vec![
-            op_put(put("a", "x")),
+            op_put(put_request("a", "x")),
             op_range("a", "", 0),
             op_delete("b", ""),
             op_range("a", "\0", 0),
         ]),
         always(vec![op_delete("b", "c"), op_range("a", "\0", 0)]),
-        always(vec![op_range("a", "\0", 0), op_put(PutRequest { prev_kv: true, ..put("a", "y") })]),
-        always(vec![op_range("a", "\0", 3), op_put(put("n", "1")), op_put(put("m", "1"))]),
-        always(vec![op_range("a", "\0", 99), op_put(put("n", "2"))]),
-        always(vec![op_put(put("n", "2")), op_range("a", "\0", 99)]),
-        always(vec![op_put(PutRequest { lease: 77, ..put("n", "2") })]),
-        always(vec![op_put(PutRequest { ignore_value: true, ..put("none", "") })]),
+        always(vec![
+            op_range("a", "\0", 0),
+            op_put(PutRequest { prev_kv: true, ..put_request("a", "y") }),
+        ]),
+        always(vec![
+            op_range("a", "\0", 3),
+            op_put(put_request("n", "1")),
+            op_put(put_request("m", "1")),
+        ]),
+        always(vec![op_range("a", "\0", 99), op_put(put_request("n", "2"))]),
+        always(vec![op_put(put_request("n", "2")), op_range("a", "\0", 99)]),
+        always(vec![op_put(PutRequest { lease: 77, ..put_request("n", "2") })]),
+        always(vec![op_put(PutRequest { ignore_value: true, ..put_request("none", "") })]),
         always(vec![op_delete("nothing", "")]),
         always(vec![op_delete("nothing", ""), op_range("a", "", 0)]),
         TxnRequest {
@@ -113,29 +120,29 @@ async fn play_branches(session: &mut Session) {
             success: vec![
                 op_txn(TxnRequest {
                     compare: vec![exists.clone()],
-                    success: vec![op_put(put("inner", "1")), op_range("inner", "", 0)],
-                    failure: vec![op_put(put("inner", "2"))],
+                    success: vec![op_put(put_request("inner", "1")), op_range("inner", "", 0)],
+                    failure: vec![op_put(put_request("inner", "2"))],
                 }),
                 op_range("inner", "", 0),
                 op_txn(TxnRequest::default()),
             ],
-            failure: vec![op_put(put("never", "1"))],
+            failure: vec![op_put(put_request("never", "1"))],
         },
         TxnRequest {
             compare: vec![Compare { result: 0, ..exists.clone() }],
-            success: vec![op_put(put("never", "1"))],
-            failure: vec![op_put(put("failed", "1")), op_delete("a", "")],
+            success: vec![op_put(put_request("never", "1"))],
+            failure: vec![op_put(put_request("failed", "1")), op_delete("a", "")],
         },
         // A nested comparison sees the state before the outer transaction's writes.
         always(vec![
-            op_put(put("fresh", "1")),
+            op_put(put_request("fresh", "1")),
             op_txn(TxnRequest {
                 compare: vec![Compare {
                     target_union: Some(TargetUnion::Version(1)),
                     ..compare("fresh", "", 0, 0)
                 }],
-                success: vec![op_put(put("saw", "new"))],
-                failure: vec![op_put(put("saw", "old"))],
+                success: vec![op_put(put_request("saw", "new"))],
+                failure: vec![op_put(put_request("saw", "old"))],
             }),
         ]),
     ];
@@ -150,7 +157,7 @@ fn nested(depth: usize, inner: RequestOp) -> TxnRequest {
 }
 
 fn many(count: usize) -> Vec<RequestOp> {
-    (0..count).map(|i| op_put(put(&format!("k{i}"), "v"))).collect()
+    (0..count).map(|i| op_put(put_request(&format!("k{i}"), "v"))).collect()
 }
 
 /// Requests with something missing or with one key written twice.
@@ -158,19 +165,19 @@ fn refused_flat() -> Vec<TxnRequest> {
     let keyless = TxnRequest { compare: vec![compare("", "", 0, 0)], ..TxnRequest::default() };
     vec![
         keyless,
-        always(vec![op_put(put("", "v"))]),
+        always(vec![op_put(put_request("", "v"))]),
         always(vec![op_range("", "", 0)]),
         always(vec![op_delete("", "")]),
-        TxnRequest { failure: vec![op_put(put("", "v"))], ..TxnRequest::default() },
+        TxnRequest { failure: vec![op_put(put_request("", "v"))], ..TxnRequest::default() },
         always(vec![RequestOp { request: None }]),
-        always(vec![op_put(PutRequest { ignore_value: true, ..put("a", "v") })]),
-        always(vec![op_put(PutRequest { ignore_lease: true, lease: 4, ..put("a", "v") })]),
-        always(vec![op_put(put("a", "1")), op_put(put("a", "2"))]),
-        always(vec![op_put(put("a", "1")), op_delete("a", "")]),
-        always(vec![op_delete("a", ""), op_put(put("a", "1"))]),
-        always(vec![op_delete("a", "c"), op_put(put("b", "1"))]),
-        always(vec![op_delete("a", "c"), op_put(put("c", "1"))]),
-        always(vec![op_delete("a", "\0"), op_put(put("b", "1"))]),
+        always(vec![op_put(PutRequest { ignore_value: true, ..put_request("a", "v") })]),
+        always(vec![op_put(PutRequest { ignore_lease: true, lease: 4, ..put_request("a", "v") })]),
+        always(vec![op_put(put_request("a", "1")), op_put(put_request("a", "2"))]),
+        always(vec![op_put(put_request("a", "1")), op_delete("a", "")]),
+        always(vec![op_delete("a", ""), op_put(put_request("a", "1"))]),
+        always(vec![op_delete("a", "c"), op_put(put_request("b", "1"))]),
+        always(vec![op_delete("a", "c"), op_put(put_request("c", "1"))]),
+        always(vec![op_delete("a", "\0"), op_put(put_request("b", "1"))]),
         always(vec![op_delete("a", ""), op_delete("a", "")]),
     ]
 }
@@ -178,30 +185,36 @@ fn refused_flat() -> Vec<TxnRequest> {
 /// Writes of one key across nested transactions, in one branch or in both, and too many operations.
 fn refused_nested_or_large() -> Vec<TxnRequest> {
     vec![
-        always(vec![op_put(put("x", "1")), op_txn(always(vec![op_put(put("x", "2"))]))]),
-        always(vec![op_txn(always(vec![op_put(put("x", "2"))])), op_put(put("x", "1"))]),
         always(vec![
-            op_txn(always(vec![op_put(put("y", "2"))])),
-            op_txn(always(vec![op_put(put("y", "3"))])),
+            op_put(put_request("x", "1")),
+            op_txn(always(vec![op_put(put_request("x", "2"))])),
         ]),
         always(vec![
-            op_txn(always(vec![op_put(put("y", "2"))])),
+            op_txn(always(vec![op_put(put_request("x", "2"))])),
+            op_put(put_request("x", "1")),
+        ]),
+        always(vec![
+            op_txn(always(vec![op_put(put_request("y", "2"))])),
+            op_txn(always(vec![op_put(put_request("y", "3"))])),
+        ]),
+        always(vec![
+            op_txn(always(vec![op_put(put_request("y", "2"))])),
             op_txn(always(vec![op_delete("y", "")])),
         ]),
         always(vec![
             op_txn(always(vec![op_delete("y", "")])),
-            op_txn(always(vec![op_put(put("y", "2"))])),
+            op_txn(always(vec![op_put(put_request("y", "2"))])),
         ]),
-        always(vec![op_txn(always(vec![op_delete("y", "")])), op_put(put("y", "2"))]),
-        always(vec![op_delete("y", ""), op_txn(always(vec![op_put(put("y", "2"))]))]),
+        always(vec![op_txn(always(vec![op_delete("y", "")])), op_put(put_request("y", "2"))]),
+        always(vec![op_delete("y", ""), op_txn(always(vec![op_put(put_request("y", "2"))]))]),
         always(vec![op_txn(TxnRequest {
-            success: vec![op_put(put("z", "1"))],
-            failure: vec![op_put(put("z", "2"))],
+            success: vec![op_put(put_request("z", "1"))],
+            failure: vec![op_put(put_request("z", "2"))],
             ..TxnRequest::default()
         })]),
         TxnRequest {
-            success: vec![op_put(put("w", "1"))],
-            failure: vec![op_put(put("w", "2"))],
+            success: vec![op_put(put_request("w", "1"))],
+            failure: vec![op_put(put_request("w", "2"))],
             ..TxnRequest::default()
         },
         always(many(128)),
@@ -210,8 +223,8 @@ fn refused_nested_or_large() -> Vec<TxnRequest> {
         TxnRequest { compare: vec![compare("a", "", 0, 0); 129], ..TxnRequest::default() },
         always([many(100), vec![op_txn(always(vec![op_range("a", "", 0); 27]))]].concat()),
         always([many(100), vec![op_txn(always(vec![op_range("a", "", 0); 28]))]].concat()),
-        nested(5, op_put(put("deep", "1"))),
-        nested(5, op_put(put("", "1"))),
+        nested(5, op_put(put_request("deep", "1"))),
+        nested(5, op_put(put_request("", "1"))),
     ]
 }
 

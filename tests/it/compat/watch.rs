@@ -14,7 +14,7 @@ use tonic::Response;
 
 use crate::compat::{Kind, Server, side_by_side};
 use crate::support::reference;
-use crate::support::session::{Session, WatchSession, opening, put};
+use crate::support::session::{Session, WatchSession, opening, put_request};
 use crate::support::wait::within;
 
 side_by_side!(live_events, play_live);
@@ -46,7 +46,7 @@ async fn next(session: &mut Session, watch: &mut WatchSession) {
 }
 
 async fn write(session: &mut Session, key: &str, value: &str) {
-    let result = session.kv.put(put(key, value)).await;
+    let result = session.kv.put(put_request(key, value)).await;
     session.keep(key, result);
 }
 
@@ -182,7 +182,7 @@ async fn play_fragments(session: &mut Session) {
     whole.send(opening(WatchCreateRequest { prev_kv: true, ..keys.clone() })).await;
     next(session, &mut whole).await;
     for key in ["a", "b", "c", "d", "e"] {
-        let result = session.kv.put(put(key, &value)).await;
+        let result = session.kv.put(put_request(key, &value)).await;
         session.note(format!("{:?}", result.is_ok()));
         session.note(format!("{} event", whole.next().await.events.len()));
     }
@@ -208,12 +208,12 @@ async fn play_fragments(session: &mut Session) {
 async fn play_large_revision(session: &mut Session) {
     let value = "v".repeat(1 << 20);
     for key in ["a", "b", "c", "d"] {
-        session.kv.put(put(key, &value)).await.unwrap();
+        session.kv.put(put_request(key, &value)).await.unwrap();
     }
     delete(session, "a", "z").await;
     // These push the deletion out of the 16 MiB of events that are kept in memory.
     for _ in 0..16 {
-        session.kv.put(put("z", &value)).await.unwrap();
+        session.kv.put(put_request("z", &value)).await.unwrap();
     }
     for fragment in [false, true] {
         let mut watch = session.watch();
@@ -237,7 +237,7 @@ async fn play_large_revision(session: &mut Session) {
 /// The deletion has too many keys for its events to be kept in memory.
 async fn play_large_deletion(session: &mut Session) {
     for batch in 0..133 {
-        let puts = (0..128).map(|number| put(&format!("k{batch}/{number}"), ""));
+        let puts = (0..128).map(|number| put_request(&format!("k{batch}/{number}"), ""));
         let success = puts.map(|put| RequestOp { request: Some(Request::RequestPut(put)) });
         let txn = TxnRequest { success: success.collect(), ..TxnRequest::default() };
         session.kv.txn(txn).await.unwrap();
@@ -249,7 +249,7 @@ async fn play_large_deletion(session: &mut Session) {
     affected.send(opening(create("k", "l"))).await;
     next(session, &mut affected).await;
     delete(session, "k", "l").await;
-    let written = session.kv.put(put("a", "")).await.unwrap().into_inner();
+    let written = session.kv.put(put_request("a", "")).await.unwrap().into_inner();
     let revision = written.header.unwrap().revision;
     session.kv.compact(CompactionRequest { revision, physical: true }).await.unwrap();
     assert_eq!(affected.next().await.events.len(), 133 * 128);
@@ -296,7 +296,7 @@ async fn only_watchers_with_progress_notify_get_progress() {
             seen == Some(revision)
         };
         assert!(has_progress(1).await && has_progress(1).await, "{kind:?}");
-        session.kv.put(put("b", "elsewhere")).await.unwrap();
+        session.kv.put(put_request("b", "elsewhere")).await.unwrap();
         within("progress up to the write", async { while !has_progress(2).await {} }).await;
     }
 }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::support::http::request;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{eventually, within};
 
 const REVISIONS: usize = 300;
@@ -33,7 +33,7 @@ async fn written(flags: &[&str]) -> (Server, Session) {
     let server = Server::start_with(&Kind::Ours, "http", flags);
     let mut session = Session::connect(&server.url()).await;
     for _ in 0..=REVISIONS {
-        session.kv.put(put("k", "v")).await.unwrap();
+        session.kv.put(put_request("k", "v")).await.unwrap();
     }
     (server, session)
 }
@@ -54,7 +54,7 @@ async fn an_alarm_disarmed_during_a_compaction_is_not_raised_again() {
     let server = Server::start_with(&Kind::Ours, "http", &flags);
     let mut session = Session::connect(&server.url()).await;
     let large = "v".repeat(2000);
-    while session.kv.put(put("k", &large)).await.is_ok() {}
+    while session.kv.put(put_request("k", &large)).await.is_ok() {}
     let alarm = |action: AlarmAction| AlarmRequest {
         action: action as i32,
         member_id: 0,
@@ -67,7 +67,7 @@ async fn an_alarm_disarmed_during_a_compaction_is_not_raised_again() {
     session.kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
     let disarm = AlarmRequest { member_id: raised.member_id, ..alarm(AlarmAction::Deactivate) };
     session.maintenance.alarm(disarm).await.unwrap();
-    session.kv.put(put("k", &large.repeat(3))).await.unwrap_err();
+    session.kv.put(put_request("k", &large.repeat(3))).await.unwrap_err();
     let raised = session.maintenance.alarm(alarm(AlarmAction::Get)).await.unwrap().into_inner();
     assert_eq!(raised.alarms, []);
 }
@@ -81,7 +81,7 @@ async fn a_compaction_pauses_after_each_batch_and_writes_do_not_wait_for_it() {
     compacting.spawn(async move { client.compact(compaction()).await });
     eventually("the first batch", || (removed(&server) == 70.0).then_some(()));
     for round in 0..100 {
-        session.kv.put(put("k", &round.to_string())).await.unwrap();
+        session.kv.put(put_request("k", &round.to_string())).await.unwrap();
     }
     let all = RangeRequest { key: "k".into(), ..RangeRequest::default() };
     let response = session.kv.range(all).await.unwrap().into_inner();
@@ -133,9 +133,9 @@ async fn the_space_of_compacted_keys_is_reclaimed() {
         let mut session = Session::connect(&server.url()).await;
         let value = "v".repeat(300_000);
         for number in 0..100 {
-            session.kv.put(put(&format!("key/{number}"), &value)).await.unwrap();
+            session.kv.put(put_request(&format!("key/{number}"), &value)).await.unwrap();
         }
-        session.kv.put(put("kept", "v")).await.unwrap();
+        session.kv.put(put_request("kept", "v")).await.unwrap();
         let all = DeleteRangeRequest {
             key: "key/".into(),
             range_end: "key0".into(),

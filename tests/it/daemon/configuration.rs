@@ -9,7 +9,7 @@ use etcd::proto::etcdserverpb::StatusRequest;
 use crate::support::command::text;
 use crate::support::http;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::within;
 
 fn etcd(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
@@ -139,7 +139,7 @@ async fn a_profile_names_our_functions() {
     });
     let mut session = Session::connect(&server.url()).await;
     while !profile.is_finished() {
-        session.kv.put(put("k", "v")).await.unwrap();
+        session.kv.put(put_request("k", "v")).await.unwrap();
         session.maintenance.status(StatusRequest {}).await.unwrap();
     }
     let packed = within("the profile", profile).await.unwrap();

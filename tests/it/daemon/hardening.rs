@@ -14,7 +14,7 @@ use crate::support::http;
 use crate::support::pki::{Pki, valid};
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::eventually;
 
 fn chmod(path: &Path, mode: u32) {
@@ -308,7 +308,7 @@ async fn memory_mlock_locks_all_memory_if_permitted_without_populating_it() {
     let mut session = Session::connect(&server.url()).await;
     // Together the values exceed the usual limit of 8 MiB.
     for number in 0..16 {
-        session.kv.put(put(&number.to_string(), &"v".repeat(1 << 20))).await.unwrap();
+        session.kv.put(put_request(&number.to_string(), &"v".repeat(1 << 20))).await.unwrap();
     }
     let locked = kib(&server, "VmLck:");
     let resident = kib(&server, "VmRSS:");

@@ -96,7 +96,7 @@ fn beginning() -> Vec<Step> {
 fn action(random: &mut Rng, kind: Kind) -> Action {
     match kind {
         Kind::Range => Action::Range(requests::range(random)),
-        Kind::Put | Kind::Bulk => Action::Put(requests::put(random)),
+        Kind::Put | Kind::Bulk => Action::Put(requests::random_put(random)),
         Kind::Delete => Action::Delete(requests::delete(random)),
         Kind::Txn => Action::Txn(requests::txn(random)),
         Kind::Compact => Action::Compact(CompactionRequest {
@@ -163,7 +163,8 @@ fn lease(random: &mut Rng) -> i64 {
 
 fn expiry(random: &mut Rng) -> Expiry {
     let id = random.pick(&EXPIRING);
-    let puts = (0..random.u64(..5)).map(|_| PutRequest { lease: id, ..requests::put(random) });
+    let puts =
+        (0..random.u64(..5)).map(|_| PutRequest { lease: id, ..requests::random_put(random) });
     let puts = puts.filter(|put| put.value.len() < 1_000).collect();
     let restart = random.chance(250).then(|| Restart { kill: random.chance(500) });
     let grant = Some(LeaseGrantRequest { ttl: random.pick(&[0, 1, 2]), id });

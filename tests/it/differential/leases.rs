@@ -126,7 +126,7 @@ impl Player {
             return Ok(());
         }
         for put in expiry.puts {
-            self.put(put).await;
+            self.record_put(put).await;
         }
         self.time_to_live(LeaseTimeToLiveRequest { id: grant.id, keys: true }).await;
         if expiry.renew {

@@ -145,7 +145,7 @@ impl Player {
     async fn act(&mut self, action: Action) -> Result<(), Halt> {
         match action {
             Action::Range(request) => self.range(request).await,
-            Action::Put(request) => self.put(request).await,
+            Action::Put(request) => self.record_put(request).await,
             Action::Delete(request) => {
                 let response = self.session.kv.delete_range(request).await;
                 self.keep(response);
@@ -243,7 +243,7 @@ impl Player {
         .await;
     }
 
-    pub(super) async fn put(&mut self, request: PutRequest) {
+    pub(super) async fn record_put(&mut self, request: PutRequest) {
         let response = self.session.kv.put(request).await;
         self.keep(response);
     }
@@ -301,7 +301,7 @@ impl Player {
     /// [`excluded::may_succeed_after_a_crash`].
     pub(super) async fn prevent_wal_replay(&mut self) {
         if std::mem::take(&mut self.replay_is_unsafe) {
-            self.put(PutRequest { key: "onward".into(), ..PutRequest::default() }).await;
+            self.record_put(PutRequest { key: "onward".into(), ..PutRequest::default() }).await;
             self.defragment().await;
         }
     }

@@ -158,7 +158,7 @@ fn lease(random: &mut Rng) -> i64 {
 }
 
 /// A put with any of its options, contradictions among them.
-pub(super) fn put(random: &mut Rng) -> PutRequest {
+pub(super) fn random_put(random: &mut Rng) -> PutRequest {
     let ignore_value = random.chance(70);
     let ignore_lease = random.chance(70);
     PutRequest {
@@ -229,11 +229,11 @@ fn nested(random: &mut Rng, depth: u32) -> TxnRequest {
 fn op(random: &mut Rng, depth: u32) -> RequestOp {
     let request = match random.u64(..1_000) {
         0..330 => Request::RequestRange(range(random)),
-        330..700 => Request::RequestPut(put(random)),
+        330..700 => Request::RequestPut(random_put(random)),
         700..870 => Request::RequestDeleteRange(delete(random)),
         870..995 if depth > 1 => Request::RequestTxn(nested(random, depth - 1)),
         995.. => return RequestOp { request: None },
-        _ => Request::RequestPut(put(random)),
+        _ => Request::RequestPut(random_put(random)),
     };
     RequestOp { request: Some(request) }
 }

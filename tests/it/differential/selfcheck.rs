@@ -16,10 +16,7 @@ use super::shrink::shrink;
 use super::step::{Action, Sequence, Step};
 use crate::support::process::install;
 use crate::support::server::Kind;
-
-fn put(key: &str) -> PutRequest {
-    PutRequest { key: key.to_owned().into(), ..PutRequest::default() }
-}
+use crate::support::session::put_request;
 
 #[test]
 fn a_seed_always_gives_the_same_steps_and_a_file_gives_them_back() {
@@ -55,12 +52,12 @@ fn relative_revisions_follow_what_is_known() {
 
 #[tokio::test]
 async fn shrinking_leaves_only_the_steps_and_parts_that_matter() {
-    let op = |key: &str| RequestOp { request: Some(Request::RequestPut(put(key))) };
+    let op = |key: &str| RequestOp { request: Some(Request::RequestPut(put_request(key, ""))) };
     let txn = |keys: &[&str]| {
         let success = keys.iter().map(|key| op(key)).collect();
         Step::new(Action::Txn(TxnRequest { success, ..TxnRequest::default() }))
     };
-    let single = |i: usize| Step::new(Action::Put(put(&format!("k{i}"))));
+    let single = |i: usize| Step::new(Action::Put(put_request(&format!("k{i}"), "")));
     let mut steps: Vec<Step> = (0..100).map(single).collect();
     steps.insert(40, txn(&["a", "b", "c"]));
     let fails = async |steps: &[Step]| {
@@ -106,8 +103,8 @@ fn ties_count_as_equal_and_nothing_else_does() {
 #[test]
 fn only_puts_that_would_end_the_reference_are_made_plain() {
     let op = |request| RequestOp { request: Some(request) };
-    let kept = PutRequest { ignore_value: true, ..put("a") };
-    let spared = PutRequest { ignore_value: true, ..put("x") };
+    let kept = PutRequest { ignore_value: true, ..put_request("a", "") };
+    let spared = PutRequest { ignore_value: true, ..put_request("x", "") };
     let delete = DeleteRangeRequest { key: "b".into(), range_end: "\0".into(), prev_kv: false };
     let branch = [Request::RequestDeleteRange(delete), Request::RequestPut(kept.clone())];
     let mut success: Vec<RequestOp> = branch.into_iter().map(op).collect();
@@ -115,7 +112,7 @@ fn only_puts_that_would_end_the_reference_are_made_plain() {
     let mut txn = TxnRequest { success, ..TxnRequest::default() };
     spare_the_reference(&mut txn);
     assert_eq!(txn.success[1], op(Request::RequestPut(kept)));
-    assert_eq!(txn.success[2], op(Request::RequestPut(put("x"))));
+    assert_eq!(txn.success[2], op(Request::RequestPut(put_request("x", ""))));
 }
 
 /// Two of our servers give equal transcripts for one sequence, and different ones if a write is

@@ -95,7 +95,7 @@ impl Player {
         let awaited = starts.map(|it| it.request.start_revision).max().unwrap_or(0);
         while self.revisions.newest < excluded::first_progress_revision(awaited) {
             let before = self.revisions.newest;
-            self.put(PutRequest { key: "onward".into(), ..PutRequest::default() }).await;
+            self.record_put(PutRequest { key: "onward".into(), ..PutRequest::default() }).await;
             if self.revisions.newest == before {
                 return Err(Halt::Stuck("a put made no revision".to_owned()));
             }

@@ -11,7 +11,7 @@ use crate::support::http::send_form;
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::within;
 
 /// A member that is configured with discovery flags and can be started.
@@ -95,7 +95,7 @@ async fn meet(service: &Kind, member: &Kind, by_hand: bool) {
     running.push(all[2].start());
     serving(&mut running[2]);
     let mut session = Session::connect(&all[2].client).await;
-    within("a put", session.kv.put(put("a", "b"))).await.unwrap();
+    within("a put", session.kv.put(put_request("a", "b"))).await.unwrap();
     assert!(all[2].home.path().join("data").exists());
 }
 
@@ -116,7 +116,7 @@ async fn members_of_either_program_meet_at_the_other() {
 async fn members_meet_at_keys_of_version_3() {
     let registry = Server::start(&Kind::Ours);
     let mut session = Session::connect(&registry.url()).await;
-    let size = put("/_etcd/registry/t/_config/size", "2");
+    let size = put_request("/_etcd/registry/t/_config/size", "2");
     within("a put", session.kv.put(size)).await.unwrap();
     let flags =
         ["--discovery-token=t".to_owned(), format!("--discovery-endpoints={}", registry.url())];

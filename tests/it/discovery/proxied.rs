@@ -8,7 +8,7 @@ use crate::support::http::{Lines, post, request, send_form};
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{eventually, within};
 
 /// Reads a key through the server at `url`.
@@ -37,7 +37,7 @@ async fn beyond(kind: &Kind) {
     drop(service);
     for round in ["first", "second"] {
         let mut session = Session::connect(&late.client).await;
-        within("a put", session.kv.put(put("round", round))).await.unwrap();
+        within("a put", session.kv.put(put_request("round", round))).await.unwrap();
         assert_eq!(value(&all[1].client, "round").await, round);
         proxy.kill();
         proxy = late.start();
@@ -90,7 +90,7 @@ async fn the_proxy_flag_starts_a_read_write_or_read_only_proxy() {
     for mode in ["on", "readonly"] {
         let (proxy, _running) = start(mode, &member.peer);
         let mut session = Session::connect(&proxy.client).await;
-        let written = within("a put", session.kv.put(put("a", mode))).await;
+        let written = within("a put", session.kv.put(put_request("a", mode))).await;
         assert_eq!(written.is_ok(), mode == "on", "{written:?}");
         assert_eq!(value(&proxy.client, "a").await, "on");
         let form = format!("value={mode}");
@@ -146,6 +146,6 @@ async fn a_proxy_goes_where_the_members_go() {
         line.contains("the members of the cluster have changed").then_some(())
     });
     let mut session = Session::connect(&proxy.client).await;
-    within("a put", session.kv.put(put("a", "b"))).await.unwrap();
+    within("a put", session.kv.put(put_request("a", "b"))).await.unwrap();
     assert_eq!(value(&moved, "a").await, "b");
 }

@@ -10,7 +10,7 @@ use etcd::proto::etcdserverpb::{CompactionRequest, HashKvRequest, RangeRequest};
 
 use super::subject::{Start, Subject};
 use crate::support::process::Process;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::within;
 
 pub(super) const SMALL: [(&str, &str); 1] = [("STORAGE_SCALE", "64")];
@@ -139,7 +139,7 @@ pub(super) struct KvHash {
 pub(super) async fn fill(url: &str) -> KvHash {
     let mut session = Session::connect(url).await;
     for number in 0..KEYS {
-        let request = put(&key(number), &value(number));
+        let request = put_request(&key(number), &value(number));
         within("a put", session.kv.put(request)).await.unwrap();
     }
     let request = CompactionRequest { revision: 100, physical: true };

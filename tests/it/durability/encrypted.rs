@@ -23,7 +23,7 @@ use crate::support::hardened::{KEY, OLD_KEYS, files_with, key_file};
 use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::Kind;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::eventually;
 
 // No four bytes of a marker occur twice, so compression leaves it whole once in every block.
@@ -77,7 +77,7 @@ async fn fill(url: &str) {
     rpc(auth.user_delete(AuthUserDeleteRequest { name: format!("{USER}-gone") })).await.unwrap();
     for number in 0..KEYS {
         let value = VALUE.repeat(if number == 30 { 5000 } else { 40 });
-        rpc(session.kv.put(put(&format!("{NAME}/{number}"), &value))).await.unwrap();
+        rpc(session.kv.put(put_request(&format!("{NAME}/{number}"), &value))).await.unwrap();
     }
 }
 

@@ -11,7 +11,7 @@ use super::subject::Subject;
 use crate::support::http;
 use crate::support::manager::Manager;
 use crate::support::process::Process;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{comes_true, eventually, within};
 
 /// A shim rule, a `STORAGE_SCALE`, and words that the fatal log line must contain.
@@ -52,7 +52,7 @@ async fn fill_until_refused(
 ) -> (usize, tonic::Status) {
     let value = "v".repeat(bytes);
     for number in from.. {
-        let request = put(&format!("key/{number:08}"), &value);
+        let request = put_request(&format!("key/{number:08}"), &value);
         if let Err(status) = within("a put", session.kv.put(request)).await {
             return (number, status);
         }
@@ -86,7 +86,7 @@ async fn a_failing_disk_ends_the_process_and_loses_nothing() {
         let subject = Subject::new(&["--snapshot-count=20"]);
         let (mut process, url) = subject.start_on_shim(&scale).serving(rule);
         let mut session = Session::connect(&url).await;
-        within("a put", session.kv.put(put("key/0", "v"))).await.unwrap();
+        within("a put", session.kv.put(put_request("key/0", "v"))).await.unwrap();
         subject.set_rules(rule);
         let (acknowledged, _) = write_until_refused(&mut session, 1).await;
         let status = process.wait_end();
@@ -115,7 +115,9 @@ async fn a_lone_small_write_that_fails_ends_the_process_too() {
         let (mut process, url) = subject.start_on_shim(&[]).serving(rule);
         let mut session = Session::connect(&url).await;
         for number in 0..20 {
-            within("a put", session.kv.put(put(&format!("key/{number}"), "v"))).await.unwrap();
+            within("a put", session.kv.put(put_request(&format!("key/{number}"), "v")))
+                .await
+                .unwrap();
         }
         subject.set_rules(rule);
         let (acknowledged, _) = fill_until_refused(&mut session, 20, 1).await;
@@ -138,7 +140,7 @@ async fn a_disk_slower_than_the_election_timeout_is_reported() {
     assert_eq!(health("").status, 200);
     subject.set_rules("sync .wal slow 3000");
     let mut session = Session::connect(&url).await;
-    within("a slow put", session.kv.put(put("key/0", "v"))).await.unwrap();
+    within("a slow put", session.kv.put(put_request("key/0", "v"))).await.unwrap();
     let response = eventually("a bad health", || {
         let response = health("");
         (response.status == 503).then_some(response)
@@ -177,7 +179,7 @@ async fn without_room_for_its_next_segment_the_log_stops_writes_until_there_is()
     );
     subject.clear_rules();
     within("space to be found", async {
-        while session.kv.put(put("key/last", "v")).await.is_err() {
+        while session.kv.put(put_request("key/last", "v")).await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     })
@@ -201,12 +203,12 @@ async fn without_room_for_its_index_checkpoint_a_member_goes_on_and_starts_from_
     let mut written = 0;
     within("the warning", async {
         while !warned(&process) {
-            session.kv.put(put(&format!("key/{written:08}"), &value)).await.unwrap();
+            session.kv.put(put_request(&format!("key/{written:08}"), &value)).await.unwrap();
             written += 1;
         }
     })
     .await;
-    within("a put", session.kv.put(put("key/last", "v"))).await.unwrap();
+    within("a put", session.kv.put(put_request("key/last", "v"))).await.unwrap();
     process.signal("TERM");
     process.wait_end();
     subject.clear_rules();
@@ -232,7 +234,7 @@ async fn a_stuck_disk_stops_watchdog_notifications() {
         eventually("silence", || (!manager.receives_within(period, "WATCHDOG=1")).then_some(()));
         subject.clear_rules();
     };
-    let write = within("the write", session.kv.put(put("key/0", "v")));
+    let write = within("the write", session.kv.put(put_request("key/0", "v")));
     let (_may_time_out, ()) = tokio::join!(write, silence);
     // The notifications resume once the fsync returns, and the write takes effect.
     manager.wait_for("WATCHDOG=1");

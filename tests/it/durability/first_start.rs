@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::support::process::Process;
 use crate::support::server::{Kind, client_address};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::within;
 
 const PEER: &str = "http://127.0.0.1:2380";
@@ -34,7 +34,7 @@ async fn serving(process: &mut Process) -> Session {
 async fn lives(home: &Path) {
     let mut process = start(home);
     let mut session = serving(&mut process).await;
-    within("a put", session.kv.put(put("k", "kept"))).await.unwrap();
+    within("a put", session.kv.put(put_request("k", "kept"))).await.unwrap();
     process.kill();
     let mut process = start(home);
     let mut session = serving(&mut process).await;

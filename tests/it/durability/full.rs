@@ -14,7 +14,7 @@ use super::subject::{self, Subject};
 use crate::support::allowed::{own_disk, skip};
 use crate::support::http;
 use crate::support::process::Process;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{eventually, within};
 
 const SMALL: [(&str, &str); 1] = [("STORAGE_SCALE", "16")];
@@ -121,7 +121,7 @@ async fn write_until_full(url: String) -> usize {
     let mut session = Session::connect(&url).await;
     let value = "v".repeat(5000);
     for number in 0.. {
-        let request = put(&format!("key/{number:08}"), &value);
+        let request = put_request(&format!("key/{number:08}"), &value);
         if let Err(refusal) = within("a put", session.kv.put(request)).await {
             assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
             assert_eq!(refusal.message(), "etcdserver: mvcc: database space exceeded");
@@ -137,7 +137,7 @@ async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
     let Some(disk) = SmallDisk::mount(subject.home()) else { return };
     let (mut process, url) = disk.start(&subject);
     let mut session = Session::connect(&url).await;
-    within("a put", session.kv.put(put("key/before", "v"))).await.unwrap();
+    within("a put", session.kv.put(put_request("key/before", "v"))).await.unwrap();
     let mut writer = JoinSet::new();
     writer.spawn(write_until_full(url.clone()));
     // Leave some space at first; on a completely full disk, writes that are already accepted would
@@ -161,7 +161,7 @@ async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
     eventually("a good health", || {
         (http::request(&address, "GET", "/health").status == 200).then_some(())
     });
-    within("a put", session.kv.put(put("key/after", "v"))).await.unwrap();
+    within("a put", session.kv.put(put_request("key/after", "v"))).await.unwrap();
     assert_eq!(read_all(&mut session, false).await, held + 1);
 
     // A member that is killed on a full disk waits for space, and then serves what it had.
@@ -182,7 +182,7 @@ async fn a_disk_without_room_for_another_file_is_a_full_one() {
     let Some(disk) = SmallDisk::mount(subject.home()) else { return };
     let (mut process, url) = disk.start(&subject);
     let mut session = Session::connect(&url).await;
-    within("a put", session.kv.put(put("key/before", "v"))).await.unwrap();
+    within("a put", session.kv.put(put_request("key/before", "v"))).await.unwrap();
     let ballast = disk.data.join("ballast");
     fs::create_dir(&ballast).unwrap();
     let made =
@@ -199,7 +199,7 @@ async fn a_disk_without_room_for_another_file_is_a_full_one() {
         fs::remove_dir_all(&ballast).unwrap();
     });
     let mut session = Session::connect(&url).await;
-    within("a put", session.kv.put(put("key/after", "v"))).await.unwrap();
+    within("a put", session.kv.put(put_request("key/after", "v"))).await.unwrap();
     assert_eq!(read_all(&mut session, false).await, held + 1);
     drop(process);
 }
@@ -215,7 +215,7 @@ async fn a_quota_that_is_used_up_is_a_full_disk() {
     subject.set_rules("quota / left 900");
     let (mut process, url) = subject.start_on_shim(&SMALL).serving("a start");
     let mut session = Session::connect(&url).await;
-    within("a put", session.kv.put(put("key/before", "v"))).await.unwrap();
+    within("a put", session.kv.put(put_request("key/before", "v"))).await.unwrap();
 
     subject.set_rules("quota / left 40");
     let held = 1 + within("the writer", write_until_full(url.clone())).await;
@@ -223,7 +223,7 @@ async fn a_quota_that_is_used_up_is_a_full_disk() {
     assert!(!process.has_ended());
 
     subject.set_rules("quota / left 900");
-    let waits = async { while session.kv.put(put("key/after", "v")).await.is_err() {} };
+    let waits = async { while session.kv.put(put_request("key/after", "v")).await.is_err() {} };
     within("a put with room again", waits).await;
     assert_eq!(read_all(&mut session, false).await, held + 1);
 }
@@ -241,7 +241,7 @@ async fn a_quota_that_cannot_be_read_is_logged_once() {
     let is_report = |line: &str| line.contains("cannot read disk quotas") && line.contains("EPERM");
     process.wait_line("the report", |line| is_report(line).then_some(()));
     let mut session = Session::connect(&url).await;
-    within("a put", session.kv.put(put("key", "v"))).await.unwrap();
+    within("a put", session.kv.put(put_request("key", "v"))).await.unwrap();
     assert_eq!(process.output().iter().filter(|line| is_report(line)).count(), 1);
 }
 

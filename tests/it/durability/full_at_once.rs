@@ -14,7 +14,7 @@ use super::full::SmallDisk;
 use super::subject::Subject;
 use crate::support::http;
 use crate::support::process::Process;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{comes_true, within};
 
 /// Shim rules that fail writes with ENOSPC (28) or EDQUOT (122) although space is reported, each
@@ -41,7 +41,7 @@ async fn write(url: &str, acknowledged: &AtomicUsize, stop: &AtomicBool) {
     let value = noise(20_000);
     while !stop.load(Ordering::Relaxed) {
         let key = format!("key/{:08}", acknowledged.load(Ordering::Relaxed));
-        match within("a put", session.kv.put(put(&key, &value))).await {
+        match within("a put", session.kv.put(put_request(&key, &value))).await {
             Ok(_) => drop(acknowledged.fetch_add(1, Ordering::Relaxed)),
             Err(status) => {
                 let is_timeout = status.message().contains("timed out");
@@ -150,7 +150,7 @@ async fn a_defragmentation_that_finds_no_space_fails_and_the_member_goes_on() {
     let mut session = Session::connect(&url).await;
     let value = noise(500_000);
     for _ in 0..12 {
-        within("a put", session.kv.put(put("key/0", &value))).await.unwrap();
+        within("a put", session.kv.put(put_request("key/0", &value))).await.unwrap();
     }
     let compaction = CompactionRequest { revision: 13, physical: true };
     within("a compaction", session.kv.compact(compaction)).await.unwrap();
@@ -165,6 +165,6 @@ async fn a_defragmentation_that_finds_no_space_fails_and_the_member_goes_on() {
     let refusal = refusal.await.unwrap_err();
     assert!(refusal.message().contains("too few would stay free"), "{refusal}");
     subject.clear_rules();
-    within("a put", session.kv.put(put("key/1", "v"))).await.unwrap();
+    within("a put", session.kv.put(put_request("key/1", "v"))).await.unwrap();
     nothing_is_lost(process, url, 2, || subject.start(&[]).serving("a start")).await;
 }

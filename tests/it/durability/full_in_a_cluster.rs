@@ -17,7 +17,8 @@ async fn logs(cluster: &Cluster, member: usize, words: &str) {
 
 async fn accepts(cluster: &Cluster, member: usize, key: &str, value: &str) {
     let client = cluster.client(member);
-    comes_true("a put", async || try_put(&client, session::put(key, value)).await.ok()).await;
+    comes_true("a put", async || try_put(&client, session::put_request(key, value)).await.ok())
+        .await;
 }
 
 async fn make_leader(cluster: &Cluster, member: usize) {
@@ -45,7 +46,7 @@ async fn a_leader_whose_disk_is_filled_steps_back_stays_up_and_resumes() {
     }
     cluster.leader_of(&[1, 2]).await;
     logs(&cluster, 0, "the Raft log waits for space").await;
-    let refusal = try_put(&cluster.client(0), session::put("key", "v")).await.unwrap_err();
+    let refusal = try_put(&cluster.client(0), session::put_request("key", "v")).await.unwrap_err();
     assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
     let get = |path| http::request(&cluster.members[0].http_address(), "GET", path);
     assert!(get("/health").body.contains("ALARM NOSPACE"));
@@ -80,7 +81,9 @@ async fn leadership_goes_only_to_a_member_with_space() {
     for member in [full, 0] {
         set_rules(&cluster, member, "write spare.tmp 28");
         comes_true("the member to be low on space", async || {
-            let _ = try_put(&cluster.client(roomy), session::put("key", &"v".repeat(10_000))).await;
+            let _ =
+                try_put(&cluster.client(roomy), session::put_request("key", &"v".repeat(10_000)))
+                    .await;
             (cluster.metric(member, "etcd_rs_disk_space_low") == Some(1.0)).then_some(())
         })
         .await;

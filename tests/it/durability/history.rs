@@ -13,7 +13,7 @@ use etcd::proto::etcdserverpb::{
 use tokio::task::JoinSet;
 
 use super::subject::TIMEOUT;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::within;
 
 const WRITERS: usize = 4;
@@ -63,7 +63,7 @@ fn key(side: &str, number: i64) -> String {
 fn pair(number: i64) -> TxnRequest {
     let value = format!("{number:0PADDING$}");
     let op = |side: &str| RequestOp {
-        request: Some(Request::RequestPut(put(&key(side, number), &value))),
+        request: Some(Request::RequestPut(put_request(&key(side, number), &value))),
     };
     TxnRequest { success: vec![op("left"), op("right")], ..TxnRequest::default() }
 }
@@ -125,7 +125,8 @@ impl History {
         let (left, newest) = self.check_pairs(&mut session).await;
         self.check_leases(&mut session).await;
         self.check_hashes(&mut session).await;
-        let fresh = within("a put", session.kv.put(put("fresh", "x"))).await.unwrap().into_inner();
+        let fresh =
+            within("a put", session.kv.put(put_request("fresh", "x"))).await.unwrap().into_inner();
         let revision = fresh.header.unwrap().revision;
         assert!(
             revision > self.newest,
@@ -237,7 +238,7 @@ async fn use_leases(url: String, acked: AckSender) {
         let request = LeaseGrantRequest { ttl: TTL, id: 0 };
         let Ok(granted) = session.lease.lease_grant(request).await else { return };
         let id = granted.into_inner().id;
-        let request = PutRequest { lease: id, ..put(&key("lease", id), "held") };
+        let request = PutRequest { lease: id, ..put_request(&key("lease", id), "held") };
         if session.kv.put(request).await.is_err() {
             return;
         }
@@ -260,7 +261,7 @@ async fn churn(url: String) {
         let key = format!("churn/{}", round % 7);
         let request =
             DeleteRangeRequest { key: key.clone().into(), ..DeleteRangeRequest::default() };
-        if session.kv.put(put(&key, &value)).await.is_err()
+        if session.kv.put(put_request(&key, &value)).await.is_err()
             || round % 3 == 0 && session.kv.delete_range(request).await.is_err()
         {
             return;

@@ -10,7 +10,7 @@ use etcd::proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
 use tokio::task::JoinSet;
 
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{comes_true, within};
 
 const ROUNDS: usize = 6;
@@ -23,7 +23,7 @@ type Acknowledged = BTreeMap<i64, i64>;
 
 fn pair(number: i64) -> TxnRequest {
     let op = |side: &str| RequestOp {
-        request: Some(Request::RequestPut(put(
+        request: Some(Request::RequestPut(put_request(
             &format!("{side}/{number:08}"),
             &number.to_string(),
         ))),
@@ -96,7 +96,8 @@ async fn check(server: &Server, acknowledged: &Acknowledged) {
     let count = revisions.len();
     revisions.dedup();
     assert_eq!(revisions.len(), count, "two transactions share a revision");
-    let fresh = within("a put", session.kv.put(put("fresh", "x"))).await.unwrap().into_inner();
+    let fresh =
+        within("a put", session.kv.put(put_request("fresh", "x"))).await.unwrap().into_inner();
     let newest = revisions.last().copied().unwrap_or(1);
     assert!(fresh.header.unwrap().revision > newest, "a revision was reused");
 }

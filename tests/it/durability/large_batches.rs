@@ -13,7 +13,7 @@ use super::faults::count;
 use super::power::Disk;
 use super::subject::{Start, Subject};
 use crate::support::process::Process;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{comes_true, within};
 
 /// At this scale, 32 KiB of records skip the journal.
@@ -26,7 +26,7 @@ const LARGE_DELETION: usize = 130 * 128;
 
 fn transaction(first: usize, keys: usize, value_bytes: usize) -> TxnRequest {
     let op = |number: usize| {
-        let put = put(&format!("key/{number:08}"), &format!("{number:0value_bytes$}"));
+        let put = put_request(&format!("key/{number:08}"), &format!("{number:0value_bytes$}"));
         RequestOp { request: Some(Request::RequestPut(put)) }
     };
     TxnRequest { success: (first..first + keys).map(op).collect(), ..TxnRequest::default() }
@@ -126,7 +126,7 @@ async fn a_large_deletion_waits_for_space_and_survives_a_crash_meanwhile() {
             (process, url) = subject.start(&[SCALE]).serving(rule);
         }
         let mut session = Session::connect(&url).await;
-        comes_true("space", async || session.kv.put(put("other", "")).await.ok()).await;
+        comes_true("space", async || session.kv.put(put_request("other", "")).await.ok()).await;
         let left = count(&mut session).await;
         assert!(left == 0 || left == LARGE_DELETION && !is_accepted, "{rule}: {left} keys");
         let hash = session.maintenance.hash_kv(HashKvRequest::default());

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use super::subject::Subject;
 use crate::support::manager::Manager;
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::within;
 
 /// Enough writes for at least four batches of the apply thread.
@@ -27,12 +27,12 @@ async fn write(url: &str) {
         let mut kv = session.kv.clone();
         writers.spawn(async move {
             for number in 0..WRITES / WRITERS {
-                kv.put(put(&format!("key/{writer}/{number}"), "v")).await.unwrap();
+                kv.put(put_request(&format!("key/{writer}/{number}"), "v")).await.unwrap();
             }
         });
     }
     within("the writes", writers.join_all()).await;
-    within("a put", session.kv.put(put("last", "v"))).await.unwrap();
+    within("a put", session.kv.put(put_request("last", "v"))).await.unwrap();
 }
 
 fn run(program: &str, arguments: [&Path; 2]) {

@@ -40,12 +40,12 @@ fn done(program: &str, home: &Path, words: &str) -> Output {
 fn source(kind: &Kind) -> Server {
     let server = Server::start(kind);
     for number in 0..KEYS {
-        put(&server, &format!("k{number}"));
+        add_key(&server, &format!("k{number}"));
     }
     server
 }
 
-fn put(server: &Server, key: &str) {
+fn add_key(server: &Server, key: &str) {
     done("etcdctl", server.home(), &format!("put {key} x --endpoints={}", server.address()));
 }
 
@@ -144,7 +144,7 @@ fn a_power_cut_leaves_the_old_backup_or_the_new_one() {
     };
     done("etcdctl", home, &words);
     let old = revision();
-    put(&source, "more");
+    add_key(&source, "more");
     cut_power(home, "etcdctl", &words, 4, |all| {
         let found = revision();
         assert!(found == old + 1 || (!all && found == old), "{found}");

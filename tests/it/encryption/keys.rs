@@ -8,7 +8,7 @@ use crate::support::cluster::{Cluster, Plan, address, requests};
 use crate::support::command::TIMEOUTS;
 use crate::support::home::Home;
 use crate::support::process::Process;
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::comes_true;
 
 #[test]
@@ -131,7 +131,8 @@ async fn the_status_names_the_key_of_each_member_in_production() {
     let home = Home::with_keys();
     let mut cluster = Cluster::start(Plan::production()).await;
     let client = cluster.client(0);
-    comes_true("a put", async || requests::try_put(&client, put("kept", "yes")).await.ok()).await;
+    comes_true("a put", async || requests::try_put(&client, put_request("kept", "yes")).await.ok())
+        .await;
     cluster.stop(1);
     cluster.launch_with(1, &[&format!("--encryption-key={}", home.path("a.key").display())]);
     cluster.wait_ready(1).await;

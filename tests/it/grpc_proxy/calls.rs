@@ -10,7 +10,7 @@ use tonic::Code;
 
 use super::{Proxy, client, servers};
 use crate::support::server::{Kind, Server};
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::{comes_true, within};
 
 fn get(key: &str, serializable: bool) -> RangeRequest {
@@ -23,7 +23,7 @@ async fn calls_return_the_response_of_the_cluster() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         let client = proxy.client().await;
-        let written = client.kv().put(put("a", "1")).await.unwrap().into_inner();
+        let written = client.kv().put(put_request("a", "1")).await.unwrap().into_inner();
         let read = client.kv().range(get("a", false)).await.unwrap().into_inner();
         assert_eq!((read.kvs[0].value.as_ref(), read.header), (&b"1"[..], written.header));
         let txn = client.kv().txn(TxnRequest::default()).await.unwrap().into_inner();
@@ -76,7 +76,7 @@ async fn a_client_sees_what_it_wrote_and_others_see_it_soon() {
     let far = client(server.address()).await;
     for number in 0..50 {
         let value = number.to_string();
-        near.kv().put(put("k", &value)).await.unwrap();
+        near.kv().put(put_request("k", &value)).await.unwrap();
         for _ in 0..2 {
             let read = near.kv().range(get("k", true)).await.unwrap().into_inner();
             assert_eq!(read.kvs[0].value, value);
@@ -85,7 +85,7 @@ async fn a_client_sees_what_it_wrote_and_others_see_it_soon() {
     let deleted = DeleteRangeRequest { key: "k".into(), ..DeleteRangeRequest::default() };
     near.kv().delete_range(deleted).await.unwrap();
     assert_eq!(near.kv().range(get("k", true)).await.unwrap().into_inner().count, 0);
-    far.kv().put(put("k", "from elsewhere")).await.unwrap();
+    far.kv().put(put_request("k", "from elsewhere")).await.unwrap();
     comes_true("a write of somebody else", async || {
         let read = near.kv().range(get("k", true)).await.unwrap().into_inner();
         (read.count == 1).then_some(())
@@ -98,7 +98,7 @@ async fn a_dead_cluster_gives_unavailable_except_for_cached_ranges() {
     let mut server = Server::start(&Kind::Ours);
     let proxy = Proxy::before(&server);
     let client = proxy.client().await;
-    client.kv().put(put("k", "v")).await.unwrap();
+    client.kv().put(put_request("k", "v")).await.unwrap();
     client.kv().range(get("k", true)).await.unwrap();
     server.process.kill();
     for _ in 0..2 {
@@ -107,7 +107,7 @@ async fn a_dead_cluster_gives_unavailable_except_for_cached_ranges() {
     }
     // The first put may get another error, if it was in flight when the connection broke.
     comes_true("a refusal that names the member", async || {
-        let refused = client.kv().put(put("k", "w")).await.unwrap_err();
+        let refused = client.kv().put(put_request("k", "w")).await.unwrap_err();
         assert_eq!(refused.code(), Code::Unavailable);
         refused.message().contains(server.address()).then_some(())
     })
@@ -120,7 +120,7 @@ async fn a_dead_cluster_gives_unavailable_except_for_cached_ranges() {
 async fn the_deadline_ends_a_request_without_an_end_and_one_to_a_cluster_that_hangs() {
     let server = Server::start(&Kind::Ours);
     let proxy = Proxy::before(&server);
-    proxy.client().await.kv().put(put("k", "v")).await.unwrap();
+    proxy.client().await.kv().put(put_request("k", "v")).await.unwrap();
     server.process.signal("STOP");
     // A raw h2 client, which does not enforce the deadline itself.
     let socket = tokio::net::TcpStream::connect(&proxy.address).await.unwrap();
@@ -148,7 +148,7 @@ async fn with_ordering_a_member_that_is_behind_is_not_believed() {
     let endpoints = format!("{},{}", servers[0].address(), servers[1].address());
     let proxy = Proxy::start(&endpoints, &["--experimental-serializable-ordering"]);
     let proxied = proxy.client().await;
-    proxied.kv().put(put("k", "v")).await.unwrap();
+    proxied.kv().put(put_request("k", "v")).await.unwrap();
     let first = client(servers[0].address()).await.kv().range(get("k", true)).await.unwrap();
     servers[usize::from(first.into_inner().count == 0)].process.kill();
     comes_true("a refusal that names the revision", async || {

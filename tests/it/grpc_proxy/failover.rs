@@ -60,7 +60,7 @@ impl ProxyClient {
     }
 
     /// Returns the key that was acknowledged, and the member that did so.
-    async fn put(&mut self) -> (String, usize) {
+    async fn put_next(&mut self) -> (String, usize) {
         let put = comes_true("a put", async || {
             let (key, id) = self.writer.try_put(&self.client).await?;
             Some((key, self.member(id)))
@@ -97,16 +97,16 @@ async fn puts_leave_a_member_that_is_cut_off_or_stands_still_and_none_is_repeate
     let member_ids = member_ids(&cluster).await;
     let proxy = proxy_of(&cluster, &[0, 1, 2]);
     let mut writer = ProxyClient::new(root_through(&proxy).await, member_ids);
-    let (_, first) = writer.put().await;
+    let (_, first) = writer.put_next().await;
     cluster.network().part(&[first], &others(first));
-    let (key, second) = writer.put().await;
+    let (key, second) = writer.put_next().await;
     assert!(value(&local(&writer.client, one(&key)).await).is_some());
     cluster.network().heal();
     cluster.pause(second);
-    let (key, _) = writer.put().await;
+    let (key, _) = writer.put_next().await;
     assert!(value(&local(&writer.client, one(&key)).await).is_some());
     cluster.resume(second);
-    writer.put().await;
+    writer.put_next().await;
     assert_no_put_was_repeated(&writer.client).await;
 }
 
@@ -125,11 +125,11 @@ async fn a_server_in_proxy_mode_leaves_a_member_that_stands_still() {
     proxy.wait_line("the proxy to serve", |line| line.contains("ready to serve").then_some(()));
     let member_ids = member_ids(&cluster).await;
     let mut writer = ProxyClient::new(client(&url).await, member_ids);
-    let (_, member) = writer.put().await;
+    let (_, member) = writer.put_next().await;
     cluster.pause(member);
-    writer.put().await;
+    writer.put_next().await;
     cluster.resume(member);
-    writer.put().await;
+    writer.put_next().await;
     assert_no_put_was_repeated(&writer.client).await;
 }
 
@@ -153,7 +153,7 @@ async fn watches_move_and_keep_alive_streams_end_when_their_member_is_cut_off() 
     cluster.network().part(&[member], &others(member));
     let end = timeout(FAILOVER, renewals.message()).await.expect("the stream stays open");
     assert_eq!(end.unwrap_err().code(), Code::Unavailable);
-    let (key, _) = writer.put().await;
+    let (key, _) = writer.put_next().await;
     loop {
         let events = within("an event", watch.message()).await.unwrap().unwrap().events;
         if events.iter().any(|event| event.kv.as_ref().unwrap().key == key) {
@@ -199,7 +199,7 @@ async fn no_serializable_read_is_older_than_a_write_that_the_proxy_acknowledged(
     let proxy = proxy_of(&cluster, &[0, 1]);
     let client = proxy.client().await;
     let put = async |value| {
-        let put = async || rpc(client.kv().put(session::put("key", value))).await.ok();
+        let put = async || rpc(client.kv().put(session::put_request("key", value))).await.ok();
         comes_true("a put", put).await.header.unwrap()
     };
     let used = usize::from(put("old").await.member_id == ids[1]);

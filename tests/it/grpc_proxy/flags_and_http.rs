@@ -11,7 +11,7 @@ use crate::support::pki::Pki;
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{WatchSession, opening, put};
+use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::{comes_true, within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,7 +69,7 @@ async fn both_sides_speak_tls() {
         ..Options::default()
     };
     let client = within("a connection", Client::connect(&options(Some("client")))).await.unwrap();
-    client.kv().put(put("a", "b")).await.unwrap();
+    client.kv().put(put_request("a", "b")).await.unwrap();
     let read = client.kv().range(RangeRequest { key: "a".into(), ..Default::default() }).await;
     assert_eq!(read.unwrap().into_inner().count, 1);
     for stranger in [None, Some("unknown")] {
@@ -88,7 +88,7 @@ async fn auto_tls_creates_a_self_signed_certificate() {
         ..Options::default()
     };
     let client = within("a connection", Client::connect(&options)).await.unwrap();
-    client.kv().put(put("a", "b")).await.unwrap();
+    client.kv().put(put_request("a", "b")).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,8 +99,8 @@ async fn messages_are_limited_both_ways_unless_the_limit_is_zero() {
         let proxy =
             Proxy::start(server.address(), &[&send, &receive, "--max-concurrent-streams=0"]);
         let mut kv = proxy.client().await.kv();
-        within("a put", kv.put(put("small", "v"))).await.unwrap();
-        assert_eq!(kv.put(put("large", &"v".repeat(2000))).await.is_ok(), passes);
+        within("a put", kv.put(put_request("small", "v"))).await.unwrap();
+        assert_eq!(kv.put(put_request("large", &"v".repeat(2000))).await.is_ok(), passes);
         let read = kv.range(RangeRequest { key: "large".into(), ..Default::default() }).await;
         assert_eq!(read.is_ok(), passes);
     }
@@ -114,7 +114,7 @@ async fn the_member_list_becomes_its_endpoints() {
     let [listen, named] =
         ["listen", "advertise"].map(|it| format!("--{it}-client-urls=http://{addr}"));
     let other = Server::start_with(&Kind::Ours, "http", &[&listen, &named]);
-    super::client(other.address()).await.kv().put(put("k", "v")).await.unwrap();
+    super::client(other.address()).await.kv().put(put_request("k", "v")).await.unwrap();
     let listed = Server::start_with(&Kind::Ours, "http", &[&named]);
     let proxy = Proxy::start(listed.address(), &["--endpoints-auto-sync-interval=50ms"]);
     let client = proxy.client().await;

@@ -9,7 +9,7 @@ use super::{Proxy, client, servers};
 use crate::support::cluster::address;
 use crate::support::http::request;
 use crate::support::server::Server;
-use crate::support::session::{WatchSession, opening, put};
+use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::comes_true;
 
 fn keys(response: &RangeResponse) -> Vec<&[u8]> {
@@ -27,7 +27,7 @@ async fn a_namespace_hides_all_other_keys() {
         let all = client(server.address()).await;
         let proxy = Proxy::start(server.address(), &["--namespace=n/"]);
         let within = proxy.client().await;
-        all.kv().put(put("outside", "x")).await.unwrap();
+        all.kv().put(put_request("outside", "x")).await.unwrap();
         let mut watch = WatchSession::over(&within);
         let wanted = everything();
         let request = WatchCreateRequest {
@@ -37,7 +37,7 @@ async fn a_namespace_hides_all_other_keys() {
         };
         watch.send(opening(request)).await;
         assert!(watch.next().await.created);
-        within.kv().put(put("a", "1")).await.unwrap();
+        within.kv().put(put_request("a", "1")).await.unwrap();
         assert_eq!(watch.next().await.events[0].kv.as_ref().unwrap().key, "a");
         let lease = within.lease().lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await;
         let lease = lease.unwrap().into_inner().id;
@@ -102,7 +102,7 @@ async fn a_key_in_use_shows_writes_of_others_without_a_miss() {
         comes_true("a write that is seen without a miss", async || {
             read(true).await;
             let before = misses();
-            direct.kv().put(put("n/a", "1")).await.unwrap();
+            direct.kv().put(put_request("n/a", "1")).await.unwrap();
             let newest = read(false).await;
             comes_true("the write", async || (read(true).await == newest).then_some(())).await;
             (misses() == before).then_some(())

@@ -14,7 +14,7 @@ use crate::support::cluster::{Plan, requests};
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::{comes_true, within};
 
 const FLAG: &str = "--experimental-leasing-prefix=owned/";
@@ -48,10 +48,10 @@ async fn an_owned_key_is_read_without_the_cluster_and_given_up_to_writers() {
         for number in 0..20 {
             let text = number.to_string();
             own(&one, &far, "k").await;
-            other.kv().put(put("k", &text)).await.unwrap();
+            other.kv().put(put_request("k", &text)).await.unwrap();
             assert_eq!(value(&one, "k").await, Some(text.clone()));
             let text = format!("again {text}");
-            one.kv().put(put("k", &text)).await.unwrap();
+            one.kv().put(put_request("k", &text)).await.unwrap();
             assert_eq!(value(&one, "k").await.as_ref(), Some(&text));
             assert_eq!(value(&other, "k").await.as_ref(), Some(&text));
         }
@@ -62,7 +62,7 @@ async fn an_owned_key_is_read_without_the_cluster_and_given_up_to_writers() {
         let txn = TxnRequest { success: vec![delete], ..TxnRequest::default() };
         assert!(within("a transaction", other.kv().txn(txn)).await.unwrap().into_inner().succeeded);
         assert_eq!(value(&one, "k").await, None);
-        one.kv().put(put("k", "last")).await.unwrap();
+        one.kv().put(put_request("k", "last")).await.unwrap();
         own(&one, &far, "k").await;
         assert_eq!(value(&one, "k").await.as_deref(), Some("last"));
         let before = revision(&far).await;
@@ -84,7 +84,7 @@ async fn an_owned_key_goes_with_its_lease() {
     // The first put precedes the proxy's ownership of the key; the second follows it.
     for id in [1, 2] {
         far.lease().lease_grant(LeaseGrantRequest { ttl: 600, id }).await.unwrap();
-        near.kv().put(PutRequest { lease: id, ..put("k", "v") }).await.unwrap();
+        near.kv().put(PutRequest { lease: id, ..put_request("k", "v") }).await.unwrap();
         own(&near, &far, "k").await;
         assert_eq!(value(&near, "k").await.as_deref(), Some("v"));
         far.lease().lease_revoke(LeaseRevokeRequest { id }).await.unwrap();
@@ -111,7 +111,7 @@ async fn keys_change_hands_between_our_proxy_and_etcds() {
         for (writer, reader) in [(&one, &other), (&other, &one)] {
             let text = number.to_string();
             value(reader, "k").await;
-            within("a put", writer.kv().put(put("k", &text))).await.unwrap();
+            within("a put", writer.kv().put(put_request("k", &text))).await.unwrap();
             assert_eq!(value(reader, "k").await, Some(text));
         }
     }
@@ -125,7 +125,7 @@ async fn grpc_logging_logs_every_call_without_values() {
         &["--experimental-enable-grpc-logging", "--experimental-serializable-ordering"],
     );
     let client = proxy.client().await;
-    client.kv().put(put("k", "secret")).await.unwrap();
+    client.kv().put(put_request("k", "secret")).await.unwrap();
     let read = RangeRequest { serializable: true, ..requests::one("k") };
     assert_eq!(client.kv().range(read).await.unwrap().into_inner().count, 1);
     for (message, method) in [("gRPC request", "Put"), ("gRPC response", "Range")] {

@@ -11,7 +11,7 @@ use crate::audit;
 use crate::support::cluster::production::{APPLICATION, Login};
 use crate::support::cluster::{Cluster, Plan, requests};
 use crate::support::http;
-use crate::support::session::{WatchSession, opening, put};
+use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::comes_true;
 
 async fn watch_as(Login { name, password }: Login, proxy: &Proxy) -> WatchSession {
@@ -50,7 +50,7 @@ async fn in_production_each_client_of_the_proxy_is_its_own_user_and_health_takes
         audit::line(&log, &json!({"user": login.name, "keys": [{"op": "watch", "key": "k"}]}));
     }
     let root = cluster.client(1);
-    comes_true("a put", async || requests::try_put(&root, put("k", "v")).await.ok()).await;
+    comes_true("a put", async || requests::try_put(&root, put_request("k", "v")).await.ok()).await;
     for watch in &mut watches {
         assert_eq!(watch.next().await.events[0].kv.as_ref().unwrap().value, "v");
     }

@@ -10,7 +10,7 @@ use super::users::{enable_with, read, user, watch};
 use super::{Proxy, client};
 use crate::audit;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{WatchSession, opening, put};
+use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::{comes_true, within};
 
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
@@ -40,7 +40,7 @@ async fn free_alice(root: &Client) {
 }
 
 async fn put_large(root: &Client) {
-    root.kv().put(put("k", &"v".repeat(900_000))).await.unwrap();
+    root.kv().put(put_request("k", &"v".repeat(900_000))).await.unwrap();
 }
 
 async fn next_length(watch: &mut WatchSession) -> usize {
@@ -64,7 +64,7 @@ async fn watches_are_shared_within_one_user_only() {
             assert_eq!(next_length(watch).await, 900_000);
         }
         assert_eq!(server.metric(WATCHERS), 2.0);
-        root.kv().put(put("k", "v")).await.unwrap();
+        root.kv().put(put_request("k", "v")).await.unwrap();
         let (mut of_alice, mut of_bob): (Vec<_>, Vec<_>) =
             watches.into_iter().partition(|(name, _)| *name == "alice");
         for (_, watch) in &mut of_bob {

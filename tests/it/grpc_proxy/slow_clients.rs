@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 
 use super::Proxy;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{WatchSession, opening, put};
+use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::within;
 
 /// An HTTP/2 connection with a fixed stream window that is never replenished.
@@ -64,11 +64,11 @@ async fn unread_responses_are_limited_by_the_memory_account() {
     let proxy = Proxy::before(&server);
     let stalled = StalledClient::connect(&proxy, 1).await;
     let neighbour = proxy.client().await;
-    neighbour.kv().put(put("k", &"v".repeat(VALUE_BYTES))).await.unwrap();
+    neighbour.kv().put(put_request("k", &"v".repeat(VALUE_BYTES))).await.unwrap();
     let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
     let capacity = MemoryLimits::default().connection / VALUE_BYTES;
     let mut unread = Vec::new();
-    let ops = [Op::RequestPut(put("other", "")), Op::RequestRange(get.clone())];
+    let ops = [Op::RequestPut(put_request("other", "")), Op::RequestRange(get.clone())];
     let success = ops.map(|op| RequestOp { request: Some(op) }).into();
     let txn = TxnRequest { success, ..TxnRequest::default() };
     let refusal = loop {
@@ -103,7 +103,7 @@ async fn more_reads_than_fit_the_account_wait_in_every_mode() {
         "--experimental-leasing-prefix=l/",
     ] {
         let proxy = Proxy::start(&server.url(), &[mode]);
-        proxy.client().await.kv().put(put("k", &"v".repeat(1 << 20))).await.unwrap();
+        proxy.client().await.kv().put(put_request("k", &"v".repeat(1 << 20))).await.unwrap();
         let stalled = StalledClient::connect(&proxy, 1).await;
         let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
         let mut reads: FuturesUnordered<_> =
@@ -127,7 +127,7 @@ async fn stalled_watchers_do_not_block_the_catch_up_of_others() {
     let proxy = Proxy::before(&server);
     let stalled = StalledClient::connect(&proxy, 0).await;
     let neighbour = proxy.client().await;
-    let written = neighbour.kv().put(put("k", "v")).await.unwrap().into_inner();
+    let written = neighbour.kv().put(put_request("k", "v")).await.unwrap().into_inner();
     let from = |start_revision| {
         opening(WatchCreateRequest { key: "k".into(), start_revision, ..Default::default() })
     };
@@ -164,7 +164,7 @@ async fn a_client_that_stalls_while_it_creates_watchers_keeps_nobody_from_creati
         assert!(!watch.next().await.canceled);
     }
     for number in [0, WATCHERS - 1] {
-        neighbour.kv().put(put(&format!("k{number}"), "")).await.unwrap();
+        neighbour.kv().put(put_request(&format!("k{number}"), "")).await.unwrap();
         assert_eq!(watch.next().await.watch_id, number as i64);
     }
 }

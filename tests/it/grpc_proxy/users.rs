@@ -15,7 +15,7 @@ use super::{Proxy, client, servers};
 use crate::support::cluster::address;
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{WatchSession, opening, put};
+use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::{comes_true, within};
 
 pub(super) async fn user(name: &str, endpoint: &str) -> Client {
@@ -80,7 +80,7 @@ async fn nobody_gets_from_the_proxy_what_others_may_read() {
             user("reader", &proxy.address).await,
             user("stranger", &proxy.address).await,
         ];
-        root.kv().put(put("k", "secret")).await.unwrap();
+        root.kv().put(put_request("k", "secret")).await.unwrap();
         let (mut events, reason) = watch(&reader).await;
         assert_eq!(reason, "");
         for _ in 0..3 {
@@ -89,7 +89,7 @@ async fn nobody_gets_from_the_proxy_what_others_may_read() {
             assert_eq!(refused.code(), Code::PermissionDenied);
             assert!(watch(&stranger).await.1.contains("permission denied"));
         }
-        root.kv().put(put("k", "more")).await.unwrap();
+        root.kv().put(put_request("k", "more")).await.unwrap();
         assert_eq!(events.next().await.events[0].kv.as_ref().unwrap().value, "more");
         let revoked = AuthRoleRevokePermissionRequest {
             role: "reader".to_owned(),
@@ -117,7 +117,7 @@ async fn an_invalid_token_gets_the_error_of_the_cluster() {
         for endpoint in [server.address(), &proxy.address] {
             let client = with_token(endpoint);
             let read = client.kv().range(read()).await.unwrap_err();
-            let written = client.kv().put(put("k", "v")).await.unwrap_err();
+            let written = client.kv().put(put_request("k", "v")).await.unwrap_err();
             let texts = [read, written].map(|it| format!("{:?} {}", it.code(), it.message()));
             response.push((texts, watch(&client).await.1));
         }
@@ -166,6 +166,6 @@ async fn a_shared_watch_goes_on_when_the_token_that_opened_it_ends() {
     // The restart makes the proxy reopen its upstream watch with the deleted user's token.
     server.restart();
     within("the end of the first watch", first.receive()).await.unwrap_err();
-    user("root", server.address()).await.kv().put(put("k", "v")).await.unwrap();
+    user("root", server.address()).await.kv().put(put_request("k", "v")).await.unwrap();
     assert_eq!(second.next().await.events[0].kv.as_ref().unwrap().value, "v");
 }

@@ -11,7 +11,7 @@ use crate::support::cluster::address;
 use crate::support::cluster::requests::try_get;
 use crate::support::http;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{WatchSession, opening, put};
+use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::comes_true;
 
 fn all(start_revision: i64) -> WatchCreateRequest {
@@ -50,7 +50,7 @@ fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
 async fn write(client: &Client, range: std::ops::Range<usize>) -> i64 {
     let mut revision = 0;
     for value in numbers(range) {
-        let written = client.kv().put(put("k/x", &value)).await.unwrap().into_inner();
+        let written = client.kv().put(put_request("k/x", &value)).await.unwrap().into_inner();
         revision = written.header.unwrap().revision;
     }
     revision
@@ -172,7 +172,7 @@ async fn a_slow_watcher_loses_no_event_and_delays_no_other() {
     let large = "x".repeat(100 << 10);
     for number in 0..600 {
         let value = format!("{number} {large}");
-        writer.kv().put(put("k/x", &value)).await.unwrap();
+        writer.kv().put(put_request("k/x", &value)).await.unwrap();
         assert!(values(&mut fast, 1).await[0].starts_with(&format!("{number} ")));
     }
     // One response may hold several events.

@@ -16,7 +16,7 @@ use crate::support::cluster::production::APPLICATION;
 use crate::support::cluster::requests::{one, prefix, put_op, rpc};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::server::{ALONE, Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::LIMIT;
 
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -24,7 +24,7 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// A large put that fails when it is validated, and so does not wait for the disk.
 fn put_without_key() -> PutRequest {
-    put("", &"v".repeat(MIB))
+    put_request("", &"v".repeat(MIB))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -42,7 +42,10 @@ async fn large_puts_on_one_connection_wait_in_bounded_memory() {
     }
     let taken = peak(&server).saturating_sub(before) / MIB;
     assert!(taken < 192, "{taken} MiB");
-    assert_eq!(at_once(150, put("k", &"v".repeat(MIB))).await, vec![(0, String::new()); 150]);
+    assert_eq!(
+        at_once(150, put_request("k", &"v".repeat(MIB))).await,
+        vec![(0, String::new()); 150]
+    );
     assert_no_refusal(server.address());
 }
 
@@ -58,7 +61,7 @@ async fn bursts_of_logins_requests_and_reads_are_served_in_production() {
     let log_in = async |_| client.auth().authenticate(login.clone()).await.unwrap();
     join_all((0..300).map(log_in)).await;
     for number in 0..6 {
-        rpc(client.kv().put(put(&format!("k/{number}"), &"v".repeat(MIB)))).await.unwrap();
+        rpc(client.kv().put(put_request(&format!("k/{number}"), &"v".repeat(MIB)))).await.unwrap();
     }
     let invalid = put_without_key();
     let write = async |_| {

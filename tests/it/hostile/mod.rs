@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::within;
 
 const MIB: usize = 1 << 20;
@@ -83,7 +83,7 @@ impl Neighbour {
             // Run until the receiver is dropped.
             while !count.is_closed() {
                 let begun = Instant::now();
-                let written = session.kv.put(put("neighbour", "here"));
+                let written = session.kv.put(put_request("neighbour", "here"));
                 within("a put of the neighbour", written).await.unwrap();
                 slowest = slowest.max(Instant::now() - begun);
                 count.send_modify(|count| *count += 1);

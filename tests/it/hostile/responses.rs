@@ -14,7 +14,7 @@ use super::{
     whole,
 };
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::eventually;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -29,7 +29,7 @@ async fn fill(server: &Server, keys: usize) {
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(MIB);
     for number in 0..keys {
-        session.kv.put(put(&format!("k{number:04}"), &value)).await.unwrap();
+        session.kv.put(put_request(&format!("k{number:04}"), &value)).await.unwrap();
     }
 }
 
@@ -141,7 +141,12 @@ async fn a_client_that_reads_nothing_gives_way_only_to_calls_that_wait() {
     let mut alone = Connection::open(&server, 64 << 10).await;
     let harmless = alone.call(RANGE, whole(all.clone())).await.unwrap();
     // Responses of one chunk are wholly queued in h2, so only closing the connection frees them.
-    Session::connect(&server.url()).await.kv.put(put("s", &"v".repeat(60_000))).await.unwrap();
+    Session::connect(&server.url())
+        .await
+        .kv
+        .put(put_request("s", &"v".repeat(60_000)))
+        .await
+        .unwrap();
     let get = framed(&RangeRequest { key: "s".into(), ..Default::default() });
     let mut frozen = Raw::open(&server);
     (0..2_000).for_each(|number| frozen.call(2 * number + 1, RANGE, &get, true).unwrap());

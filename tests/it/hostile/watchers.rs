@@ -6,7 +6,7 @@ use etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 
 use super::raw::Raw;
 use super::{MIB, Neighbour, framed, peak, server};
-use crate::support::session::{Session, WatchSession, put};
+use crate::support::session::{Session, WatchSession, put_request};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
@@ -40,9 +40,9 @@ async fn ten_thousand_watchers_on_a_stream_and_a_thousand_streams_are_ordinary()
         stream.send(create(format!("stream{number}"))).await;
         assert!(stream.next().await.created);
     }
-    session.kv.put(put("crowd9999", "")).await.unwrap();
+    session.kv.put(put_request("crowd9999", "")).await.unwrap();
     assert_eq!(crowd.next().await.watch_id, 9_999);
-    session.kv.put(put("stream999", "")).await.unwrap();
+    session.kv.put(put_request("stream999", "")).await.unwrap();
     assert_eq!(streams[999].next().await.events.len(), 1);
 }
 
@@ -113,7 +113,7 @@ async fn events_nobody_reads_are_bounded_and_hold_up_no_other_watcher() {
     // Without a limit each stream would buffer 200 MiB, 20 GB in total.
     let value = "v".repeat(MIB);
     for _ in 0..200 {
-        session.kv.put(put("k", &value)).await.unwrap();
+        session.kv.put(put_request("k", &value)).await.unwrap();
         assert_eq!(honest.next().await.events.len(), 1);
     }
     let taken = peak(&server).saturating_sub(before);

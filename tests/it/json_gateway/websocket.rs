@@ -32,7 +32,7 @@ fn watch(server: &Server) -> Socket {
 }
 
 /// Puts a value of `bytes` bytes to the watched key.
-fn put(server: &Server, bytes: usize) {
+fn put_watched(server: &Server, bytes: usize) {
     let value = "QUJD".repeat(bytes / 3);
     let response = post(
         server.address(),
@@ -89,7 +89,7 @@ fn an_event_of_any_size_is_one_message() {
     let server = server();
     let mut socket = watch(&server);
     for bytes in [3, MIB] {
-        put(&server, bytes);
+        put_watched(&server, bytes);
         let event = &socket.next()["result"]["events"][0]["kv"];
         assert_eq!(event["value"].as_str().unwrap().len(), bytes / 3 * 4);
     }
@@ -118,7 +118,7 @@ fn pages_that_say_nothing_or_never_read_cost_little() {
     let deaf: Vec<_> = (0..20).map(|_| watch(&server)).collect();
     let mut attentive = watch(&server);
     for _ in 0..40 {
-        put(&server, MIB);
+        put_watched(&server, MIB);
         assert_eq!(attentive.next()["result"]["events"].as_array().unwrap().len(), 1);
     }
     // Buffering all events for these watchers would take more than a GiB.

@@ -152,7 +152,7 @@ async fn viewers_get_exact_counts_by_client_method_prefix_and_key() {
     );
     assert_eq!(counts(&seen.sum(|r| &r.prefixes)), [("/", 1), ("/r/nodes/", 1), ("/r/pods/", 4)]);
     assert_eq!(counts(&other.so_far().await.sum(|r| &r.prefixes)), [("", 3), ("/r/pods/a:", 3)]);
-    let put_bytes = session::put("/r/pods/a:1", "value").encoded_len() as u64;
+    let put_bytes = session::put_request("/r/pods/a:1", "value").encoded_len() as u64;
     assert_eq!(methods["Put"].received_bytes, 3 * put_bytes);
     // With the five bytes of its frame.
     assert_eq!(keys["/r/pods/"].sent_bytes, listed.encoded_len() as u64 + 5);
@@ -341,8 +341,9 @@ async fn in_production_each_member_counts_its_own_clients() {
     }
     let mut app = cluster.retrying_client(1).with_timeout(LIMIT);
     for _ in 0..5 {
-        let put =
-            |client: Client| async move { client.kv().put(session::put("/a/b/c", "v")).await };
+        let put = |client: Client| async move {
+            client.kv().put(session::put_request("/a/b/c", "v")).await
+        };
         app.call(put).await.unwrap();
     }
     let mut puts = 0;

@@ -44,7 +44,7 @@ impl Flood {
     /// Makes one request and checks its response. `filled` is a revision before the keys were.
     async fn request(self, client: Client, filled: i64) -> Result<Response<()>, Status> {
         match self {
-            Self::Puts => drop(client.kv().put(session::put("/flood", "x")).await?),
+            Self::Puts => drop(client.kv().put(session::put_request("/flood", "x")).await?),
             Self::Ranges => {
                 let listed = client.kv().range(prefix("/filled/")).await?.into_inner();
                 assert_eq!(listed.kvs.len(), KEYS);
@@ -88,7 +88,7 @@ async fn fill(client: &mut RetryingClient) -> i64 {
 
 /// Writes a key that `lease` holds, reads it back, and renews the lease.
 async fn modest_round(client: &mut RetryingClient, lease: i64, key: &str) {
-    let put = &PutRequest { lease, ..session::put(key, "held") };
+    let put = &PutRequest { lease, ..session::put_request(key, "held") };
     client.call(|client| async move { client.kv().put(put.clone()).await }).await.unwrap();
     let found = client.call(|client| async move { client.kv().range(one(key)).await }).await;
     assert_eq!(value(&found.unwrap()).as_deref(), Some("held"));

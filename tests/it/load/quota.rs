@@ -92,7 +92,7 @@ async fn a_full_prefix_refuses_its_own_growth_by_every_way_in() {
     set(&client, quota("/a/", 10)).await.unwrap();
     set(&client, quota("/_etcd/v2/", 10)).await.unwrap();
     put(&client, "/a/1", "123456").await;
-    assert_exceeds(try_put(&client, session::put("/a/2", "")).await, "/a/");
+    assert_exceeds(try_put(&client, session::put_request("/a/2", "")).await, "/a/");
     let success = vec![put_op("/b/1", ""), put_op("/a/1", "1234567")];
     assert_exceeds(rpc(client.kv().txn(TxnRequest { success, ..Default::default() })).await, "/a/");
     assert_eq!(get(&client, "/b/1").await, None);
@@ -176,7 +176,7 @@ async fn fill(client: &Client) {
 async fn assert_is_filled(client: &Client, after: &str) {
     assert_eq!(listed(client).await, [(rate("someone"), 0), (quota("/a/", 10), 10)], "{after}");
     assert_exceeds(
-        persistently(async || try_put(client, session::put("/a/2", "")).await).await,
+        persistently(async || try_put(client, session::put_request("/a/2", "")).await).await,
         "/a/",
     );
 }
@@ -209,7 +209,7 @@ async fn limits_survive_restores_and_what_rewrites_a_store() {
 }
 
 async fn retrying_put(client: &mut RetryingClient, key: &str, value: &str) -> Result<(), Status> {
-    let request = &session::put(key, value);
+    let request = &session::put_request(key, value);
     client.call(|client| async move { client.kv().put(request.clone()).await }).await.map(drop)
 }
 
@@ -268,7 +268,9 @@ async fn a_production_cluster_holds_its_application_but_not_root_to_a_quota() {
     set(&root, quota("/a/", 10)).await.unwrap();
     retrying_put(&mut app, "/a/1", "123456").await.unwrap();
     assert_exceeds(retrying_put(&mut app, "/a/2", "").await, "/a/");
-    persistently(async || try_put(&root, session::put("/a/3", "root")).await).await.unwrap();
+    persistently(async || try_put(&root, session::put_request("/a/3", "root")).await)
+        .await
+        .unwrap();
     retrying_put(&mut app, "/a/1", "12345").await.unwrap();
     retrying_put(&mut app, "/b/1", "another prefix").await.unwrap();
     app.grant(600).await;

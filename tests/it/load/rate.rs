@@ -165,7 +165,8 @@ async fn a_client_over_its_rate_is_slowed_then_refused_before_execution() {
 
     let began = Instant::now();
     member.limit(&["--requests=1"]);
-    let puts = (0..200).map(|n| requests::try_put(&client, session::put(&format!("k/{n}"), "v")));
+    let puts =
+        (0..200).map(|n| requests::try_put(&client, session::put_request(&format!("k/{n}"), "v")));
     let (passed, refused): (Vec<_>, Vec<_>) =
         join_all(puts).await.into_iter().partition(Result::is_ok);
     let passed = passed.len() as u64;
@@ -341,7 +342,8 @@ async fn in_production_a_user_is_limited_on_each_member_and_root_is_not() {
             async || rpc(root.load().limit_set(LimitSetRequest { limit: limit.clone() })).await;
         comes_true("a limit", async || set().await.ok()).await;
     }
-    let put = |client: Client| async move { client.kv().put(session::put("k", &large())).await };
+    let put =
+        |client: Client| async move { client.kv().put(session::put_request("k", &large())).await };
     let refusal = comes_true("a refusal", async || {
         app.switch_to(0);
         app.attempt(put).await.err().filter(|status| status.message().contains("rate limit"))

@@ -16,7 +16,7 @@ use crate::support::cluster::{Cluster, Plan, address, requests};
 use crate::support::pty::Pty;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{WatchSession, opening, put};
+use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::{LIMIT, eventually};
 
 /// Sets the window's title, clears the screen and reverses the text, if it is printed as it is.
@@ -62,7 +62,7 @@ fn printed(arguments: &[String], is_expected: &dyn Fn(&str) -> bool) -> String {
 /// Writes a key again and again until the set is dropped.
 fn keep_writing(tasks: &mut JoinSet<()>, client: &Client, key: &str) {
     let mut kv = client.kv();
-    let request = put(key, "value");
+    let request = put_request(key, "value");
     tasks.spawn(async move {
         loop {
             let _ = kv.put(request.clone()).await;
@@ -239,7 +239,7 @@ async fn in_production_the_busiest_client_is_found_and_capped_with_a_member_down
         let mut client = cluster.retrying_client(member);
         tasks.spawn(async move {
             loop {
-                let request = || put("/registry/pods/default/web", "value");
+                let request = || put_request("/registry/pods/default/web", "value");
                 let _ = client.call(|client| async move { client.kv().put(request()).await }).await;
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }

@@ -323,7 +323,7 @@ async fn every_member_of_a_production_cluster_counts_an_acknowledged_write() {
     let root = cluster.client(0);
     let mut application = cluster.retrying_client(0);
     for member in 0..3 {
-        let write = session::put(&format!("app/{member}/key"), "v");
+        let write = session::put_request(&format!("app/{member}/key"), "v");
         comes_true("a put", async || requests::try_put(&root, write.clone()).await.ok()).await;
         application.switch_to(member);
         let usage =

@@ -11,7 +11,7 @@ use tonic::{Code, Response, Status};
 
 use crate::support::cluster::requests::prefix;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{comes_true, eventually, within};
 
 async fn lock(channel: Channel, lease: i64) -> Result<Response<LockResponse>, Status> {
@@ -65,7 +65,7 @@ async fn observers_hear_of_every_leader() {
     // The key names descend, so that only the create revision decides who leads next.
     let names: Vec<String> = (0..LEADERS).rev().map(|number| format!("e/{number:02}")).collect();
     for name in &names {
-        session.kv.put(put(name, name)).await.unwrap();
+        session.kv.put(put_request(name, name)).await.unwrap();
     }
     let mut client = ElectionClient::new(session.channel());
     let request = LeaderRequest { name: "e".into() };
@@ -78,7 +78,7 @@ async fn observers_hear_of_every_leader() {
         let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
         session.kv.delete_range(request).await.unwrap();
     }
-    session.kv.put(put("e/last", "last")).await.unwrap();
+    session.kv.put(put_request("e/last", "last")).await.unwrap();
     while observed.last().is_some_and(|last| last != "last") {
         let next = within("a leader", heard.message()).await.unwrap().unwrap();
         observed.push(next.kv.unwrap().value);

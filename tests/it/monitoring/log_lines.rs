@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::support::cluster::requests::one;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::eventually;
 
 /// The lines with this message.
@@ -27,7 +27,7 @@ async fn slow_requests_are_logged_with_keys_and_without_values() {
     let flags = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"];
     let server = Server::start_with(&Kind::Ours, "http", &flags);
     let mut session = Session::connect(&server.url()).await;
-    session.kv.put(put("written", "a secret")).await.unwrap();
+    session.kv.put(put_request("written", "a secret")).await.unwrap();
     session.kv.range(one("read")).await.unwrap();
     let op = |key| RequestOp { request: Some(request_op::Request::RequestRange(one(key))) };
     let compare = vec![Compare { key: "compared".into(), ..Compare::default() }];
@@ -74,7 +74,7 @@ async fn settings_compactions_and_shutdown_are_logged() {
     assert!(start.iter().any(|line| has_fields(line, &settings)), "{start:?}");
     let mut session = Session::connect(&server.url()).await;
     for value in ["1", "2", "3"] {
-        session.kv.put(put("k", value)).await.unwrap();
+        session.kv.put(put_request("k", value)).await.unwrap();
     }
     session.kv.compact(CompactionRequest { revision: 3, physical: true }).await.unwrap();
     session.maintenance.defragment(DefragmentRequest {}).await.unwrap();

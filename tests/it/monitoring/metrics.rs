@@ -7,7 +7,7 @@ use etcd::proto::etcdserverpb::{
 
 use crate::support::http::request;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, opening, put};
+use crate::support::session::{Session, opening, put_request};
 use crate::support::wait::eventually;
 
 /// The value of a series; zero if it is absent.
@@ -51,7 +51,7 @@ async fn each_kind_of_watch_response_has_its_histogram() {
     watch.send(opening(WatchCreateRequest { key: "k".into(), ..Default::default() })).await;
     assert!(watch.next().await.created);
     assert_eq!(counts(), [1.0, 0.0, 0.0, 0.0]);
-    session.kv.put(put("k", "v")).await.unwrap();
+    session.kv.put(put_request("k", "v")).await.unwrap();
     assert_eq!(watch.next().await.events.len(), 1);
     assert_eq!(counts(), [1.0, 1.0, 1.0, 0.0]);
     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});

@@ -30,7 +30,7 @@ use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::http::post;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, opening, put};
+use crate::support::session::{Session, opening, put_request};
 use crate::support::terminal::Terminal;
 use crate::support::wait::{comes_true, eventually, within};
 
@@ -186,8 +186,8 @@ fn sampled<T>(message: T) -> Request<T> {
 async fn workload(client: &Client) {
     let mut kv = client.kv();
     let mut lease = client.lease();
-    comes_true("a first put", async || kv.put(put("untraced", "secret")).await.ok()).await;
-    kv.put(sampled(put("k", "secret"))).await.unwrap();
+    comes_true("a first put", async || kv.put(put_request("untraced", "secret")).await.ok()).await;
+    kv.put(sampled(put_request("k", "secret"))).await.unwrap();
     let range =
         RangeRequest { key: "k".into(), range_end: "l".into(), limit: 5, ..Default::default() };
     let future = RangeRequest { revision: 99, keys_only: true, ..range.clone() };
@@ -197,7 +197,7 @@ async fn workload(client: &Client) {
     let delete = DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: false };
     kv.delete_range(sampled(delete)).await.unwrap();
     let compare = vec![Compare { key: "c".into(), ..Default::default() }];
-    let success = vec![RequestOp { request: Some(Op::RequestPut(put("t", "secret"))) }];
+    let success = vec![RequestOp { request: Some(Op::RequestPut(put_request("t", "secret"))) }];
     kv.txn(sampled(TxnRequest { compare, success, failure: Vec::new() })).await.unwrap();
     kv.compact(sampled(CompactionRequest { revision: 2, physical: true })).await.unwrap();
 
@@ -295,7 +295,7 @@ async fn a_collector_that_never_responds_costs_spans_but_no_request_and_not_the_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_absent_collector_is_logged() {
     let mut server = server(&Kind::Ours, &address::reserve().to_string(), 0);
-    client(&server).kv().put(sampled(put("k", "v"))).await.unwrap();
+    client(&server).kv().put(sampled(put_request("k", "v"))).await.unwrap();
     server
         .process
         .wait_line("the warning", |line| line.contains("cannot export spans").then_some(()));
@@ -306,7 +306,7 @@ async fn an_absent_collector_is_logged() {
 async fn spans_that_the_collector_rejects_are_counted_and_logged() {
     let (_, address, _receiver) = Received::serve();
     let mut server = server(&Kind::Ours, &address, 0);
-    client(&server).kv().put(sampled(put("rejected", "v"))).await.unwrap();
+    client(&server).kv().put(sampled(put_request("rejected", "v"))).await.unwrap();
     let counts = || {
         let series = |result| format!("etcd_rs_tracing_spans_total{{result=\"{result}\"}}");
         ["exported", "dropped"].map(|result| value(&server, &series(result)))
@@ -334,7 +334,7 @@ async fn a_real_collector_shows_the_callers_trace() {
     let collector = Terminal::start(&line, home.path());
     eventually("the collector to listen", || std::net::TcpStream::connect(grpc).ok());
     let server = server(&Kind::Ours, &grpc.to_string(), 0);
-    client(&server).kv().put(sampled(put("k", "v"))).await.unwrap();
+    client(&server).kv().put(sampled(put_request("k", "v"))).await.unwrap();
     eventually("both spans to be accepted", || {
         (value(&server, r#"etcd_rs_tracing_spans_total{result="exported"}"#) == 2.0).then_some(())
     });

@@ -32,7 +32,7 @@ async fn stop_with_three_lengths(cluster: &mut Cluster) -> [usize; 3] {
     let middle = 3 - shortest - longest;
     cluster.kill(middle);
     let client = cluster.client(longest);
-    rpc_briefly(client.kv().put(session::put("one", "1"))).await.unwrap_err();
+    rpc_briefly(client.kv().put(session::put_request("one", "1"))).await.unwrap_err();
     cluster.kill(longest);
     [shortest, middle, longest]
 }

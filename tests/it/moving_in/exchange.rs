@@ -52,7 +52,8 @@ pub(super) fn refusal(member: &mut Member) -> String {
 
 /// Puts a key, across elections.
 pub(super) async fn write(client: &mut RetryingClient, key: &str) {
-    let put =
-        |client: etcd::client::Client| async move { client.kv().put(session::put(key, "1")).await };
+    let put = |client: etcd::client::Client| async move {
+        client.kv().put(session::put_request(key, "1")).await
+    };
     client.call(put).await.unwrap();
 }

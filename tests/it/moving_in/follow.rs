@@ -15,7 +15,7 @@ use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::sample::{compare, follow, populate, query, references, run, start, start_all};
 use crate::support::server::{ALONE, Kind, Server};
-use crate::support::session::{Session, opening, put};
+use crate::support::session::{Session, opening, put_request};
 use crate::support::wait::{comes_true, eventually_for};
 
 /// Takes a command from docs/moving-in.md, and substitutes the test's addresses and paths.
@@ -175,7 +175,7 @@ async fn clients_pause_for_seconds_and_watches_go_on() {
         Server::start_on(&Kind::Ours, home, &flags)
     });
     let mut session = Session::connect(&ours.url()).await;
-    let taken_over = session.kv.put(put("new", "x")).await.unwrap().into_inner();
+    let taken_over = session.kv.put(put_request("new", "x")).await.unwrap().into_inner();
     let taken_over = taken_over.header.unwrap().revision;
     wait_for_load(&mut session, |load| load.mod_revision > taken_over + 100).await;
     stop.send_replace(true);
@@ -204,7 +204,7 @@ async fn fill(url: &str, megabytes: usize) {
         let value = value.clone();
         filling.spawn(async move {
             for number in 0..megabytes * MEGABYTE / 1000 / 16 {
-                kv.put(put(&format!("{part}/{number}"), &value)).await.unwrap();
+                kv.put(put_request(&format!("{part}/{number}"), &value)).await.unwrap();
             }
         });
     }
@@ -218,7 +218,7 @@ async fn write(url: String, stopped: watch::Receiver<bool>) -> Duration {
     let mut longest = Duration::ZERO;
     loop {
         if let Some(mut session) = Session::try_connect(&url).await {
-            while session.kv.put(put("load", "x")).await.is_ok() {
+            while session.kv.put(put_request("load", "x")).await.is_ok() {
                 longest = longest.max(last.elapsed());
                 last = Instant::now();
                 if *stopped.borrow() {

@@ -207,7 +207,7 @@ async fn a_forgotten_wal_dir_is_named() {
 
 /// A transaction that puts a key with a lease, as Patroni's does for the leader key.
 fn put_with_lease(key: &str, lease: i64) -> TxnRequest {
-    let request = Some(Request::RequestPut(PutRequest { lease, ..session::put(key, "1") }));
+    let request = Some(Request::RequestPut(PutRequest { lease, ..session::put_request(key, "1") }));
     TxnRequest { success: vec![RequestOp { request }], ..TxnRequest::default() }
 }
 

@@ -17,7 +17,7 @@ use crate::support::cluster::requests::{self, get};
 use crate::support::cluster::retrying::RetryingClient;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::reference;
-use crate::support::session::{WatchSession, opening, put};
+use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::within;
 
 /// What the clients have seen so far.
@@ -111,7 +111,7 @@ async fn move_in_and_back(release: &Path) {
     let mut client = cluster.retrying_client(0);
     let lease = client.grant(20).await;
     let held = |client: Client| async move {
-        client.kv().put(PutRequest { lease, ..put("held", "1") }).await
+        client.kv().put(PutRequest { lease, ..put_request("held", "1") }).await
     };
     client.call(held).await.unwrap();
     let before = cluster.same_everywhere().await;

@@ -12,7 +12,7 @@ use crate::support::command::err;
 use crate::support::process::memory;
 use crate::support::sample::run;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::{preload, reference};
 
 /// Number of keys in the smaller store.
@@ -102,7 +102,7 @@ async fn a_download_takes_no_more_memory_than_its_window() {
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(1 << 20);
     for number in 0..3 * MAX_BYTES / value.len() {
-        session.kv.put(put(&format!("key/{number}"), &value)).await.unwrap();
+        session.kv.put(put_request(&format!("key/{number}"), &value)).await.unwrap();
     }
     let full = block_in_place(|| save(&library, &server));
     assert!(full < empty + MAX_BYTES, "{empty} bytes without keys, and {full} with them");

@@ -127,7 +127,7 @@ impl StatefulSet {
     /// Puts a key through a pod, with as many attempts as it takes.
     pub(super) async fn write(&self, ordinal: usize, key: &str) {
         until(&format!("pod {ordinal} to put {key}"), async || {
-            attempt(self.client(ordinal).kv().put(session::put(key, "v"))).await
+            attempt(self.client(ordinal).kv().put(session::put_request(key, "v"))).await
         })
         .await;
     }
@@ -156,16 +156,16 @@ impl Writer {
     pub(super) async fn during<T>(&mut self, client: Client, event: impl Future<Output = T>) -> T {
         let writing = async {
             loop {
-                self.put(&client).await;
+                self.attempt_put(&client).await;
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         };
         let outcome = tokio::select! { outcome = event => outcome, never = writing => never };
-        until("a put", async || self.put(&client).await).await;
+        until("a put", async || self.attempt_put(&client).await).await;
         outcome
     }
 
-    async fn put(&mut self, client: &Client) -> Option<()> {
+    async fn attempt_put(&mut self, client: &Client) -> Option<()> {
         tokio::time::timeout(ATTEMPT, self.try_put(client)).await.ok()?.map(drop)
     }
 

@@ -10,7 +10,7 @@ use crate::support::wait::within;
 pub(crate) const KEY: &str = "load";
 
 /// Puts [`KEY`] over a new connection.
-pub(crate) async fn put(options: &Options, number: usize) -> Result<(), String> {
+pub(crate) async fn connect_and_put(options: &Options, number: usize) -> Result<(), String> {
     let client = Client::connect(options).await.map_err(|error| error.to_string())?;
     let key = KEY.into();
     let value = number.to_string().into();
@@ -55,8 +55,8 @@ impl Puts {
 async fn put_until(options: Options, stop: watch::Receiver<bool>, done: watch::Sender<usize>) {
     let mut puts = 0;
     while !*stop.borrow() {
-        if let Err(first) = put(&options, puts).await {
-            let second = put(&options, puts).await;
+        if let Err(first) = connect_and_put(&options, puts).await {
+            let second = connect_and_put(&options, puts).await;
             second.unwrap_or_else(|second| panic!("put {puts}: {first}; then {second}"));
         }
         puts += 1;

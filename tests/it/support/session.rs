@@ -159,7 +159,7 @@ impl WatchSession {
     }
 }
 
-pub(crate) fn put(key: &str, value: &str) -> PutRequest {
+pub(crate) fn put_request(key: &str, value: &str) -> PutRequest {
     PutRequest {
         key: key.to_owned().into(),
         value: value.to_owned().into(),

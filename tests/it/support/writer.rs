@@ -20,7 +20,7 @@ impl Writer {
     pub(crate) async fn try_put(&mut self, client: &Client) -> Option<(String, u64)> {
         self.attempts += 1;
         let key = format!("{PREFIX}{}", self.attempts);
-        let response = client.kv().put(session::put(&key, "v")).await.ok()?.into_inner();
+        let response = client.kv().put(session::put_request(&key, "v")).await.ok()?.into_inner();
         self.acknowledged.insert(key.clone());
         Some((key, response.header.unwrap().member_id))
     }

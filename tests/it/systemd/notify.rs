@@ -17,7 +17,7 @@ use crate::support::own_network;
 use crate::support::pki::{Pki, valid};
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::{LIMIT, eventually, within};
 
 fn status(lines: &[String]) -> &str {
@@ -183,7 +183,7 @@ async fn activated_sockets_are_served() {
         let peer = peer.trim_start_matches("http://").to_owned();
         assert_eq!((client == address, peer == address), (name == "client", name == "peer"));
         let mut session = Session::connect(&format!("http://{client}")).await;
-        within("a put", session.kv.put(put("k", "v"))).await.unwrap();
+        within("a put", session.kv.put(put_request("k", "v"))).await.unwrap();
         assert_eq!(http::request(&peer, "GET", "/version").status, 200);
     }
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::support::cluster::requests::put as put_key;
+use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::http;
 use crate::support::manager::Manager;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::eventually;
 
 const PING: &str = "WATCHDOG=1";
@@ -106,7 +106,7 @@ async fn a_member_that_receives_a_snapshot_reports_it_and_extends_its_timeout() 
     let leader = cluster.leader().await;
     let client = cluster.client(leader);
     for number in 0..250 {
-        put_key(&client, &format!("{number}"), "v").await;
+        put(&client, &format!("{number}"), "v").await;
     }
     managers[away].wait_for("READY=1");
     cluster.launch(away);
@@ -141,7 +141,7 @@ async fn a_stuck_loop_stops_the_watchdog_pings() {
         manager.wait_for(PING);
         let mut session = Session::connect(&server.url()).await;
         let mut writer = JoinSet::new();
-        writer.spawn(async move { while session.kv.put(put("key", "v")).await.is_ok() {} });
+        writer.spawn(async move { while session.kv.put(put_request("key", "v")).await.is_ok() {} });
         // A healthy server pings several times a second.
         let silent = || !manager.receives_within(Duration::from_secs(3), PING);
         assert!((0..100).any(|_| silent()), "the pulse goes on although {point} is stuck");
@@ -161,7 +161,7 @@ async fn sigterm_stops_a_member_whose_applying_is_stuck() {
     let mut server = Server::start_in(&Kind::Ours, "http", &[], &environment);
     let mut session = Session::connect(&server.url()).await;
     let mut writer = JoinSet::new();
-    writer.spawn(async move { while session.kv.put(put("key", "v")).await.is_ok() {} });
+    writer.spawn(async move { while session.kv.put(put_request("key", "v")).await.is_ok() {} });
     eventually("the fail point", || {
         let output = server.process.output();
         output.iter().any(|line| line.starts_with("fail point apply-committed")).then_some(())

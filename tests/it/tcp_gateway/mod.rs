@@ -6,7 +6,7 @@ use crate::support::cluster::address;
 use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 use crate::support::wait::within;
 
 const READY: &str = "ready to proxy client requests";
@@ -32,7 +32,7 @@ async fn connections_go_to_a_reachable_member() {
     let address = address_in(&mut gateway, READY);
     for number in 0..3 {
         let mut session = Session::connect(&format!("http://{address}")).await;
-        within("a put", session.kv.put(put(&format!("{number}"), "v"))).await.unwrap();
+        within("a put", session.kv.put(put_request(&format!("{number}"), "v"))).await.unwrap();
     }
     gateway.signal("TERM");
     assert!(!gateway.wait_end().success());

@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 use crate::support::http;
 use crate::support::pki::{Pki, valid};
 use crate::support::server::{Kind, Server};
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::within;
 
 fn start(pki: &Pki) -> Server {
@@ -32,7 +32,7 @@ fn options(url: String, tls: Tls) -> Options {
 async fn try_put(url: String, tls: Tls) -> Result<(), String> {
     let attempt = async {
         let client = Client::connect(&options(url, tls)).await.map_err(|e| format!("{e:?}"))?;
-        client.kv().put(put("k", "v")).await.map_err(|e| format!("{e:?}"))?;
+        client.kv().put(put_request("k", "v")).await.map_err(|e| format!("{e:?}"))?;
         Ok(())
     };
     within("a response or a refusal", attempt).await
@@ -120,7 +120,7 @@ async fn a_new_certificate_is_shown_without_a_restart() {
     let tls = pki.client("ca.crt", Some("client"));
     let connected = within("a client", Client::connect(&options(server.url(), tls.clone()))).await;
     let mut kv = connected.unwrap().kv();
-    kv.put(put("before", "1")).await.unwrap();
+    kv.put(put_request("before", "1")).await.unwrap();
     let before = certificate_shown(&server, &tls).await;
     // A broken certificate file is refused, and the old certificate stays in use.
     std::fs::write(pki.file("server.crt"), "not a certificate").unwrap();
@@ -153,6 +153,6 @@ async fn auto_tls_encrypts_without_any_files_given() {
         ..Options::default()
     };
     let client = within("a client", Client::connect(&options)).await.unwrap();
-    client.kv().put(put("k", "v")).await.unwrap();
+    client.kv().put(put_request("k", "v")).await.unwrap();
     assert!(server.home().join("data/fixtures/client/cert.pem").is_file());
 }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::support::cluster::Cluster;
 use crate::support::cluster::requests::{end, put_op};
 use crate::support::cluster::retrying::{RetryingClient, is_transient};
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::within;
 
 /// Leaves the processors to the programs under test.
@@ -89,9 +89,10 @@ fn transaction(random: &mut Rng, lease: i64) -> TxnRequest {
             key: other.into(),
             prev_kv: false,
         })),
-        1 | 2 => {
-            Some(Request::RequestPut(PutRequest { lease, ..put(&format!("{other}held"), &value) }))
-        }
+        1 | 2 => Some(Request::RequestPut(PutRequest {
+            lease,
+            ..put_request(&format!("{other}held"), &value)
+        })),
         _ => None,
     };
     let mut success = vec![put_op(&format!("{group}/{}", random.u8(..8)), &value)];

@@ -28,7 +28,7 @@ pub(super) async fn every_header_names_cluster_and_member(cluster: &Cluster) {
     let term = cluster.term().await;
     let cluster_id = cluster.status(0).await.header.unwrap().cluster_id;
     for (node, member) in cluster.members.iter().enumerate() {
-        let put = rpc(member.client.kv().put(session::put("header", "x"))).await.unwrap();
+        let put = rpc(member.client.kv().put(session::put_request("header", "x"))).await.unwrap();
         let header = put.header.unwrap();
         let expected = (cluster_id, cluster.id(node).await, term);
         assert_eq!((header.cluster_id, header.member_id, header.raft_term), expected);
@@ -71,7 +71,7 @@ async fn refuses_what_learners_refuse(cluster: &Cluster, learner: usize) {
     let client = &cluster.members[learner].client;
     let refused = (Code::Unavailable, "etcdserver: rpc not supported for learner".to_owned());
     assert!(cluster.status(learner).await.is_learner);
-    let put = rpc(client.kv().put(session::put("refused", "x"))).await;
+    let put = rpc(client.kv().put(session::put_request("refused", "x"))).await;
     assert_eq!(refusal(put.map(drop)), refused);
     let range = rpc(client.kv().range(one("refused"))).await;
     assert_eq!(refusal(range.map(drop)), refused);

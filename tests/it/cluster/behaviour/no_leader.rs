@@ -12,7 +12,7 @@ use crate::support::wait::{comes_true, within};
 const NO_LEADER: &str = "etcdserver: no leader";
 
 fn request(value: &str) -> PutRequest {
-    session::put("silence", value)
+    session::put_request("silence", value)
 }
 
 /// Without a leader, linearizable requests time out and require-leader requests fail at once.

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::support::cluster::Cluster;
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::comes_true;
 
 const PATHS: [&str; 2] = ["/health", "/readyz"];
@@ -112,7 +112,7 @@ async fn probe(client: Client, address: String, began: Instant, history: Arc<Mut
         let writes = Arc::clone(&history);
         requests.spawn(timeout(TIMEOUT, async move {
             // A learner is healthy while the cluster commits, but takes no writes itself.
-            let result = kv.put(put("health", "")).await;
+            let result = kv.put(put_request("health", "")).await;
             if result.err().is_none_or(|status| status.message().ends_with("for learner")) {
                 writes.lock().unwrap().writes.push(span());
             }

@@ -21,7 +21,7 @@ use tonic::Status;
 use crate::support::cluster::Cluster;
 use crate::support::cluster::requests::{get, one, put_op, rpc};
 use crate::support::cluster::retrying::RetryingClient;
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::{LIMIT, comes_true, within};
 
 /// The number of renewed leases; with one peer round trip each, a pass would take twice their TTL.
@@ -211,7 +211,7 @@ async fn abandon(client: &mut RetryingClient, began: Instant) -> Lapse {
     let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
     let mut lapse = Lapse { ttl, renewed, is_renewal_pending: false, polls: Vec::new() };
     let key = format!("abandoned/{id:x}");
-    let request = &PutRequest { lease: id, ..put(&key, "") };
+    let request = &PutRequest { lease: id, ..put_request(&key, "") };
     let attach = |client: Client| async move { client.kv().put(request.clone()).await };
     if let Err(status) = client.call(attach).await {
         assert_eq!(status.code(), tonic::Code::NotFound, "{status}");

@@ -6,7 +6,7 @@ use etcd::client::Client;
 use crate::support::cluster::requests::{local, prefix};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::hardened::{files_with, key_file};
-use crate::support::session::put;
+use crate::support::session::put_request;
 
 const FLAGS: [&str; 2] = ["--snapshot-count=10", "--experimental-snapshot-catchup-entries=2"];
 const MARKER: &str = "mK5eT8wQz3Lx6PbN";
@@ -34,7 +34,7 @@ impl Encrypted {
     async fn write(&mut self, count: usize) {
         let mut client = self.cluster.retrying_client(self.cluster.leader().await);
         for _ in 0..count {
-            let request = put(&format!("{MARKER}/{}", self.written), MARKER);
+            let request = put_request(&format!("{MARKER}/{}", self.written), MARKER);
             let call = |client: Client| {
                 let request = request.clone();
                 async move { client.kv().put(request).await }

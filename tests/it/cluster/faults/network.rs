@@ -88,7 +88,7 @@ async fn wait_until_serving(cluster: &Cluster, members: &[usize]) {
     for member in members {
         let client = cluster.client(*member);
         comes_true("a member to serve", async || {
-            rpc_briefly(client.kv().put(session::put("cut", "1"))).await.ok()?;
+            rpc_briefly(client.kv().put(session::put_request("cut", "1"))).await.ok()?;
             try_get(&client, "cut").await.ok()
         })
         .await;

@@ -13,7 +13,7 @@ use super::report::Report;
 use super::watcher::{self, Event};
 use crate::support::cluster::Cluster;
 use crate::support::cluster::requests::{one, range, try_put};
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::{comes_true, within};
 
 /// The number of keys; small, so that clients contend for each.
@@ -121,7 +121,10 @@ impl Workload {
         let client = &cluster.members[leader].client;
         let key = self.shared.last_key();
         let value = self.shared.now().to_string();
-        comes_true("the last write", async || try_put(client, put(&key, &value)).await.ok()).await;
+        comes_true("the last write", async || {
+            try_put(client, put_request(&key, &value)).await.ok()
+        })
+        .await;
         let seen = within("the watchers to see everything", self.watchers.join_all()).await;
         let report =
             Report { history, seen, keys: (0..KEYS).map(|key| self.shared.key(key)).collect() };

@@ -96,7 +96,7 @@ async fn repairs(cases: impl Iterator<Item = (&'static str, usize)>) {
     let writer = tokio::spawn(async move {
         let mut count = KEYS;
         while !stops.load(Ordering::Relaxed) {
-            let request = session::put(&key(count), &value(count));
+            let request = session::put_request(&key(count), &value(count));
             match client.attempt(|it| async move { it.kv().put(request).await }).await {
                 Ok(_) => count += 1,
                 Err(_) => client.switch_to(client.member() + 1),

@@ -210,7 +210,7 @@ async fn restores_compactions_defragmentations_snapshots_and_restarts_raise_no_a
         let client = cluster.client(present);
         let mut revision = put_held(&client, "held", grant(&client, 2).await).await;
         for number in 0..30 {
-            let request = || session::put(&format!("k{}", number % 7), "v");
+            let request = || session::put_request(&format!("k{}", number % 7), "v");
             revision = comes_true("a put", async || try_put(&client, request()).await.ok()).await;
         }
         rpc(client.kv().compact(CompactionRequest { revision, physical: true })).await.unwrap();

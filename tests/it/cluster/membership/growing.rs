@@ -124,7 +124,7 @@ async fn a_write_through_a_member_that_receives_a_snapshot_returns_soon() {
         let client = cluster.client(away);
         let began = Instant::now();
         let key = format!("sent/{round}");
-        let written = try_put(&client, session::put(&key, "1")).await;
+        let written = try_put(&client, session::put_request(&key, "1")).await;
         let took = began.elapsed();
         assert!(took < request_timeout(&cluster), "{written:?} took {took:?}");
         if let Err(status) = written {

@@ -62,7 +62,7 @@ async fn a_late_founder_and_added_members_join_while_a_follower_is_slow_and_hear
 
 async fn keep_writing(client: Client) {
     loop {
-        let _may_fail = rpc_briefly(client.kv().put(session::put("load", "1"))).await;
+        let _may_fail = rpc_briefly(client.kv().put(session::put_request("load", "1"))).await;
     }
 }
 

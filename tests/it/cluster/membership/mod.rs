@@ -64,7 +64,7 @@ fn has_not_logged(cluster: &Cluster, member: usize, words: &str) {
 /// Puts a key through one member, across elections.
 async fn write(cluster: &Cluster, member: usize, key: &str) {
     let client = cluster.client(member);
-    let attempt = async || rpc_briefly(client.kv().put(session::put(key, "1"))).await.ok();
+    let attempt = async || rpc_briefly(client.kv().put(session::put_request(key, "1"))).await.ok();
     comes_true(&format!("m{member} to put {key}"), attempt).await;
 }
 

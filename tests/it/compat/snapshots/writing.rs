@@ -7,16 +7,17 @@ use tokio::task::block_in_place;
 use super::{facts, restored, run_etcdctl};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put};
+use crate::support::session::{Session, put_request};
 
 /// Compacts away the old records, and then all others.
 pub(super) async fn write_delete_and_compact(server: &Server) {
     let mut kv = Session::connect(&server.url()).await.kv;
-    let revision = kv.put(put("a", "new")).await.unwrap().into_inner().header.unwrap().revision;
+    let revision =
+        kv.put(put_request("a", "new")).await.unwrap().into_inner().header.unwrap().revision;
     kv.compact(CompactionRequest { revision, physical: true }).await.unwrap();
     let all = DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
     kv.delete_range(all).await.unwrap();
-    kv.put(put("only", "this")).await.unwrap();
+    kv.put(put_request("only", "this")).await.unwrap();
     kv.compact(CompactionRequest { revision: revision + 2, physical: true }).await.unwrap();
     assert_eq!(run_etcdctl(server, "get --from-key !"), "only\nthis\n");
 }
@@ -28,7 +29,7 @@ async fn real_etcd_deletes_from_a_leaf_that_follows_a_full_branch() {
     let mut session = Session::connect(&server.url()).await;
     // Each of these records fills a leaf, and 123 leaves fill a branch.
     for number in 0..123 {
-        session.kv.put(put(&format!("k{number:03}"), &"v".repeat(4010))).await.unwrap();
+        session.kv.put(put_request(&format!("k{number:03}"), &"v".repeat(4010))).await.unwrap();
     }
     // Two of these roles do the same.
     for letter in ["a", "b"] {

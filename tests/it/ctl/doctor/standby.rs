@@ -47,7 +47,7 @@ async fn a_first_site_that_was_only_cut_off_stops_when_it_reaches_the_standby_ag
     }
     let mut client = cluster.retrying_client(0).with_timeout(Duration::from_secs(2));
     let written = client
-        .call(|client| async move { client.kv().put(session::put("other", "1")).await })
+        .call(|client| async move { client.kv().put(session::put_request("other", "1")).await })
         .await;
     assert!(written.unwrap().header.unwrap().revision > seen + 1_000_000);
     assert_eq!(get(&cluster.client(standby), "key").await.as_deref(), Some("copied"));

@@ -79,7 +79,7 @@ impl Trial {
 
     async fn write(&mut self, through: usize) {
         let client = self.cluster.client(through);
-        let put = session::put(&format!("key{}", self.written), "value");
+        let put = session::put_request(&format!("key{}", self.written), "value");
         comes_true("a write", async || rpc_briefly(client.kv().put(put.clone())).await.ok()).await;
         self.written += 1;
     }
@@ -114,7 +114,7 @@ impl Trial {
                 fs::write(data.with_file_name("rules"), "write spare.tmp 28").unwrap();
                 let client = cluster.client(sound);
                 comes_true("a full disk", async || {
-                    let put = session::put("ballast", &"v".repeat(10_000));
+                    let put = session::put_request("ballast", &"v".repeat(10_000));
                     let _refused = rpc_briefly(client.kv().put(put)).await;
                     shows(cluster, "etcd_rs_disk_space_low", 1.0)
                 })

@@ -14,7 +14,7 @@ use super::{arguments_in, on_terminal};
 use crate::manual::SOURCE;
 use crate::support::cluster::{Cluster, Plan, requests};
 use crate::support::pki::valid;
-use crate::support::session::{WatchSession, opening, put};
+use crate::support::session::{WatchSession, opening, put_request};
 
 /// Columns and rows of the screen, and the pixels of a cell.
 const SIZE: (u16, u16) = (104, 32);
@@ -54,7 +54,7 @@ fn start_load(cluster: &Cluster) -> JoinSet<()> {
             let mut kv = client.kv();
             let lease = client.lease().lease_grant(LeaseGrantRequest { ttl: 3600, id: 0 }).await;
             let lease = lease.map_or(0, |granted| granted.into_inner().id);
-            let write = PutRequest { lease, ..put(key, &"x".repeat(bytes)) };
+            let write = PutRequest { lease, ..put_request(key, &"x".repeat(bytes)) };
             loop {
                 if bytes == 0 {
                     let _ = kv.range(requests::prefix(key)).await;

@@ -30,7 +30,7 @@ type Acknowledged = Arc<Mutex<BTreeMap<Bytes, i64>>>;
 
 async fn write(mut client: RetryingClient, writer: usize, acknowledged: Acknowledged) {
     for number in 0.. {
-        let request = session::put(&format!("k/{writer}/{number}"), "v");
+        let request = session::put_request(&format!("k/{writer}/{number}"), "v");
         let key = request.key.clone();
         match client.attempt(async |client| client.kv().put(request).await).await {
             Ok(response) => _ = acknowledged.lock().insert(key, response.header.unwrap().revision),
@@ -63,7 +63,7 @@ async fn go_back_under_writes(plan: Plan, release: &Path) {
         order.push(follower);
     }
     let last = cluster.running()[0];
-    let request = session::put("unacknowledged", "v");
+    let request = session::put_request("unacknowledged", "v");
     rpc_briefly(cluster.client(last).kv().put(request)).await.unwrap_err();
     cluster.kill(last);
     for member in &cluster.members {
@@ -101,7 +101,7 @@ async fn a_production_cluster_goes_back_under_writes() {
 
 /// Batches that write the keys `k/kept` and `k/txn`, and try what only this program refuses.
 fn batches() -> Vec<Vec<u8>> {
-    let put = |key, lease| Op::Put(PutRequest { lease, ..session::put(key, "v") });
+    let put = |key, lease| Op::Put(PutRequest { lease, ..session::put_request(key, "v") });
     let limit = Limit {
         subject: Some(Subject { kind: Some(subject::Kind::Prefix("k/full/".into())) }),
         quota_bytes: 1,

@@ -25,7 +25,7 @@ use crate::grpc_proxy::Proxy;
 use crate::support::cluster::requests::one;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{opening, put};
+use crate::support::session::{opening, put_request};
 use crate::support::wait::within;
 
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -131,21 +131,25 @@ fn ours() -> (Server, Proxy) {
 
 async fn compressed_puts_are_served_within_the_limits(address: &str) {
     let large = "v".repeat(1 << 20);
-    let two_members = put("k", "two members").encode_to_vec();
+    let two_members = put_request("k", "two members").encode_to_vec();
     let two_members = [gzip(&two_members[..6]), gzip(&two_members[6..])].concat();
     for (body, expected) in [
-        (compressed(&put("k", "small")), "small"),
-        (compressed(&put("k", &large)), &large),
-        (plain(&put("k", "too short to compress")), "too short to compress"),
+        (compressed(&put_request("k", "small")), "small"),
+        (compressed(&put_request("k", &large)), &large),
+        (plain(&put_request("k", "too short to compress")), "too short to compress"),
         (framed(1, &two_members), "two members"),
     ] {
         assert_eq!(Call::new(PUT, GZIP, body).code(address).await, Code::Ok);
         assert!(value(address, "k").await.unwrap() == expected);
     }
     let of_size = |bytes| {
-        compressed(&PutRequest { key: "no".into(), value: vec![0; bytes].into(), ..put("", "") })
+        compressed(&PutRequest {
+            key: "no".into(),
+            value: vec![0; bytes].into(),
+            ..put_request("", "")
+        })
     };
-    let whole = gzip(&put("no", "value").encode_to_vec());
+    let whole = gzip(&put_request("no", "value").encode_to_vec());
     let mut wrong_checksum = whole.clone();
     wrong_checksum[whole.len() - 8] ^= 1;
     for (what, body, code) in [
@@ -167,7 +171,7 @@ async fn requests_may_be_compressed() {
         compressed_puts_are_served_within_the_limits(address).await;
         let (_, _, body) = Call::new(RANGE, GZIP, compressed(&one("k"))).finish(address).await;
         assert_eq!(RangeResponse::decode(body.slice(5..)).unwrap().count, 1);
-        let zstd = Call::new(PUT, Header::encoding("zstd"), plain(&put("no", "")));
+        let zstd = Call::new(PUT, Header::encoding("zstd"), plain(&put_request("no", "")));
         assert_eq!(zstd.code(address).await, Code::Unimplemented);
 
         let create = opening(WatchCreateRequest { key: "k".into(), ..Default::default() });
@@ -194,11 +198,11 @@ async fn wrong_heads_are_refused(address: &str) {
         (Method::POST, "123456789S", 400, Code::Internal),
     ] {
         let what = format!("{method} with {timeout}");
-        let call = Call::new(PUT, Header::timeout(timeout), plain(&put("no", "")));
+        let call = Call::new(PUT, Header::timeout(timeout), plain(&put_request("no", "")));
         let (got, status, _) = Call { method, ..call }.finish(address).await;
         assert_eq!((got, status.code()), (http, code), "{what}");
     }
-    let longest = Call::new(PUT, Header::timeout("99999999H"), plain(&put("yes", "")));
+    let longest = Call::new(PUT, Header::timeout("99999999H"), plain(&put_request("yes", "")));
     assert_eq!(longest.code(address).await, Code::Ok);
     assert_eq!(value(address, "no").await, None);
 }
@@ -207,7 +211,7 @@ async fn wrong_heads_are_refused(address: &str) {
 async fn a_put_that_is_too_late_or_no_post_is_not_written() {
     let (server, proxy) = ours();
     for address in [server.address(), &proxy.address] {
-        let late = Call::new(PUT, Header::timeout("1n"), plain(&put("no", "")));
+        let late = Call::new(PUT, Header::timeout("1n"), plain(&put_request("no", "")));
         assert_eq!(late.code(address).await, Code::DeadlineExceeded);
         wrong_heads_are_refused(address).await;
     }

@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http::request;
-use crate::support::session::put;
+use crate::support::session::put_request;
 use crate::support::wait::comes_true;
 
 /// Sends a downgrade request, and repeats it while the cluster is unavailable.
@@ -94,7 +94,17 @@ async fn every_member_of_a_production_cluster_reports_3_7_with_its_added_fields(
     let cluster =
         Cluster::start(Plan::production().flags(&["--quota-backend-bytes=123456789"])).await;
     let revision = comes_true("a put", async || {
-        Some(cluster.client(0).kv().put(put("k", "v")).await.ok()?.into_inner().header?.revision)
+        Some(
+            cluster
+                .client(0)
+                .kv()
+                .put(put_request("k", "v"))
+                .await
+                .ok()?
+                .into_inner()
+                .header?
+                .revision,
+        )
     })
     .await;
     for member in 0..3 {

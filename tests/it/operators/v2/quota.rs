@@ -111,9 +111,11 @@ fn flood(cluster: &Cluster, members: &[usize], writes: usize) {
     }
 }
 
-async fn put(cluster: &Cluster, value: &str) -> i64 {
-    comes_true("a put", async || try_put(&cluster.client(0), session::put("k", value)).await.ok())
-        .await
+async fn put_across_elections(cluster: &Cluster, value: &str) -> i64 {
+    comes_true("a put", async || {
+        try_put(&cluster.client(0), session::put_request("k", value)).await.ok()
+    })
+    .await
 }
 
 /// With `ETCD_EARLIER_DIR`, the last member runs the programs there at first.
@@ -130,10 +132,10 @@ async fn members_trim_v2_history_alike_even_after_one_was_away() {
         cluster.wait_ready(member).await;
     }
     cluster.enable_auth().await;
-    let revision = put(&cluster, "first").await;
+    let revision = put_across_elections(&cluster, "first").await;
     flood(&cluster, &[0, 1, 2], 9);
     // This put follows the last trim in the log, so a member that has applied it has trimmed too.
-    put(&cluster, "second").await;
+    put_across_elections(&cluster, "second").await;
     cluster.same_everywhere().await;
     cluster.stop(2);
     cluster.members[2].by.clear();
@@ -144,7 +146,7 @@ async fn members_trim_v2_history_alike_even_after_one_was_away() {
     cluster.kill(2);
     flood(&cluster, &[0, 1], 22);
     cluster.restart(2).await;
-    put(&cluster, "third").await;
+    put_across_elections(&cluster, "third").await;
     cluster.same_everywhere().await;
     let old = local(&cluster.client(2), RangeRequest { revision, ..one("k") }).await;
     assert_eq!(value(&old).as_deref(), Some("first"));

@@ -42,7 +42,7 @@ pub(crate) fn refusal<T: std::fmt::Debug>(response: Result<T, Status>) -> (tonic
 
 /// Puts a key and returns the revision.
 pub(crate) async fn put(client: &Client, key: &str, value: &str) -> i64 {
-    try_put(client, session::put(key, value)).await.unwrap()
+    try_put(client, session::put_request(key, value)).await.unwrap()
 }
 
 /// One attempt at a put; returns the revision.
@@ -116,7 +116,7 @@ pub(crate) fn op(request: Request) -> RequestOp {
 
 /// A put as an operation of a transaction.
 pub(crate) fn put_op(key: &str, value: &str) -> RequestOp {
-    op(Request::RequestPut(session::put(key, value)))
+    op(Request::RequestPut(session::put_request(key, value)))
 }
 
 /// Grants a lease with this TTL in seconds.
@@ -126,7 +126,7 @@ pub(crate) async fn grant(client: &Client, ttl: i64) -> i64 {
 
 /// Puts a key that is attached to a lease.
 pub(crate) async fn put_held(client: &Client, key: &str, lease: i64) -> i64 {
-    let request = PutRequest { lease, ..session::put(key, "held") };
+    let request = PutRequest { lease, ..session::put_request(key, "held") };
     try_put(client, request).await.unwrap()
 }
 
