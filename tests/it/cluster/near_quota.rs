@@ -33,7 +33,7 @@ async fn overwrite(client: &Client) {
 }
 
 /// Writes the keys that `key` names until a write is refused, and returns how many succeeded.
-async fn fill(client: &Client, key: impl Fn(usize) -> String) -> usize {
+async fn write_until_refused(client: &Client, key: impl Fn(usize) -> String) -> usize {
     for written in 0..50 {
         if let Err(status) = put_large(client, &key(written)).await {
             assert_eq!(status.message(), NO_SPACE);
@@ -71,7 +71,7 @@ async fn history_stops_no_write_and_live_data_does_until_it_is_deleted() {
     assert!(cluster.metric(0, COMPACTIONS).unwrap() >= 1.0);
     eventually("a log line", || logged(&cluster, 0, COMPACTED).pop());
 
-    assert_eq!(fill(&client, |number| format!("live/{number}")).await, 38);
+    assert_eq!(write_until_refused(&client, |number| format!("live/{number}")).await, 38);
     comes_true("the alarm", async || {
         assert_eq!(put_large(&client, "more").await.unwrap_err().message(), NO_SPACE);
         (alarms(&client).await == [AlarmType::Nospace]).then_some(())
@@ -113,7 +113,7 @@ async fn the_setting_for_new_clusters_spares_an_older_one_and_its_later_members(
 async fn the_setting_frees_a_store_that_history_has_filled_and_never_ends_corrupt() {
     let mut cluster = Cluster::start(Plan::of(1).flags(&[QUOTA])).await;
     let client = cluster.client(0);
-    assert_eq!(fill(&client, |_| "key".to_owned()).await, 39);
+    assert_eq!(write_until_refused(&client, |_| "key".to_owned()).await, 39);
     assert_eq!(alarms(&client).await, [AlarmType::Nospace]);
     assert_eq!(local(&client, RangeRequest { revision: 2, ..one("key") }).await.kvs.len(), 1);
     alarm(&client, AlarmAction::Activate, AlarmType::Corrupt).await;

@@ -28,7 +28,7 @@ async fn record_range(session: &mut Session, request: RangeRequest) {
 }
 
 /// Twelve keys of differing version, creation order and value, one deleted and one re-created.
-async fn fill(session: &mut Session) {
+async fn record_sample_keys(session: &mut Session) {
     for (key, value) in [
         ("b", "3"),
         ("a", "9"),
@@ -60,7 +60,7 @@ async fn fill(session: &mut Session) {
 
 async fn play_range(session: &mut Session) {
     record_range(session, range("a", "\0")).await;
-    fill(session).await;
+    record_sample_keys(session).await;
     let intervals = [
         ("a", ""),
         ("missing", ""),
@@ -162,7 +162,7 @@ async fn play_put(session: &mut Session) {
 }
 
 async fn play_delete(session: &mut Session) {
-    fill(session).await;
+    record_sample_keys(session).await;
     for (key, end, prev_kv) in [
         ("", "", false),
         ("a", "", true),
@@ -199,7 +199,7 @@ async fn play_empty_compaction(session: &mut Session) {
 }
 
 async fn play_compaction(session: &mut Session) {
-    fill(session).await;
+    record_sample_keys(session).await;
     for revision in [0, 1, 5, 17, 18, -1, i64::MIN] {
         hash(session, revision).await;
     }
@@ -219,7 +219,7 @@ async fn play_compaction(session: &mut Session) {
             hash(session, at).await;
         }
     }
-    fill(session).await;
+    record_sample_keys(session).await;
     hash(session, 0).await;
 }
 

@@ -10,7 +10,7 @@ use etcd::proto::etcdserverpb::{CompactionRequest, HashKvRequest, RangeRequest};
 
 use super::subject::{Start, Subject};
 use crate::support::process::Process;
-use crate::support::session::{Session, put_request};
+use crate::support::session::{Session, fill, put_request};
 use crate::support::wait::within;
 
 pub(super) const SMALL: [(&str, &str); 1] = [("STORAGE_SCALE", "64")];
@@ -136,12 +136,9 @@ pub(super) struct KvHash {
 }
 
 /// Writes the test keys and compacts. Returns their hash.
-pub(super) async fn fill(url: &str) -> KvHash {
+pub(super) async fn write_and_compact(url: &str) -> KvHash {
     let mut session = Session::connect(url).await;
-    for number in 0..KEYS {
-        let request = put_request(&key(number), &value(number));
-        within("a put", session.kv.put(request)).await.unwrap();
-    }
+    fill(&mut session, KEYS, |number| put_request(&key(number), &value(number))).await;
     let request = CompactionRequest { revision: 100, physical: true };
     within("a compaction", session.kv.compact(request)).await.unwrap();
     hash(&mut session).await.unwrap()
@@ -311,7 +308,7 @@ pub(super) async fn outcome(
 async fn play(orderly: bool, cases: &[(Pattern, Damage, Outcome)]) {
     let original = Subject::new(&[]);
     let (process, url) = original.start(&SMALL).serving("a start");
-    let expected_hash = fill(&url).await;
+    let expected_hash = write_and_compact(&url).await;
     stop(process, orderly);
     let mut failures = Vec::new();
     for (kind, what, expected) in cases {
@@ -360,7 +357,7 @@ async fn what_the_disk_returns_wrongly_is_refused_and_read_again_when_it_is_well
     {
         let subject = Subject::new(&[]);
         let (process, url) = subject.start(&SMALL).serving(rule);
-        let expected_hash = fill(&url).await;
+        let expected_hash = write_and_compact(&url).await;
         stop(process, true);
         let (mut process, url) = subject.start_on_shim(&SMALL).serving(rule);
         subject.set_rules(rule);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
 
-use super::damage::{SMALL, copy, cut, fill, flip, outcome, stop, used};
+use super::damage::{SMALL, copy, cut, flip, outcome, stop, used, write_and_compact};
 use super::number;
 use super::power::walk;
 use super::subject::Subject;
@@ -52,7 +52,7 @@ async fn damage_anywhere_in_the_state_is_named_or_does_no_harm() {
     let mut rng = Rng::with_seed(seed as u64);
     let killed = Subject::new(&[]);
     let (process, url) = killed.start(&SMALL).serving("a start");
-    let expected_hash = fill(&url).await;
+    let expected_hash = write_and_compact(&url).await;
     stop(process, false);
     let stopped = copy(&killed);
     let (process, _) = stopped.start(&SMALL).serving("a start after a kill");

@@ -23,7 +23,7 @@ use crate::support::hardened::{KEY, OLD_KEYS, files_with, key_file};
 use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::Kind;
-use crate::support::session::{Session, put_request};
+use crate::support::session::{Session, fill, put_request};
 use crate::support::wait::eventually;
 
 // No four bytes of a marker occur twice, so compression leaves it whole once in every block.
@@ -66,7 +66,7 @@ fn refusal(start: Start) -> String {
 }
 
 /// Writes every marker: in small values, in one that fills a segment, and in a user that is gone.
-async fn fill(url: &str) {
+async fn write_markers(url: &str) {
     let mut session = Session::connect(url).await;
     let mut auth = AuthClient::new(session.channel());
     rpc(auth.role_add(AuthRoleAddRequest { name: ROLE.into() })).await.unwrap();
@@ -75,13 +75,14 @@ async fn fill(url: &str) {
         rpc(auth.user_add(user)).await.unwrap();
     }
     rpc(auth.user_delete(AuthUserDeleteRequest { name: format!("{USER}-gone") })).await.unwrap();
-    for number in 0..KEYS {
+    fill(&mut session, KEYS, |number| {
         let value = VALUE.repeat(if number == 30 { 5000 } else { 40 });
-        rpc(session.kv.put(put_request(&format!("{NAME}/{number}"), &value))).await.unwrap();
-    }
+        put_request(&format!("{NAME}/{number}"), &value)
+    })
+    .await;
 }
 
-/// Checks what [`fill`] wrote, and returns the hash of all records.
+/// Checks what [`write_markers`] wrote, and returns the hash of all records.
 async fn check(url: &str) -> u32 {
     let mut session = Session::connect(url).await;
 
@@ -93,11 +94,11 @@ async fn check(url: &str) -> u32 {
     rpc(session.maintenance.hash_kv(HashKvRequest { revision: 0 })).await.unwrap().hash
 }
 
-/// A stopped member that [`fill`] has filled, and its hash.
+/// A stopped member that [`write_markers`] has filled, and its hash.
 async fn filled(key: Key) -> (Subject, u32) {
     let subject = subject();
     let (process, url) = start(&subject, key, None).serving("a first start");
-    fill(&url).await;
+    write_markers(&url).await;
     let hash = check(&url).await;
     stop(process, true);
     (subject, hash)
@@ -111,7 +112,7 @@ async fn readable(key: Key) -> BTreeMap<&'static str, Vec<PathBuf>> {
     for orderly in [false, true] {
         let (process, url) = start(&subject, key, None).serving("a start");
         if !orderly {
-            fill(&url).await;
+            write_markers(&url).await;
         }
         check(&url).await;
         stop(process, orderly);

@@ -92,7 +92,7 @@ impl SmallDisk {
     }
 
     /// Fills the disk until no more than `left` bytes are free.
-    fn fill(&self, left: u64) -> PathBuf {
+    fn leave_free(&self, left: u64) -> PathBuf {
         let path = self.data.join("ballast");
         let mut file = File::options().create(true).append(true).open(&path).unwrap();
         let chunk = vec![1; STEP];
@@ -142,9 +142,9 @@ async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
     writer.spawn(write_until_full(url.clone()));
     // Leave some space at first; on a completely full disk, writes that are already accepted would
     // block.
-    disk.fill(NEARLY_FULL);
+    disk.leave_free(NEARLY_FULL);
     let held = 1 + within("the writer", writer.join_next()).await.unwrap().unwrap();
-    let ballast = disk.fill(0);
+    let ballast = disk.leave_free(0);
 
     assert_eq!(read_all(&mut session, false).await, held);
     assert_eq!(read_all(&mut session, true).await, held);
@@ -166,7 +166,7 @@ async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
 
     // A member that is killed on a full disk waits for space, and then serves what it had.
     process.kill();
-    let ballast = disk.fill(0);
+    let ballast = disk.leave_free(0);
     let (process, url) = disk.start_when(&subject, "the start waits for space", || {
         fs::remove_file(&ballast).unwrap();
     });

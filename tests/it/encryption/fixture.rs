@@ -7,7 +7,7 @@ use crate::support::hardened::files_with;
 use crate::support::home::{Home, Member};
 use crate::support::process::Process;
 
-/// Part of every key name and value that [`Member::fill`] writes.
+/// Part of every key name and value that [`Member::with_secrets`] writes.
 pub(super) const SECRET: &str = "s3cr3t-marker";
 
 impl Home {
@@ -63,14 +63,14 @@ pub(super) fn exposes(path: &Path) -> bool {
 
 impl Member<'_> {
     /// Writes keys whose values span several blocks of every kind of encrypted file.
-    pub(super) fn fill(self) -> Self {
+    pub(super) fn with_secrets(self) -> Self {
         for number in 0..3 {
             self.etcdctl(&format!("put {SECRET}/{number} {}", SECRET.repeat(3000)));
         }
         self
     }
 
-    pub(super) fn assert_is_filled(&self) {
+    pub(super) fn assert_has_secrets(&self) {
         let value = self.etcdctl(&format!("get {SECRET}/2 --print-value-only"));
         assert!(value.trim_end() == SECRET.repeat(3000), "{} bytes", value.len());
     }

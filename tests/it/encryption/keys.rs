@@ -35,7 +35,7 @@ fn keygen_makes_a_private_file_and_never_replaces_one() {
 #[test]
 fn the_status_names_what_it_finds_beside_the_store() {
     let home = Home::with_keys();
-    drop(home.start("").fill());
+    drop(home.start("").with_secrets());
     let kept = etcd::storage::datadir::set_aside(&home.path("data"), None).unwrap().unwrap();
     let kept = kept.strip_prefix(home.path("")).unwrap().to_str().unwrap();
     let member = home.start("--encryption-key=a.key");
@@ -121,9 +121,9 @@ fn a_credential_is_the_same_key_as_its_file() {
     command
         .env("CREDENTIALS_DIRECTORY", home.path(""))
         .env("ETCD_ENCRYPTION_KEY", "credential:a.key");
-    drop(home.serving(Process::start(&mut command)).fill());
+    drop(home.serving(Process::start(&mut command)).with_secrets());
     assert!(!home.exposes("data"));
-    home.start("--encryption-key=a.key").assert_is_filled();
+    home.start("--encryption-key=a.key").assert_has_secrets();
 }
 
 #[tokio::test(flavor = "multi_thread")]

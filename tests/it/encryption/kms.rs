@@ -119,7 +119,7 @@ fn a_member_waits_for_its_key_service_and_follows_its_rotation() {
         Process::start(&mut home.daemon_with(&format!("{KEY} --encryption-kms-timeout=5m")));
     process.wait_line("the wait", |line| line.contains("waits for the key service").then_some(()));
     let serving = plugin.serve(&home.path("kms.sock"));
-    drop(home.serving(process).fill());
+    drop(home.serving(process).with_secrets());
     assert!(!home.exposes("data"));
     assert_eq!(home.key_id("data").as_deref(), Some("kms:one"));
     home.ok(&format!("etcdutl wal verify --data-dir=data {KEY}"));
@@ -128,16 +128,16 @@ fn a_member_waits_for_its_key_service_and_follows_its_rotation() {
     let member = home.start(KEY);
     // A running member does not need the service.
     drop(serving);
-    member.assert_is_filled();
+    member.assert_has_secrets();
     let status = member.etcdctl("endpoint encryption");
     assert!(status.ends_with(", encrypted, kms:two%20%222%22%0A\n"), "{status}");
     drop(member);
 
     plugin.change(|state| state.vault[0].0 = "retired".into());
     let _serving = plugin.serve(&home.path("other.sock"));
-    home.start("--encryption-key=a.key --encryption-old-keys=kms:other.sock").assert_is_filled();
+    home.start("--encryption-key=a.key --encryption-old-keys=kms:other.sock").assert_has_secrets();
     // The service of an old key may be gone.
-    home.start("--encryption-key=a.key --encryption-old-keys=kms:kms.sock").assert_is_filled();
+    home.start("--encryption-key=a.key --encryption-old-keys=kms:kms.sock").assert_has_secrets();
 }
 
 #[test]
@@ -148,9 +148,9 @@ fn a_key_service_on_an_abstract_socket_is_called_again_while_it_is_unavailable()
     let _serving = plugin.serve(Path::new(&format!("\0{name}")));
     let key = format!("--encryption-key=kms:unix:///@{name}");
     plugin.change(|state| state.outages = vec!["Status", "Encrypt", "Decrypt"]);
-    drop(home.start(&key).fill());
+    drop(home.start(&key).with_secrets());
     plugin.change(|state| state.outages.push("Decrypt"));
-    home.start(&key).assert_is_filled();
+    home.start(&key).assert_has_secrets();
     plugin.change(|state| assert!(state.outages.is_empty()));
 
     plugin.change(|state| state.outages = vec!["Decrypt"; 1000]);
@@ -163,7 +163,7 @@ fn a_change_to_a_key_file_and_back_gives_a_new_data_key() {
     let home = Home::with_keys();
     let plugin = Plugin::new();
     let _serving = plugin.serve(&home.path("kms.sock"));
-    drop(home.start(KEY).fill());
+    drop(home.start(KEY).with_secrets());
     drop(home.start("--encryption-key=a.key --encryption-old-keys=kms:kms.sock"));
     drop(home.start(&format!("{KEY} --encryption-old-keys=a.key")));
     plugin.change(|state| {
@@ -171,7 +171,7 @@ fn a_change_to_a_key_file_and_back_gives_a_new_data_key() {
         assert_ne!(first.1, second.1);
         first.0 = "retired".into();
     });
-    home.start(KEY).assert_is_filled();
+    home.start(KEY).assert_has_secrets();
     assert!(!home.exposes("data"));
 }
 
@@ -191,7 +191,7 @@ fn a_key_service_that_is_down_or_silent_is_one_line() {
 #[test]
 fn a_key_service_that_would_lose_the_data_is_refused() {
     let home = Home::with_keys();
-    home.start("").fill().etcdctl("snapshot save s.db");
+    home.start("").with_secrets().etcdctl("snapshot save s.db");
     let faults: [(Fault, &str); 4] = [
         (|state| state.status.version = "v1beta1".into(), "use a plugin for KMS v2"),
         (|state| state.status.healthz = "sealed".into(), "is not healthy (\"sealed\")"),
@@ -219,8 +219,8 @@ fn a_go_plugin_on_the_server_of_kubernetes_holds_the_key() {
     let socket = home.path("kms.sock");
     let _plugin = Process::start(Command::new(clients.join("go-kms")).arg(&socket));
     let flag = format!("--encryption-key=kms:unix://{}", socket.display());
-    drop(home.start(&flag).fill());
+    drop(home.start(&flag).with_secrets());
     assert!(!home.exposes("data"));
     assert_eq!(home.key_id("data").as_deref(), Some("kms:go-key-1"));
-    home.start(&flag).assert_is_filled();
+    home.start(&flag).assert_has_secrets();
 }

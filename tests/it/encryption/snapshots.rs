@@ -13,7 +13,7 @@ fn recipient(home: &Home, file: &str) -> String {
 fn an_encrypted_snapshot_holds_what_a_plain_one_does() {
     let home = Home::with_keys();
     let to = format!("--encrypt-to={},{}", recipient(&home, "one"), recipient(&home, "two"));
-    let member = home.start("--encryption-key=a.key").fill();
+    let member = home.start("--encryption-key=a.key").with_secrets();
     member.etcdctl("snapshot save plain.db");
     member.etcdctl(&format!("snapshot save online.age {to}"));
     drop(member);
@@ -32,7 +32,7 @@ fn an_encrypted_snapshot_holds_what_a_plain_one_does() {
     let restore = format!("etcdutl snapshot restore online.age --data-dir=new {}", Home::alone());
     home.ok(&format!("{restore} --identity=two --encryption-key=b.key"));
     assert!(!home.exposes("new"));
-    home.start("--data-dir=new --encryption-key=b.key").assert_is_filled();
+    home.start("--data-dir=new --encryption-key=b.key").assert_has_secrets();
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn a_wrong_identity_is_no_damage_and_damage_restores_nothing() {
     let home = Home::with_keys();
     let to = recipient(&home, "right");
     recipient(&home, "wrong");
-    let member = home.start("").fill();
+    let member = home.start("").with_secrets();
     member.etcdctl(&format!("snapshot save s.age --encrypt-to={to}"));
     for (value, expected) in [("", "is empty"), ("age1x", "not an age public key")] {
         let save = format!("etcdctl --endpoints={} snapshot save x", member.address);
@@ -92,7 +92,7 @@ fn a_wrong_identity_is_no_damage_and_damage_restores_nothing() {
 #[test]
 fn the_backup_timer_encrypts_and_counts_both_kinds_of_files() {
     let home = Home::with_keys();
-    let member = home.start("").fill();
+    let member = home.start("").with_secrets();
     fs::create_dir(home.path("backups")).unwrap();
     for name in [
         "etcd-20010109T000000Z.db",

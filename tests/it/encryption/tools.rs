@@ -17,7 +17,7 @@ const B: &str = "--encryption-key=b.key";
 #[test]
 fn every_command_on_a_data_directory_needs_its_key() {
     let home = Home::with_keys();
-    drop(home.start(A).fill());
+    drop(home.start(A).with_secrets());
     let id = home.key_id("data").unwrap();
     for command in [
         "etcdutl wal dump --data-dir=data",
@@ -43,14 +43,14 @@ fn every_command_on_a_data_directory_needs_its_key() {
         assert!(!home.exposes(dir), "{dir}");
         assert_eq!(home.key_id(dir).as_ref(), Some(&id), "{dir}");
     }
-    home.start(A).assert_is_filled();
-    home.start(&format!("{A} --data-dir=copy")).assert_is_filled();
+    home.start(A).assert_has_secrets();
+    home.start(&format!("{A} --data-dir=copy")).assert_has_secrets();
 }
 
 #[test]
 fn a_key_in_a_variable_is_obeyed_by_the_commands_that_etcd_has_too() {
     let home = Home::with_keys();
-    home.start("").fill().etcdctl("snapshot save s.db");
+    home.start("").with_secrets().etcdctl("snapshot save s.db");
     for tool in ["etcdutl", "etcdctl"] {
         let mut restore = home.command(&format!("{tool} snapshot restore s.db --data-dir={tool}"));
         let variable = format!("{}_ENCRYPTION_KEY", tool.to_uppercase());
@@ -63,22 +63,22 @@ fn a_key_in_a_variable_is_obeyed_by_the_commands_that_etcd_has_too() {
 #[test]
 fn a_running_member_is_copied_under_its_key() {
     let home = Home::with_keys();
-    let _member = home.start(A).fill();
+    let _member = home.start(A).with_secrets();
     let mut backup = home.command(&format!("etcdctl backup --data-dir=data --backup-dir=copy {A}"));
     let output = backup.env("ETCDCTL_API", "2").output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(!home.exposes("copy"));
-    home.start(&format!("{A} --data-dir=copy")).assert_is_filled();
+    home.start(&format!("{A} --data-dir=copy")).assert_has_secrets();
 }
 
 #[test]
 fn a_stopped_member_is_restored_under_another_key() {
     let home = Home::with_keys();
-    drop(home.start(A).fill());
+    drop(home.start(A).with_secrets());
     let restore = format!("etcdutl snapshot restore data --data-dir=new {}", Home::alone());
     home.ok(&format!("{restore} {B} --encryption-old-keys=a.key"));
     assert!(!home.exposes("new"));
-    home.start(&format!("{B} --data-dir=new")).assert_is_filled();
+    home.start(&format!("{B} --data-dir=new")).assert_has_secrets();
 }
 
 /// The name that a descriptor's file had, if it is a scratch file.
@@ -89,7 +89,7 @@ fn scratch_name(descriptor: &Path) -> Option<PathBuf> {
 #[test]
 fn follow_writes_no_plaintext_even_to_unlinked_files() {
     let home = Home::with_keys();
-    let source = home.start("--data-dir=old").fill();
+    let source = home.start("--data-dir=old").with_secrets();
     let follow = format!("etcdctl follow --endpoints={} --data-dir=data {A}", source.address);
     let mut follower = Process::start(&mut home.command(&format!("{follow} {}", Home::alone())));
     // The spool is open to the end; the downloaded snapshot is caught if it lasts long enough.
@@ -118,7 +118,7 @@ fn follow_writes_no_plaintext_even_to_unlinked_files() {
     assert!(follower.wait_end().success());
     assert!(!home.exposes("data"));
     let member = home.start(A);
-    member.assert_is_filled();
+    member.assert_has_secrets();
     assert_eq!(member.etcdctl("get later"), format!("later\n{SECRET}\n"));
 }
 

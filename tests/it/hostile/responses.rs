@@ -14,7 +14,7 @@ use super::{
     whole,
 };
 use crate::support::server::{Kind, Server};
-use crate::support::session::{Session, put_request};
+use crate::support::session::{Session, fill, put_request};
 use crate::support::wait::eventually;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -25,12 +25,10 @@ const BOUND: usize = 512 * MIB + 256 * MIB;
 /// The number of keys, each with a value of 1 MiB.
 const KEYS: usize = 100;
 
-async fn fill(server: &Server, keys: usize) {
+async fn write_megabytes(server: &Server, keys: usize) {
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(MIB);
-    for number in 0..keys {
-        session.kv.put(put_request(&format!("k{number:04}"), &value)).await.unwrap();
-    }
+    fill(&mut session, keys, |number| put_request(&format!("k{number:04}"), &value)).await;
 }
 
 /// The size of the range in MiB: 100, or `ETCD_HOSTILE_MEGABYTES` (at most 2047).
@@ -75,7 +73,7 @@ async fn read_six(mut requested: JoinSet<Response<Incoming>>) {
 async fn twenty_large_ranges_share_the_response_memory_limit() {
     let server = Server::start_with(&Kind::Ours, "http", &["--quota-backend-bytes=8000000000"]);
     let megabytes = megabytes();
-    fill(&server, megabytes).await;
+    write_megabytes(&server, megabytes).await;
     let neighbour = Neighbour::start(&server).await;
     let requested = twenty(&server, RANGE, framed(&everything())).await;
     neighbour.served(20).await;
@@ -92,7 +90,7 @@ async fn twenty_large_ranges_share_the_response_memory_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_that_write_and_range_over_everything_share_it_too() {
     let server = server();
-    fill(&server, KEYS).await;
+    write_megabytes(&server, KEYS).await;
     let neighbour = Neighbour::start(&server).await;
     let written = PutRequest { key: "x".into(), ..Default::default() };
     let op = |request| RequestOp { request: Some(request) };
@@ -112,7 +110,7 @@ async fn transactions_that_write_and_range_over_everything_share_it_too() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_values_got_one_by_one_and_never_read_are_bounded_by_their_connection() {
     let server = server();
-    fill(&server, KEYS).await;
+    write_megabytes(&server, KEYS).await;
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let get = framed(&RangeRequest { key: "k0007".into(), ..Default::default() });
@@ -136,7 +134,7 @@ async fn large_values_got_one_by_one_and_never_read_are_bounded_by_their_connect
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_reads_nothing_gives_way_only_to_calls_that_wait() {
     let mut server = server();
-    fill(&server, 24).await;
+    write_megabytes(&server, 24).await;
     let all = framed(&everything());
     let mut alone = Connection::open(&server, 64 << 10).await;
     let harmless = alone.call(RANGE, whole(all.clone())).await.unwrap();

@@ -75,7 +75,7 @@ async fn watch_the_past(client: &Client, start_revision: i64) -> Result<(), Stat
 }
 
 /// Writes the keys, and returns a revision before them.
-async fn fill(client: &mut RetryingClient) -> i64 {
+async fn write_in_batches(client: &mut RetryingClient) -> i64 {
     let before = client.call(|client| async move { client.kv().range(one("/")).await }).await;
     let value = "v".repeat(200);
     for hundred in 0..KEYS / 100 {
@@ -106,7 +106,7 @@ async fn serves_both_during_each_flood(plan: Plan) {
     let leader = cluster.leader().await;
     let [mut flooder, mut modest] =
         [leader; 2].map(|member| cluster.retrying_client(member).with_timeout(LIMIT / 3));
-    let filled = fill(&mut flooder).await;
+    let filled = write_in_batches(&mut flooder).await;
     let lease = modest.grant(TTL).await;
     for flood in [Flood::Puts, Flood::Ranges, Flood::Watches] {
         let (in_flight, wanted) = flood.size();

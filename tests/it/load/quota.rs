@@ -167,7 +167,7 @@ async fn a_limit_that_cannot_be_set_gets_the_reason() {
 }
 
 /// Sets two limits, and fills the quota.
-async fn fill(client: &Client) {
+async fn exhaust_quota(client: &Client) {
     set(client, rate("someone")).await.unwrap();
     set(client, quota("/a/", 10)).await.unwrap();
     put(client, "/a/1", "123456").await;
@@ -185,7 +185,7 @@ async fn assert_is_filled(client: &Client, after: &str) {
 async fn limits_survive_restores_and_what_rewrites_a_store() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     let dir = tempfile::tempdir().unwrap();
-    fill(&cluster.client(0)).await;
+    exhaust_quota(&cluster.client(0)).await;
     let snapshot = dir.path().join("s.db");
     let key = dir.path().join("a.key");
     cluster.etcdctl(0, &["snapshot", "save", snapshot.to_str().unwrap()]);
@@ -292,7 +292,7 @@ async fn a_production_cluster_holds_its_application_but_not_root_to_a_quota() {
 async fn the_go_etcd_serves_a_snapshot_with_limits_and_an_import_brings_them_back() {
     let server = Server::start(&Kind::Ours);
     let client = connect(&server).await;
-    fill(&client).await;
+    exhaust_quota(&client).await;
     let endpoints = format!("--endpoints={}", server.url());
     run(&Kind::Ours, "etcdctl", server.home(), &[&endpoints, "snapshot", "save", "s.db"]);
     let hash = async |client: &Client| {

@@ -54,7 +54,7 @@ async fn connect(address: &str, user: Option<&str>) -> Client {
 }
 
 /// Keys as Kubernetes has them, with history, deletions and a compaction.
-async fn fill(server: &Server) {
+async fn write_kubernetes_keys(server: &Server) {
     let client = connect(server.address(), None).await;
     put(&client, "/registry/pods/default/gone", "compacted").await;
     requests::delete(&client, "/registry/pods/default/gone").await;
@@ -76,7 +76,7 @@ async fn fill(server: &Server) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn du_shows_the_largest_resource_type_and_counts_history() {
     let server = Server::start(&Kind::Ours);
-    fill(&server).await;
+    write_kubernetes_keys(&server).await;
     let text = run(&server, "du");
     let names: Vec<&str> = text.lines().filter_map(|line| line.rsplit(' ').next()).collect();
     assert_eq!(names[2..5], ["/registry/", DEFINITIONS, "/registry/pods/"], "{text}");
@@ -123,7 +123,7 @@ fn assert_same_usage(live: &Server, holder: &Server, file: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_file_has_the_usage_of_its_cluster() {
     let server = Server::start(&Kind::Ours);
-    fill(&server).await;
+    write_kubernetes_keys(&server).await;
     run(&server, "snapshot save plain.db");
     assert_same_usage(&server, &server, "plain.db");
     let keygen = run(&server, "archive keygen identity");
@@ -147,8 +147,8 @@ async fn a_go_etcd_is_listed_and_its_snapshot_is_measured() {
     let real = Server::start_with(&Kind::Reference(reference::folder()), "http", &[LARGE_TXNS]);
     let real = real.with_versions();
     let ours = Server::start(&Kind::Ours);
-    fill(&real).await;
-    fill(&ours).await;
+    write_kubernetes_keys(&real).await;
+    write_kubernetes_keys(&ours).await;
     assert!(error(etcdctl(real.address(), "du")).contains("then `etcdutl du FILE`"));
     run(&real, "snapshot save go.db");
     assert_same_usage(&ours, &real, "go.db");
@@ -187,7 +187,7 @@ async fn assert_pages_have_one_revision(server: &Server) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ls_lists_one_level_at_one_revision() {
     let server = Server::start_with(&Kind::Ours, "http", &[LARGE_TXNS]);
-    fill(&server).await;
+    write_kubernetes_keys(&server).await;
     assert_eq!(run(&server, "ls"), "/\ncompact_rev_key\n");
     let types = "/registry/apiextensions.k8s.io/\n/registry/leases/\n/registry/pods/\n";
     assert_eq!(run(&server, "ls /registry/"), types);

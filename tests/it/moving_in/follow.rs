@@ -140,7 +140,7 @@ async fn clients_pause_for_seconds_and_watches_go_on() {
     ];
     let flags = at.each_ref().map(String::as_str);
     let source = block_in_place(|| Server::start_with(&real, "http", &flags));
-    fill(&source.url(), megabytes).await;
+    write_in_parallel(&source.url(), megabytes).await;
     let home = tempfile::tempdir().unwrap();
     let url = source.url();
     let old = [("https://10.0.0.1:2379", &*url), ("--user root", "")];
@@ -195,7 +195,7 @@ async fn wait_for_load(session: &mut Session, is_far: impl Fn(&KeyValue) -> bool
     .await;
 }
 
-async fn fill(url: &str, megabytes: usize) {
+async fn write_in_parallel(url: &str, megabytes: usize) {
     let session = Session::connect(url).await;
     let value = "v".repeat(1000);
     let mut filling = JoinSet::new();

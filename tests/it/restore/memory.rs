@@ -34,7 +34,7 @@ fn peak(library: &Path, home: &Path, program: &str, words: &str) -> usize {
     memory(&fs::read_to_string(output).unwrap(), "VmHWM")
 }
 
-async fn fill(server: &Server, keys: usize) {
+async fn write_small_values(server: &Server, keys: usize) {
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(300);
     for first in (0..keys).step_by(TOGETHER) {
@@ -80,7 +80,7 @@ async fn ten_times_as_much_takes_no_more_memory() {
     let mut found = Vec::new();
     for keys in [KEYS, KEYS * TIMES] {
         let server = block_in_place(|| Server::start_with(&Kind::Ours, "http", &[&limit]));
-        fill(&server, keys).await;
+        write_small_values(&server, keys).await;
         found.push(block_in_place(|| peaks(&library, &server)));
     }
     for ((tool, small), (_, large)) in found[0].iter().zip(&found[1]) {

@@ -159,6 +159,17 @@ impl WatchSession {
     }
 }
 
+/// Makes `count` puts, one after the other. `request` is given the number of each.
+pub(crate) async fn fill(
+    session: &mut Session,
+    count: usize,
+    request: impl Fn(usize) -> PutRequest,
+) {
+    for number in 0..count {
+        rpc(session.kv.put(request(number))).await.unwrap();
+    }
+}
+
 pub(crate) fn put_request(key: &str, value: &str) -> PutRequest {
     PutRequest {
         key: key.to_owned().into(),

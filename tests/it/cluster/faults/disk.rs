@@ -193,7 +193,7 @@ impl SmallDisk {
     }
 
     /// Fills the disk with a file and returns its path.
-    fn fill(&self) -> PathBuf {
+    fn use_up(&self) -> PathBuf {
         let path = self.data.join("ballast");
         let mut file = File::create(&path).unwrap();
         let mut size = 1 << 20;
@@ -221,7 +221,7 @@ async fn a_full_disk_of_one_member_stops_nobody_else() {
     for _ in 0..rounds() {
         trial
             .run_fault("full-disk", async |cluster, workload, _| {
-                let ballast = disk.fill();
+                let ballast = disk.use_up();
                 workload.progress(60).await;
                 std::fs::remove_file(ballast).unwrap();
                 if cluster.members[2].process.as_mut().unwrap().has_ended() {

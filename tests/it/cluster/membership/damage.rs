@@ -44,7 +44,7 @@ fn key(number: u64) -> String {
 }
 
 /// Writes the keys, and restarts `member`, which then has them in a table and not in memory.
-async fn fill(cluster: &mut Cluster, member: usize) {
+async fn write_and_flush(cluster: &mut Cluster, member: usize) {
     let client = cluster.client(cluster.leader().await);
     for number in 0..KEYS {
         put(&client, &key(number), &value(number)).await;
@@ -88,7 +88,7 @@ async fn is_replaced(cluster: &mut Cluster, member: usize, old: u64) {
 async fn repairs(cases: impl Iterator<Item = (&'static str, usize)>) {
     let plan = Plan::production().flags(&[REJOIN, SCRUB, MEMBER_FILE, NO_RECONFIG_CHECK]);
     let mut cluster = Cluster::start(plan).await;
-    fill(&mut cluster, 0).await;
+    write_and_flush(&mut cluster, 0).await;
     let is_over = Arc::new(AtomicBool::new(false));
     let stops = Arc::clone(&is_over);
     let mut client = cluster.retrying_client(0);
@@ -153,7 +153,7 @@ async fn many_repairs_of_each_kind_of_file_on_each_member_lose_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_leader_is_unhealthy_and_gives_up_the_lead_until_the_damage_is_gone() {
     let mut cluster = Cluster::start(Plan::of(3).steady().flags(&[SCRUB])).await;
-    fill(&mut cluster, 0).await;
+    write_and_flush(&mut cluster, 0).await;
     let id = cluster.id(0).await;
     comes_true("m0 to lead", async || {
         move_leader(&cluster.client(cluster.leader().await), id).await.ok()
@@ -181,7 +181,7 @@ async fn a_damaged_leader_is_unhealthy_and_gives_up_the_lead_until_the_damage_is
 async fn a_damaged_member_keeps_voting_while_the_quorum_needs_it() {
     let plan = Plan::of(3).flags(&[REJOIN, SCRUB, NO_RECONFIG_CHECK]);
     let mut cluster = Cluster::start(plan).await;
-    fill(&mut cluster, 0).await;
+    write_and_flush(&mut cluster, 0).await;
     let old = cluster.id(0).await;
     cluster.stop(2);
     flip_all(&cluster.members[0].data(), TABLES);
@@ -197,7 +197,7 @@ async fn a_damaged_member_keeps_voting_while_the_quorum_needs_it() {
 async fn a_sole_member_is_unhealthy_after_a_failed_read_and_sets_nothing_aside() {
     let flags = ["--auto-rejoin", "--scrub-interval=0", MEMBER_FILE];
     let mut cluster = Cluster::start(Plan::of(1).flags(&flags)).await;
-    fill(&mut cluster, 0).await;
+    write_and_flush(&mut cluster, 0).await;
     cluster.stop(0);
     let data = cluster.members[0].data();
     flip_all(&data, TABLES);

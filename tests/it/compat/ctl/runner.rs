@@ -39,7 +39,7 @@ impl<'a> Runner<'a> {
     }
 
     pub(super) fn line(&mut self, line: &Line, keep: Option<IdCapture>) -> Outcome {
-        let (code, out, err) = self.run(line, &self.ids.fill(line.arguments));
+        let (code, out, err) = self.run(line, &self.ids.substitute(line.arguments));
         self.ids.keep(keep, line, &out);
         let out = self.ids.hide(&mask::output(&out, self.server));
         let err = self.ids.hide(&mask::errors(&err, self.server));

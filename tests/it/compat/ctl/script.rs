@@ -106,7 +106,7 @@ impl CapturedIds {
     }
 
     /// Replaces the placeholder in a command line with the latest ID.
-    pub(super) fn fill(&self, line: &str) -> String {
+    pub(super) fn substitute(&self, line: &str) -> String {
         match self.last {
             Some((name, number)) => line.replace(name, &format!("{number:x}")),
             None => line.to_owned(),

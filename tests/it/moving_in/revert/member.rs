@@ -20,7 +20,7 @@ use crate::support::{hardened, http, reference};
 
 /// Gives the only member history, a lease, a learner, a removed member and users. Returns the lease
 /// and the removed member's ID.
-async fn fill(cluster: &mut Cluster) -> (i64, u64) {
+async fn add_every_kind_of_state(cluster: &mut Cluster) -> (i64, u64) {
     let client = cluster.client(0);
     for value in ["compacted", "old", "new"] {
         put(&client, "k", value).await;
@@ -43,7 +43,7 @@ async fn every_release_goes_on_with_the_same_data_and_ids() {
         let mut cluster = Cluster::start(Plan::of(1).flags(&["--bcrypt-cost=4"])).await;
         let client = cluster.client(0);
         let address = cluster.members[0].client_address();
-        let (lease, removed) = fill(&mut cluster).await;
+        let (lease, removed) = add_every_kind_of_state(&mut cluster).await;
         let members = cluster.list(0).await;
         let hash = cluster.hash(0, 0).await;
         let before = cluster.status(0).await;
