@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::harness::state::State;
 use super::harness::{Archive, assert_mentions, endpoint};
-use crate::durability::released::unpack;
+use crate::support::files::unpack;
 use crate::support::wait::eventually;
 
 /// Each sample, with the hash that its cluster reported for revision 90.

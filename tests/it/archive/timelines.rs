@@ -1,7 +1,6 @@
 //! Breaks in a cluster's history. Each begins a new timeline, so that two histories never mix.
 
 use std::fs;
-use std::process::Command;
 
 use etcd::client::Client;
 
@@ -9,7 +8,7 @@ use super::harness::state::{History, compact};
 use super::harness::{Archive, assert_mentions, endpoints, single, write};
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::command::succeeds;
+use crate::support::files::copy_dir;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compaction_that_overtakes_the_agent_leaves_a_gap_that_is_shown() {
@@ -72,7 +71,7 @@ async fn rewind(is_paused: bool, diverge: impl AsyncFnOnce(&Client)) {
     let older = archive.file("older");
     let common = write(&cluster.client(0), "common", 4).await;
     cluster.stop(0);
-    succeeds(Command::new("cp").arg("-a").args([&data, &older]));
+    copy_dir(&data, &older);
     cluster.restart(0).await;
     let mut agent = archive.agent(&endpoints(&cluster), &[]);
     write(&cluster.another_client(0), "old", 4).await;

@@ -1,12 +1,12 @@
 //! Audit logs that released versions wrote verify whole, and their chains are continued.
 
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::{LOG, anchor, start_and_stop, verdict, verify};
+use crate::support::files::unpack;
 
 /// A directory of `tests/released`, and the number of lines and the last hash of its log. Each log
 /// has compressed and plain rotated files, a stop and a kill.
@@ -15,19 +15,15 @@ const LOGS: &[(&str, u64, &str)] = &[
     ("audit-lease-keys", 777, "06c0e6cd172ca777deda440d46098076d95b3495e90f40431ed2535ecafc77f4"),
 ];
 
-fn unpack(release: &str) -> TempDir {
-    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release);
-    let dir = tempfile::tempdir().unwrap();
-    let mut tar = Command::new("tar");
-    tar.arg("-xzf").arg(packed.join("audit.tgz")).arg("-C").arg(dir.path()).arg("--no-same-owner");
-    assert!(tar.status().unwrap().success(), "{release}");
-    dir
+fn unpack_log(release: &str) -> TempDir {
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
+    unpack(&samples.join(release).join("audit.tgz"))
 }
 
 #[test]
 fn logs_of_released_versions_verify_whole_and_are_continued() {
     for (release, lines, hash) in LOGS {
-        let dir = unpack(release);
+        let dir = unpack_log(release);
         let log = dir.path().join(LOG);
         let assert_whole = |lines: u64| {
             let report = verify(&log);
@@ -46,7 +42,7 @@ fn logs_of_released_versions_verify_whole_and_are_continued() {
 #[test]
 fn files_of_rsyslog_from_released_versions_verify_whole() {
     for (release, ..) in LOGS {
-        let report = verify(&unpack(release).path().join("audit/syslog"));
+        let report = verify(&unpack_log(release).path().join("audit/syslog"));
         let counts = ["lines", "new_chains", "foreign_lines"].map(|it| &report[it]);
         assert_eq!(json!(counts), json!([6, 1, 2]), "{release}");
     }

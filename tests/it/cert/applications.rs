@@ -1,9 +1,9 @@
 //! Certificates of applications: their owner, their renewal, and the command after it.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use rustix::process::{getegid, geteuid};
@@ -13,16 +13,13 @@ use crate::cert::enrol::{IssuerProcess, serve, token};
 use crate::cert::machines::assert_refused;
 use crate::support::allowed::skip;
 use crate::support::command::CommandOutput;
+use crate::support::files::chmod;
 use crate::support::home::Home;
 use crate::support::server::Kind;
 
 /// The application's user and group. Only root can give files to another user.
 fn user() -> (u32, u32) {
     if geteuid().is_root() { (12345, 12345) } else { (geteuid().as_raw(), getegid().as_raw()) }
-}
-
-fn chmod(path: &Path, mode: u32) {
-    fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
 /// An application's machine, and an issuer elsewhere.

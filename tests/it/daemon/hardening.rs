@@ -1,6 +1,6 @@
 //! Process hardening, directory modes and memory locking, seen from outside.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -10,16 +10,13 @@ use etcd::certs::Purpose;
 
 use crate::support::allowed::skip;
 use crate::support::cluster::address;
+use crate::support::files::chmod;
 use crate::support::http;
 use crate::support::pki::{Pki, valid};
 use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::session::{Session, put_request};
 use crate::support::wait::eventually;
-
-fn chmod(path: &Path, mode: u32) {
-    fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
-}
 
 fn status(pid: u32, name: &str) -> String {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();

@@ -14,7 +14,7 @@ mod history;
 mod killed;
 mod large_batches;
 pub(crate) mod power;
-pub(crate) mod released;
+mod released;
 mod replay;
 pub(crate) mod shim;
 mod subject;

@@ -5,7 +5,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use etcd::lifecycle::{Exclusion, Finding, Trail};
 use etcd::proto::etcdserverpb::RangeRequest;
@@ -21,6 +20,7 @@ use etcd::telemetry::metrics::Registry;
 use etcd::types::range::KeyRange;
 use tempfile::TempDir;
 
+use crate::support::files::unpack;
 use crate::support::hardened::{OLD_KEYS, key_file};
 use crate::support::http::request;
 use crate::support::process::Process;
@@ -264,14 +264,6 @@ fn inspect_wal(data: &Path, key: Option<&str>) {
         summary[0]["last_index"]
     );
     assert!(lines.iter().all(|line| line["type"] != "Unknown"), "{lines:?}");
-}
-
-pub(crate) fn unpack(store: &Path) -> TempDir {
-    let unpacked = tempfile::tempdir().unwrap();
-    let mut tar = Command::new("tar");
-    tar.arg("-xzf").arg(store).arg("-C").arg(unpacked.path()).arg("--no-same-owner");
-    assert!(tar.status().unwrap().success(), "{}", store.display());
-    unpacked
 }
 
 fn open_all(stores: &Path) {

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use crate::manual::{SOURCE, pages, sources};
+use crate::support::command::text;
 use crate::support::server::Kind;
 
 /// The inline code spans of a page.
@@ -31,10 +32,6 @@ fn shell(line: &str) -> Output {
         .env_clear()
         .env("PATH", format!("{}:/usr/bin:/bin", daemon.parent().unwrap().display()));
     command.current_dir(home.path()).args(["20", "sh", "-c", line]).output().unwrap()
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// The error if a program rejects the line. The programs parse all of it before they act on

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use super::image::in_image;
 use crate::support::cluster::address;
 use crate::support::command::{etcdctl, succeeds};
+use crate::support::files::copy_dir;
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{ALONE, Kind, Server};
@@ -103,8 +104,7 @@ fn a_go_directory_that_arrives_after_a_failed_first_start_is_converted() {
     succeeds(&mut etcdctl(source.address(), "put k kept"));
     source.process.kill();
     for root in roots_after_a_failed_start() {
-        let directories = [source.home().join("data"), root.path().join("volume/default.etcd")];
-        succeeds(Command::new("cp").arg("-a").args(directories));
+        copy_dir(&source.home().join("data"), &root.path().join("volume/default.etcd"));
         serves_the_key(root);
     }
 }

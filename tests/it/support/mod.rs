@@ -6,6 +6,7 @@ pub(crate) mod bare_http2;
 pub(crate) mod clock;
 pub(crate) mod cluster;
 pub(crate) mod command;
+pub(crate) mod files;
 pub(crate) mod hardened;
 pub(crate) mod home;
 pub(crate) mod http;

@@ -1,15 +1,10 @@
 //! Broken TLS files, expiring certificates and stalled handshakes, which listeners must survive.
 
-use std::os::unix::fs::PermissionsExt;
-
 use etcd::certs::Validity;
 use etcd::types::clock::unix_time;
 
 use super::*;
-
-fn chmod(path: &std::path::Path, mode: u32) {
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
-}
+use crate::support::files::chmod;
 
 #[tokio::test]
 async fn a_key_everybody_can_read_is_refused_and_never_replaces_a_good_one() {

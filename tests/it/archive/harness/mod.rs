@@ -23,6 +23,7 @@ use crate::durability::shim;
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::{printed, succeeds};
+use crate::support::files::copy_dir;
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::wait::eventually;
 use state::{History, State, connect};
@@ -88,9 +89,7 @@ impl Archive {
     /// A copy of a directory archive that no agent is writing.
     pub(super) fn copy(&self) -> Self {
         let copy = Self::new();
-        assert!(
-            Command::new("cp").arg("-a").args([&self.root, &copy.root]).status().unwrap().success()
-        );
+        copy_dir(&self.root, &copy.root);
         copy
     }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use etcd::proto::etcdserverpb::RangeRequest;
 
-use super::lost_data::{copy_dir, lose_data};
+use super::lost_data::lose_data;
 use super::replacement::{add_again, replace_in_place};
 use super::{AROUND, Trial, hold_for, others};
 use crate::cluster::checkers::Leases;
@@ -14,6 +14,7 @@ use crate::cluster::linearizability::Workload;
 use crate::durability::damage::flip_all;
 use crate::support::cluster::requests::{get, put, range, try_get};
 use crate::support::cluster::{Cluster, address};
+use crate::support::files::copy_dir;
 use crate::support::hardened;
 use crate::support::process::Process;
 use crate::support::random::RngExt;

@@ -1,8 +1,5 @@
 //! A follower that is started again without its data, or with an older copy of it.
 
-use std::path::Path;
-use std::process::Command;
-
 use etcd::proto::etcdserverpb::StatusRequest;
 
 use super::replacement::replace_in_place;
@@ -10,15 +7,12 @@ use super::{Trial, hold_for, others, rounds};
 use crate::cluster::linearizability::Workload;
 use crate::support::cluster::requests::rpc_briefly;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::files::copy_dir;
 use crate::support::wait::comes_true;
 
 /// Milliseconds without a quorum; more than twice the health checker's grace period.
 const OUTAGE: u64 = 7_500;
 const WRITES: usize = 40;
-
-pub(super) fn copy_dir(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
-}
 
 /// Kills a follower and deletes its data, or restores an older copy of it.
 pub(super) async fn lose_data(

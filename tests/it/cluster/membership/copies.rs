@@ -9,6 +9,7 @@ use super::{
 };
 use crate::support::cluster::requests::{move_leader, try_get};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::files::copy_dir;
 use crate::support::http;
 use crate::support::server::Kind;
 use crate::support::wait::{comes_true, eventually};
@@ -16,10 +17,6 @@ use crate::support::wait::{comes_true, eventually};
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
 /// The member that alone keeps the key `only`.
 const KEEPER: usize = 0;
-
-fn copy(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
-}
 
 async fn start_together(cluster: &mut Cluster, members: &[usize]) {
     members.iter().for_each(|member| cluster.launch(*member));
@@ -36,7 +33,7 @@ async fn forked(plan: Plan, elections: usize, writes: usize) -> Cluster {
     cluster.same_everywhere().await;
     (0..3).for_each(|member| cluster.kill(member));
     let copies: Vec<PathBuf> = cluster.members.iter().map(|it| it.home().join("copy")).collect();
-    (1..3).for_each(|member| copy(&cluster.members[member].data(), &copies[member]));
+    (1..3).for_each(|member| copy_dir(&cluster.members[member].data(), &copies[member]));
     for _ in 0..elections {
         start_together(&mut cluster, &[KEEPER, 1]).await;
         write(&cluster, KEEPER, "only").await;
@@ -45,7 +42,7 @@ async fn forked(plan: Plan, elections: usize, writes: usize) -> Cluster {
     }
     for member in [1, 2] {
         wipe(&cluster, member);
-        copy(&copies[member], &cluster.members[member].data());
+        copy_dir(&copies[member], &cluster.members[member].data());
     }
     start_together(&mut cluster, &[1, 2]).await;
     for _ in 0..writes {
@@ -102,7 +99,7 @@ async fn a_leader_that_is_killed_right_after_its_response_keeps_that_write() {
     })
     .await;
     cluster.stop(1);
-    copy(&cluster.members[1].data(), &old);
+    copy_dir(&cluster.members[1].data(), &old);
     cluster.restart(1).await;
     write(&cluster, KEEPER, "common").await;
     cluster.same_everywhere().await;
@@ -111,7 +108,7 @@ async fn a_leader_that_is_killed_right_after_its_response_keeps_that_write() {
     cluster.kill(KEEPER);
     cluster.kill(1);
     wipe(&cluster, 1);
-    copy(&old, &cluster.members[1].data());
+    copy_dir(&old, &cluster.members[1].data());
     start_together(&mut cluster, &[1, 2]).await;
     write(&cluster, 1, "later").await;
     cluster.launch(KEEPER);
@@ -155,7 +152,7 @@ async fn a_copy_from_before_the_others_were_added_stops_although_it_lists_nobody
     let mut cluster = Cluster::start(Plan::of(1).flags(&[NO_RECONFIG_CHECK])).await;
     let early = cluster.members[0].home().join("copy");
     cluster.stop(0);
-    copy(&cluster.members[0].data(), &early);
+    copy_dir(&cluster.members[0].data(), &early);
     cluster.restart(0).await;
     for _ in 0..2 {
         cluster.grow(0).await;
@@ -163,7 +160,7 @@ async fn a_copy_from_before_the_others_were_added_stops_although_it_lists_nobody
     write(&cluster, 0, "later").await;
     cluster.stop(0);
     wipe(&cluster, 0);
-    copy(&early, &cluster.members[0].data());
+    copy_dir(&early, &cluster.members[0].data());
     // The leader that has its acknowledgements would know that it has lost data.
     (1..3).for_each(|member| cluster.stop(member));
     cluster.restart(0).await;
@@ -180,7 +177,7 @@ async fn a_clone_is_refused(plan: Plan, flags: &[&str]) {
     let id = cluster.id(original).await;
     let clone = cluster.prepare();
     cluster.stop(original);
-    copy(&cluster.members[original].data(), &cluster.members[clone].data());
+    copy_dir(&cluster.members[original].data(), &cluster.members[clone].data());
     cluster.restart(original).await;
     cluster.members[clone].bootstrap =
         vec![format!("--name=m{original}"), format!("--initial-cluster={}", cluster.entries(0..3))];

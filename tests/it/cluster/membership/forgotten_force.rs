@@ -5,6 +5,7 @@ use std::process::Command;
 
 use super::{NO_RECONFIG_CHECK, exits_with, has_key, has_not_logged, logs, write};
 use crate::support::cluster::{Cluster, Plan, address};
+use crate::support::files::copy_dir;
 use crate::support::server::Kind;
 
 const FORCE: &str = "--force-new-cluster";
@@ -51,8 +52,7 @@ async fn a_copy_at_other_peer_urls_forces_and_serves_alone_while_the_others_run(
     cluster.stop(0);
     write(&cluster, 1, "newer").await;
     let copy = cluster.prepare();
-    let directories = [0, copy].map(|member| cluster.members[member].data());
-    assert!(Command::new("cp").arg("-a").args(directories).status().unwrap().success());
+    copy_dir(&cluster.members[0].data(), &cluster.members[copy].data());
 
     cluster.launch_with(copy, &[FORCE]);
     cluster.wait_ready(copy).await;

@@ -1,13 +1,12 @@
 //! A member that has lost data says so and exits, and is replaced at its own address.
 
-use std::process::Command;
-
 use etcd::proto::members::ReplaceRequest;
 use tonic::Code;
 
 use super::{etcd_error, wait_until_stable};
 use crate::support::cluster::requests::{put, refusal, rpc, try_get};
 use crate::support::cluster::{Cluster, Plan, accepted};
+use crate::support::files::copy_dir;
 use crate::support::wait::comes_true;
 
 /// Starts a member that must exit with the cause and the remedy.
@@ -79,7 +78,7 @@ async fn a_member_put_back_from_an_older_copy_exits_and_is_replaced_with_its_fir
     let data = cluster.members[lost].data();
     let copy = data.with_extension("copy");
     cluster.stop(lost);
-    assert!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status().unwrap().success());
+    copy_dir(&data, &copy);
     cluster.restart(lost).await;
     // The second write commits after the leader has the acknowledgement of the first.
     let third = 3 - leader - lost;

@@ -1,11 +1,11 @@
 //! Stories from the search of short lives, in which empty members meet those that know of data.
 
 use std::fs;
-use std::process::Command;
 
 use super::{OTHER_HISTORY, has_key, has_not_logged, logs, restore, save_snapshot, wipe, write};
 use crate::support::cluster::requests::try_get;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::files::copy_dir;
 use crate::support::wait::eventually;
 
 const RAFT_RUNS: &str = "now serving peer/client/metrics";
@@ -112,7 +112,7 @@ async fn a_member_whose_cluster_has_forgotten_it_has_another_history_and_keeps_i
     let data = cluster.members[0].data();
     let copy = data.with_extension("copy");
     cluster.stop(0);
-    assert!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status().unwrap().success());
+    copy_dir(&data, &copy);
     cluster.restart(0).await;
     let added = cluster.grow(0).await;
     (0..2).for_each(|member| cluster.kill(member));
