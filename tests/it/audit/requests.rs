@@ -8,7 +8,7 @@ use bytes::Bytes;
 use etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
 use etcd::proto::v3lockpb::LockRequest;
 use etcd::proto::v3lockpb::lock_client::LockClient;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
+use rcgen::{CertificateParams, DnType, KeyPair, SanType};
 use serde_json::json;
 
 use super::{LOG, TO_FILE, keys, line, lines, matching, post, put_json, start, stop, verify};
@@ -175,20 +175,14 @@ fn leases_are_recorded_with_their_keys_from_grant_to_revocation_or_expiry() {
 fn a_certificate_without_a_common_name_is_named_by_its_uri() {
     const URI: &str = "spiffe://example.test/app";
     let pki = Pki::new();
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let trusted = fs::read_to_string(pki.file("ca.crt")).unwrap() + &ca.pem();
-    fs::write(pki.file("ca.crt"), trusted).unwrap();
+    let ca = pki.add_ca();
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
     params.distinguished_name.remove(DnType::CommonName);
     params.subject_alt_names.push(SanType::URI(URI.try_into().unwrap()));
     fs::write(pki.file("uri.crt"), params.signed_by(&key, &ca).unwrap().pem()).unwrap();
     fs::write(pki.file("uri.key"), key.serialize_pem()).unwrap();
-    let flags = pki.server_flags();
-    let flags: Vec<_> = flags.iter().map(String::as_str).chain([TO_FILE]).collect();
-    let server = Server::start_with(&Kind::Ours, "https", &flags);
+    let server = Server::start_tls(&Kind::Ours, &pki, &[TO_FILE]);
     let output =
         server.etcdctl(&format!("{} put k v", pki.client_flags("uri").join(" "))).output().unwrap();
     assert!(output.status.success(), "{output:?}");

@@ -65,12 +65,6 @@ fn txn(request: Request, depth: usize, in_failure: bool) -> Call {
     }
 }
 
-fn start_tls(pki: &Pki, extra: &[&str]) -> Server {
-    let flags = pki.server_flags();
-    let flags: Vec<&str> = flags.iter().map(String::as_str).chain(extra.iter().copied()).collect();
-    Server::start_with(&Kind::Ours, "https", &flags)
-}
-
 /// Whether a gRPC client with the certificate `name` can read a key.
 async fn is_served(server: &Server, pki: &Pki, name: &str) -> bool {
     let tls = Some(pki.client("ca.crt", Some(name)));
@@ -159,7 +153,7 @@ async fn cve_2026_73499_an_open_ended_watch_needs_permission_on_every_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cve_2026_73500_a_connection_without_a_client_hello_is_closed() {
     let pki = Pki::new();
-    let server = start_tls(&pki, &[]);
+    let server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let mut silent = TcpStream::connect(server.address()).unwrap();
     silent.set_read_timeout(Some(LIMIT)).unwrap();
     assert!(is_served(&server, &pki, "client").await);
@@ -176,7 +170,11 @@ async fn ghsa_3wh4_j44w_pg92_the_crl_applies_to_grpc_beside_a_separate_http_list
     let pki = Pki::new();
     pki.issue("revoked", Purpose::Client, &[], valid());
     let crl = format!("--client-crl-file={}", pki.revoke("revoked").display());
-    let server = start_tls(&pki, &[&crl, "--listen-client-http-urls=https://localhost:0"]);
+    let server = Server::start_tls(
+        &Kind::Ours,
+        &pki,
+        &[&crl, "--listen-client-http-urls=https://localhost:0"],
+    );
     assert!(is_served(&server, &pki, "client").await);
     assert!(!is_served(&server, &pki, "revoked").await);
 }

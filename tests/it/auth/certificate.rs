@@ -40,10 +40,7 @@ async fn a_certificate_stands_for_its_user_and_a_token_goes_before_it() {
     for name in ["alice", "root", "stranger-name"] {
         pki.issue(name, Purpose::Client, &[], valid());
     }
-    let mut flags = pki.server_flags();
-    flags.push("--bcrypt-cost=4".to_owned());
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut server = Server::start_with(&Kind::Ours, "https", &flags);
+    let mut server = Server::start_tls(&Kind::Ours, &pki, &["--bcrypt-cost=4"]);
     begin(&client(&server, &pki, "client")).await;
     let alice = client(&server, &pki, "alice");
     let root = client(&server, &pki, "root");
@@ -104,10 +101,7 @@ async fn a_certificate_that_is_not_demanded_names_nobody() {
 async fn who_has_a_certificate_is_served_while_users_change() {
     let pki = Pki::new();
     pki.issue("root", Purpose::Client, &[], valid());
-    let mut flags = pki.server_flags();
-    flags.push("--bcrypt-cost=4".to_owned());
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let server = Server::start_with(&Kind::Ours, "https", &flags);
+    let server = Server::start_tls(&Kind::Ours, &pki, &["--bcrypt-cost=4"]);
     begin(&client(&server, &pki, "client")).await;
     let changing = client(&server, &pki, "root");
     let writing = client(&server, &pki, "root");

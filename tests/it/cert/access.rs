@@ -17,7 +17,7 @@ use crate::cert::{CertDir, replace_server};
 use crate::support::cluster::address;
 use crate::support::command::CommandOutput;
 use crate::support::reference;
-use crate::support::server::{Kind, Server};
+use crate::support::server::Kind;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -49,12 +49,6 @@ fn sign(certs: &CertDir, side: &str, name: &str, purpose: Purpose, validity: Val
     write_certificate(&stem.with_extension("crt"), &issued.certificate).unwrap();
     write_key(&stem.with_extension("key"), &issued.key).unwrap();
     stem
-}
-
-fn refused(server: &mut Server, reason: &str) {
-    server.process.wait_line(reason, |line| {
-        (line.contains("rejected connection") && line.contains(reason)).then_some(())
-    });
 }
 
 #[test]
@@ -206,7 +200,7 @@ fn invalid_client_certificates_are_refused_with_the_reason() {
         let result = ctl(&server.url(), &ca, pair.as_deref(), &["put", "k", "v"]);
         assert_ne!(result.code, Some(0), "{pair:?} got in");
         for reason in reasons {
-            refused(&mut server, reason);
+            server.wait_rejection(reason);
         }
     }
     // The client also refuses a server whose CA it does not trust.
@@ -250,7 +244,7 @@ fn a_revoked_client_is_refused_without_a_restart() {
     crate::support::wait::eventually("the refusal", || {
         (ctl(&server.url(), &ca, Some(&app), &["put", "k", "v"]).code != Some(0)).then_some(())
     });
-    refused(&mut server, &format!("certificate serial {serial} revoked"));
+    server.wait_rejection(&format!("certificate serial {serial} revoked"));
     ctl(&server.url(), &ca, Some(&certs.path("clients/admin")), &["put", "k", "v"]).good();
     let status = certs.run(&["status"]);
     assert_eq!(status.code, Some(1));

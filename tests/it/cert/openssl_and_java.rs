@@ -7,7 +7,6 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::support::allowed::skip;
-use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
 /// Runs a script of `openssl` commands in a temporary directory; `None` if openssl is not
@@ -38,9 +37,7 @@ fn serve_and_put(home: &Path) -> Result<(), String> {
     ];
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let server = Server::start_with(&Kind::Ours, "https", &flags);
-    let mut clients = vec![Kind::Ours];
-    clients.extend(reference::optional().map(Kind::Reference));
-    for kind in clients {
+    for kind in Kind::available() {
         let put = kind
             .command("etcdctl")
             .args(["--cacert", &file("ca.crt"), "--cert", &file("client.crt")])

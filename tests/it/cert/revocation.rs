@@ -10,7 +10,6 @@ use crate::cert::{CertDir, enrol};
 use crate::support::cluster::address;
 use crate::support::command::CommandOutput;
 use crate::support::process::Process;
-use crate::support::reference;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
@@ -64,8 +63,7 @@ fn the_watches_of_a_revoked_client_end_and_others_go_on() {
     certs.run(&["issue", "client", "app"]).good();
     let server = certs.server();
     let address = server.address();
-    let real = reference::optional().map(Kind::Reference);
-    let kinds: Vec<Kind> = [Kind::Ours].into_iter().chain(real).collect();
+    let kinds = Kind::available();
     let mut doomed: Vec<Process> =
         kinds.iter().map(|kind| watch(kind, &certs, address, "app")).collect();
     let spared = watch(&Kind::Ours, &certs, address, "admin");

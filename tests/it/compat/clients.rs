@@ -92,9 +92,7 @@ fn notices_nothing(name: &str) {
     assert_same(&plain(&real), &plain(&Kind::Ours));
     let mutual = |kind: &Kind| {
         let pki = Pki::new();
-        let flags = pki.server_flags();
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        let server = Server::start_with(kind, "https", &flags);
+        let server = Server::start_tls(kind, &pki, &[]);
         let mut command = Command::new(&program);
         command.args(["--endpoint", &server.url()]).args(pki.client_flags("client"));
         converse(&mut command)

@@ -279,8 +279,7 @@ async fn only_watchers_with_progress_notify_get_progress() {
         Level::V3_5 => ["--experimental-watch-progress-notify-interval=150ms"],
         Level::V3_7 => ["--watch-progress-notify-interval=150ms"],
     };
-    for kind in [Some(Kind::Ours), reference::optional().map(Kind::Reference)].into_iter().flatten()
-    {
+    for kind in Kind::available() {
         let server = Server::start_with(&kind, "http", &flags);
         let mut session = Session::connect(&server.url()).await;
         let mut watch = session.watch();

@@ -8,7 +8,6 @@ use super::run;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::{CommandOutput, TIMEOUTS, bare_etcdctl};
 use crate::support::pki::{Pki, valid};
-use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 
@@ -69,7 +68,7 @@ fn with_certificates(kind: &Kind, names_users: bool) -> (Server, Pki, [Caller; 3
 
 #[test]
 fn users_and_roles_follow_the_file_and_those_made_by_hand_stay() {
-    for kind in [Kind::Ours].into_iter().chain(reference::optional().map(Kind::Reference)) {
+    for kind in Kind::available() {
         let (_server, _pki, [root, alice, bob]) = with_certificates(&kind, true);
         root.out("user add carol:secret");
         let first = root.apply(FIRST);

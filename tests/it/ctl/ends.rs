@@ -5,7 +5,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 
-use super::{ended, programs};
+use super::ended;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
@@ -43,7 +43,7 @@ fn unread(program: &Kind, server: &Server, words: &[&str], change: &[&str]) -> (
 
 #[test]
 fn commands_end_when_nobody_reads_them_any_more() {
-    for program in programs() {
+    for program in Kind::available() {
         let server = Server::start(&Kind::Ours);
         for words in [["put", "k", "1"], ["put", "e/1", "one"]] {
             assert_eq!(ended(&server, &words).code, Some(0));
@@ -65,7 +65,7 @@ fn commands_end_when_nobody_reads_them_any_more() {
 #[test]
 fn lock_and_elect_ignore_sighup_under_nohup() {
     let server = Server::start(&Kind::Ours);
-    for program in programs() {
+    for program in Kind::available() {
         for words in [&["lock", "l"][..], &["elect", "l", "me"]] {
             let mut holding = Process::start(&mut by(&["nohup"], &program, &server, words));
             holding.wait_line("the key", |line| line.starts_with("l/").then_some(()));

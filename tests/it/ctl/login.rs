@@ -1,6 +1,6 @@
 //! `etcdctl` with authentication: failed logins, and expired tokens.
 
-use super::{ended, programs, run};
+use super::{ended, run};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::bare_etcdctl;
 use crate::support::process::Process;
@@ -17,7 +17,7 @@ fn endpoint_health_reports_a_failed_login_per_endpoint() {
         assert_eq!(ended(&server, words).code, Some(0));
     }
     let refused = "etcdserver: authentication failed, invalid user ID or password";
-    for program in programs() {
+    for program in Kind::available() {
         for (endpoint, limit, why) in [
             (server.address(), "--dial-timeout=1h", refused),
             ("127.0.0.1:1", "--dial-timeout=300ms", "context deadline exceeded"),

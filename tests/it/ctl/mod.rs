@@ -25,13 +25,7 @@ use std::process::{Command, Stdio};
 use crate::support::command::{CommandOutput, bare_etcdctl};
 use crate::support::pki::Pki;
 use crate::support::process::Process;
-use crate::support::reference;
 use crate::support::server::{Kind, Server};
-
-/// Our programs, and etcd's if they are available.
-fn programs() -> Vec<Kind> {
-    [Kind::Ours].into_iter().chain(reference::optional().map(Kind::Reference)).collect()
-}
 
 fn run(command: &mut Command) -> CommandOutput {
     run_with(command, "")
@@ -52,9 +46,7 @@ fn ended(server: &Server, words: &[&str]) -> CommandOutput {
 #[test]
 fn mutual_tls_is_spoken_with_files_flags_and_variables() {
     let pki = Pki::new();
-    let flags = pki.server_flags();
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let server = Server::start_with(&Kind::Ours, "https", &flags);
+    let server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let file = |name: &str| pki.file(name).display().to_string();
     let ca = file("ca.crt");
     let cert = file("client.crt");

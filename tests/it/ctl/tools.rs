@@ -235,9 +235,7 @@ fn a_mirror_splits_large_transactions() {
 #[test]
 fn a_check_of_the_memory_reads_the_metrics_with_and_without_tls() {
     let pki = Pki::new();
-    let flags = pki.server_flags();
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let server = Server::start_with(&Kind::Ours, "https", &flags);
+    let server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let mut command = etcdctl_in_home(&server);
     command.args(pki.client_flags("client")).args(["check", "datascale"]);
     let ended = command.output().unwrap();
@@ -251,9 +249,7 @@ fn a_check_of_the_memory_reads_the_metrics_with_and_without_tls() {
 #[test]
 fn the_status_table_shows_when_certificates_expire() {
     let pki = Pki::new();
-    let flags = pki.server_flags();
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let server = Server::start_with(&Kind::Ours, "https", &flags);
+    let server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let status = |format: &str| {
         let mut command = etcdctl_in_home(&server);
         command.args(pki.client_flags("client")).args(["endpoint", "status", "-w", format]);

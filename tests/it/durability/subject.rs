@@ -96,19 +96,8 @@ impl Subject {
 
     /// The command line of a daemon, run through the wrapper command `by`.
     pub(super) fn command(&self, by: &[&str], environment: &[(&str, &str)]) -> Command {
-        let daemon = Kind::Ours.program("etcd");
-        let mut command = match by {
-            [] => Command::new(daemon),
-            [program, arguments @ ..] => {
-                let mut command = Command::new(program);
-                command.args(arguments).arg(daemon);
-                command
-            }
-        };
-        let path = std::env::var_os("PATH").unwrap_or_default();
+        let mut command = Kind::Ours.wrapped_daemon(by);
         command
-            .env_clear()
-            .env("PATH", path)
             .current_dir(self.home())
             .envs(hardened::environment(self.home()))
             .envs(environment.iter().copied())

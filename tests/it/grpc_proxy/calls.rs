@@ -8,7 +8,7 @@ use etcd::proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
 use tonic::Code;
 
-use super::{Proxy, client, servers};
+use super::{Proxy, client};
 use crate::support::server::{Kind, Server};
 use crate::support::session::put_request;
 use crate::support::wait::{comes_true, within};
@@ -19,7 +19,7 @@ fn get(key: &str, serializable: bool) -> RangeRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_return_the_response_of_the_cluster() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         let client = proxy.client().await;
@@ -40,7 +40,7 @@ async fn calls_return_the_response_of_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_locks_and_elections_work_through_it() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         let client = proxy.client().await;

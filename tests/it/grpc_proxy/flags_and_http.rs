@@ -4,7 +4,7 @@ use etcd::client::{Client, Options};
 use etcd::config::Tls;
 use etcd::proto::etcdserverpb::RangeRequest;
 
-use super::{Proxy, command, servers};
+use super::{Proxy, command};
 use crate::support::cluster::address;
 use crate::support::http;
 use crate::support::pki::Pki;
@@ -16,7 +16,7 @@ use crate::support::wait::{comes_true, within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_and_health_are_there() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let mut server = Server::start(&kind);
         let metrics = address::reserve();
         let more = format!("--metrics-addr=http://{metrics}");

@@ -5,7 +5,7 @@ use std::fs;
 use etcd::certs::Purpose;
 use etcd::client::{Client, Options};
 use etcd::proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
+use rcgen::{CertificateParams, DnType, KeyPair, SanType};
 
 use super::users::{enable_with, read, user, watch};
 use super::{Proxy, client};
@@ -21,11 +21,7 @@ pub(super) const NO_LOGIN: &str = "user name is empty";
 /// Certificates without a common name: `uri` has [`URI`], and `nameless` no name at all.
 fn pki() -> Pki {
     let pki = Pki::new();
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let trusted = fs::read_to_string(pki.file("ca.crt")).unwrap() + &ca.pem();
-    fs::write(pki.file("ca.crt"), trusted).unwrap();
+    let ca = pki.add_ca();
     for (name, uri) in [("uri", Some(URI)), ("nameless", None)] {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();

@@ -5,10 +5,10 @@ use etcd::proto::etcdserverpb::{
 };
 use etcd::proto::v3lockpb::LockRequest;
 
-use super::{Proxy, client, servers};
+use super::{Proxy, client};
 use crate::support::cluster::address;
 use crate::support::http::request;
-use crate::support::server::Server;
+use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::comes_true;
 
@@ -22,7 +22,7 @@ fn everything() -> RangeRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_hides_all_other_keys() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let all = client(server.address()).await;
         let proxy = Proxy::start(server.address(), &["--namespace=n/"]);
@@ -53,7 +53,7 @@ async fn a_namespace_hides_all_other_keys() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proxies_that_register_are_listed_until_they_stop() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let started = [(); 2].map(|()| {
             let own = format!("--advertise-client-url={}", address::reserve());
@@ -83,7 +83,7 @@ async fn proxies_that_register_are_listed_until_they_stop() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_in_use_shows_writes_of_others_without_a_miss() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let proxy = Proxy::start(server.address(), &["--namespace=n/"]);
         let direct = client(server.address()).await;

@@ -8,7 +8,7 @@ use etcd::proto::etcdserverpb::{
 };
 use futures::future::join_all;
 
-use super::{Proxy, client, servers};
+use super::{Proxy, client};
 use crate::cluster::renewals::distant;
 use crate::support::cluster::{Plan, requests};
 use crate::support::process::Process;
@@ -40,7 +40,7 @@ async fn own(near: &Client, far: &Client, key: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_owned_key_is_read_without_the_cluster_and_given_up_to_writers() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let mut server = Server::start(&kind);
         let far = client(server.address()).await;
         let proxies = [(); 2].map(|()| Proxy::start(server.address(), &[FLAG]));

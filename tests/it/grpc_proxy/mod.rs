@@ -19,7 +19,6 @@ use etcd::client::{Client, Options};
 use tempfile::TempDir;
 
 use crate::support::process::Process;
-use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::within;
 
@@ -27,11 +26,6 @@ pub(crate) struct Proxy {
     pub(crate) process: Process,
     pub(crate) address: String,
     _home: TempDir,
-}
-
-/// Our server, and the real one if available.
-fn servers() -> Vec<Kind> {
-    [Kind::Ours].into_iter().chain(reference::optional().map(Kind::Reference)).collect()
 }
 
 fn command(flags: &[&str]) -> (Command, TempDir) {
@@ -48,11 +42,7 @@ impl Proxy {
         let flags = [&["--listen-addr=127.0.0.1:0", &endpoints], flags].concat();
         let (mut command, home) = command(&flags);
         let mut process = Process::start(&mut command);
-        let address = process.wait_line("the proxy to serve", |line| {
-            let line: serde_json::Value = serde_json::from_str(line).ok()?;
-            let is_ready = line["msg"] == "started gRPC proxy";
-            is_ready.then(|| line["address"].as_str().unwrap().to_owned())
-        });
+        let address = process.wait_address("started gRPC proxy");
         Self { process, address, _home: home }
     }
 

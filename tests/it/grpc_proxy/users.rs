@@ -11,7 +11,7 @@ use etcd::proto::etcdserverpb::{
 use http::HeaderValue;
 use tonic::Code;
 
-use super::{Proxy, client, servers};
+use super::{Proxy, client};
 use crate::support::cluster::address;
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
@@ -71,7 +71,7 @@ pub(super) async fn watch(client: &Client) -> (WatchSession, String) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_gets_from_the_proxy_what_others_may_read() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         enable(&proxy.address).await;
@@ -103,7 +103,7 @@ async fn nobody_gets_from_the_proxy_what_others_may_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_token_gets_the_error_of_the_cluster() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         enable(&proxy.address).await;
@@ -128,7 +128,7 @@ async fn an_invalid_token_gets_the_error_of_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_in_use_is_refused_once_its_permission_is_revoked_elsewhere() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         enable(server.address()).await;

@@ -6,7 +6,7 @@ use etcd::proto::etcdserverpb::{
     CompactionRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
 };
 
-use super::{Proxy, client, servers};
+use super::{Proxy, client};
 use crate::support::cluster::address;
 use crate::support::cluster::requests::try_get;
 use crate::support::http;
@@ -64,7 +64,7 @@ fn watchers(server: &Server) -> Option<f64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_watchers_cost_the_cluster_one() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         let client = proxy.client().await;
@@ -104,7 +104,7 @@ async fn ten_thousand_watchers_cost_the_cluster_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_watchers_get_every_event_exactly_once() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         let client = proxy.client().await;
@@ -136,7 +136,7 @@ async fn late_watchers_get_every_event_exactly_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_late_watchers_than_catch_up_slots_all_get_their_events() {
     const LATE: usize = 1_500;
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         let client = proxy.client().await;
@@ -203,7 +203,7 @@ async fn a_watch_outlives_its_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancellations_compactions_and_progress_reach_the_client() {
-    for kind in servers() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let proxy = Proxy::before(&server);
         let client = proxy.client().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::{CLOSED, MIB, Neighbour, assert_reported, peak, server};
+use super::{CLOSED, MIB, Neighbour, assert_reported, peak};
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
 
@@ -24,7 +24,7 @@ fn half_open(server: &Server) -> Vec<TcpStream> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_half_open_connections_leave_an_established_client_alone() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let open = tokio::task::block_in_place(|| half_open(&server));
@@ -41,9 +41,7 @@ async fn ten_thousand_half_open_connections_leave_an_established_client_alone() 
 #[test]
 fn a_handshake_that_stops_half_way_is_ended() {
     let pki = Pki::new();
-    let flags = pki.server_flags();
-    let flags: Vec<_> = flags.iter().map(String::as_str).collect();
-    let mut server = Server::start_with(&Kind::Ours, "https", &flags);
+    let mut server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let mut stopped = TcpStream::connect(server.address()).unwrap();
     // The header of a TLS handshake record whose body never comes.
     stopped.write_all(&[0x16, 3, 1, 2, 0]).unwrap();
@@ -60,7 +58,7 @@ fn a_handshake_that_stops_half_way_is_ended() {
 
 #[test]
 fn a_connection_that_stays_silent_is_closed_and_counted() {
-    let mut server = server();
+    let mut server = Server::start(&Kind::Ours);
     let _silent = TcpStream::connect(server.address()).unwrap();
     assert_reported(&mut server, CLOSED, "handshake");
 }

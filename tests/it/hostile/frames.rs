@@ -4,13 +4,13 @@ use super::raw::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, Raw, SETTINGS, head,
     literal,
 };
-use super::{CLOSED, MIB, Neighbour, REFUSED, assert_reported, peak, server};
+use super::{CLOSED, MIB, Neighbour, REFUSED, assert_reported, peak};
 use crate::support::http;
 use crate::support::server::{Kind, Server};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_frames_end_their_connection_with_a_reason_and_nobody_elses() {
-    let mut server = server();
+    let mut server = Server::start(&Kind::Ours);
     let neighbour = Neighbour::start(&server).await;
     let long = vec![0; 70 << 10];
     let wrong: [(&str, u8, u8, u32, &[u8]); 8] = [
@@ -35,7 +35,7 @@ async fn malformed_frames_end_their_connection_with_a_reason_and_nobody_elses() 
 
 #[test]
 fn any_http2_authority_is_served() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let mut raw = Raw::open(&server);
     let names =
         ["/run/etcd.sock", "#initially=[http://127.0.0.1:2379]", "%2Frun%2Fetcd", "a:1,b:2"];
@@ -77,7 +77,7 @@ fn streams_that_h2_refuses_are_counted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn endless_header_blocks_are_not_buffered() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut block = head("/etcdserverpb.KV/Range");
@@ -96,7 +96,7 @@ async fn endless_header_blocks_are_not_buffered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_resets_what_it_opens_is_dismissed() {
-    let mut server = server();
+    let mut server = Server::start(&Kind::Ours);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut raw = Raw::open(&server);
@@ -116,7 +116,7 @@ async fn a_client_that_resets_what_it_opens_is_dismissed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn http1_heads_are_bounded_and_answered() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let response = http::request(server.address(), "GET", &format!("/{}", "x".repeat(200_000)));
@@ -129,7 +129,7 @@ async fn http1_heads_are_bounded_and_answered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_metrics_responses_are_bounded() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut raw = Raw::open(&server);

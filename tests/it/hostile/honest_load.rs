@@ -11,7 +11,7 @@ use etcd::proto::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest, T
 use futures::future::join_all;
 
 use super::raw::Raw;
-use super::{Connection, MIB, assert_no_refusal, framed, outcome, peak, server, whole};
+use super::{Connection, MIB, assert_no_refusal, framed, outcome, peak, whole};
 use crate::support::cluster::production::APPLICATION;
 use crate::support::cluster::requests::{one, prefix, put_op, rpc};
 use crate::support::cluster::{Cluster, Plan};
@@ -80,7 +80,7 @@ async fn bursts_of_logins_requests_and_reads_are_served_in_production() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn small_reads_do_not_queue_behind_large_ones() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(10_000);
     for batch in 0..25 {
@@ -147,7 +147,7 @@ fn listeners_share_the_open_files_and_metrics_keep_a_reserve() {
 
 #[test]
 fn a_json_put_waits_for_memory_and_is_dropped_if_its_client_leaves() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let announce_large_puts = |_| {
         let mut raw = Raw::open(&server);
         for stream in (1..64).step_by(2) {

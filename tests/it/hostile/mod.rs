@@ -27,7 +27,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::support::server::{Kind, Server};
+use crate::support::server::Server;
 use crate::support::session::{Session, put_request};
 use crate::support::wait::within;
 
@@ -35,10 +35,6 @@ const MIB: usize = 1 << 20;
 const DEADLINE_EXCEEDED: u32 = 4;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
-
-fn server() -> Server {
-    Server::start(&Kind::Ours)
-}
 
 /// The server's peak resident memory, in bytes.
 fn peak(server: &Server) -> usize {

@@ -10,8 +10,7 @@ use tokio::task::JoinSet;
 
 use super::raw::Raw;
 use super::{
-    CLOSED, Connection, MIB, Neighbour, REFUSED, assert_reported, framed, outcome, peak, server,
-    whole,
+    CLOSED, Connection, MIB, Neighbour, REFUSED, assert_reported, framed, outcome, peak, whole,
 };
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, fill, put_request};
@@ -89,7 +88,7 @@ async fn twenty_large_ranges_share_the_response_memory_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_that_write_and_range_over_everything_share_it_too() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     write_megabytes(&server, KEYS).await;
     let neighbour = Neighbour::start(&server).await;
     let written = PutRequest { key: "x".into(), ..Default::default() };
@@ -109,7 +108,7 @@ async fn transactions_that_write_and_range_over_everything_share_it_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_values_got_one_by_one_and_never_read_are_bounded_by_their_connection() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     write_megabytes(&server, KEYS).await;
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
@@ -133,7 +132,7 @@ async fn large_values_got_one_by_one_and_never_read_are_bounded_by_their_connect
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_reads_nothing_gives_way_only_to_calls_that_wait() {
-    let mut server = server();
+    let mut server = Server::start(&Kind::Ours);
     write_megabytes(&server, 24).await;
     let all = framed(&everything());
     let mut alone = Connection::open(&server, 64 << 10).await;

@@ -5,7 +5,8 @@ use etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 
 use super::raw::Raw;
-use super::{MIB, Neighbour, framed, peak, server};
+use super::{MIB, Neighbour, framed, peak};
+use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, WatchSession, put_request};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
@@ -30,7 +31,7 @@ async fn create_all(stream: &mut WatchSession, keys: impl Iterator<Item = Bytes>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_watchers_on_a_stream_and_a_thousand_streams_are_ordinary() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let mut session = Session::connect(&server.url()).await;
     let mut crowd = session.watch();
     let keys = (0..10_000).map(|number| format!("crowd{number}").into());
@@ -48,7 +49,7 @@ async fn ten_thousand_watchers_on_a_stream_and_a_thousand_streams_are_ordinary()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut session = Session::connect(&server.url()).await;
@@ -78,7 +79,7 @@ async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_are_bounded_per_connection() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut raw = Raw::open(&server);
@@ -100,7 +101,7 @@ async fn streams_are_bounded_per_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_nobody_reads_are_bounded_and_hold_up_no_other_watcher() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let before = peak(&server);
     let mut raw = Raw::open(&server);
     for number in 0..100_u32 {

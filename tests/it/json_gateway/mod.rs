@@ -14,10 +14,6 @@ use crate::support::wait::{LIMIT, eventually};
 
 const KEY: &str = r#"{"key":"Zm9v"}"#;
 
-fn server() -> Server {
-    Server::start(&Kind::Ours)
-}
-
 fn error(response: &HttpResponse) -> (u16, String) {
     let body: Value = serde_json::from_str(&response.body).unwrap();
     assert_eq!(body["error"], body["message"], "{body}");
@@ -58,7 +54,7 @@ fn it_is_on_when_the_settings_come_from_a_file() {
 
 #[test]
 fn only_posts_are_served() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let response = request(server.address(), "GET", "/v3/kv/range");
     assert_eq!(error(&response), (405, "Method Not Allowed".to_owned()));
     let preflight = request(server.address(), "OPTIONS", "/v3/kv/range");
@@ -68,7 +64,7 @@ fn only_posts_are_served() {
 
 #[test]
 fn requests_without_bounds_are_refused_with_the_reason() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let address = server.address();
     let deep = format!("{{\"key\":\"Zm9v\",\"nonsense\":{}", "[".repeat(1000));
     let (status, message) = error(&post(address, "/v3/kv/range", &[], &deep));
@@ -94,7 +90,7 @@ fn requests_without_bounds_are_refused_with_the_reason() {
 
 #[test]
 fn a_large_response_is_complete() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let address = server.address();
     let value = "QUJD".repeat(300_000);
     for key in ["YQ==", "Yg==", "Yw=="] {
@@ -113,7 +109,7 @@ fn a_large_response_is_complete() {
 
 #[test]
 fn a_watch_ends_when_its_client_disconnects() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let address = server.address();
     let create = r#"{"create_request":{"key":"Zm9v"}}"#;
     let mut watches: Vec<_> = (0..3).map(|_| Lines::post(address, "/v3/watch", create)).collect();
@@ -132,7 +128,7 @@ fn a_watch_ends_when_its_client_disconnects() {
 
 #[test]
 fn watches_that_nobody_reads_cost_little_and_hold_up_no_other() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let address = server.address();
     let create = r#"{"create_request":{"key":"Zm9v"}}"#;
     let before = server.process.memory("VmHWM");
@@ -183,7 +179,7 @@ fn requests_over_json_share_the_limit_of_streams() {
 
 #[test]
 fn a_path_with_too_many_slashes_leads_to_the_right_one() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     for (path, location) in
         [("//v3/kv/range", "/v3/kv/range"), ("/v3/kv//range?a", "/v3/kv/range?a")]
     {
@@ -195,7 +191,7 @@ fn a_path_with_too_many_slashes_leads_to_the_right_one() {
 
 #[test]
 fn more_requests_of_a_stream_may_come_later() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let address = server.address();
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(LIMIT)).unwrap();
@@ -229,7 +225,7 @@ fn more_requests_of_a_stream_may_come_later() {
 #[test]
 fn a_watch_and_a_lease_last_on_one_connection_each() {
     let seconds = std::env::var("ETCD_GATEWAY_SECONDS").map_or(3, |text| text.parse().unwrap());
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let mut watch =
         Lines::post(server.address(), "/v3/watch", r#"{"create_request":{"key":"Zm9v"}}"#);
     assert_eq!(watch.next()["result"]["created"], true);

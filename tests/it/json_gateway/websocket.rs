@@ -15,10 +15,6 @@ use crate::support::websocket::Socket;
 const CREATE: &str = r#"{"create_request":{"key":"Zm9v"}}"#;
 const MIB: usize = 1 << 20;
 
-fn server() -> Server {
-    Server::start(&Kind::Ours)
-}
-
 fn open(server: &Server, path: &str) -> Socket {
     Socket::open(server.address(), path, &[]).unwrap()
 }
@@ -45,7 +41,7 @@ fn put_watched(server: &Server, bytes: usize) {
 
 #[test]
 fn the_close_frame_gives_the_reason() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let exchange = |path: &str, request: &str| {
         let mut socket = open(&server, path);
         socket.send(request);
@@ -73,7 +69,7 @@ fn the_close_frame_gives_the_reason() {
 
 #[test]
 fn a_websocket_is_refused_before_it_begins() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let refused = |path: &str, headers: &[(&str, &str)]| {
         let response = Socket::open(server.address(), path, headers).err().unwrap();
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
@@ -86,7 +82,7 @@ fn a_websocket_is_refused_before_it_begins() {
 
 #[test]
 fn an_event_of_any_size_is_one_message() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let mut socket = watch(&server);
     for bytes in [3, MIB] {
         put_watched(&server, bytes);
@@ -97,7 +93,7 @@ fn an_event_of_any_size_is_one_message() {
 
 #[test]
 fn a_watch_ends_with_its_page_and_with_the_server() {
-    let mut server = server();
+    let mut server = Server::start(&Kind::Ours);
     let closed = watch(&server);
     let mut stays = watch(&server);
     let mut lost = watch(&server);
@@ -112,7 +108,7 @@ fn a_watch_ends_with_its_page_and_with_the_server() {
 
 #[test]
 fn pages_that_say_nothing_or_never_read_cost_little() {
-    let server = server();
+    let server = Server::start(&Kind::Ours);
     let idle: Vec<_> = (0..200).map(|_| open(&server, "/v3/watch")).collect();
     let before = server.process.memory("VmHWM");
     let deaf: Vec<_> = (0..20).map(|_| watch(&server)).collect();

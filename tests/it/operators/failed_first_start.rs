@@ -13,7 +13,7 @@ use crate::support::command::{etcdctl, succeeds};
 use crate::support::files::copy_dir;
 use crate::support::process::Process;
 use crate::support::reference;
-use crate::support::server::{ALONE, Kind, Server};
+use crate::support::server::{ALONE, Kind, Server, alone_flags};
 
 const MISSING_CERTIFICATE: [&str; 3] = [
     "--listen-client-urls=https://127.0.0.1:0",
@@ -21,14 +21,10 @@ const MISSING_CERTIFICATE: [&str; 3] = [
     "--key-file=missing.key",
 ];
 
-fn founder_flags() -> [String; 2] {
-    [format!("--initial-advertise-peer-urls={ALONE}"), format!("--initial-cluster=default={ALONE}")]
-}
-
 /// A sole member in the image, on ephemeral ports and without `--data-dir`.
 fn daemon(root: &Path) -> Command {
     let mut command = in_image(root);
-    command.args(founder_flags()).args([
+    command.args(alone_flags()).args([
         "--listen-client-urls=http://127.0.0.1:0",
         "--advertise-client-urls=http://127.0.0.1:0",
         "--listen-peer-urls=http://127.0.0.1:0",
@@ -91,7 +87,7 @@ fn a_store_that_is_restored_after_a_failed_first_start_serves() {
         let volume = root.path().join("volume");
         let mut restore = Kind::Ours.command("etcdutl");
         restore.current_dir(&volume).args(["snapshot", "restore"]).arg(&file);
-        succeeds(restore.args(founder_flags()));
+        succeeds(restore.args(alone_flags()));
         assert!(volume.join("default.etcd/member").exists());
         serves_the_key(root);
     }

@@ -17,7 +17,7 @@ use crate::support::cluster::requests::{get, move_leader, put, refusal, rpc, try
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::{err, etcdutl};
 use crate::support::sample::{follow, references, run, start};
-use crate::support::server::{ALONE, Kind, Server};
+use crate::support::server::{Kind, Server, alone_flags};
 use crate::support::wait::comes_true;
 use crate::support::{http, reference};
 
@@ -52,14 +52,10 @@ async fn assert_above(server: &Server, before: Position) {
     assert!(now.term > before.term && now.index > before.index, "{now:?} after {before:?}");
 }
 
-fn alone() -> [String; 2] {
-    [format!("--initial-cluster=default={ALONE}"), format!("--initial-advertise-peer-urls={ALONE}")]
-}
-
 fn restore(kind: &Kind, file: &Path, flags: &[&str]) -> Server {
     let home = TempDir::new().unwrap();
     let data = format!("--data-dir={}", home.path().join("data").display());
-    let [cluster, urls] = alone();
+    let [cluster, urls] = alone_flags();
     let words = ["snapshot", "restore", file.to_str().unwrap(), &data, &cluster, &urls];
     let restored = run(kind, "etcdutl", &words);
     assert!(restored.status.success(), "{}", err(&restored));
@@ -101,7 +97,8 @@ async fn term_and_index_do_not_fall_after_follow_or_import() {
             add_user(&client, &format!("user{number}"), "pw").await.unwrap();
         }
         let home = TempDir::new().unwrap();
-        let mut follower = follow(source.address(), home.path(), &alone().each_ref().map(|s| &**s));
+        let mut follower =
+            follow(source.address(), home.path(), &alone_flags().each_ref().map(|s| &**s));
         follower.wait_line("the same history", |line| line.contains("hands over").then_some(()));
         let freeze = run(&Kind::Ours, "etcdctl", &["freeze", "--endpoints", source.address()]);
         assert!(freeze.status.success(), "{}", err(&freeze));

@@ -6,12 +6,8 @@ use std::path::Path;
 use crate::support::command::{err, etcdutl};
 use crate::support::process::Process;
 use crate::support::sample::{follow, query, start};
-use crate::support::server::{ALONE, Kind, Server};
+use crate::support::server::{ALONE, Kind, Server, alone_flags};
 use crate::support::wait::eventually;
-
-fn alone() -> [String; 2] {
-    [format!("--initial-cluster=default={ALONE}"), format!("--initial-advertise-peer-urls={ALONE}")]
-}
 
 fn assert_start_is_refused(home: &Path) {
     let mut daemon = Process::start(&mut Kind::Ours.daemon(home, "http", ALONE));
@@ -25,7 +21,7 @@ fn assert_start_is_refused(home: &Path) {
 fn a_follow_that_fails_or_is_killed_leaves_a_directory_that_only_a_tool_accepts() {
     let source = start(&Kind::Ours);
     let home = tempfile::tempdir().unwrap();
-    let alone = alone();
+    let alone = alone_flags();
     let alone = alone.each_ref().map(String::as_str);
     query(&Kind::Ours, source.address(), "put k v");
     let other = ["--initial-cluster=other=http://127.0.0.1:1"];
@@ -59,7 +55,7 @@ fn a_follow_that_fails_or_is_killed_leaves_a_directory_that_only_a_tool_accepts(
 #[test]
 fn a_restore_that_is_stopped_or_killed_leaves_a_directory_that_only_a_tool_accepts() {
     let mut source = start(&Kind::Ours);
-    let alone = alone();
+    let alone = alone_flags();
     query(&Kind::Ours, source.address(), "put k v");
     let from = source.home().join("data");
     let words = ["snapshot", "restore", from.to_str().unwrap(), "--data-dir=data", "--timeout=0"];

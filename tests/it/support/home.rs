@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::command::{TIMEOUT_VARIABLES, stdout_of};
 use super::process::Process;
-use super::server::{ALONE, Kind, client_address};
+use super::server::{ALONE, Kind, alone_flags, client_address};
 
 pub(crate) struct Home(TempDir);
 
@@ -83,7 +83,7 @@ impl Home {
 
     /// The flags with which a tool makes a data directory that [`Self::daemon`] can serve.
     pub(crate) fn alone() -> String {
-        format!("--initial-cluster=default={ALONE} --initial-advertise-peer-urls={ALONE}")
+        alone_flags().join(" ")
     }
 
     /// The only member of a cluster, in plaintext, with the data directory `data`.

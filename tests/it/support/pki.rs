@@ -6,6 +6,7 @@ use std::time::Duration;
 use etcd::certs::{Ca, Leaf, Purpose, Validity, write_certificate, write_key};
 use etcd::config::Tls;
 use etcd::types::clock::unix_time;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tempfile::TempDir;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -64,6 +65,16 @@ impl Pki {
         let serial = block.parse_x509().unwrap().raw_serial().to_vec();
         let list = self.ca.revoke(&[serial], number, unix_time(), DAY).unwrap();
         x509_parser::pem::parse_x509_pem(list.as_bytes()).unwrap().1.contents
+    }
+
+    /// Adds a second CA to `ca.crt`, for certificates that [`Self::issue`] cannot make.
+    pub(crate) fn add_ca(&self) -> CertifiedIssuer<'static, KeyPair> {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let trusted = std::fs::read_to_string(self.file("ca.crt")).unwrap() + &ca.pem();
+        std::fs::write(self.file("ca.crt"), trusted).unwrap();
+        ca
     }
 
     fn write(&self, name: &str, ca: &Ca, purpose: Purpose, hosts: &[&str], validity: Validity) {

@@ -113,6 +113,18 @@ impl Process {
         })
     }
 
+    /// Waits for a line of a JSON log with this message, and returns the address that it names.
+    pub(crate) fn wait_address(&mut self, message: &str) -> String {
+        self.wait_line(message, |line| {
+            let line: serde_json::Value = serde_json::from_str(line).ok()?;
+            (line["msg"] == message).then(|| line["address"].as_str().unwrap().to_owned())
+        })
+    }
+
+    pub(crate) fn has_logged(&self, words: &str) -> bool {
+        self.output().iter().any(|line| line.contains(words))
+    }
+
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }

@@ -1,5 +1,6 @@
 //! One server process, ours or real etcd, on ephemeral ports.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -7,6 +8,7 @@ use etcd::types::version::Level;
 use tempfile::TempDir;
 
 use crate::support::command::{TIMEOUTS, etcdctl};
+use crate::support::pki::Pki;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 use crate::support::{http, reference};
@@ -20,6 +22,11 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    /// Ours, and real etcd if there is one. Otherwise the comparison is reported as skipped.
+    pub(crate) fn available() -> Vec<Self> {
+        [Self::Ours].into_iter().chain(reference::optional().map(Self::Reference)).collect()
+    }
+
     /// The path of `etcd`, `etcdctl` or `etcdutl`. `ETCD_SUBJECT_DIR` replaces this crate's
     /// programs; pointing it at real etcd validates the tests themselves.
     pub(crate) fn program(&self, name: &str) -> PathBuf {
@@ -38,6 +45,16 @@ impl Kind {
     pub(crate) fn command(&self, name: &str) -> Command {
         let mut command = Command::new(self.program(name));
         command.env_clear();
+        command
+    }
+
+    /// `etcd` as the last argument of the command `wrapper`, if there is one. Its only variable is
+    /// `PATH`.
+    pub(crate) fn wrapped_daemon(&self, wrapper: &[impl AsRef<OsStr>]) -> Command {
+        let daemon = self.program("etcd");
+        let mut words = wrapper.iter().map(AsRef::as_ref).chain([daemon.as_os_str()]);
+        let mut command = Command::new(words.next().unwrap());
+        command.args(words).env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command
     }
 
@@ -80,6 +97,11 @@ impl Kind {
 /// The advertised peer URL of a single-member cluster.
 pub(crate) const ALONE: &str = "http://127.0.0.1:0";
 
+/// The flags with which a tool makes a data directory that [`Kind::daemon`] can serve.
+pub(crate) fn alone_flags() -> [String; 2] {
+    [format!("--initial-cluster=default={ALONE}"), format!("--initial-advertise-peer-urls={ALONE}")]
+}
+
 /// A running server with its own directory.
 pub(crate) struct Server {
     home: TempDir,
@@ -100,6 +122,13 @@ impl Server {
     /// Starts a server with extra flags; the scheme says whether clients speak TLS to it.
     pub(crate) fn start_with(kind: &Kind, scheme: &'static str, extra: &[&str]) -> Self {
         Self::start_in(kind, scheme, extra, &[])
+    }
+
+    /// Starts a server that presents `server.crt` and requires client certificates.
+    pub(crate) fn start_tls(kind: &Kind, pki: &Pki, extra: &[&str]) -> Self {
+        let flags = pki.server_flags();
+        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        Self::start_with(kind, "https", &[&flags, extra].concat())
     }
 
     /// Starts a server with extra flags and environment variables.
@@ -190,6 +219,13 @@ impl Server {
         let mut command = etcdctl(&self.url(), line);
         command.current_dir(self.home());
         command
+    }
+
+    /// Waits until the server has logged that it rejected a connection for this reason.
+    pub(crate) fn wait_rejection(&mut self, reason: &str) {
+        self.process.wait_line(reason, |line| {
+            (line.contains("rejected connection") && line.contains(reason)).then_some(())
+        });
     }
 }
 

@@ -11,14 +11,6 @@ use crate::support::wait::within;
 
 const READY: &str = "ready to proxy client requests";
 
-/// Waits for a line of the log, and returns the address that it names.
-fn address_in(gateway: &mut Process, message: &str) -> String {
-    gateway.wait_line(message, |line| {
-        let line: serde_json::Value = serde_json::from_str(line).ok()?;
-        (line["msg"] == message).then(|| line["address"].as_str().unwrap().to_owned())
-    })
-}
-
 fn start(flags: &[String]) -> Process {
     let mut command = Kind::Ours.command("etcd");
     Process::start(command.args(["gateway", "start"]).args(flags))
@@ -29,7 +21,7 @@ async fn connections_go_to_a_reachable_member() {
     let server = Server::start(&Kind::Ours);
     let endpoints = format!("--endpoints={},http://{}", address::reserve(), server.address());
     let mut gateway = start(&["--listen-addr=127.0.0.1:0".to_owned(), endpoints]);
-    let address = address_in(&mut gateway, READY);
+    let address = gateway.wait_address(READY);
     for number in 0..3 {
         let mut session = Session::connect(&format!("http://{address}")).await;
         within("a put", session.kv.put(put_request(&format!("{number}"), "v"))).await.unwrap();
@@ -43,12 +35,12 @@ fn a_member_that_comes_back_is_used_again() {
     let addr = address::reserve();
     let flags = ["--listen-addr=127.0.0.1:0", "--retry-delay=50ms", &format!("--endpoints={addr}")];
     let mut gateway = start(&flags.map(str::to_owned));
-    let address = address_in(&mut gateway, READY);
+    let address = gateway.wait_address(READY);
     let _refused = std::net::TcpStream::connect(&address).unwrap();
-    assert_eq!(address_in(&mut gateway, "deactivated endpoint"), addr.to_string());
+    assert_eq!(gateway.wait_address("deactivated endpoint"), addr.to_string());
     let _server =
         Server::start_with(&Kind::Ours, "http", &[&format!("--listen-client-urls=http://{addr}")]);
-    address_in(&mut gateway, "activated");
+    gateway.wait_address("activated");
     assert_eq!(http::request(&address, "GET", "/version").status, 200);
 }
 
@@ -78,7 +70,7 @@ fn it_may_open_as_many_files_as_the_system_allows() {
         .args(["-c", "ulimit -Sn 64; exec \"$0\" gateway start --listen-addr=127.0.0.1:0 \"$1\""]);
     command.arg(Kind::Ours.program("etcd")).arg(format!("--endpoints={}", address::reserve()));
     let mut gateway = Process::start(&mut command);
-    address_in(&mut gateway, READY);
+    gateway.wait_address(READY);
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", gateway.pid())).unwrap();
     let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
     let [soft, hard, _] = files.split_whitespace().collect::<Vec<_>>()[..] else {

@@ -3,19 +3,13 @@
 
 use crate::support::bare_http2::RawHttp2;
 use crate::support::pki::Pki;
-use crate::support::reference;
 use crate::support::server::{Kind, Server};
-
-/// Our server, and real etcd if it is available.
-fn both() -> Vec<Kind> {
-    std::iter::once(Kind::Ours).chain(reference::optional().map(Kind::Reference)).collect()
-}
 
 const TOO_MANY: &str = "code 11 too_many_pings";
 
 #[tokio::test]
 async fn too_many_pings_cause_a_goaway() {
-    for kind in both() {
+    for kind in Kind::available() {
         let server = Server::start(&kind);
         let idle = RawHttp2::connect(&server.url(), None).await.ping_until_goaway(false).await;
         assert_eq!(idle, Some(format!("stream 0 {TOO_MANY}")), "{kind:?}");
@@ -37,7 +31,7 @@ async fn too_many_pings_cause_a_goaway() {
 
 #[tokio::test]
 async fn grpc_keepalive_min_time_sets_the_ping_interval() {
-    for kind in both() {
+    for kind in Kind::available() {
         let server = Server::start_with(&kind, "http", &["--grpc-keepalive-min-time=1ns"]);
         let mut watching = RawHttp2::connect(&server.url(), None).await;
         watching.call("/etcdserverpb.Watch/Watch").await;
@@ -50,7 +44,7 @@ async fn grpc_keepalive_min_time_sets_the_ping_interval() {
 #[tokio::test]
 async fn encrypted_connections_may_ping_where_http_is_served_too() {
     let pki = Pki::new();
-    for kind in both() {
+    for kind in Kind::available() {
         let mut flags = pki.server_flags();
         let flag = |flags: &[String]| -> Server {
             let flags: Vec<&str> = flags.iter().map(String::as_str).collect();

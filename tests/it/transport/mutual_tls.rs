@@ -18,12 +18,6 @@ use crate::support::server::{Kind, Server};
 use crate::support::session::put_request;
 use crate::support::wait::within;
 
-fn start(pki: &Pki) -> Server {
-    let flags = pki.server_flags();
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    Server::start_with(&Kind::Ours, "https", &flags)
-}
-
 fn options(url: String, tls: Tls) -> Options {
     Options { endpoints: vec![url], tls: Some(tls), ..Options::default() }
 }
@@ -38,16 +32,10 @@ async fn try_put(url: String, tls: Tls) -> Result<(), String> {
     within("a response or a refusal", attempt).await
 }
 
-fn rejected(server: &mut Server, reason: &str) {
-    server.process.wait_line(reason, |line| {
-        (line.contains("rejected connection") && line.contains(reason)).then_some(())
-    });
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_clients_signed_by_the_ca_are_accepted() {
     let pki = Pki::new();
-    let mut server = start(&pki);
+    let mut server = Server::start_tls(&Kind::Ours, &pki, &[]);
     assert_eq!(try_put(server.url(), pki.client("ca.crt", Some("client"))).await, Ok(()));
     for (name, reason) in [
         (None, "certificate required"),
@@ -56,7 +44,7 @@ async fn only_clients_signed_by_the_ca_are_accepted() {
     ] {
         let refused = try_put(server.url(), pki.client("ca.crt", name)).await;
         assert!(refused.is_err(), "{name:?} got in");
-        rejected(&mut server, reason);
+        server.wait_rejection(reason);
     }
     // The refused clients have not affected a valid one.
     assert_eq!(try_put(server.url(), pki.client("ca.crt", Some("client"))).await, Ok(()));
@@ -65,7 +53,7 @@ async fn only_clients_signed_by_the_ca_are_accepted() {
 #[tokio::test]
 async fn a_client_rereads_a_key_pair_that_is_being_replaced() {
     let pki = Pki::new();
-    let server = start(&pki);
+    let server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let certificate = std::fs::read(pki.file("client.crt")).unwrap();
     std::fs::copy(pki.file("expired.crt"), pki.file("client.crt")).unwrap();
     let connected = try_put(server.url(), pki.client("ca.crt", Some("client")));
@@ -80,25 +68,25 @@ async fn a_client_rereads_a_key_pair_that_is_being_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_refuse_a_server_they_cannot_trust() {
     let pki = Pki::new();
-    let server = start(&pki);
+    let server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let refused = try_put(server.url(), pki.client("stranger.crt", Some("client"))).await;
     assert!(refused.unwrap_err().contains("UnknownIssuer"), "another CA was trusted");
     // Give the server a certificate for another host name.
     pki.issue("server", Purpose::Server, &["elsewhere.example"], valid());
-    let mut server = start(&pki);
+    let mut server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let refused = try_put(server.url(), pki.client("ca.crt", Some("client"))).await;
     assert!(refused.unwrap_err().contains("not valid for name"), "a wrong name was accepted");
-    rejected(&mut server, "valid for [\\\"elsewhere.example\\\"] and []");
+    server.wait_rejection("valid for [\\\"elsewhere.example\\\"] and []");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plaintext_on_a_tls_port_gets_a_400_and_a_log_line() {
     let pki = Pki::new();
-    let mut server = start(&pki);
+    let mut server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let response = http::request(server.address(), "GET", "/health");
     assert_eq!(response.status, 400);
     assert_eq!(response.body, "Client sent an HTTP request to an HTTPS server.\n");
-    rejected(&mut server, "first record does not look like a TLS handshake");
+    server.wait_rejection("first record does not look like a TLS handshake");
     assert_eq!(try_put(server.url(), pki.client("ca.crt", Some("client"))).await, Ok(()));
 }
 
@@ -116,7 +104,7 @@ async fn certificate_shown(server: &Server, tls: &Tls) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_certificate_is_shown_without_a_restart() {
     let pki = Pki::new();
-    let mut server = start(&pki);
+    let mut server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let tls = pki.client("ca.crt", Some("client"));
     let connected = within("a client", Client::connect(&options(server.url(), tls.clone()))).await;
     let mut kv = connected.unwrap().kv();

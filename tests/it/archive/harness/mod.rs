@@ -24,7 +24,7 @@ use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::{printed, succeeds};
 use crate::support::files::copy_dir;
-use crate::support::server::{ALONE, Kind, Server};
+use crate::support::server::{Kind, Server, alone_flags};
 use crate::support::wait::eventually;
 use state::{History, State, connect};
 
@@ -223,10 +223,7 @@ impl Archive {
 
     fn restore_into(&self, home: &Path, flags: &[&str]) -> Command {
         let mut command = self.command(&["restore"]);
-        command.arg("--data-dir").arg(home.join("data")).args([
-            format!("--initial-cluster=default={ALONE}"),
-            format!("--initial-advertise-peer-urls={ALONE}"),
-        ]);
+        command.arg("--data-dir").arg(home.join("data")).args(alone_flags());
         command.args(flags);
         command
     }

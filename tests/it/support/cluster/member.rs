@@ -145,19 +145,8 @@ impl Member {
 
     /// The command that starts this member, with the extra flags `once`.
     pub(super) fn command(&self, once: &[&str]) -> Command {
-        let daemon = Kind::Ours.program("etcd");
-        let mut command = match self.by.split_first() {
-            None => Command::new(daemon),
-            Some((program, arguments)) => {
-                let mut command = Command::new(program);
-                command.args(arguments).arg(daemon);
-                command
-            }
-        };
-        let path = std::env::var_os("PATH").unwrap_or_default();
+        let mut command = Kind::Ours.wrapped_daemon(&self.by);
         command
-            .env_clear()
-            .env("PATH", path)
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .current_dir(&self.home)
             .args(self.arguments(once));
