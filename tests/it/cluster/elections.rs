@@ -23,11 +23,6 @@ const FAR: Path = Path {
 /// Bandwidth of the slow link, in bytes per second.
 const SLOW_LINK: u32 = 4 << 20;
 
-/// The current term and its leader.
-async fn leadership(cluster: &Cluster) -> (u64, usize) {
-    (cluster.term().await, cluster.leader().await)
-}
-
 /// Waits until every member has applied a write, so that none is about to campaign.
 async fn settled(cluster: &Cluster) -> (u64, usize) {
     for member in cluster.running() {
@@ -35,7 +30,7 @@ async fn settled(cluster: &Cluster) -> (u64, usize) {
         comes_true("a write", async || try_put(&client, session::put_request("k", "v")).await.ok())
             .await;
     }
-    leadership(cluster).await
+    cluster.leadership().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,7 +43,7 @@ async fn members_400_ms_apart_keep_their_leader_and_can_elect_another() {
         sleep(Duration::from_secs(1)).await;
         put(&cluster.members[round % 3].client, "far", &round.to_string()).await;
     }
-    assert_eq!(leadership(&cluster).await, before);
+    assert_eq!(cluster.leadership().await, before);
 
     cluster.pause(before.1);
     let next = cluster.client(cluster.leader().await);
@@ -89,7 +84,7 @@ async fn a_snapshot_over_a_slow_link_causes_no_election() {
     let limit = LIMIT + Duration::from_secs(megabytes as u64);
     eventually_for(limit, "the snapshot to arrive", || sent().then_some(()));
     cluster.wait_ready(away).await;
-    assert_eq!(leadership(&cluster).await, before);
+    assert_eq!(cluster.leadership().await, before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,7 +12,6 @@ use fastrand::Rng;
 use super::faults::count;
 use super::power::Disk;
 use super::subject::{Start, Subject};
-use crate::support::process::Process;
 use crate::support::session::{Session, put_request};
 use crate::support::wait::{comes_true, within};
 
@@ -35,10 +34,6 @@ fn transaction(first: usize, keys: usize, value_bytes: usize) -> TxnRequest {
 async fn read_all(session: &mut Session) -> RangeResponse {
     let all = RangeRequest { key: "key/".into(), range_end: "key0".into(), ..Default::default() };
     within("a range", session.kv.range(all)).await.unwrap().into_inner()
-}
-
-fn has_logged(process: &Process, words: &str) -> bool {
-    process.output().iter().any(|line| line.contains(words))
 }
 
 /// Writes large values until the member dies at the given visit of the fail point before, inside
@@ -90,7 +85,7 @@ async fn survive_power_cuts(batch: usize) {
         for (number, kv) in kvs.iter().enumerate() {
             assert!(kv.value == format!("{number:0VALUE_BYTES$}").as_bytes(), "value {number}");
         }
-        undone += usize::from(has_logged(&process, "undoing a large batch"));
+        undone += usize::from(process.has_logged("undoing a large batch"));
         if undone == 2 {
             return;
         }
@@ -117,7 +112,7 @@ async fn a_large_deletion_waits_for_space_and_survives_a_crash_meanwhile() {
         let all =
             DeleteRangeRequest { key: "key/".into(), range_end: "key0".into(), prev_kv: false };
         let is_accepted = within("a deletion", session.kv.delete_range(all)).await.is_ok();
-        comes_true(rule, async || has_logged(&process, "waits for space").then_some(())).await;
+        comes_true(rule, async || process.has_logged("waits for space").then_some(())).await;
         if crashes {
             process.kill();
         }

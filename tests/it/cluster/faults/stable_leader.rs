@@ -13,16 +13,11 @@ const HEARTBEAT: u32 = 500;
 /// Duration of a fault: three election timeouts, so that the follower tries to campaign.
 const AWAY: u64 = 3 * ELECTION as u64;
 
-/// The current term and its leader.
-async fn leadership(cluster: &Cluster) -> (u64, usize) {
-    (cluster.term().await, cluster.leader().await)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn a_follower_that_comes_back_makes_no_election() {
     let mut trial = Trial::start(Plan::of(3).on_a_network().paced(100, ELECTION)).await;
-    let before = leadership(&trial.cluster).await;
+    let before = trial.cluster.leadership().await;
     for _ in 0..rounds() {
         trial
             .run_fault("cut-off-follower", async |cluster, _, _| {
@@ -32,7 +27,7 @@ async fn a_follower_that_comes_back_makes_no_election() {
                 cluster.network().heal();
             })
             .await;
-        assert_eq!(leadership(&trial.cluster).await, before, "after a cut");
+        assert_eq!(trial.cluster.leadership().await, before, "after a cut");
         trial
             .run_fault("paused-follower", async |cluster, _, _| {
                 let follower = cluster.follower().await;
@@ -41,7 +36,7 @@ async fn a_follower_that_comes_back_makes_no_election() {
                 cluster.resume(follower);
             })
             .await;
-        assert_eq!(leadership(&trial.cluster).await, before, "after a pause");
+        assert_eq!(trial.cluster.leadership().await, before, "after a pause");
     }
 }
 
@@ -50,7 +45,7 @@ async fn a_follower_that_comes_back_makes_no_election() {
 #[ignore = "takes long: .ci/run faults"]
 async fn a_follower_that_comes_and_goes_makes_no_election() {
     let mut trial = Trial::start(Plan::of(3).on_a_network().paced(100, ELECTION)).await;
-    let before = leadership(&trial.cluster).await;
+    let before = trial.cluster.leadership().await;
     let election = u64::from(ELECTION);
     for _ in 0..rounds() {
         trial
@@ -64,7 +59,7 @@ async fn a_follower_that_comes_and_goes_makes_no_election() {
                 }
             })
             .await;
-        assert_eq!(leadership(&trial.cluster).await, before, "after the cuts");
+        assert_eq!(trial.cluster.leadership().await, before, "after the cuts");
     }
 }
 
@@ -73,7 +68,7 @@ async fn a_follower_that_comes_and_goes_makes_no_election() {
 #[ignore = "takes long: .ci/run faults"]
 async fn a_follower_cut_off_one_way_makes_no_election() {
     let mut trial = Trial::start(Plan::of(3).on_a_network().paced(100, ELECTION)).await;
-    let before = leadership(&trial.cluster).await;
+    let before = trial.cluster.leadership().await;
     let kinds = [("deaf-follower", false), ("mute-follower", true)];
     for (name, hears) in kinds.into_iter().cycle().take(2 * rounds()) {
         trial
@@ -86,7 +81,7 @@ async fn a_follower_cut_off_one_way_makes_no_election() {
                 cluster.network().heal();
             })
             .await;
-        assert_eq!(leadership(&trial.cluster).await, before, "after a {name}");
+        assert_eq!(trial.cluster.leadership().await, before, "after a {name}");
     }
 }
 
@@ -95,7 +90,7 @@ async fn a_follower_cut_off_one_way_makes_no_election() {
 async fn a_follower_on_a_slow_disk_makes_no_election() {
     let Some(plan) = on_slow_disks(Plan::of(3).paced(100, ELECTION)) else { return };
     let mut trial = Trial::start(plan).await;
-    let before = leadership(&trial.cluster).await;
+    let before = trial.cluster.leadership().await;
     for _ in 0..rounds() {
         trial
             .run_fault("slow-follower", async |cluster, workload, _| {
@@ -107,7 +102,7 @@ async fn a_follower_on_a_slow_disk_makes_no_election() {
                 std::fs::remove_file(&rules).unwrap();
             })
             .await;
-        assert_eq!(leadership(&trial.cluster).await, before);
+        assert_eq!(trial.cluster.leadership().await, before);
     }
 }
 

@@ -1,6 +1,6 @@
 //! `--auto-rejoin`, with flags that all members share and never change, as in a StatefulSet.
 
-use super::{MEMBER_FILE, NO_RECONFIG_CHECK, logs, remove_with_retries, votes, wipe, write};
+use super::{MEMBER_FILE, NO_RECONFIG_CHECK, logs, remove_with_retries, votes, write};
 use crate::support::cluster::requests::{get, put};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::wait::comes_true;
@@ -21,7 +21,7 @@ async fn volume_is_lost(plan: Plan) {
     put(&cluster.client(0), "k", "1").await;
     let old = cluster.id(0).await;
     (0..2).for_each(|member| cluster.kill(member));
-    wipe(&cluster, 0);
+    cluster.members[0].wipe();
     cluster.launch(0);
     logs(&cluster, 0, "the other members have no quorum");
     cluster.launch(1);
@@ -61,7 +61,7 @@ async fn a_member_that_has_moved_or_was_removed_comes_back() {
     // A new machine at a new address, which has nothing but the name of the lost one.
     let old = cluster.id(1).await;
     cluster.kill(1);
-    wipe(&cluster, 1);
+    cluster.members[1].wipe();
     std::fs::remove_file(cluster.members[1].home().join("member.json")).unwrap();
     cluster.members[1].move_peer_listener();
     cluster.launch(1);
@@ -88,7 +88,7 @@ async fn the_last_store_of_a_history_is_not_given_up_for_a_second_founding() {
     put(&cluster.client(2), "k", "1").await;
     (0..3).for_each(|member| cluster.kill(member));
     for member in 0..2 {
-        wipe(&cluster, member);
+        cluster.members[member].wipe();
         cluster.launch(member);
     }
     for member in 0..2 {
@@ -109,7 +109,7 @@ async fn a_repaired_member_that_loses_its_disk_again_and_boots_first_fails_and_r
     write(&cluster, 0, "k").await;
     cluster.same_everywhere().await;
     cluster.kill(0);
-    wipe(&cluster, 0);
+    cluster.members[0].wipe();
     cluster.launch(0);
     let repaired = is_back(&mut cluster, 0, 3).await;
     for member in 1..3 {
@@ -118,7 +118,7 @@ async fn a_repaired_member_that_loses_its_disk_again_and_boots_first_fails_and_r
     // Stopped gracefully, the others know of the removal as soon as they start.
     [1, 2, 0].into_iter().for_each(|member| cluster.stop(member));
 
-    wipe(&cluster, 0);
+    cluster.members[0].wipe();
     cluster.launch(0);
     logs(&cluster, 0, "now serving peer/client/metrics");
     (1..3).for_each(|member| cluster.launch(member));

@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::{
-    MEMBER_FILE, NO_RECONFIG_CHECK, exits_with, has_key, has_not_logged, is_outvoted, logs, votes,
-    wipe, write,
+    MEMBER_FILE, NO_RECONFIG_CHECK, exits_with, has_not_logged, is_outvoted, logs, votes, write,
 };
 use crate::support::cluster::requests::{move_leader, try_get};
 use crate::support::cluster::{Cluster, Plan};
@@ -41,7 +40,7 @@ async fn forked(plan: Plan, elections: usize, writes: usize) -> Cluster {
         cluster.kill(1);
     }
     for member in [1, 2] {
-        wipe(&cluster, member);
+        cluster.members[member].wipe();
         copy_dir(&copies[member], &cluster.members[member].data());
     }
     start_together(&mut cluster, &[1, 2]).await;
@@ -67,7 +66,7 @@ async fn the_keeper_stops_and_the_others_go_on(cluster: &mut Cluster) {
     assert!(keeps_only(cluster, &cluster.members[KEEPER].data()));
     for member in [1, 2] {
         write(cluster, member, "after").await;
-        assert!(has_key(cluster, member, "later").await && !has_key(cluster, member, "only").await);
+        assert!(cluster.has_key(member, "later").await && !cluster.has_key(member, "only").await);
     }
 }
 
@@ -107,7 +106,7 @@ async fn a_leader_that_is_killed_right_after_its_response_keeps_that_write() {
     write(&cluster, KEEPER, "only").await;
     cluster.kill(KEEPER);
     cluster.kill(1);
-    wipe(&cluster, 1);
+    cluster.members[1].wipe();
     copy_dir(&old, &cluster.members[1].data());
     start_together(&mut cluster, &[1, 2]).await;
     write(&cluster, 1, "later").await;
@@ -159,7 +158,7 @@ async fn a_copy_from_before_the_others_were_added_stops_although_it_lists_nobody
     }
     write(&cluster, 0, "later").await;
     cluster.stop(0);
-    wipe(&cluster, 0);
+    cluster.members[0].wipe();
     copy_dir(&early, &cluster.members[0].data());
     // The leader that has its acknowledgements would know that it has lost data.
     (1..3).for_each(|member| cluster.stop(member));
@@ -168,7 +167,7 @@ async fn a_copy_from_before_the_others_were_added_stops_although_it_lists_nobody
     let status = cluster.members[0].wait_end();
     let output = cluster.members[0].output().join("\n");
     assert!(status.code() == Some(1) && output.contains("differs from a majority"), "{output}");
-    assert!(has_key(&cluster, 1, "later").await);
+    assert!(cluster.has_key(1, "later").await);
 }
 
 async fn a_clone_is_refused(plan: Plan, flags: &[&str]) {
@@ -204,7 +203,7 @@ async fn a_clone_is_refused(plan: Plan, flags: &[&str]) {
     );
     cluster.restart(original).await;
     assert_eq!(cluster.id(original).await, id);
-    assert!(has_key(&cluster, original, "beside").await);
+    assert!(cluster.has_key(original, "beside").await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

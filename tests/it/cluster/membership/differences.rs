@@ -6,8 +6,8 @@ use etcd::proto::etcdserverpb::{CompactionRequest, DefragmentRequest, RangeReque
 use tonic::Code;
 
 use super::{
-    NO_RECONFIG_CHECK, OTHER_HISTORY, has_key, has_not_logged, is_outvoted, logs, restore,
-    save_snapshot, write,
+    NO_RECONFIG_CHECK, OTHER_HISTORY, has_not_logged, is_outvoted, logs, restore, save_snapshot,
+    write,
 };
 use crate::cluster::corruption::{alarmed, corrupt};
 use crate::support::cluster::requests::{get, grant, one, put, put_held, rpc, try_get, try_put};
@@ -58,7 +58,7 @@ async fn a_member_restored_from_an_older_snapshot_is_refused_when_they_first_mee
     (0..2).for_each(|member| cluster.launch(member));
     (0..2).for_each(|member| logs(&cluster, member, OTHER_HISTORY));
     cluster.restart(2).await;
-    assert!(has_key(&cluster, 1, "newer").await);
+    assert!(cluster.has_key(1, "newer").await);
     has_not_logged(&cluster, 0, "elected leader");
     assert!(try_get(&cluster.client(0), "newer").await.is_err());
 }

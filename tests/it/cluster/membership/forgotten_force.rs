@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use super::{NO_RECONFIG_CHECK, exits_with, has_key, has_not_logged, logs, write};
+use super::{NO_RECONFIG_CHECK, exits_with, has_not_logged, logs, write};
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::files::copy_dir;
 use crate::support::server::Kind;
@@ -28,7 +28,7 @@ async fn recovered_member_reboots_with_the_flag(plan: Plan) {
 
     cluster.launch_with(0, &[FORCE]);
     cluster.wait_ready(0).await;
-    assert!(has_key(&cluster, 0, "newer").await);
+    assert!(cluster.has_key(0, "newer").await);
     logs(&cluster, 0, IGNORING);
     assert_eq!(cluster.id(0).await, id);
     assert_eq!(cluster.list(0).await.len(), 3);
@@ -58,11 +58,11 @@ async fn a_copy_at_other_peer_urls_forces_and_serves_alone_while_the_others_run(
     cluster.wait_ready(copy).await;
     has_not_logged(&cluster, copy, IGNORING);
     assert_eq!(cluster.list(copy).await.len(), 1);
-    assert!(has_key(&cluster, copy, "copied").await);
-    assert!(!has_key(&cluster, copy, "newer").await);
+    assert!(cluster.has_key(copy, "copied").await);
+    assert!(!cluster.has_key(copy, "newer").await);
     write(&cluster, copy, "alone").await;
     assert_eq!(cluster.list(1).await.len(), 3);
-    assert!(!has_key(&cluster, 1, "alone").await);
+    assert!(!cluster.has_key(1, "alone").await);
 }
 
 /// Stops the member 0, and copies its data directory by `copy`. Returns the flag that names the copy.
@@ -105,13 +105,13 @@ async fn drill_leaves_production_alone(cluster: &mut Cluster, flags: &[&str]) {
     cluster.launch_with(0, flags);
     cluster.wait_ready(0).await;
     assert_eq!(cluster.list(0).await.len(), 1, "{flags:?}");
-    assert!(has_key(cluster, 0, "copied").await && !has_key(cluster, 0, "newer").await);
+    assert!(cluster.has_key(0, "copied").await && !cluster.has_key(0, "newer").await);
     write(cluster, 0, "drill").await;
     cluster.stop(0);
     cluster.launch_with(0, &[FORCE]);
     cluster.wait_ready(0).await;
     logs(cluster, 0, IGNORING);
-    assert!(has_key(cluster, 0, "newer").await && !has_key(cluster, 0, "drill").await);
+    assert!(cluster.has_key(0, "newer").await && !cluster.has_key(0, "drill").await);
     cluster.same_everywhere().await;
 }
 

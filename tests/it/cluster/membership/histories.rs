@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 
 use etcd::certs::Purpose;
 
-use super::{OTHER_HISTORY, exits_with, logs, restore, save_snapshot, wipe};
+use super::{OTHER_HISTORY, exits_with, logs, restore, save_snapshot};
 use crate::support::cluster::requests::{get, put};
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::pki::{Pki, valid};
@@ -18,7 +18,7 @@ async fn first_member_founds_again(plan: Plan) {
     put(&cluster.client(0), "k", "first").await;
     let id = cluster.status(0).await.header.unwrap().cluster_id;
     (0..3).for_each(|member| cluster.kill(member));
-    wipe(&cluster, 0);
+    cluster.members[0].wipe();
     cluster.restart(0).await;
     put(&cluster.client(0), "k", "second").await;
     assert_eq!(cluster.status(0).await.header.unwrap().cluster_id, id);
@@ -51,7 +51,7 @@ async fn founder_is_wiped_while_all_are_down(plan: Plan) {
     put(&cluster.client(0), "k", "first").await;
     let lost = format!("member {:x} has lost data", cluster.id(0).await);
     (0..3).for_each(|member| cluster.kill(member));
-    wipe(&cluster, 0);
+    cluster.members[0].wipe();
     cluster.launch(0);
     logs(&cluster, 0, "now serving peer/client/metrics");
     cluster.launch(1);
@@ -88,7 +88,7 @@ async fn a_late_founder_takes_part_once_and_its_refusal_outlasts_the_others() {
         cluster.list(member).await;
     }
     cluster.kill(2);
-    wipe(&cluster, 2);
+    cluster.members[2].wipe();
     exits_with(&mut cluster, 2, &[], "has already been bootstrapped");
     (0..2).for_each(|member| cluster.kill(member));
     exits_with(&mut cluster, 2, &[], "has already been bootstrapped");
@@ -128,7 +128,7 @@ async fn a_founder_waits_for_a_peer_that_distrusts_it_but_not_for_one_that_is_no
     cluster.wait_ready(0).await;
 
     cluster.kill(2);
-    wipe(&cluster, 2);
+    cluster.members[2].wipe();
     let stranger = Pki::new();
     stranger.issue("peer", Purpose::Peer, &[&address::host().to_string()], valid());
     let flags = [("cert", "peer.crt"), ("key", "peer.key")]
@@ -147,7 +147,7 @@ async fn members_restored_one_by_one_refuse_the_old_history_and_form_a_cluster()
     put(&cluster.client(0), "k", "later").await;
     for index in 0..3 {
         cluster.kill(index);
-        wipe(&cluster, index);
+        cluster.members[index].wipe();
         restore(&cluster, index, &file);
         cluster.launch(index);
         if index < 2 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd::client::Client;
 use tokio::task::JoinSet;
 
-use super::{NO_RECONFIG_CHECK, has_key, has_not_logged, remove_with_retries, wipe, write};
+use super::{NO_RECONFIG_CHECK, has_not_logged, remove_with_retries, write};
 use crate::support::cluster::requests::rpc_briefly;
 use crate::support::cluster::{Cluster, Path, Plan};
 use crate::support::session;
@@ -39,7 +39,7 @@ async fn joins_with_a_slow_follower(cluster: &mut Cluster, new: usize) {
     process.wait_line("the follower to admit the new member", is_admitted);
     cluster.network().heal();
     cluster.wait_ready(new).await;
-    assert!(has_key(cluster, new, "k").await);
+    assert!(cluster.has_key(new, "k").await);
     cluster.running().into_iter().for_each(|member| has_no_verdict(cluster, member));
 }
 
@@ -93,10 +93,10 @@ async fn many_joins_under_load_draw_no_false_verdict() {
         [0, 1, 2, added.node].into_iter().for_each(|member| has_no_verdict(&cluster, member));
         // A failure would print the output of every earlier learner.
         cluster.members[added.node].process = None;
-        wipe(&cluster, added.node);
+        cluster.members[added.node].wipe();
     }
     load.shutdown().await;
-    assert!(has_key(&cluster, 0, "load").await, "there was no load");
+    assert!(cluster.has_key(0, "load").await, "there was no load");
     cluster.same_everywhere().await;
     (0..3).for_each(|member| has_no_verdict(&cluster, member));
 }

@@ -3,7 +3,7 @@
 use etcd::proto::members::ReplaceRequest;
 use serde_json::Value;
 
-use super::{MEMBER_FILE, exits_with, logs, votes, wipe};
+use super::{MEMBER_FILE, exits_with, logs, votes};
 use crate::support::cluster::requests::{get, put, rpc};
 use crate::support::cluster::{Cluster, Plan, accepted};
 use crate::support::wait::{comes_true, eventually};
@@ -69,7 +69,7 @@ async fn first_member_moves_grows_and_is_wiped(plan: Plan, moves: bool) {
     assert_eq!(recorded(&cluster, 0)["history"], recorded(&cluster, 2)["history"]);
     let id = cluster.id(0).await;
     (0..3).for_each(|member| cluster.kill(member));
-    wipe(&cluster, 0);
+    cluster.members[0].wipe();
     exits_with(&mut cluster, 0, &[], "no other member can be asked");
     (1..3).for_each(|member| cluster.launch(member));
     cluster.wait_ready(1).await;

@@ -30,7 +30,7 @@ use etcd::proto::etcdserverpb::{
 };
 use tonic::{Code, Status};
 
-use crate::support::cluster::requests::{refusal, rpc, rpc_briefly, try_get};
+use crate::support::cluster::requests::{refusal, rpc, rpc_briefly};
 use crate::support::cluster::{Cluster, accepted, add};
 use crate::support::server::Kind;
 use crate::support::session;
@@ -41,11 +41,6 @@ const MEMBER_FILE: &str = "--member-file=member.json";
 /// Spares a test the five seconds for which members must be connected before a change.
 const NO_RECONFIG_CHECK: &str = "--strict-reconfig-check=false";
 const OTHER_HISTORY: &str = "a peer has another history";
-
-/// Deletes the data directory of a member that is down.
-fn wipe(cluster: &Cluster, member: usize) {
-    std::fs::remove_dir_all(cluster.members[member].data()).unwrap();
-}
 
 /// Waits until a member's last process has logged `words`.
 fn logs(cluster: &Cluster, member: usize, words: &str) {
@@ -66,13 +61,6 @@ async fn write(cluster: &Cluster, member: usize, key: &str) {
     let client = cluster.client(member);
     let attempt = async || rpc_briefly(client.kv().put(session::put_request(key, "1"))).await.ok();
     comes_true(&format!("m{member} to put {key}"), attempt).await;
-}
-
-/// Whether a linearizable read through one member finds a key, across elections.
-async fn has_key(cluster: &Cluster, member: usize, key: &str) -> bool {
-    let client = cluster.client(member);
-    let attempt = async || try_get(&client, key).await.ok();
-    comes_true(&format!("m{member} to read {key}"), attempt).await.is_some()
 }
 
 /// Starts a member with extra flags, and checks that it fails with `words` in its output.

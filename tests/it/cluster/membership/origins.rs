@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{OTHER_HISTORY, has_key, has_not_logged, logs, restore, save_snapshot, write};
+use super::{OTHER_HISTORY, has_not_logged, logs, restore, save_snapshot, write};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::wait::eventually;
 
@@ -34,7 +34,7 @@ async fn third_is_restored_after_two_began_empty(plan: Plan) {
     write(&cluster, 1, "after").await;
     for member in 0..2 {
         for (key, is_there) in [("before", true), ("after", true), ("saved", false)] {
-            assert_eq!(has_key(&cluster, member, key).await, is_there, "{key} in m{member}");
+            assert_eq!(cluster.has_key(member, key).await, is_there, "{key} in m{member}");
         }
     }
     assert!(!cluster.members[2].process.as_mut().unwrap().has_ended());
@@ -45,8 +45,8 @@ async fn third_is_restored_after_two_began_empty(plan: Plan) {
     cluster.kill(2);
     cluster.launch_with(2, &["--force-new-cluster"]);
     cluster.wait_ready(2).await;
-    assert!(has_key(&cluster, 2, "saved").await);
-    assert!(!has_key(&cluster, 2, "before").await);
+    assert!(cluster.has_key(2, "saved").await);
+    assert!(!cluster.has_key(2, "before").await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,7 +69,7 @@ async fn empty_founders_take_the_data_of_a_restored_member_that_runs() {
     (1..3).for_each(|member| cluster.launch(member));
     for member in [1, 2, 0] {
         cluster.wait_ready(member).await;
-        assert!(has_key(&cluster, member, "saved").await, "m{member} serves an empty store");
+        assert!(cluster.has_key(member, "saved").await, "m{member} serves an empty store");
     }
     cluster.same_everywhere().await;
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{OTHER_HISTORY, has_key, has_not_logged, logs, restore, save_snapshot, wipe, write};
+use super::{OTHER_HISTORY, has_not_logged, logs, restore, save_snapshot, write};
 use crate::support::cluster::requests::try_get;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::files::copy_dir;
@@ -25,7 +25,7 @@ async fn two_founders_have_served() -> Cluster {
 
 /// Member 1 starts on an empty directory, and cannot reach member 0.
 fn boot_empty_and_cut_off(cluster: &mut Cluster) {
-    wipe(cluster, 1);
+    cluster.members[1].wipe();
     cluster.network().part(&[0], &[1]);
     cluster.launch(1);
     logs(cluster, 1, RAFT_RUNS);
@@ -41,7 +41,7 @@ async fn a_late_founder_that_has_reached_data_makes_no_quorum_with_a_wiped_membe
     assert_eq!(cluster.members[1].wait_end().code(), Some(1));
     logs(&cluster, 1, "has lost data");
     cluster.wait_ready(2).await;
-    assert!(has_key(&cluster, 2, "kept").await);
+    assert!(cluster.has_key(2, "kept").await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,7 +66,7 @@ async fn a_founder_that_refuses_a_restored_member_elects_no_empty_leader() {
         logs(&cluster, member, RAFT_RUNS);
     }
     cluster.kill(0);
-    wipe(&cluster, 0);
+    cluster.members[0].wipe();
     restore(&cluster, 0, &file);
     cluster.launch(0);
     logs(&cluster, 1, OTHER_HISTORY);
@@ -90,7 +90,7 @@ async fn a_repaired_founder_that_restarts_before_it_has_heard_its_leader_does_no
     let leader = cluster.leader().await;
     let repaired = cluster.follower().await;
     cluster.kill(repaired);
-    wipe(&cluster, repaired);
+    cluster.members[repaired].wipe();
     cluster.network().part(&[repaired], &[leader]);
     cluster.launch(repaired);
     logs(&cluster, repaired, RAFT_RUNS);
@@ -116,7 +116,7 @@ async fn a_member_whose_cluster_has_forgotten_it_has_another_history_and_keeps_i
     cluster.restart(0).await;
     let added = cluster.grow(0).await;
     (0..2).for_each(|member| cluster.kill(member));
-    wipe(&cluster, 0);
+    cluster.members[0].wipe();
     fs::rename(&copy, &data).unwrap();
     cluster.restart(0).await;
 

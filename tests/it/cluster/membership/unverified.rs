@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{NO_RECONFIG_CHECK, logs, wipe};
+use super::{NO_RECONFIG_CHECK, logs};
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::http;
 use crate::support::wait::eventually;
@@ -75,7 +75,7 @@ async fn with_users_a_stranger_only_replaces_a_silent_voter_at_its_url() {
     });
     assert_eq!(audited(&cluster, ["Repair", "replace", "OK"])["target_member"], format!("{id:x}"));
     assert!(repair(&cluster, leader, &json!({"promote_later": {"id": new}})).contains("Ok"));
-    wipe(&cluster, lost);
+    cluster.members[lost].wipe();
     cluster.launch(lost);
     eventually("the new voter", || {
         standing(&cluster, leader).members.into_iter().find(|it| it.id == new && !it.is_learner)

@@ -7,7 +7,7 @@ use etcd::proto::etcdserverpb::{
 use tonic::Status;
 
 use super::Cluster;
-use super::requests::{local, one, range, rpc, rpc_briefly};
+use super::requests::{local, one, range, rpc, rpc_briefly, try_get};
 use crate::support::http;
 use crate::support::wait::comes_true;
 
@@ -90,6 +90,18 @@ impl Cluster {
     pub(crate) async fn term(&self) -> u64 {
         let leader = self.leader().await;
         self.status(leader).await.raft_term
+    }
+
+    /// The current term and its leader.
+    pub(crate) async fn leadership(&self) -> (u64, usize) {
+        (self.term().await, self.leader().await)
+    }
+
+    /// Whether a linearizable read through one member finds a key, across elections.
+    pub(crate) async fn has_key(&self, member: usize, key: &str) -> bool {
+        let client = self.client(member);
+        let attempt = async || try_get(&client, key).await.ok();
+        comes_true(&format!("m{member} to read {key}"), attempt).await.is_some()
     }
 
     /// Waits until every running member has caught up, and returns their common hash. Panics if

@@ -192,4 +192,14 @@ impl Member {
         self.state = State::Down;
         self.process.as_mut().unwrap().wait_end()
     }
+
+    /// Whether the last process printed a line with these words.
+    pub(crate) fn has_logged(&self, words: &str) -> bool {
+        self.process.as_ref().is_some_and(|process| process.has_logged(words))
+    }
+
+    /// Deletes the data directory of a member that is down.
+    pub(crate) fn wipe(&self) {
+        std::fs::remove_dir_all(self.data()).unwrap();
+    }
 }
