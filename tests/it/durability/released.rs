@@ -1,7 +1,7 @@
 //! Stores written by released versions must open with all their data.
 //!
 //! They are packed in `tests/released`, one directory per commit or format, and their expected contents are
-//! listed below. Stores in `../shared/released` are opened too, if that directory exists.
+//! listed below. `ETCD_RELEASED_STORES_DIR` names a directory with more stores, which are opened too.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ use etcd::telemetry::metrics::Registry;
 use etcd::types::range::KeyRange;
 use tempfile::TempDir;
 
+use crate::support::allowed::skip;
 use crate::support::files::unpack;
 use crate::support::hardened::{OLD_KEYS, key_file};
 use crate::support::http::request;
@@ -27,7 +28,7 @@ use crate::support::process::Process;
 use crate::support::server::{ALONE, Kind, Server};
 
 const STORES: &str = "tests/released";
-const MORE_STORES: &str = "../shared/released";
+const MORE_STORES: &str = "ETCD_RELEASED_STORES_DIR";
 
 /// The one store that is encrypted, under test key 1.
 const ENCRYPTED: &str = "format-2/encrypted.tgz";
@@ -141,14 +142,14 @@ fn check_sizes(data: &Path) {
 
 #[test]
 fn stores_of_released_versions_open_whole() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let own = root.join(STORES);
+    let own = Path::new(env!("CARGO_MANIFEST_DIR")).join(STORES);
     for (name, _) in NOTES {
         assert!(own.join(name).is_file(), "{name} is missing");
     }
     open_all(&own);
-    if root.join(MORE_STORES).is_dir() {
-        open_all(&root.join(MORE_STORES));
+    match std::env::var_os(MORE_STORES) {
+        Some(more) => open_all(Path::new(&more)),
+        None => skip(&format!("the stores outside of the repository: {MORE_STORES} is not set")),
     }
 }
 
