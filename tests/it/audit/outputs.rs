@@ -7,9 +7,9 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{LOG, get_json, keys, line, matching, put_json, start, stop, verify};
-use crate::durability::shim;
 use crate::support::http;
 use crate::support::server::{Kind, Server};
+use crate::support::shim;
 use crate::support::wait::eventually;
 use crate::support::websocket::Socket;
 

@@ -2,7 +2,7 @@
 
 use crate::cert::CertDir;
 use crate::cert::who_can_do_what::request;
-use crate::grpc_proxy::Proxy;
+use crate::support::proxy::Proxy;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 

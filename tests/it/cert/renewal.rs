@@ -11,12 +11,12 @@ use crate::cert::CertDir;
 use crate::cert::enrol::{join, serve, token};
 use crate::cert::load::{Load, point_at, url};
 use crate::cert::members::member;
-use crate::durability::shim;
 use crate::support::cluster::address;
 use crate::support::command::CommandOutput;
 use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::Kind;
+use crate::support::shim;
 use crate::support::wait::{LIMIT, comes_true, eventually, eventually_for};
 
 const DAY: Duration = Duration::from_secs(86_400);

@@ -15,7 +15,6 @@ use fastrand::Rng;
 
 use super::damage::stop;
 use super::power::{Disk, walk};
-use super::shim;
 use super::subject::{Start, Subject};
 use super::trace::Record;
 use crate::support::cluster::requests::{prefix, rpc};
@@ -24,6 +23,7 @@ use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::Kind;
 use crate::support::session::{Session, fill, put_request};
+use crate::support::shim;
 use crate::support::wait::eventually;
 
 // No four bytes of a marker occur twice, so compression leaves it whole once in every block.

@@ -16,7 +16,6 @@ mod large_batches;
 pub(crate) mod power;
 mod released;
 mod replay;
-pub(crate) mod shim;
 mod subject;
 mod tools;
 mod trace;

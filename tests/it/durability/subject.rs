@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use super::shim;
 use crate::support::hardened;
 use crate::support::home::Home;
 use crate::support::process::Process;
 use crate::support::server::{Kind, client_address};
+use crate::support::shim;
 use crate::support::wait::eventually_for;
 
 /// Timeout for a start or a round of load, generous enough for a run under `nice -n 19`.

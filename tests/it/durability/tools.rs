@@ -8,11 +8,12 @@ use std::{fs, iter};
 use fastrand::Rng;
 
 use super::power::Disk;
-use super::{shim, trace};
+use super::trace;
 use crate::support::allowed::own_disk;
 use crate::support::command::TIMEOUT_VARIABLES;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
+use crate::support::shim;
 
 /// Number of keys in the source server.
 const KEYS: usize = 20;

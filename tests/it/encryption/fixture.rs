@@ -1,7 +1,6 @@
 //! Adds master keys, marked data and the search for its plaintext to [`Home`].
 
 use std::path::Path;
-use std::process::Command;
 
 use crate::support::hardened::files_with;
 use crate::support::home::{Home, Member};
@@ -17,16 +16,6 @@ impl Home {
         home.ok("etcdutl encryption keygen a.key");
         home.ok("etcdutl encryption keygen b.key");
         home
-    }
-
-    pub(super) fn daemon_with(&self, flags: &str) -> Command {
-        let mut command = self.daemon();
-        command.arg("--bcrypt-cost=4").args(flags.split_whitespace());
-        command
-    }
-
-    pub(super) fn start(&self, flags: &str) -> Member<'_> {
-        self.serving(Process::start(&mut self.daemon_with(flags)))
     }
 
     /// The one error with which the server refuses to start.

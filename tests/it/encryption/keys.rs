@@ -3,11 +3,11 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use crate::grpc_proxy::Proxy;
 use crate::support::cluster::{Cluster, Plan, address, requests};
 use crate::support::command::TIMEOUTS;
 use crate::support::home::Home;
 use crate::support::process::Process;
+use crate::support::proxy::Proxy;
 use crate::support::session::put_request;
 use crate::support::wait::comes_true;
 

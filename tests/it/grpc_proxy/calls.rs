@@ -8,7 +8,7 @@ use etcd::proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
 use tonic::Code;
 
-use super::{Proxy, client};
+use crate::support::proxy::{Proxy, client};
 use crate::support::server::{Kind, Server};
 use crate::support::session::put_request;
 use crate::support::wait::{comes_true, within};

@@ -8,10 +8,10 @@ use etcd::config::{TlsLimits, TlsVersion};
 use etcd::transport::{Material, dial};
 use etcd::types::url::Url;
 
-use super::Proxy;
 use crate::support::bare_http2::{PING, RawHttp2};
 use crate::support::cluster::address;
 use crate::support::pki::{Pki, valid};
+use crate::support::proxy::Proxy;
 use crate::support::wait::within;
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";

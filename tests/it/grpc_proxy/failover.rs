@@ -16,11 +16,11 @@ use futures::{Stream, StreamExt, stream};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use super::{Proxy, client};
 use crate::cluster::renewals::{KeepAlive, TTL, distant, grant_many};
 use crate::support::cluster::requests::{grant, local, one, prefix, rpc, value};
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::process::Process;
+use crate::support::proxy::{Proxy, client};
 use crate::support::server::Kind;
 use crate::support::session;
 use crate::support::wait::{comes_true, within};

@@ -4,11 +4,11 @@ use etcd::client::{Client, Options};
 use etcd::config::Tls;
 use etcd::proto::etcdserverpb::RangeRequest;
 
-use super::{Proxy, command};
 use crate::support::cluster::address;
 use crate::support::http;
 use crate::support::pki::Pki;
 use crate::support::process::Process;
+use crate::support::proxy::{self, Proxy, command};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put_request};
@@ -114,7 +114,7 @@ async fn the_member_list_becomes_its_endpoints() {
     let [listen, named] =
         ["listen", "advertise"].map(|it| format!("--{it}-client-urls=http://{addr}"));
     let other = Server::start_with(&Kind::Ours, "http", &[&listen, &named]);
-    super::client(other.address()).await.kv().put(put_request("k", "v")).await.unwrap();
+    proxy::client(other.address()).await.kv().put(put_request("k", "v")).await.unwrap();
     let listed = Server::start_with(&Kind::Ours, "http", &[&named]);
     let proxy = Proxy::start(listed.address(), &["--endpoints-auto-sync-interval=50ms"]);
     let client = proxy.client().await;

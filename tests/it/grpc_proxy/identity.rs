@@ -8,10 +8,10 @@ use etcd::proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use rcgen::{CertificateParams, DnType, KeyPair, SanType};
 
 use super::users::{enable_with, read, user, watch};
-use super::{Proxy, client};
 use crate::support::cluster::address;
 use crate::support::pki::{Pki, valid};
 use crate::support::process::Process;
+use crate::support::proxy::{Proxy, client};
 use crate::support::server::{Kind, Server};
 use crate::support::{http, reference};
 

@@ -5,9 +5,9 @@ use etcd::proto::etcdserverpb::{
 };
 use etcd::proto::v3lockpb::LockRequest;
 
-use super::{Proxy, client};
 use crate::support::cluster::address;
 use crate::support::http::request;
+use crate::support::proxy::{Proxy, client};
 use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::comes_true;

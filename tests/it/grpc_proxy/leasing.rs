@@ -8,10 +8,10 @@ use etcd::proto::etcdserverpb::{
 };
 use futures::future::join_all;
 
-use super::{Proxy, client};
 use crate::cluster::renewals::distant;
 use crate::support::cluster::{Plan, requests};
 use crate::support::process::Process;
+use crate::support::proxy::{Proxy, client};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::session::put_request;

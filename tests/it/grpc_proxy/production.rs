@@ -6,11 +6,11 @@ use serde_json::json;
 
 use super::identity::NO_LOGIN;
 use super::users::read;
-use super::{Proxy, client};
 use crate::audit;
 use crate::support::cluster::production::{APPLICATION, Login};
 use crate::support::cluster::{Cluster, Plan, requests};
 use crate::support::http;
+use crate::support::proxy::{Proxy, client};
 use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::comes_true;
 

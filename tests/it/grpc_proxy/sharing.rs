@@ -7,8 +7,8 @@ use etcd::proto::load::{Limit, LimitDeleteRequest, LimitSetRequest, Subject};
 use serde_json::json;
 
 use super::users::{enable_with, read, user, watch};
-use super::{Proxy, client};
 use crate::audit;
+use crate::support::proxy::{Proxy, client};
 use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::{comes_true, within};

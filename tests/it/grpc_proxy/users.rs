@@ -11,9 +11,9 @@ use etcd::proto::etcdserverpb::{
 use http::HeaderValue;
 use tonic::Code;
 
-use super::{Proxy, client};
 use crate::support::cluster::address;
 use crate::support::pki::Pki;
+use crate::support::proxy::{Proxy, client};
 use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::{comes_true, within};

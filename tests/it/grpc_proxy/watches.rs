@@ -6,10 +6,10 @@ use etcd::proto::etcdserverpb::{
     CompactionRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
 };
 
-use super::{Proxy, client};
 use crate::support::cluster::address;
 use crate::support::cluster::requests::try_get;
 use crate::support::http;
+use crate::support::proxy::{Proxy, client};
 use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::comes_true;

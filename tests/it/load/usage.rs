@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::audit;
-use crate::grpc_proxy::Proxy;
 use crate::support::cluster::requests::{self, put, put_op, refusal};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::{etcdctl, stdout_of};
+use crate::support::proxy::Proxy;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::{LIMIT, comes_true, within};
 use crate::support::{reference, session};

@@ -5,10 +5,10 @@ use std::net::TcpStream;
 use etcd::certs::{Ca, certificates_in};
 use etcd::config::Tls;
 
-use super::api::{APP_SECRET, CA_SECRET, ROOT_SECRET};
-use super::kubelet::Ports;
-use super::set::{StatefulSet, until};
 use crate::support::pki::valid;
+use crate::support::statefulset::api::{APP_SECRET, CA_SECRET, ROOT_SECRET};
+use crate::support::statefulset::kubelet::Ports;
+use crate::support::statefulset::set::{StatefulSet, until};
 
 fn serial(tls: &Tls) -> Vec<u8> {
     certificates_in(tls.cert_file.as_ref().unwrap()).remove(0).serial

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::api::{APP_SECRET, CA_SECRET, NAMESPACE, RECORD};
-use super::kubelet::pod_name;
-use super::set::{StatefulSet, until};
+use crate::support::statefulset::api::{APP_SECRET, CA_SECRET, NAMESPACE, RECORD};
+use crate::support::statefulset::kubelet::pod_name;
+use crate::support::statefulset::set::{StatefulSet, until};
 
 /// Words of advice that is of no use in a pod.
 const FOR_MACHINES: [&str; 7] = [

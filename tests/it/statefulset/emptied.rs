@@ -2,10 +2,10 @@
 
 use etcd::certs::Ca;
 
-use super::api::{CA_SECRET, RECORD};
 use super::restoring::run_job;
-use super::set::{StatefulSet, until};
 use crate::support::pki::valid;
+use crate::support::statefulset::api::{CA_SECRET, RECORD};
+use crate::support::statefulset::set::{StatefulSet, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_majority_that_has_missed_a_recovery_does_not_fill_an_emptied_record() {

@@ -2,9 +2,9 @@
 
 use etcd::config::Tls;
 
-use super::api::{APP_SECRET, CA_SECRET, RECORD, ROOT_SECRET};
-use super::kubelet::{Ports, SERVER_NAME};
-use super::set::{StatefulSet, until};
+use crate::support::statefulset::api::{APP_SECRET, CA_SECRET, RECORD, ROOT_SECRET};
+use crate::support::statefulset::kubelet::{Ports, SERVER_NAME};
+use crate::support::statefulset::set::{StatefulSet, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn pods_found_one_cluster_with_mutual_tls_once_all_are_known_to_be_empty() {

@@ -1,9 +1,9 @@
 //! Pods that come back on empty volumes.
 
-use super::api::{APP_SECRET, RECORD};
-use super::set::{StatefulSet, until};
 use crate::durability::damage::flip_all;
 use crate::support::cluster::requests::try_get;
+use crate::support::statefulset::api::{APP_SECRET, RECORD};
+use crate::support::statefulset::set::{StatefulSet, until};
 use crate::support::writer::Writer;
 
 /// What the line of a pod that cannot join must hold: the cause, and both remedies.

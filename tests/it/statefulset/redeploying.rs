@@ -7,9 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::api::{CA_SECRET, RECORD, ROOT_SECRET};
-use super::set::{StatefulSet, until};
 use crate::support::server::Kind;
+use crate::support::statefulset::api::{CA_SECRET, RECORD, ROOT_SECRET};
+use crate::support::statefulset::set::{StatefulSet, until};
 
 fn replace_objects(set: &StatefulSet) {
     for object in [RECORD, CA_SECRET, ROOT_SECRET] {

@@ -4,9 +4,9 @@ use std::net::Ipv4Addr;
 
 use etcd::proto::etcdserverpb::StatusRequest;
 
-use super::api::RECORD;
-use super::clients::attempt;
-use super::set::{StatefulSet, until};
+use crate::support::statefulset::api::RECORD;
+use crate::support::statefulset::clients::attempt;
+use crate::support::statefulset::set::{StatefulSet, until};
 use crate::support::writer::Writer;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

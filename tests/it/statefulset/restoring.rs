@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use super::api::RECORD;
-use super::set::{StatefulSet, until};
 use crate::support::server::Kind;
+use crate::support::statefulset::api::RECORD;
+use crate::support::statefulset::set::{StatefulSet, until};
 
 /// Does what the chart's Job does, from a snapshot.
 pub(super) fn run_job(set: &StatefulSet, snapshot: &Path, id: &str) {

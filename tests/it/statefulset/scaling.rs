@@ -1,6 +1,6 @@
 //! Changes of `replicas`.
 
-use super::set::StatefulSet;
+use crate::support::statefulset::set::StatefulSet;
 use crate::support::writer::Writer;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

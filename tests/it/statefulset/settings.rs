@@ -1,8 +1,8 @@
 //! Settings with which a pod cannot work.
 
-use super::api::RECORD;
-use super::set::StatefulSet;
 use crate::support::process::Process;
+use crate::support::statefulset::api::RECORD;
+use crate::support::statefulset::set::StatefulSet;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn wrong_settings_end_the_start_with_an_error_that_names_them() {

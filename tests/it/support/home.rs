@@ -91,6 +91,17 @@ impl Home {
         Kind::Ours.daemon(self.dir(), "http", ALONE)
     }
 
+    /// [`Self::daemon`] with a low bcrypt cost and more flags, separated by spaces.
+    pub(crate) fn daemon_with(&self, flags: &str) -> Command {
+        let mut command = self.daemon();
+        command.arg("--bcrypt-cost=4").args(flags.split_whitespace());
+        command
+    }
+
+    pub(crate) fn start(&self, flags: &str) -> Member<'_> {
+        self.serving(Process::start(&mut self.daemon_with(flags)))
+    }
+
     /// Waits until a server that was started here serves.
     pub(crate) fn serving(&self, mut process: Process) -> Member<'_> {
         let address = process.wait_line("the client address", client_address);

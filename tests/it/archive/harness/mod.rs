@@ -19,12 +19,12 @@ pub(super) use agent::Agent;
 
 use crate::durability::full::SmallDisk;
 use crate::durability::power::walk;
-use crate::durability::shim;
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::{printed, succeeds};
 use crate::support::files::copy_dir;
 use crate::support::server::{Kind, Server, alone_flags};
+use crate::support::shim;
 use crate::support::wait::eventually;
 use state::{History, State, connect};
 

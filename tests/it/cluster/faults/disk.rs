@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::{Trial, hold_for, others, rounds};
-use crate::durability::shim;
 use crate::support::allowed::{own_disk, skip};
 use crate::support::cluster::requests::put;
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::Kind;
+use crate::support::shim;
 use crate::support::wait::eventually;
 
 /// Adds the preloaded disk shim to a plan; it reads faults from the file `rules` in each member's

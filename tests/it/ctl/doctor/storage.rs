@@ -4,10 +4,10 @@ use std::fs;
 
 use super::{Operator, advised, assert_has, finding};
 use crate::durability::damage::{flip, flip_all};
-use crate::durability::shim;
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
+use crate::support::shim;
 use crate::support::wait::eventually;
 
 const QUOTA: &str = "--quota-backend-bytes=2000000";

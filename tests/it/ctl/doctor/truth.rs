@@ -9,12 +9,12 @@ use serde_json::Value;
 
 use super::{Operator, SERVING, advised, finding};
 use crate::durability::damage::flip_all;
-use crate::durability::shim;
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::requests::{rpc_briefly, try_get};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::process::Process;
 use crate::support::session;
+use crate::support::shim;
 use crate::support::wait::{LIMIT, comes_true, eventually, eventually_for};
 
 const ALL: [usize; 3] = [0, 1, 2];

@@ -21,8 +21,8 @@ use prost::Message;
 use tokio::net::TcpStream;
 use tonic::{Code, Status};
 
-use crate::grpc_proxy::Proxy;
 use crate::support::cluster::requests::one;
+use crate::support::proxy::Proxy;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{opening, put_request};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Path;
-use crate::durability::shim;
+use crate::support::shim;
 
 /// The default election timeout in milliseconds: 500, or `ETCD_FAULT_ELECTION` on a busy machine.
 fn election() -> u32 {

@@ -18,19 +18,19 @@ use crate::support::process::Process;
 use crate::support::server::Kind;
 
 /// The name by which clients know the cluster.
-pub(super) const SERVER_NAME: &str = "etcd-client.invalid";
+pub(crate) const SERVER_NAME: &str = "etcd-client.invalid";
 const RESTART_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) fn pod_name(ordinal: usize) -> String {
+pub(crate) fn pod_name(ordinal: usize) -> String {
     format!("etcd-{ordinal}")
 }
 
 /// The ports of all pods.
 #[derive(Clone, Copy)]
-pub(super) struct Ports {
-    pub(super) client: u16,
-    pub(super) peer: u16,
-    pub(super) metrics: u16,
+pub(crate) struct Ports {
+    pub(crate) client: u16,
+    pub(crate) peer: u16,
+    pub(crate) metrics: u16,
 }
 
 struct Pod {
@@ -49,10 +49,10 @@ impl Pod {
     }
 }
 
-pub(super) struct Kubelet {
-    pub(super) ports: Ports,
+pub(crate) struct Kubelet {
+    pub(crate) ports: Ports,
     /// Flags that the template of the pods has beyond the chart's.
-    pub(super) flags: Vec<String>,
+    pub(crate) flags: Vec<String>,
     pods: Arc<Mutex<BTreeMap<usize, Pod>>>,
     /// Kept so that a failing test prints their output.
     deleted: Vec<Pod>,
@@ -64,7 +64,7 @@ pub(super) struct Kubelet {
 }
 
 impl Kubelet {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let socket = TcpSocket::new_v4().unwrap();
         let mut ports = std::iter::repeat_with(|| address::reserve().port());
         let peer = ports.find(|port| socket.bind((Ipv4Addr::LOCALHOST, *port).into()).is_ok());
@@ -85,7 +85,7 @@ impl Kubelet {
     }
 
     /// Starts a pod at a new address, on the volume of its ordinal, and returns the address.
-    pub(super) fn create(&mut self, ordinal: usize, api: &Api) -> Ipv4Addr {
+    pub(crate) fn create(&mut self, ordinal: usize, api: &Api) -> Ipv4Addr {
         let (host, scratch, mut command) = self.prepare(ordinal, api);
         let containers = vec![Process::start(&mut command)];
         let pod = Pod { host, scratch, command, containers, is_terminating: false };
@@ -94,7 +94,7 @@ impl Kubelet {
     }
 
     /// The address, the scratch directory and the command of a new pod.
-    pub(super) fn prepare(&mut self, ordinal: usize, api: &Api) -> (Ipv4Addr, PathBuf, Command) {
+    pub(crate) fn prepare(&mut self, ordinal: usize, api: &Api) -> (Ipv4Addr, PathBuf, Command) {
         self.created += 1;
         let host = address::further_host(self.created);
         let scratch = self.dir.path().join(format!("pod-{}", self.created));
@@ -154,12 +154,12 @@ impl Kubelet {
         command
     }
 
-    pub(super) fn peer_url(&self, ordinal: usize) -> String {
+    pub(crate) fn peer_url(&self, ordinal: usize) -> String {
         format!("https://{}.etcd.invalid:{}", pod_name(ordinal), self.ports.peer)
     }
 
     /// Sends SIGTERM, after which the pod is not restarted.
-    pub(super) fn terminate(&self, ordinal: usize) {
+    pub(crate) fn terminate(&self, ordinal: usize) {
         self.with(ordinal, |pod| {
             pod.is_terminating = true;
             if !pod.container().has_ended() {
@@ -169,41 +169,41 @@ impl Kubelet {
     }
 
     /// Kills the container, which is restarted in the same pod.
-    pub(super) fn crash(&self, ordinal: usize) {
+    pub(crate) fn crash(&self, ordinal: usize) {
         self.with(ordinal, |pod| pod.container().kill());
     }
 
     /// Removes a pod, and kills it if it still runs.
-    pub(super) fn remove(&mut self, ordinal: usize) {
+    pub(crate) fn remove(&mut self, ordinal: usize) {
         let mut pod = self.pods.lock().remove(&ordinal).unwrap();
         pod.container().kill();
         self.deleted.push(pod);
     }
 
-    pub(super) fn has_ended(&self, ordinal: usize) -> bool {
+    pub(crate) fn has_ended(&self, ordinal: usize) -> bool {
         self.with(ordinal, |pod| pod.container().has_ended())
     }
 
-    pub(super) fn restarts(&self, ordinal: usize) -> usize {
+    pub(crate) fn restarts(&self, ordinal: usize) -> usize {
         self.with(ordinal, |pod| pod.containers.len() - 1)
     }
 
     /// The output of all containers of a pod.
-    pub(super) fn log(&self, ordinal: usize) -> Vec<String> {
+    pub(crate) fn log(&self, ordinal: usize) -> Vec<String> {
         self.with(ordinal, |pod| pod.containers.iter().flat_map(Process::output).collect())
     }
 
-    pub(super) fn address(&self, ordinal: usize, port: u16) -> SocketAddr {
+    pub(crate) fn address(&self, ordinal: usize, port: u16) -> SocketAddr {
         self.with(ordinal, |pod| (pod.host, port).into())
     }
 
     /// A file beside the pod's `--cert-file`.
-    pub(super) fn pki_file(&self, ordinal: usize, name: &str) -> PathBuf {
+    pub(crate) fn pki_file(&self, ordinal: usize, name: &str) -> PathBuf {
         self.with(ordinal, |pod| pod.scratch.join("pki").join(name))
     }
 
     /// The volume of an ordinal, which outlasts its pods.
-    pub(super) fn volume(&self, ordinal: usize) -> PathBuf {
+    pub(crate) fn volume(&self, ordinal: usize) -> PathBuf {
         self.dir.path().join(format!("volume-{ordinal}"))
     }
 

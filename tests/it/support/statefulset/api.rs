@@ -29,11 +29,11 @@ use tokio_rustls::TlsAcceptor;
 use crate::support::cluster::address;
 use crate::support::pki::{Pki, valid};
 
-pub(super) const NAMESPACE: &str = "shop";
-pub(super) const RECORD: &str = "configmaps/etcd-cluster";
-pub(super) const CA_SECRET: &str = "secrets/etcd-pki";
-pub(super) const ROOT_SECRET: &str = "secrets/etcd-root";
-pub(super) const APP_SECRET: &str = "secrets/etcd-app";
+pub(crate) const NAMESPACE: &str = "shop";
+pub(crate) const RECORD: &str = "configmaps/etcd-cluster";
+pub(crate) const CA_SECRET: &str = "secrets/etcd-pki";
+pub(crate) const ROOT_SECRET: &str = "secrets/etcd-root";
+pub(crate) const APP_SECRET: &str = "secrets/etcd-app";
 
 const OBJECTS: &str = "/api/v1/namespaces/shop/";
 const SCALE: &str = "/apis/apps/v1/namespaces/shop/statefulsets/etcd/scale";
@@ -50,32 +50,32 @@ struct Object {
 }
 
 #[derive(Default)]
-pub(super) struct State {
-    pub(super) replicas: usize,
+pub(crate) struct State {
+    pub(crate) replicas: usize,
     /// The addresses of each pod, by its name.
-    pub(super) endpoints: BTreeMap<String, Vec<Ipv4Addr>>,
+    pub(crate) endpoints: BTreeMap<String, Vec<Ipv4Addr>>,
     /// While set, connections are closed without a response.
-    pub(super) is_down: bool,
-    pub(super) closed_connections: usize,
+    pub(crate) is_down: bool,
+    pub(crate) closed_connections: usize,
     /// The pod that each valid token was given to.
-    pub(super) tokens: BTreeMap<String, String>,
+    pub(crate) tokens: BTreeMap<String, String>,
     /// How often each pod has read the ConfigMap.
-    pub(super) polls: BTreeMap<String, usize>,
+    pub(crate) polls: BTreeMap<String, usize>,
     /// The requests that were malformed, or that the Role does not permit.
-    pub(super) refused: Vec<String>,
+    pub(crate) refused: Vec<String>,
     /// The names of the claims that have a volume.
-    pub(super) claims: Vec<String>,
+    pub(crate) claims: Vec<String>,
     /// As with the Role of a chart before 0.12.0.
-    pub(super) hides_claims: bool,
+    pub(crate) hides_claims: bool,
     /// The objects that do not exist for now.
-    pub(super) pruned: Vec<&'static str>,
+    pub(crate) pruned: Vec<&'static str>,
     /// While set, every request gets 429, and is to be repeated in a minute.
-    pub(super) is_busy: bool,
+    pub(crate) is_busy: bool,
     objects: BTreeMap<String, Object>,
 }
 
-pub(super) struct Api {
-    pub(super) address: SocketAddr,
+pub(crate) struct Api {
+    pub(crate) address: SocketAddr,
     state: Arc<Mutex<State>>,
     pki: Pki,
     _serving: JoinSet<()>,
@@ -83,7 +83,7 @@ pub(super) struct Api {
 
 impl Api {
     /// Serves the objects as the chart declares them: they exist, and are empty.
-    pub(super) fn start(replicas: usize) -> Self {
+    pub(crate) fn start(replicas: usize) -> Self {
         let pki = Pki::new();
         pki.issue("api", Purpose::Server, &[&address::host().to_string()], valid());
         let cert_file = Some(pki.file("api.crt"));
@@ -104,16 +104,16 @@ impl Api {
         Self { address, state, pki, _serving: serving }
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
 
-    pub(super) fn ca_file(&self) -> PathBuf {
+    pub(crate) fn ca_file(&self) -> PathBuf {
         self.pki.file("ca.crt")
     }
 
     /// The keys of an object with their decoded values.
-    pub(super) fn data(&self, object: &str) -> BTreeMap<String, String> {
+    pub(crate) fn data(&self, object: &str) -> BTreeMap<String, String> {
         let mut data = self.state().objects[object].data.clone();
         for value in data.values_mut().filter(|_| is_secret(object)) {
             *value = String::from_utf8(STANDARD.decode(&value).unwrap()).unwrap();
@@ -121,12 +121,12 @@ impl Api {
         data
     }
 
-    pub(super) fn get(&self, object: &str, key: &str) -> Option<String> {
+    pub(crate) fn get(&self, object: &str, key: &str) -> Option<String> {
         self.data(object).remove(key)
     }
 
     /// Sets and removes keys in one step, as `kubectl patch` does.
-    pub(super) fn patch(&self, object: &str, changes: &[(&str, Option<&str>)]) {
+    pub(crate) fn patch(&self, object: &str, changes: &[(&str, Option<&str>)]) {
         let encode = |value: &str| {
             if is_secret(object) { STANDARD.encode(value) } else { value.to_owned() }
         };
@@ -137,7 +137,7 @@ impl Api {
     }
 
     /// Removes every key, as `kubectl replace` with the chart's manifest does.
-    pub(super) fn empty(&self, object: &str) {
+    pub(crate) fn empty(&self, object: &str) {
         let mut state = self.state();
         state.objects.get_mut(object).unwrap().patch(object, &json!({"data": null})).unwrap();
     }

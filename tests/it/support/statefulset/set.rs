@@ -16,7 +16,7 @@ use crate::support::wait::LIMIT;
 
 /// Polls like `comes_true`, but seldom and for longer: a fact here may be several restarts and
 /// changes of members away, and each probe costs a handshake.
-pub(super) async fn until<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn until<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
     let polling = async {
         loop {
             if let Some(value) = probe().await {
@@ -29,22 +29,22 @@ pub(super) async fn until<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<
     result.unwrap_or_else(|_| panic!("waited in vain for: {what}"))
 }
 
-pub(super) struct StatefulSet {
-    pub(super) kubelet: Kubelet,
-    pub(super) api: Api,
+pub(crate) struct StatefulSet {
+    pub(crate) kubelet: Kubelet,
+    pub(crate) api: Api,
     /// Holds the files of clients.
-    pub(super) dir: TempDir,
+    pub(crate) dir: TempDir,
 }
 
 impl StatefulSet {
     /// The objects of the chart, without a pod.
-    pub(super) fn declare(replicas: usize) -> Self {
+    pub(crate) fn declare(replicas: usize) -> Self {
         let dir = tempfile::tempdir().unwrap();
         Self { kubelet: Kubelet::start(), api: Api::start(replicas), dir }
     }
 
     /// Creates all pods and waits until they are voters.
-    pub(super) async fn install(replicas: usize) -> Self {
+    pub(crate) async fn install(replicas: usize) -> Self {
         let mut set = Self::declare(replicas);
         set.create(0..replicas);
         set.voters(replicas).await;
@@ -52,7 +52,7 @@ impl StatefulSet {
     }
 
     /// Creates pods. Each is listed with 127.0.0.1 too, which its connections come from.
-    pub(super) fn create(&mut self, ordinals: impl IntoIterator<Item = usize>) {
+    pub(crate) fn create(&mut self, ordinals: impl IntoIterator<Item = usize>) {
         for ordinal in ordinals {
             let host = self.kubelet.create(ordinal, &self.api);
             self.list(ordinal, &[host, Ipv4Addr::LOCALHOST]);
@@ -60,12 +60,12 @@ impl StatefulSet {
     }
 
     /// Sets the addresses of a pod in the EndpointSlices.
-    pub(super) fn list(&self, ordinal: usize, addresses: &[Ipv4Addr]) {
+    pub(crate) fn list(&self, ordinal: usize, addresses: &[Ipv4Addr]) {
         self.api.state().endpoints.insert(pod_name(ordinal), addresses.to_vec());
     }
 
     /// Deletes pods at once, with a grace period that never ends.
-    pub(super) async fn delete(&mut self, ordinals: impl IntoIterator<Item = usize> + Clone) {
+    pub(crate) async fn delete(&mut self, ordinals: impl IntoIterator<Item = usize> + Clone) {
         for ordinal in ordinals.clone() {
             self.kubelet.terminate(ordinal);
         }
@@ -75,14 +75,14 @@ impl StatefulSet {
     }
 
     /// Waits for a pod that got SIGTERM to exit, and removes it.
-    pub(super) async fn wait_deleted(&mut self, ordinal: usize) {
+    pub(crate) async fn wait_deleted(&mut self, ordinal: usize) {
         let what = format!("pod {ordinal} to exit");
         until(&what, async || self.kubelet.has_ended(ordinal).then_some(())).await;
         self.kill([ordinal]);
     }
 
     /// Deletes pods without a grace period.
-    pub(super) fn kill(&mut self, ordinals: impl IntoIterator<Item = usize>) {
+    pub(crate) fn kill(&mut self, ordinals: impl IntoIterator<Item = usize>) {
         for ordinal in ordinals {
             self.kubelet.remove(ordinal);
             self.api.state().endpoints.remove(&pod_name(ordinal));
@@ -90,7 +90,7 @@ impl StatefulSet {
     }
 
     /// Kills pods, and creates them again on empty volumes.
-    pub(super) fn lose_volumes(&mut self, ordinals: impl IntoIterator<Item = usize> + Clone) {
+    pub(crate) fn lose_volumes(&mut self, ordinals: impl IntoIterator<Item = usize> + Clone) {
         self.kill(ordinals.clone());
         for ordinal in ordinals.clone() {
             std::fs::remove_dir_all(self.kubelet.volume(ordinal)).unwrap();
@@ -99,7 +99,7 @@ impl StatefulSet {
     }
 
     /// Sets `replicas`, and creates or deletes the pods that make the difference.
-    pub(super) async fn scale(&mut self, replicas: usize) {
+    pub(crate) async fn scale(&mut self, replicas: usize) {
         let before = std::mem::replace(&mut self.api.state().replicas, replicas);
         self.create(before..replicas);
         self.delete(replicas..before).await;
@@ -107,7 +107,7 @@ impl StatefulSet {
 
     /// Waits until the first `count` pods are ready and each lists exactly these pods as members,
     /// all voters. Returns their IDs by ordinal.
-    pub(super) async fn voters(&self, count: usize) -> Vec<u64> {
+    pub(crate) async fn voters(&self, count: usize) -> Vec<u64> {
         until(&format!("{count} voters"), async || {
             self.api.get(RECORD, "history")?;
             self.api.get(ROOT_SECRET, "tls.crt")?;
@@ -135,13 +135,13 @@ impl StatefulSet {
     }
 
     /// The status code of a probe on the metrics port; `None` if the pod does not respond.
-    pub(super) async fn probe(&self, ordinal: usize, path: &str) -> Option<u16> {
+    pub(crate) async fn probe(&self, ordinal: usize, path: &str) -> Option<u16> {
         let address = self.kubelet.address(ordinal, self.kubelet.ports.metrics);
         status(TcpStream::connect(address).await.ok()?, path).await
     }
 
     /// Waits until a pod has logged a line with all of these texts.
-    pub(super) async fn logs(&self, ordinal: usize, texts: &[&str]) {
+    pub(crate) async fn logs(&self, ordinal: usize, texts: &[&str]) {
         until(&format!("pod {ordinal} to log {texts:?}"), async || {
             let log = self.kubelet.log(ordinal);
             log.iter().any(|line| texts.iter().all(|text| line.contains(text))).then_some(())
@@ -150,7 +150,7 @@ impl StatefulSet {
     }
 
     /// Waits until a pod has read the ConfigMap `times` more, so that it had occasion to act.
-    pub(super) async fn polls(&self, ordinal: usize, times: usize) {
+    pub(crate) async fn polls(&self, ordinal: usize, times: usize) {
         let count = || self.api.state().polls.get(&pod_name(ordinal)).copied().unwrap_or_default();
         let enough = count() + times;
         let what = format!("pod {ordinal} to read the ConfigMap");
@@ -158,7 +158,7 @@ impl StatefulSet {
     }
 
     /// Checks that pods go on waiting: they are alive, are not ready, and serve no clients.
-    pub(super) async fn keep_waiting(&self, ordinals: impl IntoIterator<Item = usize>) {
+    pub(crate) async fn keep_waiting(&self, ordinals: impl IntoIterator<Item = usize>) {
         let waits = |ordinal| async move {
             until("a live pod", async || self.probe(ordinal, "/livez").await.filter(|s| *s == 200))
                 .await;
@@ -171,7 +171,7 @@ impl StatefulSet {
     }
 
     /// Switches the API off until each of `pods` pods has had occasion to find that out.
-    pub(super) async fn switch_api_off(&self, pods: usize) {
+    pub(crate) async fn switch_api_off(&self, pods: usize) {
         self.api.state().is_down = true;
         let enough = self.api.state().closed_connections + 12 * pods;
         let have_failed = || self.api.state().closed_connections >= enough;
@@ -179,7 +179,7 @@ impl StatefulSet {
     }
 
     /// The names in a volume.
-    pub(super) fn entries(&self, ordinal: usize) -> Vec<String> {
+    pub(crate) fn entries(&self, ordinal: usize) -> Vec<String> {
         let entries = std::fs::read_dir(self.kubelet.volume(ordinal)).unwrap();
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
     }
@@ -197,7 +197,7 @@ impl Drop for StatefulSet {
 }
 
 /// The status code of a GET request; `None` if the connection ends without one.
-pub(super) async fn status(
+pub(crate) async fn status(
     mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin,
     path: &str,
 ) -> Option<u16> {

@@ -28,7 +28,7 @@ use crate::support::writer::Writer;
 const ATTEMPT: Duration = Duration::from_secs(6);
 
 /// The response to a call; `None` if it has failed or timed out.
-pub(super) async fn attempt<T>(
+pub(crate) async fn attempt<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Option<T> {
     tokio::time::timeout(ATTEMPT, call).await.ok()?.ok().map(Response::into_inner)
@@ -36,7 +36,7 @@ pub(super) async fn attempt<T>(
 
 impl StatefulSet {
     /// Writes what a client's Secret holds now to files, as a mount does.
-    pub(super) fn mount(&self, secret: &str) -> Tls {
+    pub(crate) fn mount(&self, secret: &str) -> Tls {
         let data = self.api.data(secret);
         let dir = tempfile::tempdir_in(&self.dir).unwrap().keep();
         let [trusted_ca_file, cert_file, key_file] = ["ca.crt", "tls.crt", "tls.key"].map(|key| {
@@ -47,11 +47,11 @@ impl StatefulSet {
     }
 
     /// A client of one pod, as root.
-    pub(super) fn client(&self, ordinal: usize) -> Client {
+    pub(crate) fn client(&self, ordinal: usize) -> Client {
         self.client_with(ordinal, self.mount(ROOT_SECRET))
     }
 
-    pub(super) fn client_with(&self, ordinal: usize, tls: Tls) -> Client {
+    pub(crate) fn client_with(&self, ordinal: usize, tls: Tls) -> Client {
         let address = self.kubelet.address(ordinal, self.kubelet.ports.client);
         let options = Options {
             endpoints: vec![format!("https://{address}")],
@@ -64,11 +64,11 @@ impl StatefulSet {
     }
 
     /// Runs `etcdctl` with the files that a pod keeps for `kubectl exec`.
-    pub(super) fn exec(&self, ordinal: usize, words: &[&str]) -> Output {
+    pub(crate) fn exec(&self, ordinal: usize, words: &[&str]) -> Output {
         self.exec_command(ordinal).args(words).output().unwrap()
     }
 
-    pub(super) fn exec_command(&self, ordinal: usize) -> Command {
+    pub(crate) fn exec_command(&self, ordinal: usize) -> Command {
         let address = self.kubelet.address(ordinal, self.kubelet.ports.client);
         let mut command = Kind::Ours.command("etcdctl");
         command.env("ETCDCTL_ENDPOINTS", format!("https://{address}"));
@@ -82,7 +82,7 @@ impl StatefulSet {
     }
 
     /// Repeats [`Self::exec`] until it has taken effect, since an election may fail it.
-    pub(super) async fn ensure(&self, ordinal: usize, words: &[&str]) {
+    pub(crate) async fn ensure(&self, ordinal: usize, words: &[&str]) {
         until(&format!("etcdctl {words:?}"), async || {
             let output = self.exec(ordinal, words);
             let errors = String::from_utf8_lossy(&output.stderr);
@@ -94,7 +94,7 @@ impl StatefulSet {
 
     /// Requests `/version` on a port of a pod, and returns the pod's certificate; `None` if the
     /// pod refuses the client's. The pod's is not verified, so that only the pod can refuse.
-    pub(super) async fn admits(
+    pub(crate) async fn admits(
         &self,
         ordinal: usize,
         port: u16,
@@ -112,20 +112,20 @@ impl StatefulSet {
     }
 
     /// The files with which a pod calls its peers.
-    pub(super) fn peer_files(&self, ordinal: usize) -> Tls {
+    pub(crate) fn peer_files(&self, ordinal: usize) -> Tls {
         let [trusted_ca_file, cert_file, key_file] = ["peer-ca.crt", "peer.crt", "peer.key"]
             .map(|name| Some(self.kubelet.pki_file(ordinal, name)));
         Tls { trusted_ca_file, cert_file, key_file, ..Tls::default() }
     }
 
     /// Whether a pod responds to a read of its own store.
-    pub(super) async fn serves(&self, ordinal: usize) -> bool {
+    pub(crate) async fn serves(&self, ordinal: usize) -> bool {
         let request = RangeRequest { serializable: true, ..one("x") };
         rpc_briefly(self.client(ordinal).kv().range(request)).await.is_ok()
     }
 
     /// Puts a key through a pod, with as many attempts as it takes.
-    pub(super) async fn write(&self, ordinal: usize, key: &str) {
+    pub(crate) async fn write(&self, ordinal: usize, key: &str) {
         until(&format!("pod {ordinal} to put {key}"), async || {
             attempt(self.client(ordinal).kv().put(session::put_request(key, "v"))).await
         })
@@ -133,7 +133,7 @@ impl StatefulSet {
     }
 
     /// All keys, read linearizably through a pod.
-    pub(super) async fn keys(&self, ordinal: usize) -> BTreeSet<String> {
+    pub(crate) async fn keys(&self, ordinal: usize) -> BTreeSet<String> {
         let all = RangeRequest { range_end: vec![0].into(), ..one("\0") };
         let response = until(&format!("pod {ordinal} to list the keys"), async || {
             attempt(self.client(ordinal).kv().range(all.clone())).await
@@ -143,7 +143,7 @@ impl StatefulSet {
     }
 
     /// Checks that each of the first `count` pods has these keys and no others.
-    pub(super) async fn hold(&self, count: usize, keys: &[&str]) {
+    pub(crate) async fn hold(&self, count: usize, keys: &[&str]) {
         let keys: BTreeSet<String> = keys.iter().map(ToString::to_string).collect();
         for ordinal in 0..count {
             assert_eq!(self.keys(ordinal).await, keys, "pod {ordinal}");
@@ -153,7 +153,7 @@ impl StatefulSet {
 
 impl Writer {
     /// Writes through `client` until `event` is over and one more put has succeeded.
-    pub(super) async fn during<T>(&mut self, client: Client, event: impl Future<Output = T>) -> T {
+    pub(crate) async fn during<T>(&mut self, client: Client, event: impl Future<Output = T>) -> T {
         let writing = async {
             loop {
                 self.attempt_put(&client).await;
@@ -170,7 +170,7 @@ impl Writer {
     }
 
     /// Checks that each of the first `count` pods has every acknowledged key.
-    pub(super) async fn lost_nothing(&self, set: &StatefulSet, count: usize) {
+    pub(crate) async fn lost_nothing(&self, set: &StatefulSet, count: usize) {
         for ordinal in 0..count {
             let lost = self.lost(&set.keys(ordinal).await);
             assert!(lost.is_empty(), "pod {ordinal} lacks {lost:?}");

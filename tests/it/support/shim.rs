@@ -8,5 +8,5 @@ use crate::support::preload;
 /// The path of the shim library; `shim.c` describes it. Panics without a C compiler.
 pub(crate) fn library() -> &'static Path {
     static LIBRARY: OnceLock<PathBuf> = OnceLock::new();
-    LIBRARY.get_or_init(|| preload::build("shim", "durability/shim.c"))
+    LIBRARY.get_or_init(|| preload::build("shim", "support/shim.c"))
 }
