@@ -152,8 +152,9 @@ impl Process {
     /// Sends a signal by its name. After `STOP` it waits until the process has stopped: the kernel
     /// wakes one thread to stop the others, which run on until that one is scheduled.
     pub(crate) fn signal(&self, name: &str) {
-        let status = Command::new("kill")
-            .args(["-s", name, &self.pid().to_string()])
+        // Every shell has `kill` built in, while a minimal system lacks the program.
+        let status = Command::new("sh")
+            .args(["-c", &format!("kill -s {name} {}", self.pid())])
             .status()
             .unwrap_or_else(|error| panic!("cannot run kill: {error}"));
         assert!(status.success(), "no process {} to send {name} to", self.pid());
