@@ -49,10 +49,16 @@ empty_if_over() { # GIGABYTES FOLDER
   rm -rf --one-file-system "$2"
 }
 
-# Cargo tells by file times whether our crate is fresh, so it could take another checkout's build for this one's.
+clean_own_crates() { # ARGUMENT-OF-CARGO...
+  local packages
+  mapfile -t packages < <(sed -n 's/^\(etcd-[a-z-]*\) = { path = .*/--package=\1/p' Cargo.toml)
+  cargo clean --locked --quiet --package=etcd "${packages[@]}" "$@"
+}
+
+# Cargo tells by file times whether our crates are fresh, so it could take another checkout's build for this one's.
 remove_own_builds() {
   local profile
-  for profile in dev bench; do cargo clean --locked --quiet --package etcd --profile "$profile"; done
+  for profile in dev bench; do clean_own_crates --profile "$profile"; done
   rm -rf "$cache/cargo/tmp"
   [[ ! -d $cache/clients ]] || find "$cache/clients" -maxdepth 1 -type f ! -name '.*' -delete
 }

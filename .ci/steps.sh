@@ -109,6 +109,13 @@ failures_in() { # LOG
 
 count_lines() { cat "$run"/step-*.log | grep -ac "^$1: " || true; } # PREFIX
 
+show_slowest() {
+  local slowest
+  slowest=$(sed -n 's/^test \([^ ]*\) .* <\([0-9]*\)\.[0-9]*s>$/\2 \1/p' "$run"/step-*.log | sort --numeric-sort --reverse |
+    awk 'NR <= 20 { printf "%6d s  %s\n", $1, $2 }')
+  [[ -z $slowest ]] || printf '\n==== the slowest tests ====\n%s\n' "$slowest"
+}
+
 # Fails if a step has.
 summarise() {
   local verdict="all passed"

@@ -7,29 +7,29 @@
 
 use prost::Message;
 
-use crate::api::grpc::fuzz as api;
-use crate::api::json_gateway::fuzz as gateway;
-use crate::archive::fuzz as archive;
-use crate::bootstrap::{Identity, fuzz as bootstrap};
-use crate::certs::fuzz as certs;
-use crate::cli::application::Application;
-use crate::cli::cert;
-use crate::cli::user_certificate::Login;
-use crate::config::fuzz as config;
-use crate::consensus::fuzz as consensus;
-use crate::ctl::fuzz as ctl;
-use crate::issuer::fuzz as issuer;
-use crate::migration::fuzz as migration;
-use crate::proto::peer;
-use crate::state::fuzz as state;
-use crate::statefulset::fuzz as statefulset;
-use crate::storage::fuzz as storage;
-use crate::storage::wal::fuzz as wal;
-use crate::telemetry::logging;
-use crate::tokens::fuzz as tokens;
-use crate::transport::dns::fuzz as dns;
-use crate::transport::fuzz as transport;
-use crate::types::url::Url;
+use etcd_api::grpc::fuzz as api;
+use etcd_api::json_gateway::fuzz as gateway;
+use etcd_backup::migration::fuzz as migration;
+use etcd_base::telemetry::logging;
+use etcd_base::types::url::Url;
+use etcd_cli::application::Application;
+use etcd_cli::cert;
+use etcd_cli::user_certificate::Login;
+use etcd_cluster::startup::{Identity, fuzz as bootstrap};
+use etcd_cluster::statefulset::fuzz as statefulset;
+use etcd_config::fuzz as config;
+use etcd_consensus::fuzz as consensus;
+use etcd_ctl::archive::fuzz as archive;
+use etcd_ctl::fuzz as ctl;
+use etcd_net::transport::dns::fuzz as dns;
+use etcd_net::transport::fuzz as transport;
+use etcd_pki::certs::fuzz as certs;
+use etcd_pki::issuer::fuzz as issuer;
+use etcd_proto::peer;
+use etcd_state::fuzz as state;
+use etcd_state::logins::fuzz as tokens;
+use etcd_storage::fuzz as storage;
+use etcd_storage::wal::fuzz as wal;
 
 /// A fuzz target: feeds arbitrary bytes to one decoder.
 pub type Target = fn(&[u8]);

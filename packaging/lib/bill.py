@@ -36,7 +36,10 @@ def shipped(found):
         ]
         uses[name] = sorted(normal)
         waiting.extend(normal)
-    return uses
+    # The workspace's crates are parts of the root, not components with a licence of their own.
+    root, own = found["resolve"]["root"], set(found["workspace_members"])
+    third_party = {name: used for name, used in uses.items() if name not in own}
+    return {root: sorted({used for name in own & set(uses) for used in uses[name]} - own), **third_party}
 
 
 def purl(package):

@@ -10,18 +10,20 @@ use tonic::Status;
 
 use super::activity::Activity;
 use super::{RateLimits, Tracer, errors};
-use crate::audit::AuditLog;
-use crate::config;
-use crate::consensus::{self, LinearReader, Node, Proposer};
-use crate::lessor::Lessor;
-use crate::maintenance::{CorruptionChecker, CrlExchange, Defragmenter, DiskWatch, NearQuota};
-use crate::proto::etcdserverpb::{AlarmType, Member};
-use crate::state::reader::Hash;
-use crate::state::{ReadError, Reader};
-use crate::telemetry::metrics::Registry;
-use crate::tokens::{Passwords, Provider};
-use crate::types::ids::{ClusterId, MemberId, RequestIds};
-use crate::watch::{Hub, StreamOptions, WatchStream};
+use etcd_audit::AuditLog;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::ids::{ClusterId, MemberId, RequestIds};
+use etcd_cluster::maintenance::{
+    CorruptionChecker, CrlExchange, Defragmenter, DiskWatch, NearQuota,
+};
+use etcd_config as config;
+use etcd_consensus::lessor::Lessor;
+use etcd_consensus::{self as consensus, LinearReader, Node, Proposer};
+use etcd_proto::etcdserverpb::{AlarmType, Member};
+use etcd_state::logins::{Passwords, Provider};
+use etcd_state::reader::Hash;
+use etcd_state::{ReadError, Reader};
+use etcd_watch::{Hub, StreamOptions, WatchStream};
 
 /// How much larger than `--max-request-bytes` a gRPC message may be, so that a request slightly
 /// above the limit gets etcd's own error.

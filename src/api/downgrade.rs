@@ -1,8 +1,8 @@
 //! Validates downgrade requests by the rules of etcd 3.6.
 
-use crate::proto::etcdserverpb::DowngradeRequest;
-use crate::proto::etcdserverpb::downgrade_request::DowngradeAction;
-use crate::types::version::{Level, Minor, is_downgrading};
+use etcd_base::types::version::{Level, Minor, is_downgrading};
+use etcd_proto::etcdserverpb::DowngradeRequest;
+use etcd_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DowngradeError {

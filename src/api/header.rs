@@ -1,7 +1,7 @@
 //! The `ResponseHeader` of gRPC responses.
 
 use super::Backend;
-use crate::proto::etcdserverpb::ResponseHeader;
+use etcd_proto::etcdserverpb::ResponseHeader;
 
 /// This member's header at `revision`, which is zero for responses without a revision.
 pub fn at(backend: &Backend, revision: i64) -> Option<ResponseHeader> {

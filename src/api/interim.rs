@@ -11,8 +11,8 @@ use axum::routing::{any, post};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::http::respond;
-use crate::bootstrap::{GO_LOG_PATH, GoLogEnd, Identity, PREPARED_PATH, Prepared};
-use crate::consensus::recipient;
+use etcd_cluster::startup::{GO_LOG_PATH, GoLogEnd, Identity, PREPARED_PATH, Prepared};
+use etcd_consensus::recipient;
 
 const CONVERTING: &str =
     "this member converts its data directory, or waits for the others to do so\n";

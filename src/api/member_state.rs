@@ -3,12 +3,12 @@
 use super::backend::Backend;
 
 use super::errors;
-use crate::proto::etcdserverpb::{AlarmType, RangeRequest};
-use crate::storage::disk_space::FreeSpace;
+use etcd_proto::etcdserverpb::{AlarmType, RangeRequest};
+use etcd_storage::disk_space::FreeSpace;
 
-use crate::tokens::Provider;
-use crate::transport::Credentials;
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
+use etcd_net::transport::Credentials;
+use etcd_state::logins::Provider;
 
 impl Backend {
     /// Sets `etcd_cluster_version` to the version that clients see, which depends on `--emulated-version`.

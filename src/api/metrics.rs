@@ -7,9 +7,11 @@ use parking_lot::RwLock;
 use tonic::Code;
 
 use super::errors::code_label;
-use crate::proto::etcdserverpb::WatchResponse;
-use crate::telemetry::metrics::{Histogram, IntCounter, IntCounterVec, Registry, Timed, buckets};
-use crate::types::method::{Kind, Method};
+use etcd_base::telemetry::metrics::{
+    Histogram, IntCounter, IntCounterVec, Registry, Timed, buckets,
+};
+use etcd_base::types::method::{Kind, Method};
+use etcd_proto::etcdserverpb::WatchResponse;
 
 const CODES: [Code; 17] = [
     Code::Ok,

@@ -13,10 +13,10 @@ use tonic::service::Routes;
 
 use super::backend::Backend;
 use super::http::{peer_router, respond};
-use crate::lifecycle::Witness;
-use crate::maintenance::LagService;
-use crate::proto::etcdserverpb::Member;
-use crate::types::version::is_downgrading;
+use etcd_base::types::version::is_downgrading;
+use etcd_cluster::maintenance::LagService;
+use etcd_lifecycle::Witness;
+use etcd_proto::etcdserverpb::Member;
 
 const CLUSTER: &str = "x-etcd-cluster-id";
 

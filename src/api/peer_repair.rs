@@ -15,16 +15,16 @@ use tokio::time::timeout;
 
 use super::backend::Backend;
 use super::http::respond;
-use crate::audit::{OK, Pending};
-use crate::bootstrap::{
+use etcd_audit::{OK, Pending};
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::url::Url;
+use etcd_cluster::startup::{
     DEFAULTS_3_3_PATH, REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step,
 };
-use crate::consensus::{Change, ChangeError};
-use crate::lifecycle::{ListedMember, Position, Standing, Witness};
-use crate::proto::etcdserverpb::Member;
-use crate::transport::Identity;
-use crate::types::ids::MemberId;
-use crate::types::url::Url;
+use etcd_consensus::{Change, ChangeError};
+use etcd_lifecycle::{ListedMember, Position, Standing, Witness};
+use etcd_net::transport::Identity;
+use etcd_proto::etcdserverpb::Member;
 
 const UNVERIFIED: &str = "authentication is enabled, and the peer port verifies no certificates, \
     so a machine can only replace a silent voter at its listed peer URLs; make this change with \

@@ -17,9 +17,9 @@ use super::grpc::{Body, CallBody, Deadline, Grpc, Reply, check_head};
 use super::json_gateway;
 use super::stall::TimedBody;
 use super::whole_lines::WholeLines;
-use crate::transport::{Account, Charge, Full, Refusal, RequestBody};
-use crate::types::clock::unix_time;
-use crate::types::method::{Kind, Method};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::method::{Kind, Method};
+use etcd_net::transport::{Account, Charge, Full, Refusal, RequestBody};
 
 /// The memory charged to a connection for each HTTP request: the size of the largest response,
 /// `/metrics`.

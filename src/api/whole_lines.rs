@@ -7,7 +7,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame};
 
-use crate::transport::{Account, Charge, charged};
+use etcd_net::transport::{Account, Charge, charged};
 
 /// A response body with one line per frame. A line is split only if it exceeds the connection's
 /// memory limit.
@@ -86,7 +86,7 @@ mod tests {
     use http_body_util::BodyExt;
 
     use super::*;
-    use crate::transport::{Memory, MemoryLimits};
+    use etcd_net::transport::{Memory, MemoryLimits};
 
     async fn chunks(frames: &'static [&'static str], max_bytes: usize) -> Vec<Bytes> {
         let limits = MemoryLimits { connection: max_bytes, ..MemoryLimits::default() };

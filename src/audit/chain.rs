@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::de::IgnoredAny;
 
 use super::json;
-use crate::types::clock::rfc3339;
-use crate::types::hash::{Sha256, sha256};
+use etcd_base::types::clock::rfc3339;
+use etcd_base::types::hash::{Sha256, sha256};
 
 /// No line is longer, so each fits into a datagram.
 pub(super) const MAX_LINE_BYTES: usize = 64 << 10;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::json;
-use crate::transport::Identity;
-use crate::types::go_formats::hex_id;
-use crate::types::range::KeyRange;
+use etcd_base::types::go_formats::hex_id;
+use etcd_base::types::range::KeyRange;
+use etcd_net::transport::Identity;
 
 /// The result of a request that succeeded.
 pub const OK: &str = "OK";

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use super::chain::{self, MAX_LINE_BYTES, Tail};
 use super::rotated::{open_log, siblings};
 use super::writer::Output;
-use crate::files;
-use crate::telemetry::logging::{Rotating, Rotation};
+use etcd_base::files;
+use etcd_base::telemetry::logging::{Rotating, Rotation};
 
 /// How much of a file's end is searched first for its last intact line.
 const TAIL_BYTES: u64 = 4 * MAX_LINE_BYTES as u64;

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::AuditLog;
 use super::entry::{Entry, Kind};
 use super::queue::Priority;
-use crate::telemetry::metrics::IntCounter;
+use etcd_base::telemetry::metrics::IntCounter;
 
 /// How long a request waits for its line. Shorter than the usual client timeout, so that the client
 /// receives the reason.

@@ -7,8 +7,8 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use super::pending::STORE_TIMEOUT;
-use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
-use crate::types::clock::unix_time;
+use etcd_base::telemetry::metrics::{IntCounter, IntGauge, Registry};
+use etcd_base::types::clock::unix_time;
 
 /// Max bytes of queued lines: a second at the highest rate of requests.
 pub(super) const MAX_BYTES: usize = 16 << 20;

@@ -8,7 +8,7 @@ use flate2::read::MultiGzDecoder;
 
 use super::chain::{self, Digest, Link};
 use super::syslog;
-use crate::files;
+use etcd_base::files;
 
 /// The extensions of compressed files. Only the first can be read.
 const COMPRESSED: [&str; 7] = ["gz", "xz", "zst", "bz2", "lz4", "lzma", "Z"];

@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::chain::Tail;
 use super::syslog::{self, FACILITY, IDENTIFIER, SEVERITY};
 use super::writer::Output;
-use crate::telemetry::logging::journal_message;
-use crate::types::clock::unix_time;
+use etcd_base::telemetry::logging::journal_message;
+use etcd_base::types::clock::unix_time;
 
 /// A receiver that takes nothing for so long counts as failing.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);

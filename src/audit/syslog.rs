@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::telemetry::logging::local;
-use crate::types::clock::rfc3339;
+use etcd_base::telemetry::logging::local;
+use etcd_base::types::clock::rfc3339;
 
 pub(super) const IDENTIFIER: &str = "etcd-audit";
 /// The facility `authpriv`, and the severity `info`.

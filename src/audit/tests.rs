@@ -13,8 +13,8 @@ use super::policy::Policy;
 use super::queue::{MAX_BYTES, Priority, Queue};
 use super::writer::Writer;
 use super::*;
-use crate::transport::Identity;
-use crate::types::certificate::CertificateInfo;
+use etcd_base::types::certificate::CertificateInfo;
+use etcd_net::transport::Identity;
 
 fn request(kind: Kind, user: &str, keys: &[(Access, &[u8], &[u8])]) -> Entry {
     let mut entry = Entry::new(kind, "grpc", "Txn", None);
@@ -84,7 +84,7 @@ fn a_line_has_the_documented_form() {
          \"keys\":[{{\"op\":\"put\",\"key\":\"a\"}}],\"result\":\"OK\",\"prev\":\"{}\"",
         "0".repeat(64)
     );
-    let hash = hex(&crate::types::hash::sha256(hashed.as_bytes()));
+    let hash = hex(&etcd_base::types::hash::sha256(hashed.as_bytes()));
     assert_eq!(line, format!("{hashed},\"hash\":\"{hash}\"}}\n"));
 }
 

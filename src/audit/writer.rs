@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use super::chain::{Chain, Tail};
 use super::entry::{DROPPED, Entry, OK, STOP};
 use super::queue::{Batch, Priority, Queue};
-use crate::config::AuditMode;
-use crate::telemetry::metrics::{IntCounter, Registry};
-use crate::types::clock::unix_time;
+use etcd_base::telemetry::metrics::{IntCounter, Registry};
+use etcd_base::types::clock::unix_time;
+use etcd_config::AuditMode;
 
 /// How long lines that no request waits for may stay unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);

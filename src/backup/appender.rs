@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::error::BackupError;
-use crate::consensus::RestorePoint;
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ProposalBatch, Request};
-use crate::state::{Entry, Machine, Payload};
+use etcd_consensus::RestorePoint;
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ProposalBatch, Request};
+use etcd_state::{Entry, Machine, Payload};
 
 pub struct Appender<'a> {
     pub machine: &'a mut Machine,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::client::Client;
-use crate::proto::members::EncryptionRequest;
+use etcd_net::client::Client;
+use etcd_proto::members::EncryptionRequest;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

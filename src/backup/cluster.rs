@@ -6,19 +6,19 @@ use tonic::{Code, IntoRequest, Response, Status};
 
 use super::download::download_to_scratch;
 use super::error::BackupError;
-use crate::client::Client;
-use crate::client::watch::Watch;
-use crate::export::WITHOUT_KEYS;
-use crate::proto::etcdserverpb::{
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::range::UNBOUNDED;
+use etcd_cluster::go_snapshot::WITHOUT_KEYS;
+use etcd_net::client::Client;
+use etcd_net::client::watch::Watch;
+use etcd_proto::etcdserverpb::{
     AuthStatusRequest, AuthUserListRequest, HashKvRequest, HashKvResponse, LeaseLeasesRequest,
     LeaseTimeToLiveRequest, RangeRequest, ResponseHeader, SnapshotRequest, WatchCreateRequest,
 };
-use crate::proto::internal::AllLimits;
-use crate::proto::load::LimitListRequest;
-use crate::state::lease::Lease;
-use crate::storage::scratch::ScratchFile;
-use crate::types::ids::LeaseId;
-use crate::types::range::UNBOUNDED;
+use etcd_proto::internal::AllLimits;
+use etcd_proto::load::LimitListRequest;
+use etcd_state::lease::Lease;
+use etcd_storage::scratch::ScratchFile;
 
 /// Maximum number of concurrent `LeaseTimeToLive` requests.
 const CONCURRENT_REQUESTS: usize = 64;

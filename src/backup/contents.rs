@@ -8,18 +8,18 @@ use prost::Message;
 use serde::Deserialize;
 
 use super::error::BackupError;
-use crate::consensus::Member;
-use crate::export::schema::{LIMITS, V2_TRIMMED};
-use crate::proto::authpb::{Role, User};
-use crate::proto::etcdserverpb::{AlarmMember, AlarmType};
-use crate::proto::internal::AllLimits;
-use crate::proto::load::Limit;
-use crate::state::lease::Lease;
-use crate::storage::bbolt::read::{Bolt, Pairs};
-use crate::storage::read_at::ReadAt;
-use crate::types::hash::Sha256;
-use crate::types::ids::MemberId;
-use crate::types::revision::Revision;
+use etcd_base::types::hash::Sha256;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::revision::Revision;
+use etcd_cluster::go_snapshot::schema::{LIMITS, V2_TRIMMED};
+use etcd_consensus::Member;
+use etcd_proto::authpb::{Role, User};
+use etcd_proto::etcdserverpb::{AlarmMember, AlarmType};
+use etcd_proto::internal::AllLimits;
+use etcd_proto::load::Limit;
+use etcd_state::lease::Lease;
+use etcd_storage::bbolt::read::{Bolt, Pairs};
+use etcd_storage::read_at::ReadAt;
 
 /// A bbolt file's length is a multiple of this; a snapshot's is 32 bytes more, for the SHA-256.
 const PAGE: u64 = 512;

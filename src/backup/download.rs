@@ -13,9 +13,9 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::Status;
 
 use super::encryption::Recipients;
-use crate::proto::etcdserverpb::SnapshotResponse;
-use crate::storage::scratch::ScratchFile;
-use crate::types::hash::Sha256;
+use etcd_base::types::hash::Sha256;
+use etcd_proto::etcdserverpb::SnapshotResponse;
+use etcd_storage::scratch::ScratchFile;
 
 /// A bbolt file's length is a multiple of this, so any remainder is the appended checksum.
 const PAGE: u64 = 512;
@@ -217,7 +217,7 @@ impl TrailingHash {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::hash::sha256;
+    use etcd_base::types::hash::sha256;
 
     #[tokio::test]
     async fn a_download_over_several_syncs_is_whole() {

@@ -9,9 +9,9 @@ use age::stream::{StreamReader, StreamWriter};
 use age::{Decryptor, Encryptor, IdentityFile};
 use zeroize::Zeroizing;
 
-use crate::args::secret;
-use crate::files;
-use crate::types::signatures::FIPS;
+use etcd_base::args::secret;
+use etcd_base::files;
+use etcd_base::types::signatures::FIPS;
 
 const MAGIC: &[u8] = b"age-encryption.org/";
 const POST_QUANTUM_PREFIX: &str = "age1pq1";
@@ -213,21 +213,24 @@ pub fn generate(is_post_quantum: bool) -> Result<KeyPair, String> {
     Ok(KeyPair { identity: Zeroizing::new(identity), recipient })
 }
 
-#[cfg(test)]
-pub(crate) mod tests {
-    use super::*;
+/// A new key pair for a test.
+#[cfg(any(test, feature = "testing"))]
+#[expect(clippy::unwrap_used, reason = "a panic fails the test")]
+pub fn test_keys(is_post_quantum: bool) -> (Recipients, Identities) {
+    let pair = generate(is_post_quantum).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), pair.identity.as_bytes()).unwrap();
+    let identities = Identities::read(&[file.path().to_owned()]).unwrap();
+    (Recipients::parse(&[pair.recipient]).unwrap(), identities)
+}
 
-    pub(crate) fn keys(is_post_quantum: bool) -> (Recipients, Identities) {
-        let pair = generate(is_post_quantum).unwrap();
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), pair.identity.as_bytes()).unwrap();
-        let identities = Identities::read(&[file.path().to_owned()]).unwrap();
-        (Recipients::parse(&[pair.recipient]).unwrap(), identities)
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
     #[test]
     fn the_text_of_recipients_ignores_order_and_repetition() {
-        let [a, b] = [false; 2].map(|kind| keys(kind).0.text());
+        let [a, b] = [false; 2].map(|kind| test_keys(kind).0.text());
         let text = |keys: &[String]| Recipients::parse(keys).unwrap().text();
         assert_eq!(text(&[a.clone(), b.clone(), a.clone()]), text(&[b, a]));
     }
@@ -240,7 +243,9 @@ pub(crate) mod tests {
         let error = refusal(&[secret.to_owned()]);
         assert!(error.contains("private key") && !error.contains(secret), "{error}");
         assert!(refusal(&["age1\x1b".to_owned()]).starts_with("\"age1\\u{1b}\" is not an age"));
-        assert!(refusal(&[pair.recipient.clone(), keys(true).0.text()]).contains("post-quantum"));
+        assert!(
+            refusal(&[pair.recipient.clone(), test_keys(true).0.text()]).contains("post-quantum")
+        );
 
         let file = tempfile::NamedTempFile::new().unwrap();
         let cut = &secret[..secret.len() - 1];

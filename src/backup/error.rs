@@ -7,11 +7,11 @@ use tonic::Status;
 
 #[cfg(feature = "tools")]
 use super::download::DownloadError;
-use crate::consensus::ConsensusError;
-use crate::state::{ApplyError, ReadError, StateError};
-use crate::storage::StorageError;
-use crate::storage::bbolt::read::BoltError;
-use crate::types::hash::Sha256;
+use etcd_base::types::hash::Sha256;
+use etcd_consensus::ConsensusError;
+use etcd_state::{ApplyError, ReadError, StateError};
+use etcd_storage::StorageError;
+use etcd_storage::bbolt::read::BoltError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {

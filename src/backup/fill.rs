@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::contents::Contents;
 use super::error::BackupError;
-use crate::consensus::RestorePoint;
-use crate::state::{self, Built, StateMetadata};
-use crate::storage::StorageError;
-use crate::storage::encryption::Cipher;
-use crate::storage::engine::{self, Engine};
-use crate::storage::new_data_dir::NewDataDir;
+use etcd_consensus::RestorePoint;
+use etcd_state::{self as state, Built, StateMetadata};
+use etcd_storage::StorageError;
+use etcd_storage::encryption::Cipher;
+use etcd_storage::engine::{self, Engine};
+use etcd_storage::new_data_dir::NewDataDir;
 
 /// Block cache size of a state database while it is filled.
 const CACHE: u64 = 1 << 20;

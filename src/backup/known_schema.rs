@@ -4,8 +4,8 @@ use prost::Message;
 
 use super::contents::Contents;
 use super::error::BackupError;
-use crate::proto::etcdserverpb::{AlarmMember, AlarmType};
-use crate::types::version::Minor;
+use etcd_base::types::version::Minor;
+use etcd_proto::etcdserverpb::{AlarmMember, AlarmType};
 
 /// The newest storage version that this release can import.
 const MAX_STORAGE_VERSION: &str = "3.7";

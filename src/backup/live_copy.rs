@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 
 use super::offline::{self, Purpose};
 use super::own_data::MemberDirs;
-use crate::files::{self, Reading};
-use crate::storage::StorageError;
-use crate::storage::datadir::{StoreFiles, as_owner, is_empty, segments};
-use crate::storage::encryption::MasterKeys;
-use crate::storage::new_data_dir::NewDataDir;
-use crate::storage::wal::{Wal, WalOptions};
+use etcd_base::files::{self, Reading};
+use etcd_storage::StorageError;
+use etcd_storage::datadir::{StoreFiles, as_owner, is_empty, segments};
+use etcd_storage::encryption::MasterKeys;
+use etcd_storage::new_data_dir::NewDataDir;
+use etcd_storage::wal::{Wal, WalOptions};
 
 /// Max attempts to get a consistent copy of a running member's data directory.
 const MAX_ATTEMPTS: usize = 5;

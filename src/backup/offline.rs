@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use super::BackupError;
-use crate::state::{self, Machine, Reader};
-use crate::storage::encryption::Cipher;
-use crate::storage::engine::{self, Engine};
-use crate::telemetry::metrics::Registry;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_state::{self as state, Machine, Reader};
+use etcd_storage::encryption::Cipher;
+use etcd_storage::engine::{self, Engine};
 
 pub enum Purpose {
     /// Records are read once, so their values are not cached.

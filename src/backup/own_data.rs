@@ -7,12 +7,12 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::files::{self, Reading};
-use crate::storage::StorageError;
-use crate::storage::datadir::{DataDir, StoreFiles, as_owner, segments};
-use crate::storage::encryption::MasterKeys;
-use crate::storage::engine::{self, Engine, Space};
-use crate::storage::new_data_dir::NewDataDir;
+use etcd_base::files::{self, Reading};
+use etcd_storage::StorageError;
+use etcd_storage::datadir::{DataDir, StoreFiles, as_owner, segments};
+use etcd_storage::encryption::MasterKeys;
+use etcd_storage::engine::{self, Engine, Space};
+use etcd_storage::new_data_dir::NewDataDir;
 
 /// Where a member keeps its files.
 #[derive(Clone, Copy, Debug)]

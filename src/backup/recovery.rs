@@ -5,12 +5,12 @@ use std::sync::atomic::AtomicBool;
 use super::contents::Contents;
 use super::error::BackupError;
 use super::fill::{fill, metadata, open};
-use crate::consensus::{Founding, RestorePoint};
-use crate::lifecycle::RecoveryPlan;
-use crate::state::StateMetadata;
-use crate::storage::new_data_dir::NewDataDir;
-use crate::types::history::HistoryId;
-use crate::types::ids::MemberId;
+use etcd_base::types::history::HistoryId;
+use etcd_base::types::ids::MemberId;
+use etcd_consensus::{Founding, RestorePoint};
+use etcd_lifecycle::RecoveryPlan;
+use etcd_state::StateMetadata;
+use etcd_storage::new_data_dir::NewDataDir;
 
 /// Fills `new` with `contents`, whose revision is raised by `bump`. Returns the new revision.
 pub fn build(

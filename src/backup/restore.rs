@@ -8,13 +8,13 @@ use super::error::BackupError;
 use super::fill::{fill, metadata, open};
 use super::own_data::snapshot::read;
 use super::snapshot_file;
-use crate::consensus::{Founding, RestorePoint};
-use crate::export::schema::TAKEOVER;
-use crate::state::{Built, StateMetadata};
-use crate::storage::datadir::StoppedMember;
-use crate::storage::encryption::MasterKeys;
-use crate::storage::new_data_dir::NewDataDir;
-use crate::types::origin::Origin;
+use etcd_base::types::origin::Origin;
+use etcd_cluster::go_snapshot::schema::TAKEOVER;
+use etcd_consensus::{Founding, RestorePoint};
+use etcd_state::{Built, StateMetadata};
+use etcd_storage::datadir::StoppedMember;
+use etcd_storage::encryption::MasterKeys;
+use etcd_storage::new_data_dir::NewDataDir;
 
 #[derive(Clone)]
 pub struct Snapshot<'a> {

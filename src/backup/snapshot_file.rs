@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use super::contents::Contents;
 use super::encryption::{self, Identities};
 use super::error::BackupError;
-use crate::files;
-use crate::storage::read_at::ReadAt;
+use etcd_base::files;
+use etcd_storage::read_at::ReadAt;
 
 /// Like [`Contents::read`], for a plain or an encrypted file.
 pub fn open(

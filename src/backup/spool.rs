@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Notify;
 
-use crate::storage::scratch::ScratchFile;
+use etcd_storage::scratch::ScratchFile;
 
 /// Bytes of the length prefix before each message in the spool file.
 const HEAD: usize = 8;
@@ -74,7 +74,7 @@ impl Spool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::etcdserverpb::WatchResponse;
+    use etcd_proto::etcdserverpb::WatchResponse;
 
     #[test]
     fn responses_come_out_in_order_and_leave_no_bytes() {

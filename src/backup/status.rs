@@ -7,9 +7,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::contents::Contents;
 use super::error::BackupError;
-use crate::proto::mvccpb::KeyValue;
-use crate::state::{Hash, hash_history};
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
+use etcd_proto::mvccpb::KeyValue;
+use etcd_state::{Hash, hash_history};
 
 /// Maximum number of damaged pages that an error lists.
 const MAX_LISTED_ERRORS: usize = 100;

@@ -6,12 +6,12 @@ use prost::Message;
 
 use super::contents::{Contents, entry};
 use super::error::BackupError;
-use crate::proto::etcdserverpb::ResponseHeader;
-use crate::proto::load::{Space, UsageRequest, UsageResponse};
-use crate::proto::mvccpb::KeyValue;
-use crate::state::usage::Aggregator;
-use crate::types::range::V2_PREFIX;
-use crate::types::revision::Revision;
+use etcd_base::types::range::V2_PREFIX;
+use etcd_base::types::revision::Revision;
+use etcd_proto::etcdserverpb::ResponseHeader;
+use etcd_proto::load::{Space, UsageRequest, UsageResponse};
+use etcd_proto::mvccpb::KeyValue;
+use etcd_state::usage::Aggregator;
 
 /// The `Usage` that a server with this database would return. Holds each key with the prefix in
 /// memory, but no value.

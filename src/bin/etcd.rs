@@ -44,17 +44,19 @@ fn run() -> ExitCode {
         }
         Some((first, rest)) if first == "reload" => return print_exit(&cli::reload::run(rest)),
         Some((first, rest)) if first == "cert" => return cli::cert::run(rest, environment()),
-        Some((first, rest)) if first == "rejoin" => return cli::cert::rejoin(rest, environment()),
+        Some((first, rest)) if first == "rejoin" => {
+            return cli::machine::rejoin(rest, environment());
+        }
         #[cfg(feature = "tools")]
         Some((first, rest)) if first == "recover" => {
-            return cli::cert::recover(rest, environment());
+            return cli::machine::recover(rest, environment());
         }
         Some((first, _)) if first == "completion" => return cli::daemon::completion(&arguments),
         Some((first, rest)) if first == "gateway" => {
             return print_exit(&cli::tcp_gateway::run(rest));
         }
         Some((first, rest)) if first == "grpc-proxy" => {
-            return match cli::grpc_proxy::run(rest) {
+            return match etcd_proxy::command::run(rest) {
                 Ok(signal) => end_by(signal.number()),
                 Err(exit) => print_exit(&exit),
             };

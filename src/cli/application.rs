@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::certs::{CertError, Files, Layout, Purpose, read_json};
-use crate::files::{Resolved, parent};
+use etcd_base::files::{Resolved, parent};
+use etcd_pki::certs::{CertError, Files, Layout, Purpose, read_json};
 
 pub const DEFAULT_DIR: &str = "/etc/etcd/applications";
 

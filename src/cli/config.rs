@@ -4,12 +4,12 @@
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
-use crate::config::{
-    self, Checked, Config, Encryption, Exit, KeySource, Launch, Loaded, Service, Tls,
+use etcd_base::types::clock::unix_time;
+use etcd_config::key_sources;
+use etcd_config::{
+    self as config, Checked, Config, Encryption, Exit, KeySource, Launch, Loaded, Service, Tls,
 };
-use crate::key_sources;
-use crate::transport::Material;
-use crate::types::clock::unix_time;
+use etcd_net::transport::Material;
 
 const USAGE: &str = "\
 Usage:

@@ -10,10 +10,10 @@ use super::cert::commands as cert;
 use super::command::completion::{Shell, script};
 use super::command::dispatch::{finish, resolve};
 use super::command::{Arguments, Command, Environment, Tool, help};
-use super::{grpc_proxy, preflight, tcp_gateway};
-use crate::types::version::Level;
+use super::{grpc_proxy_flags, machine, preflight, tcp_gateway};
+use etcd_base::types::version::Level;
 
-pub(in crate::cli) static ETCD: Tool = Tool {
+pub(crate) static ETCD: Tool = Tool {
     name: "etcd",
     commands: COMMANDS,
     global: &[],
@@ -32,8 +32,8 @@ static COMMANDS: &[&Command] = &[
     &cert::init::COMMAND,
     &cert::serve::COMMAND,
     &cert::token::COMMAND,
-    &cert::join::COMMAND,
-    &cert::leave::COMMAND,
+    &machine::join::COMMAND,
+    &machine::leave::COMMAND,
     &cert::issue::COMMAND,
     &cert::status::COMMAND,
     &cert::list::COMMAND,
@@ -77,7 +77,10 @@ static COMMANDS: &[&Command] = &[
     &command("gateway", "Runs the TCP proxy"),
     &Command { flags: tcp_gateway::FLAGS, ..command("gateway start", "Starts the TCP proxy") },
     &command("grpc-proxy", "Runs the gRPC proxy"),
-    &Command { flags: grpc_proxy::FLAGS, ..command("grpc-proxy start", "Starts the gRPC proxy") },
+    &Command {
+        flags: grpc_proxy_flags::FLAGS,
+        ..command("grpc-proxy start", "Starts the gRPC proxy")
+    },
     &command("label-pods", "Labels the pods of an earlier Helm chart"),
     &Command {
         flags: preflight::FLAGS,
@@ -85,8 +88,8 @@ static COMMANDS: &[&Command] = &[
         ..command("preflight", "Checks whether this program can replace a Go etcd")
     },
     #[cfg(feature = "tools")]
-    &super::cert::recovery::COMMAND,
-    &cert::rejoin::COMMAND,
+    &machine::recovery::COMMAND,
+    &machine::rejoin::COMMAND,
     &command("reload", "Sends SIGHUP to a server or an issuer"),
 ];
 
@@ -107,7 +110,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::args::Kind;
+    use etcd_base::args::Kind;
 
     /// The completion scripts have one list of the flags that take a value.
     #[test]

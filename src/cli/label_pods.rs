@@ -2,9 +2,9 @@
 
 use std::ffi::OsString;
 
-use crate::cli::command::runtime::block_on;
-use crate::config::Exit;
-use crate::statefulset::label_pods;
+use crate::command::runtime::block_on;
+use etcd_cluster::statefulset::label_pods;
+use etcd_config::Exit;
 
 const USAGE: &str = "\
 Usage:

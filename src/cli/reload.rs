@@ -5,7 +5,7 @@ use std::ffi::OsString;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::config::Exit;
+use etcd_config::Exit;
 
 const USAGE: &str = "\
 Usage:

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::client::{Resolver, Service};
+use etcd_net::client::{Resolver, Service};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Discovered {

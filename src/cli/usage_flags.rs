@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::args::{Flag, Values};
-use crate::cli::command::failure::Failure;
-use crate::proto::load::UsageRequest;
-use crate::state::usage::{MAX_DEPTH, MAX_LIMIT, MAX_SEPARATOR_BYTES};
+use crate::command::failure::Failure;
+use etcd_base::args::{Flag, Values};
+use etcd_proto::load::UsageRequest;
+use etcd_state::usage::{MAX_DEPTH, MAX_LIMIT, MAX_SEPARATOR_BYTES};
 
 /// The default reaches Kubernetes' deepest resource types, `/registry/GROUP/TYPE/`.
 pub const DEPTH: Flag<u64> = Flag::new("depth", "levels below the prefix").default("4");

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::certs::{
+use etcd_base::types::clock::unix_time;
+use etcd_cluster::renewal::{Outcome, Renewal, Signer, TrustUpdater};
+use etcd_pki::certs::{
     CertError, Files, Layout, New, Owner, Present, Purpose, Wanted, check_name, read, verdict,
     write_all,
 };
-use crate::issuer::{IssuerAddress, IssuerError};
-use crate::renewal::{Outcome, Renewal, Signer, TrustUpdater};
-use crate::types::clock::unix_time;
+use etcd_pki::issuer::{IssuerAddress, IssuerError};
 
 /// `$XDG_CONFIG_HOME/etcdctl`, given a way to look up variables.
 pub fn config_dir<'a>(variable: impl Fn(&str) -> Option<&'a str>) -> Option<PathBuf> {

@@ -10,9 +10,9 @@ use std::{fs, iter};
 
 use super::settings::member::Member;
 use super::stack::{Layer, Stack};
-use crate::lifecycle::{Contents, MemberDir};
-use crate::storage::StorageError;
-use crate::storage::datadir::{inspect, may_hold_data};
+use etcd_lifecycle::{Contents, MemberDir};
+use etcd_storage::StorageError;
+use etcd_storage::datadir::{inspect, may_hold_data};
 
 const REMEDY: &str = "name the directory to use with --data-dir or ETCD_DATA_DIR";
 

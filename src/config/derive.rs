@@ -8,7 +8,7 @@ use super::settings::cluster::Cluster;
 use super::settings::member::Member;
 use super::stack::Stack;
 use super::value::Urls;
-use crate::types::url::Url;
+use etcd_base::types::url::Url;
 
 /// Adds the derived values to `stack` and returns notes to log. `host` yields the address by which
 /// other machines reach this one.
@@ -77,8 +77,7 @@ mod tests {
     fn settings(pairs: &[(&str, &str)]) -> Stack {
         let args: Vec<_> =
             pairs.iter().map(|(flag, text)| format!("--{flag}={text}").into()).collect();
-        crate::config::settings::defaults()
-            .with(&crate::config::flags::parse(&args).unwrap().entries)
+        crate::settings::defaults().with(&crate::flags::parse(&args).unwrap().entries)
     }
 
     const HOST: fn() -> Option<IpAddr> = || Some(IpAddr::from([10, 0, 0, 7]));

@@ -10,7 +10,7 @@ use super::settings::process::General;
 use super::stack::{Entry, Origin};
 use super::value::Kind;
 use super::{invisible, settings};
-use crate::args::suggest::nearest;
+use etcd_base::args::suggest::nearest;
 
 #[derive(Debug, Default)]
 pub(super) struct Environment {
@@ -76,7 +76,7 @@ fn meant(name: &str) -> Option<&'static str> {
 }
 
 /// Each unknown variable that resembles a security setting which is not set, and its right name.
-pub(crate) fn misspelt_protections<'a>(
+pub fn misspelt_protections<'a>(
     variables: &'a [(String, String)],
     provenance: &[Provenance],
 ) -> Vec<(&'a str, String)> {

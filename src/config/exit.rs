@@ -5,8 +5,8 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 
 use super::check::UNADVERTISED;
-use crate::types::clock::unix_time;
-use crate::types::version::{self, Level};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::version::{self, Level};
 
 /// The result of `--help`, `--version` or an invalid configuration: what to print before exiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +95,8 @@ impl Exit {
     }
 
     /// The reasons for a refused start, without the log format around them.
-    pub(crate) fn reasons(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn reasons(&self) -> Vec<String> {
         let logged = self.stderr.lines().filter_map(|line| {
             Some(serde_json::from_str::<Value>(line).ok()?["error"].as_str()?.to_owned())
         });

@@ -12,9 +12,9 @@ use super::stack::{Entry, Origin};
 use super::value::Kind;
 use super::yaml::{self, Content, Node, dialect};
 use super::{invisible, settings};
-use crate::args::suggest::nearest;
-use crate::files;
-use crate::types::go_formats::syntax as go_syntax;
+use etcd_base::args::suggest::nearest;
+use etcd_base::files;
+use etcd_base::types::go_formats::syntax as go_syntax;
 use ignored::Ignored;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;

@@ -6,8 +6,8 @@ use super::schema::Setting;
 use super::stack::{Entry, Origin};
 use super::value::Kind;
 use super::{invisible, settings};
-use crate::args::suggest::nearest;
-use crate::args::{self, Dialect, FlagSet, Spec, SyntaxErrorKind, Token, Tokenizer};
+use etcd_base::args::suggest::nearest;
+use etcd_base::args::{self, Dialect, FlagSet, Spec, SyntaxErrorKind, Token, Tokenizer};
 
 #[derive(Debug, Default)]
 pub(super) struct CommandLine {
@@ -32,7 +32,7 @@ impl FlagSet for ServerFlags {
 }
 
 /// The server's flags that have an effect, for shell completion. Their values are not typed.
-pub(crate) fn server_flags() -> impl Iterator<Item = Spec> {
+pub fn server_flags() -> impl Iterator<Item = Spec> {
     let flags = settings::all().filter(|flag| flag.no_effect.is_none() && !flag.is_gate());
     flags.map(|flag| {
         let kind = if ServerFlags::is_bool(&flag) { args::Kind::Bool } else { args::Kind::String };

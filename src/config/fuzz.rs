@@ -6,14 +6,14 @@ use std::os::unix::ffi::OsStrExt;
 
 use super::settings::{self, auth, features, initial_cluster};
 use super::{MemberFile, env, environment_file, file, flags};
-use crate::types::fuzz::Seed;
-use crate::types::go_formats::syntax as go_syntax;
+use etcd_base::types::fuzz::Seed;
+use etcd_base::types::go_formats::syntax as go_syntax;
 
-pub(crate) fn file(bytes: &[u8]) {
+pub fn file(bytes: &[u8]) {
     let _ = file::parse("etcd.yaml", &String::from_utf8_lossy(bytes));
 }
 
-pub(crate) fn member_file(bytes: &[u8]) {
+pub fn member_file(bytes: &[u8]) {
     if let Ok(file) = serde_json::from_slice::<MemberFile>(bytes) {
         let again = serde_json::to_vec(&file).and_then(|json| serde_json::from_slice(&json));
         assert_eq!(Some(file), again.ok());
@@ -21,14 +21,14 @@ pub(crate) fn member_file(bytes: &[u8]) {
 }
 
 /// Parses a command line whose arguments are separated by zero bytes.
-pub(crate) fn flags(bytes: &[u8]) {
+pub fn flags(bytes: &[u8]) {
     let words = bytes.split(|byte| *byte == 0).map(std::ffi::OsStr::from_bytes);
     let words: Vec<OsString> = words.map(ToOwned::to_owned).collect();
     let _ = flags::parse(&words);
 }
 
 /// Parses an environment in the format of `/proc/PID/environ`, and in that of systemd's files.
-pub(crate) fn variables(bytes: &[u8]) {
+pub fn variables(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let _ = environment_file::parse(&text);
     let pairs = text.split('\0').filter_map(|variable| variable.split_once('='));
@@ -42,7 +42,7 @@ pub(crate) fn variables(bytes: &[u8]) {
 }
 
 /// Parses the text as a value of every setting, and checks that durations survive a round trip.
-pub(crate) fn value(bytes: &[u8]) {
+pub fn value(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     for setting in settings::all() {
         let _ = setting.kind.parse(&text);
@@ -59,7 +59,7 @@ pub(crate) fn value(bytes: &[u8]) {
     }
 }
 
-pub(crate) fn seeds() -> Vec<Seed> {
+pub fn seeds() -> Vec<Seed> {
     let file = "name: one\nlisten-client-urls: http://127.0.0.1:2379,https://[::1]:1\n\
                 client-transport-security:\n  cert-file: 'a'\n  client-cert-auth: true\n\
                 snapshot-count: 10\n# end\n";

@@ -94,7 +94,7 @@ fn yaml_default(setting: &Setting) -> String {
 
 /// Compares `generated` with the part of `file` between `start` and `end`, or to its end.
 fn check_or_write(file: &str, start: &str, end: Option<&str>, generated: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
     let text = fs::read_to_string(&path).unwrap();
     let (head, rest) = text.split_once(start).unwrap();
     let tail = end.map_or("", |end| &rest[rest.find(end).unwrap()..]);
@@ -102,7 +102,7 @@ fn check_or_write(file: &str, start: &str, end: Option<&str>, generated: &str) {
     if env::var_os("ETCD_WRITE_DOCS").is_some() {
         fs::write(&path, &expected).unwrap();
     } else {
-        let update = "ETCD_WRITE_DOCS=1 cargo test --lib config::generated";
+        let update = "ETCD_WRITE_DOCS=1 cargo test -p etcd-config generated";
         assert!(text == expected, "{file} is out of date; run {update}");
     }
 }

@@ -15,7 +15,7 @@ use super::{
     default_data_dir, derive, discovery_service, env, file, flags, help, invisible, member_file,
     overrides, pki,
 };
-use crate::args::secret;
+use etcd_base::args::secret;
 
 /// A valid configuration, and the messages to log about it.
 #[derive(Clone, Debug)]
@@ -86,9 +86,9 @@ pub struct Launch {
     pub args: Vec<OsString>,
     pub variables: Vec<(String, String)>,
     /// `PATH:LINE` of each variable that a systemd unit or environment file sets.
-    pub(crate) sources: BTreeMap<String, String>,
+    pub sources: BTreeMap<String, String>,
     /// Lines of environment files that systemd does not read as they were meant.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
     /// The server's working directory; empty for that of this process.
     pub directory: PathBuf,
 }
@@ -104,7 +104,7 @@ impl Launch {
     }
 
     /// The first flag or, failing that, the first variable that sets a setting.
-    pub(crate) fn first_setting(&self) -> Option<String> {
+    pub fn first_setting(&self) -> Option<String> {
         let flag = self.args.first().map(|word| word.to_string_lossy().into_owned());
         let flag = flag.and_then(|word| word.split('=').next().map(str::to_owned));
         let sets = |(name, value): &&(String, String)| {
@@ -166,7 +166,6 @@ impl Launch {
     }
 
     /// What is valid of a configuration that does not load. No server may start with it.
-    #[cfg(feature = "tools")]
     pub fn load_unchecked(&self) -> Config {
         let file = self.file().as_deref().map(file::read).unwrap_or_default();
         let entries = [file.entries, self.environment().entries, self.flags()].concat();
@@ -188,7 +187,7 @@ impl Launch {
 
     /// A message for each variable that weakens the TLS settings of the file at `path`, or that
     /// points the server away from that file's data.
-    pub(crate) fn risky_overrides(&self, path: &str) -> Vec<String> {
+    pub fn risky_overrides(&self, path: &str) -> Vec<String> {
         let of_file = settings::defaults().with(&file::read(path).entries);
         let all = of_file.with(&self.environment().entries).with(&self.flags());
         overrides::find(&of_file, &all, &self.directory)
@@ -216,8 +215,9 @@ impl Launch {
 
 impl Config {
     /// The file for CRLs from other members, for the `side` "client" or "peer".
-    pub(crate) fn passed_crl_file(&self, side: &str) -> PathBuf {
-        crate::storage::datadir::passed_crl_file(&self.member.data_dir, side)
+    #[doc(hidden)]
+    pub fn passed_crl_file(&self, side: &str) -> PathBuf {
+        etcd_storage::datadir::passed_crl_file(&self.member.data_dir, side)
     }
 }
 

@@ -8,44 +8,47 @@ use serde::{Deserialize, Serialize};
 
 use super::settings::member::Member;
 use super::stack::Stack;
-use crate::files::Resolved;
-use crate::storage::datadir::may_hold_data;
+use etcd_base::files::Resolved;
+use etcd_storage::datadir::may_hold_data;
 
 /// The contents of the member file. IDs are hexadecimal, as `etcdctl` prints them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) struct MemberFile {
+#[doc(hidden)]
+pub struct MemberFile {
     /// The absolute path of the data directory.
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     #[serde(with = "hex")]
-    pub(crate) cluster: u64,
+    pub cluster: u64,
     #[serde(with = "hex")]
-    pub(crate) member: u64,
+    pub member: u64,
     /// The ID of the history, or a word while it has none.
-    pub(crate) history: String,
-    pub(crate) name: String,
+    pub history: String,
+    pub name: String,
     /// All members, including this one.
-    pub(crate) members: Vec<RecordedMember>,
+    pub members: Vec<RecordedMember>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) struct RecordedMember {
+#[doc(hidden)]
+pub struct RecordedMember {
     #[serde(with = "hex")]
-    pub(crate) id: u64,
-    pub(crate) peer_urls: Vec<String>,
+    pub id: u64,
+    pub peer_urls: Vec<String>,
 }
 
+#[doc(hidden)]
 impl MemberFile {
     /// `None` if there is no such file.
-    pub(crate) fn read(path: &Path) -> io::Result<Option<Self>> {
+    pub fn read(path: &Path) -> io::Result<Option<Self>> {
         match Resolved::new(path).and_then(|file| fs::read(file.path())) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
         }
     }
 
-    pub(crate) fn others(&self) -> impl Iterator<Item = &RecordedMember> {
+    pub fn others(&self) -> impl Iterator<Item = &RecordedMember> {
         self.members.iter().filter(|other| other.id != self.member)
     }
 }

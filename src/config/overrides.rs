@@ -8,11 +8,11 @@ use figment::value::Value;
 
 use super::settings;
 use super::settings::member::Member;
-use super::settings::tls::{ClientTls, PeerTls, TlsLimits};
+use super::settings::tls::{ClientTls, PeerTls, TlsFlags};
 use super::stack::{Layer, Stack};
 use super::value::Kind;
-use crate::storage::datadir::may_hold_data;
-use crate::types::url::{Scheme, Url};
+use etcd_base::types::url::{Scheme, Url};
+use etcd_storage::datadir::may_hold_data;
 
 /// List settings in which an added item may admit more certificates.
 const ALLOW_LISTS: [&str; 8] = [
@@ -65,15 +65,15 @@ fn weakens(name: &str, kind: Kind, old: &Value, new: &Value) -> Option<&'static 
         .contains(&name)
     {
         (switched == Some((true, false)), "turns certificate authentication off")
-    } else if name == TlsLimits::REQUIRED.name {
+    } else if name == TlsFlags::REQUIRED.name {
         (switched == Some((true, false)), "allows plaintext")
     } else if name == PeerTls::SKIP_SAN_VERIFICATION.name {
         (switched == Some((false, true)), "skips a check of the peers' certificates")
-    } else if name == TlsLimits::MIN_VERSION.name {
+    } else if name == TlsFlags::MIN_VERSION.name {
         (old_items == ["TLS1.3"] && old != new, "allows an older TLS")
     } else if ALLOW_LISTS.contains(&name) {
         (!old_items.is_empty() && added.next().is_some(), "may accept other certificates")
-    } else if name == TlsLimits::CIPHER_SUITES.name {
+    } else if name == TlsFlags::CIPHER_SUITES.name {
         (!old_items.is_empty() && added.next().is_some(), "allows other suites")
     } else {
         let was_tls = kind == Kind::Urls && old_items.iter().filter_map(scheme).any(Scheme::is_tls);

@@ -10,8 +10,8 @@ use super::settings::process::General;
 use super::settings::tls::{ClientTls, PeerTls};
 use super::stack::{Layer, Stack};
 use super::value::{Bool, Text, Urls};
-use crate::types::pki_files::{CLIENT_PORT, PEER_PORT};
-use crate::types::url::{Scheme, Url};
+use etcd_base::types::pki_files::{CLIENT_PORT, PEER_PORT};
+use etcd_base::types::url::{Scheme, Url};
 
 const FROM: &str = "--pki-dir";
 
@@ -68,7 +68,7 @@ pub(super) fn config_file(dir: &str) -> Option<String> {
 
 /// The file that turns `--compact-near-quota` on unless it is set. The package's first start makes
 /// it, which may write to no other directory with settings.
-pub(crate) fn near_quota_file(dir: &Path) -> PathBuf {
+pub fn near_quota_file(dir: &Path) -> PathBuf {
     dir.join(AutoCompaction::NEAR_QUOTA.name)
 }
 
@@ -131,7 +131,7 @@ fn with_https(url: &str) -> String {
 mod tests {
     use std::ffi::OsString;
 
-    use crate::config::{Loaded, load};
+    use crate::{Loaded, load};
 
     fn run(args: &[&str], env: &[(&str, &str)]) -> Loaded {
         let args: Vec<OsString> = args.iter().map(Into::into).collect();
@@ -139,7 +139,7 @@ mod tests {
         load(&args, env).unwrap_or_else(|exit| panic!("{}", exit.stderr))
     }
 
-    fn texts(urls: &[crate::types::url::Url]) -> String {
+    fn texts(urls: &[etcd_base::types::url::Url]) -> String {
         urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
 
@@ -188,7 +188,7 @@ mod tests {
         assert!(loaded.config.client_tls.is_empty() && loaded.config.peer_tls.is_empty());
         assert_eq!(loaded.warnings, Vec::<String>::new());
         let none = run(&[], &[("ETCD_PKI_DIR", "")]).config;
-        assert_eq!(none, crate::config::Config::default());
+        assert_eq!(none, crate::Config::default());
     }
 
     #[test]

@@ -25,7 +25,7 @@ use super::value::{Format, Kind};
 /// Fields under `derived` are not settings; `Config::extract` fills them in.
 macro_rules! settings {
     (@convert $format:ident, $default:expr) => {
-        |raw| Ok(<$format as $crate::config::value::Convert<_>>::convert(raw, $default))
+        |raw| Ok(<$format as $crate::value::Convert<_>>::convert(raw, $default))
     };
     (@convert $format:ident, $default:expr, $convert:expr) => { $convert };
     (
@@ -46,10 +46,10 @@ macro_rules! settings {
 
         // The anonymous const keeps these imports out of the module that calls the macro.
         const _: () = {
-            use $crate::config::{schema as declare, stack as layers, value as formats};
+            use $crate::{schema as declare, stack as layers, value as formats};
 
             impl $name {
-                pub(in crate::config) const SETTINGS: &'static [declare::Setting] = &[$(
+                pub(crate) const SETTINGS: &'static [declare::Setting] = &[$(
                     declare::Setting::new($flag, <$format as formats::Format>::KIND, $default)
                         .help(concat!($($help),+))
                         .under(declare::Topic::$topic)
@@ -57,12 +57,12 @@ macro_rules! settings {
                 )*];
 
                 $($(
-                    pub(in crate::config) const $key: declare::Key<$format> =
+                    pub(crate) const $key: declare::Key<$format> =
                         declare::Key::new($flag, $default);
                 )?)*
 
                 /// Reads the struct's settings; an invalid value adds to `errors`.
-                pub(in crate::config) fn extract(
+                pub(crate) fn extract(
                     stack: &layers::Stack,
                     errors: &mut Vec<String>,
                 ) -> Self {
@@ -147,7 +147,7 @@ impl Topic {
 
 /// The declaration of one setting.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Setting {
+pub(crate) struct Setting {
     /// The name of the flag or feature gate, and the key in the [`Stack`].
     pub(super) name: &'static str,
     pub(super) kind: Kind,
@@ -227,7 +227,7 @@ impl Setting {
 }
 
 /// A typed handle of a setting in a [`Stack`].
-pub(super) struct Key<F> {
+pub(crate) struct Key<F> {
     pub(super) name: &'static str,
     default: &'static str,
     format: PhantomData<F>,

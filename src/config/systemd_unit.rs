@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::environment_file::{self, is_comment, with_unix_line_ends};
 use super::load::Launch;
-use crate::types::go_formats::io_error;
+use etcd_base::types::go_formats::io_error;
 
 const UNIT: &str = "etcd.service";
 /// Where systemd looks for units; the first directory has precedence.
@@ -49,7 +49,6 @@ impl Service {
     }
 
     /// Whether a target wants the unit `name`, as after `systemctl enable`.
-    #[cfg(feature = "tools")]
     pub fn is_enabled(&self, name: &str) -> bool {
         let wants = ["multi-user.target.wants", "timers.target.wants"];
         self.directories.iter().any(|at| wants.iter().any(|of| at.join(of).join(name).exists()))

@@ -6,12 +6,12 @@ use std::time::Duration;
 use figment::value::Value;
 use serde::de::DeserializeOwned;
 
-use crate::types::go_formats::syntax::{self as go_syntax, NumberError};
-use crate::types::url::{Url, UrlError};
+use etcd_base::types::go_formats::syntax::{self as go_syntax, NumberError};
+use etcd_base::types::url::{Url, UrlError};
 
 /// The syntax of a setting's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Bool,
     /// An unsigned integer of this many bits.
     Uint(u32),
@@ -42,7 +42,7 @@ pub(super) enum Stage {
 }
 
 /// The format of a setting's value: its syntax, and the Rust type that figment deserializes.
-pub(super) trait Format {
+pub(crate) trait Format {
     const KIND: Kind;
     type Raw: DeserializeOwned + Default + PartialEq + Into<Value>;
 }
@@ -58,7 +58,7 @@ macro_rules! formats {
         $($ty:ty => $convert:expr),* $(,)?
     } )*) => {$(
         $(#[$meta])*
-        pub(super) struct $format;
+        pub(crate) struct $format;
 
         impl Format for $format {
             const KIND: Kind = $kind;

@@ -9,8 +9,8 @@ use tokio::sync::Mutex;
 
 use super::error::ProposeError;
 use super::node::Node;
-use crate::proto::etcdserverpb::AlarmRequest;
-use crate::proto::internal::request::Op;
+use etcd_proto::etcdserverpb::AlarmRequest;
+use etcd_proto::internal::request::Op;
 
 /// How long a successful commit check is reused. Health checks need no login, so they must not be a
 /// way to fill the log.

@@ -1,5 +1,5 @@
 //! Compares this member with all others, before it serves and from then on, and stops it once a
-//! majority holds other data. The rules are those of [`crate::lifecycle`].
+//! majority holds other data. The rules are those of [`etcd_lifecycle`].
 
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,14 @@ use tokio::time::{sleep, timeout};
 
 use super::node::Node;
 use super::peers::{Compared, Depth, Findings};
-use crate::lifecycle::{Arrival, Exclusion, Finding, Outvoted, outvoted};
-use crate::state::{Passwords, Reader, baseline_request};
-use crate::tasks::blocking::run_blocking;
-use crate::tasks::{Stop, until_tick};
-use crate::telemetry::metrics::{IntGauge, Registry};
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::types::ids::MemberId;
-use crate::types::origin::Origin;
+use etcd_base::tasks::blocking::run_blocking;
+use etcd_base::tasks::{Stop, until_tick};
+use etcd_base::telemetry::metrics::{IntGauge, Registry};
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::origin::Origin;
+use etcd_lifecycle::{Arrival, Exclusion, Finding, Outvoted, outvoted};
+use etcd_state::{Passwords, Reader, baseline_request};
 
 /// The interval of comparisons, unless a peer is new or a finding is open.
 const INTERVAL: Duration = Duration::from_secs(2);

@@ -2,10 +2,10 @@
 
 use std::io;
 
-use crate::lifecycle::Exclusion;
-use crate::storage::wal::WalError;
-use crate::storage::{REPAIR, StorageError};
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
+use etcd_lifecycle::Exclusion;
+use etcd_storage::wal::WalError;
+use etcd_storage::{REPAIR, StorageError};
 
 /// Why a proposal has no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -114,7 +114,7 @@ pub enum ConsensusError {
 }
 
 impl ConsensusError {
-    pub(crate) fn is_damage(&self) -> bool {
+    pub fn is_damage(&self) -> bool {
         match self {
             Self::Wal(error) => error.is_damage(),
             Self::LogBehindState { .. } | Self::StateBehindLog { .. } => true,

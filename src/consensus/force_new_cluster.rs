@@ -13,9 +13,9 @@ use super::membership::{Member, members_of};
 use super::raft::log_store::LogStore;
 use super::raft::types::{LogEntry, LogId, Membership, Peer, StoredMembership, Vote, position};
 use super::restore::term_after;
-use crate::state::Machine;
-use crate::storage::wal::{Recovered, Wal};
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
+use etcd_state::Machine;
+use etcd_storage::wal::{Recovered, Wal};
 
 /// The peer URLs that etcd assumes for a member that is missing from its own membership.
 const UNKNOWN: [&str; 2] = ["http://localhost:2380", "http://localhost:7001"];
@@ -120,7 +120,7 @@ async fn newest(log: &mut LogStore, last: Option<LogId>) -> io::Result<Option<St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::wal::WalOptions;
+    use etcd_storage::wal::WalOptions;
 
     const ID: fn(u64) -> LogId = |index| LogId::new_term_index(2, index);
 

@@ -8,15 +8,15 @@ use super::raft::types::{
     LogEntry, LogId, Proposal, StoredMembership, Vote, decode_entry, decode_log_id,
     decode_membership, decode_vote, encode_log_id, encode_membership, encode_payload, encode_vote,
 };
-use crate::proto::etcdserverpb::PutRequest;
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ProposalBatch, Request};
-use crate::types::fuzz::Seed;
+use etcd_base::types::fuzz::Seed;
+use etcd_proto::etcdserverpb::PutRequest;
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ProposalBatch, Request};
 
-pub(crate) use super::peers::fuzz::{append, comparison, headers, message};
+pub use super::peers::fuzz::{append, comparison, headers, message};
 
 /// Decodes `bytes` as an entry, a log ID, a vote and a membership. IDs and votes must round-trip.
-pub(crate) fn entry(bytes: &[u8]) {
+pub fn entry(bytes: &[u8]) {
     let _ = decode_entry(LogId::new_term_index(1, 1), Bytes::copy_from_slice(bytes));
     if let Ok(id) = decode_log_id(bytes) {
         assert_eq!(encode_log_id(id), bytes);
@@ -27,7 +27,7 @@ pub(crate) fn entry(bytes: &[u8]) {
     let _ = decode_membership(Bytes::copy_from_slice(bytes));
 }
 
-pub(crate) fn seeds() -> Vec<Seed> {
+pub fn seeds() -> Vec<Seed> {
     let log_id = LogId::new_term_index(3, 9);
     let put = PutRequest { key: "key".into(), value: "value".into(), ..Default::default() };
     let request = Request { op: Some(Op::Put(put)), ..Default::default() };

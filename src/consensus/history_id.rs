@@ -4,11 +4,11 @@
 //! ID is ever committed. Members take it from their state, or from the first peer that has it.
 
 use super::node::Node;
-use crate::proto::internal::request::Op;
-use crate::state::Reader;
-use crate::state::membership::history_attributes;
-use crate::tasks::{Stop, until_tick};
-use crate::types::history::HistoryId;
+use etcd_base::tasks::{Stop, until_tick};
+use etcd_base::types::history::HistoryId;
+use etcd_proto::internal::request::Op;
+use etcd_state::Reader;
+use etcd_state::membership::history_attributes;
 
 impl Node {
     /// Stores the committed history ID. If there is none and this member leads, commits

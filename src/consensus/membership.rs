@@ -5,9 +5,9 @@ use std::io;
 use bytes::Bytes;
 
 use super::raft::types::{Peer, StoredMembership, decode_log_id, decode_membership};
-use crate::lifecycle::ListedMember;
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
+use etcd_lifecycle::ListedMember;
 
 /// A Raft cluster configuration: members and voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::members::ChangeError;
 use super::peers::PeerMetrics;
-use crate::state::KINDS;
-use crate::telemetry::metrics::{IntCounter, IntCounterVec, IntGauge, Registry, Timed};
+use etcd_base::telemetry::metrics::{IntCounter, IntCounterVec, IntGauge, Registry, Timed};
+use etcd_state::KINDS;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {

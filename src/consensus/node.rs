@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -35,13 +35,14 @@ use super::read::linearizable_reads::LinearReader;
 use super::recovery::open_log;
 use super::settings::{Bootstrap, Parts};
 use super::status::{Leadership, Reach, Status};
-use crate::lifecycle::Witness;
-use crate::state::Reader;
-use crate::tasks::{Stage, Supervisor};
-use crate::types::history::{HistoryId, Lineage};
-use crate::types::ids::MemberId;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::types::history::{HistoryId, Lineage};
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::opaque::Opaque;
+use etcd_lifecycle::Witness;
+use etcd_state::Reader;
 
-pub(crate) type Core = Raft<TypeConfig, Applier>;
+pub(crate) type Core = Opaque<Raft<TypeConfig, Applier>>;
 
 /// Handle of a running Raft member.
 #[derive(Clone)]
@@ -156,7 +157,7 @@ impl Node {
 
     /// Waits until a leader is known and, if that is this member, it has applied an entry of its
     /// term.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub async fn ready(&self, limit: Duration) -> Result<(), ConsensusError> {
         let mut leadership = self.shared.leadership.subscribe();
         let led = leadership

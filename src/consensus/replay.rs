@@ -9,9 +9,9 @@ use super::raft::types::{
     LogId, decode_entry, decode_log_id, decode_vote, encode_log_id, position,
 };
 use super::recovery::check_log_covers;
-use crate::state::{Entry, Machine};
-use crate::storage::wal::{Frame, Recovered, Wal};
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
+use etcd_state::{Entry, Machine};
+use etcd_storage::wal::{Frame, Recovered, Wal};
 
 /// Bytes of log entries that the offline replay applies in one batch.
 const BATCH_BYTES: u64 = 4 << 20;

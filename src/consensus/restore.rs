@@ -14,11 +14,11 @@ use super::raft::types::{
     LogEntry, LogId, Membership, Proposal, StoredMembership, Vote, encode_log_id,
     encode_membership, encode_payload, encode_vote,
 };
-use crate::proto::internal::ProposalBatch;
-use crate::storage::new_data_dir::NewDataDir;
-use crate::storage::wal::{Frame, LogPos, Wal, WalOptions};
-use crate::types::clock::unix_time;
-use crate::types::ids::MemberId;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::internal::ProposalBatch;
+use etcd_storage::new_data_dir::NewDataDir;
+use etcd_storage::wal::{Frame, LogPos, Wal, WalOptions};
 
 /// Each restore from a backup starts the new cluster's Raft log at a later multiple of this index.
 const EPOCH_ENTRIES: u64 = 1_000_000_000_000;

@@ -5,13 +5,13 @@ use std::time::Duration;
 use super::members::Rules;
 use super::membership::Member;
 use super::peers::PeerIdentity;
-use crate::config::Config;
-use crate::state::{Machine, Reader};
-use crate::storage::applied_mark::AppliedMark;
-use crate::storage::history_file::HistoryFile;
-use crate::storage::wal::{Recovered, Wal};
-use crate::tasks::Supervisor;
-use crate::telemetry::metrics::Registry;
+use etcd_base::tasks::Supervisor;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_config::Config;
+use etcd_state::{Machine, Reader};
+use etcd_storage::applied_mark::AppliedMark;
+use etcd_storage::history_file::HistoryFile;
+use etcd_storage::wal::{Recovered, Wal};
 
 /// Timers and limits of consensus.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +67,7 @@ impl Settings {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Default for Settings {
     fn default() -> Self {
         Self::new(&Config::default())

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
 
 /// This member's leader, term, role and indexes at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,7 +26,7 @@ impl Status {
     /// In etcd every write is a log entry, so tools take the index as a bound on the revisions that
     /// were used. Here one entry holds many writes. Adding the revision restores the bound, needs
     /// nothing stored, and gives the same number on all members that have applied the same entry.
-    pub(crate) fn reported_at(self, revision: i64) -> Self {
+    pub fn reported_at(self, revision: i64) -> Self {
         Self {
             committed: self.committed.max(self.applied).saturating_add_signed(revision),
             applied: self.applied.saturating_add_signed(revision),

@@ -1,112 +1,20 @@
 //! Tests of a single in-process member, with a real WAL and state database.
 
-use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::{
-    Bootstrap, ConsensusError, Member, Node, Parts, PeerIdentity, ProposeError, Proposer,
-    ReadError, Settings,
+use super::testing::{LONG, Running, put};
+use super::{Bootstrap, ConsensusError, Node, ProposeError, Proposer, ReadError, Settings};
+use etcd_base::types::ids::MemberId;
+use etcd_proto::etcdserverpb::{
+    AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest,
 };
-use crate::proto::etcdserverpb::{
-    AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
-    RangeRequest,
-};
-use crate::proto::internal::request::Op;
-use crate::state::auth::Caller;
-use crate::state::{ApplyError, Machine, Options, Reader, Response};
-use crate::storage::applied_mark::AppliedMark;
-use crate::storage::datadir::{DataDir, segments};
-use crate::storage::engine::{self, Engine};
-use crate::storage::history_file::HistoryFile;
-use crate::storage::wal::{Wal, WalOptions};
-use crate::tasks::Supervisor;
-use crate::telemetry::metrics::Registry;
-use crate::types::ids::{ClusterId, MemberId};
-
-const LONG: Duration = Duration::from_secs(20);
-
-/// A running test member and the components it runs on.
-pub(crate) struct Running {
-    pub(crate) node: Node,
-    pub(crate) reader: Reader,
-    pub(crate) supervisor: Supervisor,
-    pub(crate) registry: Registry,
-    pub(crate) wal: Wal,
-    data: DataDir,
-}
-
-impl Running {
-    pub(crate) async fn start(dir: &Path, settings: Settings) -> Self {
-        let running = Self::start_unready(dir, settings).await;
-        running.node.ready(LONG).await.unwrap();
-        running
-    }
-
-    async fn start_unready(dir: &Path, settings: Settings) -> Self {
-        let (parts, (reader, data)) = Self::parts(dir, settings);
-        Self::run(parts, reader, data).await
-    }
-
-    async fn run(parts: Parts, reader: Reader, data: DataDir) -> Self {
-        let supervisor = parts.supervisor.clone();
-        let registry = parts.registry.clone();
-        let wal = parts.wal.clone();
-        let node = Node::start(parts).await.unwrap();
-        Self { node, reader, supervisor, registry, wal, data }
-    }
-
-    fn parts(dir: &Path, settings: Settings) -> (Parts, (Reader, DataDir)) {
-        let supervisor = Supervisor::new();
-        let registry = Registry::new();
-        let options = WalOptions { segment_bytes: 1 << 20, ..WalOptions::default() };
-        let mut data = DataDir::open(dir, None).unwrap();
-        data.mark_started(b"test").unwrap();
-        let (wal, recovered) = Wal::open(&data.wal(), options).unwrap();
-        let engine = Engine::open(&data.state(), &engine::Options::default()).unwrap();
-        let (machine, reader) = Machine::open(engine, &Options::default(), &registry).unwrap();
-        let id = MemberId(0x8e9e_05c5_2164_694d);
-        let me = Member {
-            id,
-            name: "default".into(),
-            peer_urls: vec!["http://localhost:2380".into()],
-            is_learner: false,
-        };
-        let identity = PeerIdentity::new(ClusterId(1), id, None, settings.election);
-        let bootstrap = Bootstrap::Found(vec![me]);
-        let parts = Parts {
-            identity,
-            bootstrap,
-            history: HistoryFile::of(dir),
-            applied: AppliedMark::of(dir),
-            wal,
-            recovered,
-            machine,
-            reader: reader.clone(),
-            settings,
-            supervisor,
-            registry,
-        };
-        (parts, (reader, data))
-    }
-
-    pub(crate) async fn stop(self) {
-        let overrun = self.supervisor.shutdown(LONG).await;
-        assert!(overrun.is_empty(), "did not stop: {overrun:?}");
-    }
-
-    fn get(&self, key: &'static str) -> Option<Bytes> {
-        let request = RangeRequest { key: key.into(), ..Default::default() };
-        let response = self.reader.range(&request).unwrap();
-        response.kvs.into_iter().next().map(|kv| kv.value)
-    }
-}
-
-pub(crate) fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Op {
-    Op::Put(PutRequest { key: key.into(), value: value.into(), ..Default::default() })
-}
+use etcd_proto::internal::request::Op;
+use etcd_state::auth::Caller;
+use etcd_state::{ApplyError, Response};
+use etcd_storage::datadir::{DataDir, segments};
 
 async fn put_ok(proposer: &Proposer, key: String) -> i64 {
     let outcome = proposer.propose(put(key, "v")).await.unwrap();
@@ -340,7 +248,7 @@ async fn a_lease_revocation_passes_under_overload_unless_priority_request_is_fal
     ] {
         let dir = TempDir::new().unwrap();
         let flag = format!("--feature-gates={gate}");
-        let loaded = crate::config::load(&[flag.into()], []);
+        let loaded = etcd_config::load(&[flag.into()], []);
         let config = loaded.unwrap_or_else(|exit| panic!("{}", exit.stderr)).config;
         // A short wait for admission; the election timeout keeps the request's own timeout long.
         let request_timeout = Duration::from_millis(50);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::args::{Values, flags};
-use crate::types::version::Level;
+use etcd_base::args::{Values, flags};
+use etcd_base::types::version::Level;
 
 flags! { pub(crate) GLOBAL;
     AUTH_JWT_TOKEN: String = "auth-jwt-token", "JWT token to authenticate with, instead of --user";
@@ -41,6 +41,6 @@ flags! { pub(crate) GLOBAL;
 }
 
 /// The etcd version that `--emulated-version` selects; it is validated before any command runs.
-pub(in crate::ctl) fn level(values: &Values) -> Level {
+pub(crate) fn level(values: &Values) -> Level {
     Level::parse(values.text(&EMULATED_VERSION)).unwrap_or(Level::V3_5)
 }

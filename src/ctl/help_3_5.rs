@@ -1,12 +1,12 @@
 //! The help of `etcdctl` in the layout of etcd 3.5.
 
-use crate::args::help::{Padding, columns, flag_help, flag_names};
-use crate::args::{HELP, Kind, Spec};
-use crate::cli::command::Command;
-use crate::ctl::global_flags::GLOBAL;
-use crate::types::version::Level;
+use crate::global_flags::GLOBAL;
+use etcd_base::args::help::{Padding, columns, flag_help, flag_names};
+use etcd_base::args::{HELP, Kind, Spec};
+use etcd_base::types::version::Level;
+use etcd_cli::command::Command;
 
-pub(in crate::ctl) fn render(command: &Command) -> String {
+pub(crate) fn render(command: &Command) -> String {
     let mut out = String::new();
     let name = if command.path.is_empty() { "etcdctl" } else { command.path };
     let words = format!("etcdctl {} {}", command.path, command.usage).replace("  ", " ");
@@ -37,7 +37,7 @@ pub(in crate::ctl) fn render(command: &Command) -> String {
     out
 }
 
-pub(in crate::ctl) fn options() -> String {
+pub(crate) fn options() -> String {
     let mut out = String::from("GLOBAL OPTIONS:\n");
     push_flags(&mut out, GLOBAL, "");
     out
@@ -76,7 +76,7 @@ fn push_flags(out: &mut String, flags: &[Spec], command: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ctl::ETCDCTL;
+    use crate::ETCDCTL;
 
     #[test]
     fn help_has_the_sections_that_scripts_parse() {

@@ -4,12 +4,12 @@
 use std::ffi::OsString;
 
 use super::ETCDCTL;
-use crate::args::help::sorted_flag_table;
-use crate::args::help::{Padding, columns};
-use crate::args::{self, HELP};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::find::{Found, find};
+use etcd_base::args::help::sorted_flag_table;
+use etcd_base::args::help::{Padding, columns};
+use etcd_base::args::{self, HELP};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::find::{Found, find};
 
 /// The headings of the top-level help, with their commands. All others are utility commands.
 const GROUPS: [(&str, &[&str]); 4] = [

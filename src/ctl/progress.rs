@@ -8,19 +8,19 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// A terminal line that is overwritten with each update, and cleared on drop.
 #[derive(Debug)]
-pub(in crate::ctl) struct Progress {
+pub(crate) struct Progress {
     is_terminal: bool,
     last: Option<Instant>,
     dirty: bool,
 }
 
 impl Progress {
-    pub(in crate::ctl) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { is_terminal: std::io::stderr().is_terminal(), last: None, dirty: false }
     }
 
     /// Redraws the line, unless it was drawn less than [`PAUSE`] ago.
-    pub(in crate::ctl) fn update(&mut self, text: impl FnOnce() -> String) {
+    pub(crate) fn update(&mut self, text: impl FnOnce() -> String) {
         let now = Instant::now();
         if !self.is_terminal || self.last.is_some_and(|last| now.duration_since(last) < PAUSE) {
             return;

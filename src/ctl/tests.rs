@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 
 use super::ETCDCTL;
-use crate::cli::command::find::{self, Found, unknown};
-use crate::cli::utl::ETCDUTL;
+use etcd_cli::command::find::{self, Found, unknown};
+use etcd_cli::utl::ETCDUTL;
 
 fn find(line: &str) -> (String, Vec<String>) {
     let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();

@@ -14,12 +14,12 @@ use super::{
     TARGETS, Target, api, archive, config, consensus, ctl, dns, gateway, issuer, migration, state,
     storage, tokens, transport, wal,
 };
-use crate::certs::{Ca, Key, Leaf, Purpose, Request, Validity};
-use crate::proto::peer;
-use crate::proto::revocation::Lists;
-use crate::state::proptest_config;
-use crate::types::clock::unix_time;
-use crate::types::fuzz::Seed;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::fuzz::Seed;
+use etcd_pki::certs::{Ca, Key, Leaf, Purpose, Request, Validity};
+use etcd_proto::peer;
+use etcd_proto::revocation::Lists;
+use etcd_test_support::proptest_config;
 
 /// Mutated inputs per target; `ETCD_FUZZ_ROUNDS` overrides it.
 const ROUNDS: u64 = 2_000;
@@ -194,6 +194,7 @@ fn the_checked_in_corpus_matches_the_encoders() {
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn no_fuzz_target_fails_on_its_corpus_or_mutations_of_it() {
     let rounds = number("ETCD_FUZZ_ROUNDS", ROUNDS);
     let seed = number("ETCD_FUZZ_SEED", SEED);

@@ -1,6 +1,6 @@
 //! Whether two members hold the same data, and which of them must stop if they do not.
 
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
 
 /// The hash of the keys, leases, users and roles that a member had when its running hash began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use super::damage::Damage;
 use super::record::Exclusion;
-use crate::types::history::{History, Lineage};
-use crate::types::identity::Identity;
-use crate::types::origin::Origin;
+use etcd_base::types::history::{History, Lineage};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::origin::Origin;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Contents {

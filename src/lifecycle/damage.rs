@@ -6,7 +6,7 @@ use super::peers::{Standing, Survey};
 use super::record::Exclusion;
 use super::refusal::Obstacle;
 use super::repair::{Cause, Contact, Entry, Repair};
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
 
 /// With this many damaged stores set aside, the disk counts as failing.
 const MAX_KEPT: usize = 8;
@@ -88,11 +88,11 @@ fn check_is_safe(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::{Contents, Flags, ListedMember, Step, Store, decide};
-    use crate::types::history::Lineage;
-    use crate::types::identity::Identity;
-    use crate::types::ids::ClusterId;
-    use crate::types::url::Url;
+    use crate::{Contents, Flags, ListedMember, Step, Store, decide};
+    use etcd_base::types::history::Lineage;
+    use etcd_base::types::identity::Identity;
+    use etcd_base::types::ids::ClusterId;
+    use etcd_base::types::url::Url;
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     enum Peer {

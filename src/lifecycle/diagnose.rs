@@ -8,9 +8,9 @@ use super::peers::{ListedMember, Standing, Survey};
 use super::record::Exclusion;
 use super::refusal::Obstacle;
 use super::repair::{Cause, Contact, Entry, Repair};
-use crate::types::history::History;
-use crate::types::ids::{ClusterId, MemberId};
-use crate::types::url::Url;
+use etcd_base::types::history::History;
+use etcd_base::types::ids::{ClusterId, MemberId};
+use etcd_base::types::url::Url;
 
 type View<'a> = &'a (Url, Standing);
 

@@ -6,10 +6,10 @@ use super::contents::Contents;
 use super::peers::{ListedCluster, ListedMember, Standing, Survey};
 use super::pod::PodFacts;
 use super::refusal::{JoinError, MemberFileError, Obstacle, Refusal};
-use crate::types::history::{History, HistoryId};
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
-use crate::types::url::Url;
+use etcd_base::types::history::{History, HistoryId};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::url::Url;
 
 #[derive(Clone, Debug)]
 pub struct Facts {

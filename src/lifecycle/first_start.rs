@@ -10,8 +10,8 @@ use super::peers::{ListedCluster, Survey};
 use super::record::Witness;
 use super::refusal::{JoinError, MemberFileError, Refusal};
 use super::step::{Step, Wait};
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
 
 type Lists = Survey<ListedCluster>;
 

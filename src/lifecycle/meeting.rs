@@ -1,9 +1,9 @@
 //! The rule for two members that meet: whether they may work together.
 
 use super::record::{HistoryRecord, Witness};
-use crate::types::history::{History, Lineage};
-use crate::types::ids::MemberId;
-use crate::types::origin::Origin;
+use etcd_base::types::history::{History, Lineage};
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::origin::Origin;
 
 /// What a call says of its caller. It may have been signed long before it arrives.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

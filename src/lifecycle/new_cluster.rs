@@ -2,8 +2,8 @@
 
 use super::contents::Contents;
 use super::record::Witness;
-use crate::types::history::History;
-use crate::types::origin::Origin;
+use etcd_base::types::history::History;
+use etcd_base::types::origin::Origin;
 
 /// Whether a release that keeps an origin has bootstrapped or restored the cluster, or is about to.
 /// A member without data goes by its `witness`, which an earlier release does not give.
@@ -19,10 +19,10 @@ pub fn is_new_cluster(contents: &Contents, witness: Option<&Witness>, bootstraps
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::Store;
-    use crate::types::history::Lineage;
-    use crate::types::identity::Identity;
-    use crate::types::ids::{ClusterId, MemberId};
+    use crate::Store;
+    use etcd_base::types::history::Lineage;
+    use etcd_base::types::identity::Identity;
+    use etcd_base::types::ids::{ClusterId, MemberId};
 
     #[test]
     fn a_member_that_joins_decides_as_the_members_with_data_do() {

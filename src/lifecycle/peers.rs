@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::record::Witness;
-use crate::types::history::{History, Lineage};
-use crate::types::ids::{ClusterId, MemberId};
-use crate::types::origin::Origin;
-use crate::types::url::Url;
+use etcd_base::types::history::{History, Lineage};
+use etcd_base::types::ids::{ClusterId, MemberId};
+use etcd_base::types::origin::Origin;
+use etcd_base::types::url::Url;
 
 /// A member in the list that the peer port serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,10 +12,10 @@ use super::facts::Facts;
 use super::peers::Standing;
 use super::refusal::Obstacle;
 use super::step::{Note, Step, Wait};
-use crate::types::history::{History, HistoryId};
-use crate::types::origin::Origin;
-use crate::types::url::Url;
 pub use cas::{CaFacts, CaWait, CopyStamp};
+use etcd_base::types::history::{History, HistoryId};
+use etcd_base::types::origin::Origin;
+use etcd_base::types::url::Url;
 pub use running::RunningMember;
 
 #[derive(Clone, Debug)]

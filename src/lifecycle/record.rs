@@ -4,10 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::history::{History, HistoryId, Lineage};
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
-use crate::types::origin::Origin;
+use etcd_base::types::history::{History, HistoryId, Lineage};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::origin::Origin;
 
 /// The contents of `member/history`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

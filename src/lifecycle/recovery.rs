@@ -6,11 +6,11 @@ use super::facts::Facts;
 use super::peers::{ListedMember, Position, Standing, Survey};
 use super::record::HistoryRecord;
 use super::refusal::MemberFileError;
-use crate::types::history::{History, HistoryId};
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
-use crate::types::origin::Origin;
-use crate::types::url::Url;
+use etcd_base::types::history::{History, HistoryId};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::origin::Origin;
+use etcd_base::types::url::Url;
 
 /// How many replaced histories a store remembers. Every peer call carries them.
 const MAX_REPLACED: usize = 16;

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::types::identity::Identity;
-use crate::types::ids::{ClusterId, MemberId};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::{ClusterId, MemberId};
 
 /// Why a start ends.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use super::peers::ListedCluster;
-use crate::types::history::HistoryId;
-use crate::types::ids::MemberId;
-use crate::types::url::Url;
+use etcd_base::types::history::HistoryId;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::url::Url;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Repair {

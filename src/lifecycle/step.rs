@@ -7,10 +7,10 @@ use super::pod::PodWait;
 use super::record::Witness;
 use super::refusal::{Obstacle, Refusal};
 use super::repair::Repair;
-use crate::types::history::History;
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
-use crate::types::url::Url;
+use etcd_base::types::history::History;
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::url::Url;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {

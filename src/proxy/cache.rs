@@ -16,8 +16,8 @@ use http::HeaderValue;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
-use crate::types::range::KeyRange;
+use etcd_base::telemetry::metrics::{IntCounter, IntGauge, Registry};
+use etcd_base::types::range::KeyRange;
 
 /// How long a cached response is served without contacting the cluster.
 pub(super) const FRESH: Duration = Duration::from_secs(1);

@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::http::is_refusal;
 use super::upstream::Upstream;
-use crate::client::Client;
-use crate::proto::etcdserverpb::RangeRequest;
+use etcd_net::client::Client;
+use etcd_proto::etcdserverpb::RangeRequest;
 
 /// Time between two probes of a healthy member.
 const INTERVAL: Duration = Duration::from_millis(500);

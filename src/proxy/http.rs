@@ -17,9 +17,9 @@ use tonic::Code;
 
 use super::http_forwarder::HttpForwarder;
 use super::upstream::Upstream;
-use crate::api::http::{pprof, respond};
-use crate::proto::etcdserverpb::RangeRequest;
-use crate::telemetry::metrics::{self, Registry};
+use etcd_api::http::{pprof, respond};
+use etcd_base::telemetry::metrics::{self, Registry};
+use etcd_proto::etcdserverpb::RangeRequest;
 
 /// Timeout of the range request behind `/health`.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -15,10 +15,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::readonly;
 use super::upstream::Upstream;
-use crate::api::http::respond;
-use crate::transport::Connection;
-use crate::transport::http_client::{self, ResponseBody};
-use crate::types::certificate::GATEWAY_MARK;
+use etcd_api::http::respond;
+use etcd_base::types::certificate::GATEWAY_MARK;
+use etcd_net::transport::Connection;
+use etcd_net::transport::http_client::{self, ResponseBody};
 
 /// Lists the proxy's endpoints, as in etcd's v2 proxy.
 const ENDPOINTS_PATH: &str = "/v2/config/local/proxy";

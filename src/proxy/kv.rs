@@ -15,18 +15,18 @@ use super::metadata::{Caller, forwarded_metadata};
 use super::read_memory::reserve;
 use super::response;
 use super::services::{Call, Shared, framed, message_of};
-use crate::api::errors;
-use crate::api::grpc::Body;
-use crate::client::retry::is_transient;
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op::Response as OpResponse;
-use crate::proto::etcdserverpb::{
+use etcd_api::errors;
+use etcd_api::grpc::Body;
+use etcd_base::types::method::{Changes, Method};
+use etcd_base::types::range::KeyRange;
+use etcd_net::client::retry::is_transient;
+use etcd_net::transport::Charge;
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::response_op::Response as OpResponse;
+use etcd_proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, TxnRequest,
     TxnResponse,
 };
-use crate::transport::Charge;
-use crate::types::method::{Changes, Method};
-use crate::types::range::KeyRange;
 
 /// How long to wait for the cluster before falling back to a stale cached response.
 const STALE_FALLBACK_TIMEOUT: Duration = Duration::from_secs(1);

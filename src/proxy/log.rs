@@ -9,9 +9,9 @@ use hyper::body::Frame;
 use tonic::{Code, Status};
 
 use super::response::{body_from_fn, next_frame};
-use crate::api::errors::code_label;
-use crate::api::grpc::{Body, content};
-use crate::types::method::Method;
+use etcd_api::errors::code_label;
+use etcd_api::grpc::{Body, content};
+use etcd_base::types::method::Method;
 
 /// Logs a request; values and what may hold secrets are left out.
 pub(super) fn log_request(method: Method, message: &Bytes) {

@@ -15,12 +15,12 @@ use tonic::Status;
 use super::namespace::Namespace;
 use super::settings::Registration;
 use super::upstream::Upstream;
-use crate::client::keep_alive::KeepAlive;
-use crate::proto::etcdserverpb::{
+use etcd_base::tasks::Stop;
+use etcd_base::types::range::prefix_end;
+use etcd_net::client::keep_alive::KeepAlive;
+use etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseRevokeRequest, Member, MemberListResponse, PutRequest, RangeRequest,
 };
-use crate::tasks::Stop;
-use crate::types::range::prefix_end;
 
 /// How many keep-alives the proxy sends per TTL of its registration's lease.
 const RENEWALS: u32 = 3;

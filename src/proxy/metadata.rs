@@ -5,7 +5,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::api::grpc::{needs_leader, token};
+use etcd_api::grpc::{needs_leader, token};
 
 /// Metadata that applies only to the client's connection and its compression.
 const HOP_BY_HOP: [&str; 3] = ["grpc-encoding", "grpc-accept-encoding", "keep-alive"];

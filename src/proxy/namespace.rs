@@ -5,22 +5,22 @@ use bytes::Bytes;
 use prost::Message;
 use tonic::Status;
 
-use crate::api::errors;
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::etcdserverpb::{
+use etcd_api::errors;
+use etcd_base::types::method::{KeysIn, Method};
+use etcd_base::types::range::{UNBOUNDED, prefix_end};
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::response_op::Response;
+use etcd_proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, LeaseTimeToLiveResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
-use crate::proto::load::{ListRequest, ListResponse, PrefixUsage, UsageRequest, UsageResponse};
-use crate::proto::mvccpb::{Event, KeyValue};
-use crate::proto::v3electionpb::{
+use etcd_proto::load::{ListRequest, ListResponse, PrefixUsage, UsageRequest, UsageResponse};
+use etcd_proto::mvccpb::{Event, KeyValue};
+use etcd_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ResignRequest,
 };
-use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
-use crate::types::method::{KeysIn, Method};
-use crate::types::range::{UNBOUNDED, prefix_end};
+use etcd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 
 /// A key prefix. An empty one disables all rewriting.
 #[derive(Clone, Debug, Default)]
@@ -246,7 +246,7 @@ fn rewrite<M: Message + Default>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::method::Kind;
+    use etcd_base::types::method::Kind;
 
     /// An undecodable message passes only if its method has no keys for the namespace to rewrite.
     /// Watch streams are rewritten in the `watch` module.

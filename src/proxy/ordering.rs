@@ -10,8 +10,8 @@ use tonic::Status;
 
 use super::response;
 use super::services::{Shared, message_of};
-use crate::proto::etcdserverpb::CompactionResponse;
-use crate::types::method::{Changes, Method};
+use etcd_base::types::method::{Changes, Method};
+use etcd_proto::etcdserverpb::CompactionResponse;
 
 /// How often each member is tried before the request fails.
 const ROUNDS: usize = 5;

@@ -14,9 +14,9 @@ use super::read_your_writes::{FramedLength, key_if_read_only};
 use super::response::PREPAID_BYTES;
 use super::services::Shared;
 use super::upstream::STREAM_WINDOW;
-use crate::api::grpc::CALL_BYTES;
-use crate::transport::Charge;
-use crate::types::method::Method;
+use etcd_api::grpc::CALL_BYTES;
+use etcd_base::types::method::Method;
+use etcd_net::transport::Charge;
 
 /// A response above `SMALL_BYTES` leaves `HEADROOM` of the account to further calls.
 const SMALL_BYTES: usize = 128 << 10;

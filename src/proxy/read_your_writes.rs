@@ -19,12 +19,12 @@ use tonic::body::Body;
 
 use super::kv::written_by;
 use super::upstream::send_message;
-use crate::api::errors;
-use crate::client::Client;
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{RangeRequest, ResponseHeader, TxnRequest};
-use crate::proto::load::{ListRequest, UsageRequest};
-use crate::types::method::{Changes, Method};
+use etcd_api::errors;
+use etcd_base::types::method::{Changes, Method};
+use etcd_net::client::Client;
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::{RangeRequest, ResponseHeader, TxnRequest};
+use etcd_proto::load::{ListRequest, UsageRequest};
 
 /// Max attempts of a read whose response is stale; over two are needed only if the member changes.
 const MAX_ATTEMPTS: usize = 4;
@@ -233,8 +233,8 @@ impl HttpBody for Peeked {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::etcdserverpb::RangeResponse;
-    use crate::proxy::services::framed;
+    use crate::services::framed;
+    use etcd_proto::etcdserverpb::RangeResponse;
 
     #[tokio::test]
     async fn the_revision_is_found_however_the_response_is_cut() {

@@ -8,11 +8,11 @@ use prost::Message;
 use tonic::Status;
 
 use super::kv;
-use crate::api::http::respond;
-use crate::api::json_gateway::{self, refuse};
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::etcdserverpb::{AlarmRequest, TxnRequest};
-use crate::types::method::{Changes, Method};
+use etcd_api::http::respond;
+use etcd_api::json_gateway::{self, refuse};
+use etcd_base::types::method::{Changes, Method};
+use etcd_proto::etcdserverpb::alarm_request::AlarmAction;
+use etcd_proto::etcdserverpb::{AlarmRequest, TxnRequest};
 
 /// Whether a call could change anything.
 pub(super) fn changes(method: Method, message: &Bytes) -> bool {
@@ -64,8 +64,8 @@ pub(super) fn refusal() -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::etcdserverpb::request_op::Request;
-    use crate::proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp};
+    use etcd_proto::etcdserverpb::request_op::Request;
+    use etcd_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp};
 
     #[test]
     fn a_transaction_may_read() {

@@ -14,10 +14,10 @@ use super::cache::{Due, FRESH, MAX_RESPONSE_BYTES};
 use super::metadata::Caller;
 use super::response;
 use super::services::{Shared, framed, message_of};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse};
-use crate::types::method::Method;
+use etcd_base::types::method::Method;
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::response_op::Response;
+use etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse};
 
 /// Maximum keys in one cache refresh transaction: half of the default `--max-txn-ops`.
 const KEYS_PER_TXN: usize = 64;

@@ -13,9 +13,9 @@ use tonic::body::Body as UpstreamBody;
 use tonic::{Code, Status};
 
 use super::upstream::{STREAM_WINDOW, StreamClient};
-use crate::api::errors;
-use crate::api::grpc::{Body, CALL_BYTES, Deadline, refuse, respond, trailers};
-use crate::transport::{Account, Charge, Full, Purpose, Refusal, Reserver, charged};
+use etcd_api::errors;
+use etcd_api::grpc::{Body, CALL_BYTES, Deadline, refuse, respond, trailers};
+use etcd_net::transport::{Account, Charge, Full, Purpose, Refusal, Reserver, charged};
 
 /// The compression flag and the length that precede each gRPC message.
 const PREFIX_BYTES: usize = 5;
@@ -281,7 +281,7 @@ mod tests {
     use std::task::Waker;
 
     use super::*;
-    use crate::transport::Memory;
+    use etcd_net::transport::Memory;
 
     #[test]
     fn a_stream_waits_while_what_was_not_written_fills_the_account() {

@@ -19,14 +19,14 @@ use super::read_your_writes::Acknowledged;
 use super::upstream::Upstream;
 use super::watch::Hub;
 use super::{kv, log, readonly, response, stream, watch};
-use crate::api::errors;
-use crate::api::grpc::{
+use etcd_api::errors;
+use etcd_api::grpc::{
     Body, CALL_BYTES, Deadline, Encoded, Encoding, Frames, Reply, refuse, respond, unknown,
 };
-use crate::api::service;
-use crate::tasks::Stop;
-use crate::transport::{Account, Charge, Memory, RequestBody};
-use crate::types::method::{Kind, Method};
+use etcd_api::service;
+use etcd_base::tasks::Stop;
+use etcd_base::types::method::{Kind, Method};
+use etcd_net::transport::{Account, Charge, Memory, RequestBody};
 
 #[derive(Clone)]
 pub(super) struct Services(pub(super) Arc<Shared>);

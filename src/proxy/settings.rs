@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::client::Options;
-use crate::config::{Tls, TlsLimits};
-use crate::transport::{Bound, Limits};
+use etcd_config::{Tls, TlsLimits};
+use etcd_net::client::Options;
+use etcd_net::transport::{Bound, Limits};
 
 #[derive(Clone, Debug)]
 pub struct Settings {

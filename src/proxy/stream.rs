@@ -9,11 +9,11 @@ use super::metadata::forwarded_metadata;
 use super::response;
 use super::services::{Call, framed};
 use super::upstream::send_body;
-use crate::api::errors;
-use crate::api::grpc::Body;
-use crate::proto::etcdserverpb::RangeRequest;
-use crate::proto::v3electionpb::LeaderRequest;
-use crate::types::method::Method;
+use etcd_api::errors;
+use etcd_api::grpc::Body;
+use etcd_base::types::method::Method;
+use etcd_proto::etcdserverpb::RangeRequest;
+use etcd_proto::v3electionpb::LeaderRequest;
 
 /// Forwards a bidirectional stream until either side ends it.
 pub(super) async fn bidirectional(call: Call) -> Result<Response<Body>, Status> {

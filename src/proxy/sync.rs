@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::upstream::Upstream;
-use crate::proto::etcdserverpb::MemberListRequest;
+use etcd_proto::etcdserverpb::MemberListRequest;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -11,8 +11,8 @@ use tonic::body::Body;
 use tower::Service;
 
 use super::services::framed;
-use crate::client::{Availability, Client, ClientError, Options};
-use crate::types::method::Method;
+use etcd_base::types::method::Method;
+use etcd_net::client::{Availability, Client, ClientError, Options};
 
 /// HTTP/2 recommends that servers allow at least this many concurrent streams (RFC 9113, section
 /// 6.5.2).

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::error::ServerError;
-use crate::config::{Config, Token};
-use crate::tasks::{Stage, Supervisor, until_tick};
-use crate::telemetry::metrics::Registry;
-use crate::tokens::{JwtKeys, Passwords, Provider, SimpleTokens};
+use etcd_base::tasks::{Stage, Supervisor, until_tick};
+use etcd_base::telemetry::metrics::Registry;
+use etcd_config::{Config, Token};
+use etcd_state::logins::{JwtKeys, Passwords, Provider, SimpleTokens};
 
 /// How often the JWT key files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

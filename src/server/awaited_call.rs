@@ -9,8 +9,8 @@ use tokio::time::timeout;
 
 use super::error::ServerError;
 use super::listeners::Listeners;
-use crate::api::interim;
-use crate::types::identity::Identity;
+use etcd_api::interim;
+use etcd_base::types::identity::Identity;
 
 /// A leader gives up a dead connection within two election timeouts, and then connects again.
 const ELECTION_TIMEOUTS: u32 = 3;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use super::listeners::Listeners;
 use super::service_status::StatusReporter;
-use crate::config::Config;
-use crate::consensus::Node;
-use crate::renewal;
-use crate::tasks::{Stage, Supervisor, until_tick};
-use crate::telemetry::metrics::Registry;
-use crate::transport::{Credentials, Expiry};
-use crate::types::clock::unix_time;
+use etcd_base::tasks::{Stage, Supervisor, until_tick};
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::clock::unix_time;
+use etcd_cluster::renewal;
+use etcd_config::Config;
+use etcd_consensus::Node;
+use etcd_net::transport::{Credentials, Expiry};
 
 /// New connections check the files too. Polling covers an idle server, and open connections whose
 /// certificate is revoked.

@@ -1,9 +1,9 @@
 //! The metrics that say what a member runs, and with which settings.
 
-use crate::config::{Config, Retention};
-use crate::telemetry::metrics::Registry;
-use crate::types::go_formats;
-use crate::types::version::{OURS, commit};
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::go_formats;
+use etcd_base::types::version::{OURS, commit};
+use etcd_config::{Config, Retention};
 
 /// The metrics registry, with the constant metrics for version and feature gates.
 pub(super) fn registry(config: &Config) -> Registry {

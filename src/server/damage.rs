@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::bootstrap;
-use crate::config::Config;
-use crate::consensus::Node;
-use crate::maintenance::{Scrubber, disk};
-use crate::state::Reader;
-use crate::storage::datadir;
-use crate::storage::wal::Wal;
-use crate::tasks::{Stage, Supervisor};
-use crate::telemetry::metrics::Registry;
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::transport::Credentials;
-use crate::types::url::Url;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::url::Url;
+use etcd_cluster::maintenance::{Scrubber, disk};
+use etcd_cluster::startup;
+use etcd_config::Config;
+use etcd_consensus::Node;
+use etcd_net::transport::Credentials;
+use etcd_state::Reader;
+use etcd_storage::datadir;
+use etcd_storage::wal::Wal;
 
 const RETRY: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -120,7 +120,7 @@ impl DamageWatch {
             let members = self.node.members().into_iter().flat_map(|member| member.peer_urls);
             let pods =
                 self.is_pod.then(|| members.filter_map(|url| Url::parse(&url).ok()).collect());
-            match bootstrap::next_repair(&self.config, self.credentials.as_ref(), pods).await {
+            match startup::next_repair(&self.config, self.credentials.as_ref(), pods).await {
                 Ok(repair) if repair.is_needed() => {
                     let error = format!("{repair} It stops now, and its next start does that.");
                     self.supervisor.fail("damage", error);

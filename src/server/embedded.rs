@@ -5,10 +5,10 @@ use std::sync::Arc;
 use super::error::ServerError;
 use super::start::{Running, start};
 use super::{proxy_mode, stop};
-use crate::config::Loaded;
-use crate::systemd::Notifier;
-use crate::tasks::Supervisor;
-use crate::transport::Inherited;
+use etcd_base::systemd::Notifier;
+use etcd_base::tasks::Supervisor;
+use etcd_config::Loaded;
+use etcd_net::transport::Inherited;
 
 /// A member that serves until it is stopped, is removed from its cluster, or fails. If it is
 /// dropped without [`Self::stop`], its tasks run until their tokio runtime ends.

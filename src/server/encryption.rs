@@ -2,8 +2,8 @@
 
 use super::error::ServerError;
 use super::service_status::{Phase, StatusReporter};
-use crate::storage::datadir::{DataDir, KeyChangeError, set_aside_under_other_keys};
-use crate::telemetry::metrics::Registry;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_storage::datadir::{DataDir, KeyChangeError, set_aside_under_other_keys};
 
 /// Rewrites the store if encryption was turned on or off, or has another master key. The member
 /// serves only afterwards, so the metric holds for all files of the store.

@@ -4,20 +4,20 @@ use std::error::Error;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use crate::audit::AuditError;
-use crate::bootstrap::{DiscoveryError, PlanError, RejoinError};
-use crate::certs::CertError;
-use crate::consensus::{ConsensusError, ProposeError};
-use crate::maintenance::HashMismatch;
-use crate::proxy::ProxyError;
-use crate::state::StateError;
-use crate::storage::damage::DamageRecord;
-use crate::storage::go_etcd_data::KEEP_KEYS;
-use crate::storage::wal::WalError;
-use crate::storage::{StorageError, encryption};
-use crate::telemetry::logging::LogError;
-use crate::tokens::KeyError;
-use crate::transport::{BindError, TlsError};
+use etcd_audit::AuditError;
+use etcd_base::telemetry::logging::LogError;
+use etcd_cluster::maintenance::HashMismatch;
+use etcd_cluster::startup::{DiscoveryError, PlanError, RejoinError};
+use etcd_consensus::{ConsensusError, ProposeError};
+use etcd_net::transport::{BindError, TlsError};
+use etcd_pki::certs::CertError;
+use etcd_proxy::ProxyError;
+use etcd_state::StateError;
+use etcd_state::logins::KeyError;
+use etcd_storage::damage::DamageRecord;
+use etcd_storage::go_etcd_data::KEEP_KEYS;
+use etcd_storage::wal::WalError;
+use etcd_storage::{StorageError, encryption};
 
 /// An error that prevents a server from starting.
 #[derive(Debug, thiserror::Error)]
@@ -149,7 +149,7 @@ mod tests {
     use rustix::io::Errno;
 
     use super::*;
-    use crate::backup::BackupError;
+    use etcd_backup::BackupError;
 
     #[test]
     fn a_hint_depends_on_the_cause_and_not_on_the_text() {

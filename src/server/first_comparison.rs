@@ -1,13 +1,13 @@
 //! Compares a starting member with the others, before it serves clients.
 
 use super::error::ServerError;
-use crate::api::Backend;
-use crate::bootstrap::Identity;
-use crate::config::Config;
-use crate::lifecycle::Baseline;
-use crate::state::{Machine, Reader};
-use crate::storage::datadir::DataDir;
-use crate::storage::history_file::HistoryFile;
+use etcd_api::Backend;
+use etcd_cluster::startup::Identity;
+use etcd_config::Config;
+use etcd_lifecycle::Baseline;
+use etcd_state::{Machine, Reader};
+use etcd_storage::datadir::DataDir;
+use etcd_storage::history_file::HistoryFile;
 
 /// Whether a restore or a conversion has filled the store, and nobody has compared it since. A store
 /// that has served under an earlier release has no trail, and is compared in the background.

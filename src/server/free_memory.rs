@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use mimalloc::sys::{mi_option_arena_purge_immediate_size, mi_option_purge_delay};
 
-use crate::state::Reader;
-use crate::tasks::blocking::run_blocking;
-use crate::tasks::{Stage, Supervisor, until_tick};
+use etcd_base::tasks::blocking::run_blocking;
+use etcd_base::tasks::{Stage, Supervisor, until_tick};
+use etcd_state::Reader;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// mimalloc waits four times this long before it purges a freed block. A second lets the next

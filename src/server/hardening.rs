@@ -12,7 +12,7 @@ use rustix::fs::Mode;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior, umask};
 use rustix::thread::set_no_new_privs;
 
-use crate::config::Config;
+use etcd_config::Config;
 
 pub(super) use memory_lock::lock_memory;
 pub(super) use modes::{apply_modes, open_data_dir};

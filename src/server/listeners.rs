@@ -6,22 +6,22 @@ use std::time::Duration;
 use axum::Router;
 
 use super::error::ServerError;
-use crate::api::grpc::Grpc;
-use crate::api::http::{client_router, discovery_router, metrics_router, v2};
-use crate::api::json_gateway::Gateway;
-use crate::api::{Backend, Service};
-use crate::certs::ensure_self_signed;
-use crate::config::{Config, Tls};
-use crate::proxy::Listening;
-use crate::renewal;
-use crate::tasks::{ClientTime, Stage, Supervisor};
-use crate::telemetry::metrics::Registry;
-use crate::transport::{
+use etcd_api::grpc::Grpc;
+use etcd_api::http::{client_router, discovery_router, metrics_router, v2};
+use etcd_api::json_gateway::Gateway;
+use etcd_api::{Backend, Service};
+use etcd_base::tasks::{ClientTime, Stage, Supervisor};
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::url::Url;
+use etcd_cluster::renewal;
+use etcd_config::{Config, Tls};
+use etcd_net::transport::{
     BindOptions, Bound, Credentials, Inherited, Limits, Memory, Metrics, Serving, bind_or_take,
     serve,
 };
-use crate::types::clock::unix_time;
-use crate::types::url::Url;
+use etcd_pki::certs::ensure_self_signed;
+use etcd_proxy::Listening;
 
 /// grpc-go's lower bound on the interval between server pings.
 const MIN_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::service_status::{Phase, StatusReporter};
-use crate::config::{Config, KeySource};
-use crate::files::loose_mode;
-use crate::key_sources::{self, KeyService};
-use crate::storage::datadir::is_within;
-use crate::storage::encryption::{KeyError, MasterKeys};
+use etcd_base::files::loose_mode;
+use etcd_config::key_sources::{self, KeyService};
+use etcd_config::{Config, KeySource};
+use etcd_storage::datadir::is_within;
+use etcd_storage::encryption::{KeyError, MasterKeys};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

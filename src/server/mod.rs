@@ -29,13 +29,13 @@ mod watchdog;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Exit, Loaded};
-use crate::open_file_limit;
-use crate::systemd::Notifier;
-use crate::tasks::{Signal, Signals, StallTimer, Supervisor};
-use crate::telemetry::logging::{self, LogHandle};
-use crate::telemetry::panic::{self, OnPanic};
-use crate::transport::Inherited;
+use etcd_base::open_file_limit;
+use etcd_base::systemd::Notifier;
+use etcd_base::tasks::{Signal, Signals, StallTimer, Supervisor};
+use etcd_base::telemetry::logging::{self, LogHandle};
+use etcd_base::telemetry::panic::{self, OnPanic};
+use etcd_config::{Exit, Loaded};
+use etcd_net::transport::Inherited;
 
 pub use embedded::Embedded;
 pub use error::ServerError;
@@ -98,8 +98,8 @@ fn log_options(loaded: &Loaded) -> logging::Options {
         level: log.level.as_str().to_owned(),
         outputs: log.outputs.clone(),
         format: match log.format {
-            crate::config::LogFormat::Json => logging::Format::Json,
-            crate::config::LogFormat::Console => logging::Format::Console,
+            etcd_config::LogFormat::Json => logging::Format::Json,
+            etcd_config::LogFormat::Console => logging::Format::Console,
         },
         enable_rotation: log.enable_rotation,
         rotation_config_json: log.rotation_config_json.clone(),

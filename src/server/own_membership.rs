@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::bootstrap::{Identity, keep_member_file, peer_url_mismatch};
-use crate::config::Config;
-use crate::consensus::{Change, ChangeError, Node};
-use crate::storage::contact_mark;
-use crate::tasks::blocking::run_blocking;
-use crate::tasks::{Stage, Supervisor};
-use crate::telemetry::metrics::Registry;
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::types::clock::unix_time;
+use etcd_base::tasks::blocking::run_blocking;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::clock::unix_time;
+use etcd_cluster::startup::{Identity, keep_member_file, peer_url_mismatch};
+use etcd_config::Config;
+use etcd_consensus::{Change, ChangeError, Node};
+use etcd_storage::contact_mark;
 
 const CONTACT_INTERVAL: Duration = Duration::from_secs(30);
 

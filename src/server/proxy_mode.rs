@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use super::error::ServerError;
 use super::{Ending, listeners, stop_signal};
-use crate::bootstrap::{
+use etcd_base::systemd::Notifier;
+use etcd_base::tasks::{Signals, Supervisor};
+use etcd_base::telemetry::logging::LogHandle;
+use etcd_base::types::url::Url;
+use etcd_cluster::startup::{
     ClusterUrls, DiscoveryError, Inquiry, PlanError, cluster_urls, initial_peer_urls,
 };
-use crate::client::Options;
-use crate::config::{Config, ProxyMode, Tls, initial_members};
-use crate::lifecycle::{Step, decide};
-use crate::proxy::{self, Proxy, Settings};
-use crate::storage::proxy_dir::ProxyDir;
-use crate::systemd::Notifier;
-use crate::tasks::{Signals, Supervisor};
-use crate::telemetry::logging::LogHandle;
-use crate::transport::{Credentials, Inherited};
-use crate::types::url::Url;
+use etcd_config::{Config, ProxyMode, Tls, initial_members};
+use etcd_lifecycle::{Step, decide};
+use etcd_net::client::Options;
+use etcd_net::transport::{Credentials, Inherited};
+use etcd_proxy::{self as proxy, Proxy, Settings};
+use etcd_storage::proxy_dir::ProxyDir;
 
 /// The interval between attempts to reach the cluster, and the minimum refresh interval.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

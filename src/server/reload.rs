@@ -5,9 +5,9 @@ use super::Reread;
 use super::auth_tokens::Authenticators;
 use super::service_status::StatusReporter;
 use super::start::Running;
-use crate::audit::AuditLog;
-use crate::telemetry::logging::LogHandle;
-use crate::transport::Credentials;
+use etcd_audit::AuditLog;
+use etcd_base::telemetry::logging::LogHandle;
+use etcd_net::transport::Credentials;
 
 pub(super) struct Reloader<'a> {
     log: LogHandle,

@@ -7,15 +7,15 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
-use crate::consensus::{Node, Reach};
-use crate::proto::etcdserverpb::AlarmType;
-use crate::state::Reader;
-use crate::storage::disk_space::Space;
-use crate::systemd::Notifier;
-use crate::tasks::{Stage, Supervisor, until_tick};
-use crate::transport::{Credentials, Expiry};
-use crate::types::clock::unix_time;
-use crate::types::ids::MemberId;
+use etcd_base::systemd::Notifier;
+use etcd_base::tasks::{Stage, Supervisor, until_tick};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::ids::MemberId;
+use etcd_consensus::{Node, Reach};
+use etcd_net::transport::{Credentials, Expiry};
+use etcd_proto::etcdserverpb::AlarmType;
+use etcd_state::Reader;
+use etcd_storage::disk_space::Space;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How far each progress report extends systemd's start timeout; a stalled start is then killed.

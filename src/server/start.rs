@@ -18,34 +18,34 @@ use super::own_membership::{record_membership, show_if_moved, warn_if_moved};
 use super::service_status::{Phase, Serving, StatusReporter};
 use super::steps::{self, Entry, Steps};
 use super::{certificates, conversion, hardening, listeners, master_keys, start_log, watchdog};
-use crate::api::{Backend, Health, RateLimits, Tracer, interim, peer};
-use crate::audit::AuditLog;
-use crate::bootstrap::{
-    GoLogEnd, Identity, check_not_replaced, local_address, watch_for_successor,
-};
-use crate::config::Config;
-use crate::consensus::{self, Node, PeerIdentity, Settings};
-use crate::lessor::{Lessor, LessorParts};
-use crate::maintenance::{
+use etcd_api::{Backend, Health, RateLimits, Tracer, interim, peer};
+use etcd_audit::AuditLog;
+use etcd_base::systemd::Notifier;
+use etcd_base::tasks::Supervisor;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::ids::{MemberId, RequestIds};
+use etcd_base::types::origin::Origin;
+use etcd_cluster::maintenance::{
     AutoCompaction, CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts,
     DefragmentParts, Defragmenter, DiskParts, DiskWatch, NearQuota, NearQuotaParts, QuotaWatch,
     publish,
 };
-use crate::state::Reader;
-use crate::statefulset::Pod;
-use crate::storage::applied_mark::AppliedMark;
-use crate::storage::datadir::{self, DataDir};
-use crate::storage::disk_space::Space;
-use crate::storage::history_file::HistoryFile;
-use crate::storage::wal::Wal;
-use crate::systemd::Notifier;
-use crate::tasks::Supervisor;
-use crate::telemetry::metrics::Registry;
-use crate::transport::{Credentials, Inherited};
-use crate::types::clock::unix_time;
-use crate::types::ids::{MemberId, RequestIds};
-use crate::types::origin::Origin;
-use crate::watch::Hub;
+use etcd_cluster::startup::{
+    GoLogEnd, Identity, check_not_replaced, local_address, watch_for_successor,
+};
+use etcd_cluster::statefulset::Pod;
+use etcd_config::Config;
+use etcd_consensus::lessor::{Lessor, LessorParts};
+use etcd_consensus::{self as consensus, Node, PeerIdentity, Settings};
+use etcd_net::transport::{Credentials, Inherited};
+use etcd_state::Reader;
+use etcd_storage::applied_mark::AppliedMark;
+use etcd_storage::datadir::{self, DataDir};
+use etcd_storage::disk_space::Space;
+use etcd_storage::history_file::HistoryFile;
+use etcd_storage::wal::Wal;
+use etcd_watch::Hub;
 
 /// A member that serves clients.
 pub(super) struct Running {

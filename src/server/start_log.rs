@@ -1,17 +1,17 @@
 //! The log lines of a start. Operators search for them, so they keep etcd's wording.
 
-use crate::bootstrap::Identity;
-use crate::certs::{Files, Layout};
-use crate::config::{ClusterState, Config, Loaded, Retention, mask_arguments};
-use crate::lifecycle::Contents;
-use crate::state::quota;
-use crate::storage::go_etcd_data;
-use crate::telemetry::metrics::Registry;
-use crate::types::go_formats;
-use crate::types::pki_files;
-use crate::types::shell::shell_path;
-use crate::types::url::Url;
-use crate::types::version;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::go_formats;
+use etcd_base::types::pki_files;
+use etcd_base::types::shell::shell_path;
+use etcd_base::types::url::Url;
+use etcd_base::types::version;
+use etcd_cluster::startup::Identity;
+use etcd_config::{ClusterState, Config, Loaded, Retention, mask_arguments};
+use etcd_lifecycle::Contents;
+use etcd_pki::certs::{Files, Layout};
+use etcd_state::quota;
+use etcd_storage::go_etcd_data;
 
 /// Logs the command line, the notes and warnings from loading, and the effective settings.
 pub(super) fn configuration(loaded: &Loaded) {

@@ -11,21 +11,21 @@ use super::listeners::Listeners;
 use super::open_stores::{OpenLog, StoreOpener, Stores};
 use super::service_status::{Phase, StatusReporter};
 use super::start_log;
-use crate::api::interim;
-use crate::bootstrap::{self, Identity, Inquiry, PlanError, RejoinError, mark_lost};
-use crate::config::Config;
-use crate::consensus::Bootstrap;
-use crate::lifecycle::{
+use etcd_api::interim;
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::ids::MemberId;
+use etcd_cluster::startup::{self, Identity, Inquiry, PlanError, RejoinError, mark_lost};
+use etcd_cluster::statefulset::Pod;
+use etcd_config::Config;
+use etcd_consensus::Bootstrap;
+use etcd_lifecycle::{
     Contents, ListedMember, Note, Obstacle, OpenStore, PodWait, Refusal, Repair, Step, Wait,
     Witness, decide, is_new_cluster,
 };
-use crate::statefulset::Pod;
-use crate::storage::damage::DamageRecord;
-use crate::storage::datadir::{self, GoDataDir};
-use crate::storage::go_etcd_data;
-use crate::storage::history_file::HistoryFile;
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::types::ids::MemberId;
+use etcd_storage::damage::DamageRecord;
+use etcd_storage::datadir::{self, GoDataDir};
+use etcd_storage::go_etcd_data;
+use etcd_storage::history_file::HistoryFile;
 
 const RETRY: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -335,7 +335,7 @@ impl<'a> Steps<'a> {
 
     async fn repair(&mut self, repair: Repair) -> Result<(), ServerError> {
         tracing::warn!(%repair, "rejoining the cluster");
-        let repaired = bootstrap::repair(self.config, self.bound.peer_credentials(), repair).await;
+        let repaired = startup::repair(self.config, self.bound.peer_credentials(), repair).await;
         let outcome = match repaired {
             Ok(lines) => {
                 for line in lines {

@@ -1,13 +1,13 @@
-//! Graceful shutdown. [`crate::tasks::Stage`] explains the order of the stages.
+//! Graceful shutdown. [`etcd_base::tasks::Stage`] explains the order of the stages.
 
 use std::time::Duration;
 
 use super::start::Running;
-use crate::api::Health;
-use crate::config::Config;
-use crate::consensus::Member;
-use crate::systemd::Notifier;
-use crate::tasks::Supervisor;
+use etcd_api::Health;
+use etcd_base::systemd::Notifier;
+use etcd_base::tasks::Supervisor;
+use etcd_config::Config;
+use etcd_consensus::Member;
 
 /// A shutdown stage may take this long plus two election timeouts, which is etcd's request timeout.
 const GRACE: Duration = Duration::from_secs(5);

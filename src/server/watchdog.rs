@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::consensus::Node;
-use crate::state::Reader;
-use crate::storage::disk_space::{FreeSpace, Space};
-use crate::storage::wal::Wal;
-use crate::systemd::Notifier;
-use crate::tasks::{Stage, Supervisor};
+use etcd_base::systemd::Notifier;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_consensus::Node;
+use etcd_state::Reader;
+use etcd_storage::disk_space::{FreeSpace, Space};
+use etcd_storage::wal::Wal;
 
 /// The components whose liveness is checked before each ping of systemd's watchdog.
 pub(super) struct Parts {
@@ -70,9 +70,9 @@ fn pause(interval: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Machine, Options};
-    use crate::storage::engine::{self, Engine};
-    use crate::telemetry::metrics::Registry;
+    use etcd_base::telemetry::metrics::Registry;
+    use etcd_state::{Machine, Options};
+    use etcd_storage::engine::{self, Engine};
 
     #[test]
     fn writes_may_wait_for_a_defragmentation() {

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::persistence::changes::Changes;
-use crate::proto::etcdserverpb::{AlarmMember, AlarmType};
-use crate::storage::engine::Space;
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::etcdserverpb::{AlarmMember, AlarmType};
+use etcd_storage::engine::Space;
 
 /// The set of raised alarms. Readers get an immutable copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Alarms {
     }
 
     /// Raises an alarm and stages it for storage. Idempotent.
-    pub(in crate::state) fn raise(
+    pub(crate) fn raise(
         &mut self,
         member: u64,
         kind: AlarmType,
@@ -46,7 +46,7 @@ impl Alarms {
     }
 
     /// Clears an alarm and stages the deletion. Returns `None` if it was not raised.
-    pub(in crate::state) fn clear(
+    pub(crate) fn clear(
         &mut self,
         member: u64,
         kind: AlarmType,
@@ -60,7 +60,7 @@ impl Alarms {
     }
 
     /// Loads an alarm from its storage key. Returns `false` if the key is malformed.
-    pub(in crate::state) fn restore(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn restore(&mut self, key: &[u8]) -> bool {
         let Some((member, kind)) = key.split_first_chunk::<8>() else { return false };
         let Ok(kind) = <[u8; 4]>::try_from(kind) else { return false };
         self.raised.insert((u64::from_be_bytes(*member), i32::from_be_bytes(kind)));

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::proto::internal::ProposalBatch;
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::internal::ProposalBatch;
 
 /// One committed log entry.
 #[derive(Clone, Debug)]

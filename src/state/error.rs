@@ -4,8 +4,8 @@ use std::io;
 use std::path::PathBuf;
 
 use super::limits::LimitError;
-use crate::storage::{REPAIR, StorageError};
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
+use etcd_storage::{REPAIR, StorageError};
 
 /// The state on disk cannot be read, written or trusted: the process must stop.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum StateError {
 }
 
 impl StateError {
-    pub(crate) fn is_damage(&self) -> bool {
+    pub fn is_damage(&self) -> bool {
         match self {
             Self::Storage(error) => error.is_damage(),
             Self::MissingRecord(_) | Self::Damaged { .. } | Self::Incomplete(_) => true,

@@ -14,16 +14,16 @@ use super::mvcc::record;
 use super::persistence::progress::{Compactions, Progress};
 use super::snapshot::chunk;
 use super::snapshot::chunk::{Body, Builder, Chunk, Totals};
-use crate::proto::authpb::User;
-use crate::proto::internal::MemberAttributes;
-use crate::proto::mvccpb::KeyValue;
-use crate::storage::engine::Space;
-use crate::types::fuzz::{Seed, in_temp_dir};
-use crate::types::ids::LeaseId;
-use crate::types::revision::Revision;
+use etcd_base::types::fuzz::{Seed, in_temp_dir};
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::revision::Revision;
+use etcd_proto::authpb::User;
+use etcd_proto::internal::MemberAttributes;
+use etcd_proto::mvccpb::KeyValue;
+use etcd_storage::engine::Space;
 
 /// Decodes the input as an MVCC record and as a record's storage key.
-pub(crate) fn record(bytes: &[u8]) {
+pub fn record(bytes: &[u8]) {
     let at = Revision::new(1, 0);
     if let Ok(kv) = record::decode(at, Bytes::copy_from_slice(bytes)) {
         assert_eq!(record::decode(at, record::encode(&kv)).ok(), Some(kv));
@@ -33,7 +33,7 @@ pub(crate) fn record(bytes: &[u8]) {
 
 /// Decodes the input as progress, compaction and lease records, and as a member, alarm, user or
 /// limit record whose first byte is the key length.
-pub(crate) fn tables(bytes: &[u8]) {
+pub fn tables(bytes: &[u8]) {
     let whole = Bytes::copy_from_slice(bytes);
     let _ = (Progress::decode(&whole), RollingHash::decode(&whole), ContentHash::decode(&whole));
     if let Some(compactions) = Compactions::decode(bytes) {
@@ -52,7 +52,7 @@ pub(crate) fn tables(bytes: &[u8]) {
 }
 
 /// Decodes the input as an index checkpoint file, and as a block's entries without the checksum.
-pub(crate) fn checkpoint(bytes: &[u8]) {
+pub fn checkpoint(bytes: &[u8]) {
     checkpoint::read_unchecked(bytes);
     in_temp_dir(|dir| {
         let path = dir.join("checkpoint");
@@ -63,7 +63,7 @@ pub(crate) fn checkpoint(bytes: &[u8]) {
 }
 
 /// Decodes the input as a snapshot chunk, and as a chunk's pairs without the checksum.
-pub(crate) fn snapshot_chunk(bytes: &[u8]) {
+pub fn snapshot_chunk(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     chunk::pairs(bytes.clone()).for_each(drop);
     let Ok(read) = Chunk::decode(bytes.clone()) else { return };
@@ -80,7 +80,7 @@ pub(crate) fn snapshot_chunk(bytes: &[u8]) {
     }
 }
 
-pub(crate) fn seeds() -> Vec<Seed> {
+pub fn seeds() -> Vec<Seed> {
     use prost::Message;
     let kv = KeyValue {
         key: "key".into(),

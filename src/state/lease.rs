@@ -8,11 +8,11 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use prost::{DecodeError, Message};
 
-use crate::proto::internal;
-use crate::state::persistence::changes::Changes;
-use crate::storage::engine::Space;
-use crate::types::ids::LeaseId;
-use crate::types::range::KeyRange;
+use crate::persistence::changes::Changes;
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::internal;
+use etcd_storage::engine::Space;
 
 /// The longest TTL that a client may request, in seconds.
 pub const MAX_TTL: i64 = 9_000_000_000;
@@ -29,7 +29,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    pub(in crate::state) fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         let Self { id, ttl, remaining } = self;
         internal::Lease { id: id.0, ttl, remaining_ttl: remaining }.encode_to_vec()
     }
@@ -149,12 +149,12 @@ impl Leases {
     }
 
     /// Adds a lease read from storage.
-    pub(in crate::state) fn restore(&self, lease: Lease) {
+    pub(crate) fn restore(&self, lease: Lease) {
         self.entries.write().insert(lease.id, LeaseEntry::new(lease));
     }
 
     /// Atomically replaces all leases and their keys with those of `others`.
-    pub(in crate::state) fn replace(&self, others: Self) {
+    pub(crate) fn replace(&self, others: Self) {
         let others = others.entries.into_inner();
         let before = std::mem::replace(&mut *self.entries.write(), others);
         // Free the old table, which may be large, after the lock is released.
@@ -162,7 +162,7 @@ impl Leases {
     }
 
     /// Inserts or updates a lease and stages it for storage. Attached keys stay.
-    pub(in crate::state) fn store(&self, lease: Lease, changes: &mut Changes) {
+    pub(crate) fn store(&self, lease: Lease, changes: &mut Changes) {
         changes.put(Space::Leases, &storage_key(lease.id), &lease.encode());
         let mut entries = self.entries.write();
         match entries.get_mut(&lease.id) {
@@ -172,14 +172,14 @@ impl Leases {
     }
 
     /// Removes a lease and stages the deletion. Returns its keys, sorted, for the caller to delete.
-    pub(in crate::state) fn remove(&self, id: LeaseId, changes: &mut Changes) -> Vec<Bytes> {
+    pub(crate) fn remove(&self, id: LeaseId, changes: &mut Changes) -> Vec<Bytes> {
         changes.delete(Space::Leases, &storage_key(id));
         let removed = self.entries.write().remove(&id);
         removed.map_or_else(Vec::new, |entry| entry.keys.into_iter().collect())
     }
 
     /// Takes all keys of a deleted range off a lease.
-    pub(in crate::state) fn detach(&self, id: LeaseId, range: &KeyRange) {
+    pub(crate) fn detach(&self, id: LeaseId, range: &KeyRange) {
         loop {
             let mut entries = self.entries.write();
             let Some(LeaseEntry { keys, .. }) = entries.get_mut(&id) else { return };
@@ -206,7 +206,7 @@ impl Leases {
 
     /// Moves a key from one lease to another; ID zero means no lease. Returns `false` if the target
     /// lease does not exist.
-    pub(in crate::state) fn attach(&self, key: &Bytes, from: i64, to: i64) -> bool {
+    pub(crate) fn attach(&self, key: &Bytes, from: i64, to: i64) -> bool {
         if from == to {
             return true;
         }

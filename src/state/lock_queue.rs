@@ -11,16 +11,16 @@
 use bytes::Bytes;
 
 use super::{Reader, Response};
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op;
-use crate::proto::etcdserverpb::{
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::range::{KeyRange, UNBOUNDED};
+use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::response_op;
+use etcd_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use crate::proto::internal::request::Op;
-use crate::proto::mvccpb::KeyValue;
-use crate::types::ids::LeaseId;
-use crate::types::range::{KeyRange, UNBOUNDED};
+use etcd_proto::internal::request::Op;
+use etcd_proto::mvccpb::KeyValue;
 
 /// The key range that holds the queue of the named lock or election.
 pub fn keys_of(name: &[u8]) -> KeyRange {

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 
 use super::persistence::changes::Changes;
-use crate::proto::internal::MemberAttributes;
-use crate::storage::engine::Space;
-use crate::types::history::HistoryId;
-use crate::types::ids::MemberId;
+use etcd_base::types::history::HistoryId;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::internal::MemberAttributes;
+use etcd_storage::engine::Space;
 
 /// The attributes that a member publishes once it serves. Peer URLs are part of the Raft membership
 /// instead.
@@ -97,7 +97,7 @@ impl Members {
     }
 
     /// The auth revision that `attributes` set, if they do.
-    pub(in crate::state) fn auth_revision_of(&self, attributes: &MemberAttributes) -> Option<u64> {
+    pub(crate) fn auth_revision_of(&self, attributes: &MemberAttributes) -> Option<u64> {
         let sets = attributes.member_id == AUTH_REVISION.0 && self.accepts_auth_revision();
         attributes.name.parse().ok().filter(|_| sets)
     }
@@ -160,7 +160,7 @@ impl Members {
 
     /// Applies and stages a new configuration of voters and learners. Members left out of it count
     /// as removed and lose their attributes.
-    pub(in crate::state) fn configure(&mut self, members: &[MemberId], changes: &mut Changes) {
+    pub(crate) fn configure(&mut self, members: &[MemberId], changes: &mut Changes) {
         let present: BTreeSet<MemberId> = members.iter().copied().collect();
         if present == self.present {
             return;
@@ -181,11 +181,7 @@ impl Members {
 
     /// Stores a member's attributes. Ignored for a removed member, whose proposal may predate its
     /// removal.
-    pub(in crate::state) fn publish(
-        &mut self,
-        attributes: &MemberAttributes,
-        changes: &mut Changes,
-    ) {
+    pub(crate) fn publish(&mut self, attributes: &MemberAttributes, changes: &mut Changes) {
         let id = attributes.member_id;
         if self.is_removed(MemberId(id)) {
             return;
@@ -195,13 +191,13 @@ impl Members {
     }
 
     /// Sets the cluster version and stages it for storage.
-    pub(in crate::state) fn set_cluster_version(&mut self, version: &str, changes: &mut Changes) {
+    pub(crate) fn set_cluster_version(&mut self, version: &str, changes: &mut Changes) {
         changes.put(Space::Members, VERSION_KEY, version.as_bytes());
         self.cluster_version = Some(version.to_owned());
     }
 
     /// Loads one stored membership record. Returns `false` if it is malformed.
-    pub(in crate::state) fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
+    pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
         if key == VERSION_KEY {
             self.cluster_version = Some(String::from_utf8_lossy(value).into_owned());
             return true;

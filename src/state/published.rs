@@ -14,7 +14,7 @@ use super::persistence::progress::V2Trim;
 
 /// The state after one batch. It is swapped atomically, so that a reader sees one revision and the
 /// records that belong to it.
-pub(super) struct Published {
+pub(crate) struct Published {
     pub(super) records: Arc<Records>,
     pub(super) root: Root,
     pub(super) revision: i64,

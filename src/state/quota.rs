@@ -1,9 +1,9 @@
 //! The space quota: the cost of a request and whether it fits. The API checks a write before
 //! proposing it, and `apply/preconditions.rs` checks it again during apply.
 
-use crate::proto::etcdserverpb::request_op::Request as OpRequest;
-use crate::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
-use crate::proto::internal::request::Op;
+use etcd_proto::etcdserverpb::request_op::Request as OpRequest;
+use etcd_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use etcd_proto::internal::request::Op;
 
 /// The quota when none is set: 2 GiB.
 pub const DEFAULT_BYTES: u64 = 2 << 30;

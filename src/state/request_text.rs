@@ -5,13 +5,13 @@
 
 use std::fmt::{Display, Write};
 
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::request_op::Request as OpRequest;
-use crate::proto::etcdserverpb::{
+use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd_proto::etcdserverpb::request_op::Request as OpRequest;
+use etcd_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use crate::proto::internal::request::Op;
+use etcd_proto::internal::request::Op;
 
 pub const KINDS: usize = 25;
 
@@ -229,7 +229,7 @@ impl RequestText {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest};
+    use etcd_proto::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest};
 
     fn put(key: &str, value: &'static str) -> PutRequest {
         PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() }

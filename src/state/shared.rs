@@ -14,9 +14,9 @@ use super::metrics::Metrics;
 use super::mvcc::holds::Holds;
 use super::mvcc::recent_events::RecentEvents;
 use super::published::Published;
-use crate::tokens::SimpleTokens;
+use crate::logins::SimpleTokens;
 
-pub(super) struct Shared {
+pub(crate) struct Shared {
     /// The current state; swapping this pointer is the only way a new state becomes visible.
     pub(super) published: ArcSwap<Published>,
     /// The rolling hash after each of the newest Raft entries.

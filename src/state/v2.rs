@@ -5,7 +5,7 @@ use std::time::Duration;
 use prost::Message;
 
 use super::lease::Lease;
-use crate::types::ids::LeaseId;
+use etcd_base::types::ids::LeaseId;
 
 /// The key of the [`Numbering`] of v2 indexes. It is outside the key range of the v2 nodes.
 pub const NUMBERING_KEY: &str = "/_etcd/v2.index";

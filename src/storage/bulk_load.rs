@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::engine::{Engine, Options, Space};
 use super::error::StorageError;
-use crate::failpoint::scaled;
+use etcd_base::failpoint::scaled;
 
 /// Chunks that may wait for the thread: as many as arrive during one sync.
 const QUEUED_CHUNKS: usize = 4;

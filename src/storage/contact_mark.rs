@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use super::datadir::MEMBER;
-use crate::files;
+use etcd_base::files;
 
 fn path(data_dir: &Path) -> PathBuf {
     data_dir.join(MEMBER).join("contact")

@@ -36,19 +36,19 @@ use super::format::{self, Header, Phase};
 use super::generations::Generations;
 use super::wal;
 pub use super::wal::segments;
-use crate::failpoint::{self, Point};
-use crate::files;
 pub use damaged::{
     damaged_stores_set_aside, differing_stores_set_aside, foreign_stores_set_aside,
     verify_small_files,
 };
+use etcd_base::failpoint::{self, Point};
+use etcd_base::files;
 pub(super) use first_start::discard as discard_first_start;
 pub use go_data_dir::{DEFAULTS_3_3, GoDataDir, Kept, V2_PENDING, check_is_exchangeable};
 pub use inspect::{check_takes_a_store, inspect, inspect_damaged, may_hold_data};
 pub use key_change::KeyChangeError;
 use keys::{Key, Keys};
 pub(super) use layout::{Layout, resolve};
-pub(crate) use layout::{is_same, is_within};
+pub use layout::{is_same, is_within};
 pub(super) use log_owner::has_log_owner;
 use log_owner::{STORE, STORE_UNFINISHED};
 pub use owner::as_owner;
@@ -67,7 +67,7 @@ pub(super) const PROXY: &str = "proxy";
 const SET_ASIDE: &str = "set-aside";
 const RECOVERING: &str = "recovering";
 /// Where the package's timer saves, if the data directory is `/var/lib/etcd` itself.
-pub(crate) const BACKUPS: &str = "backups";
+pub const BACKUPS: &str = "backups";
 /// Every name that etcd creates in a data directory, plus `lost+found`.
 pub const OWN: [&str; 9] =
     [LOCK, FORMAT, MEMBER, PROXY, SET_ASIDE, RECOVERING, REVOCATIONS, "fixtures", "lost+found"];
@@ -114,7 +114,7 @@ impl DataDir {
     }
 
     /// As [`Self::open_with`], but a new member has no `member/wal` until [`Self::prepare_log`].
-    pub(crate) fn open_without_log(
+    pub fn open_without_log(
         root: &Path,
         wal_dir: Option<&Path>,
         masters: &MasterKeys,
@@ -142,7 +142,7 @@ impl DataDir {
 
     /// Creates the WAL directory of a new member. Start scripts take `member/wal` to mean that the
     /// member belongs to a cluster, so a server calls this only once it has found its own.
-    pub(crate) fn prepare_log(&self) -> Result<(), StorageError> {
+    pub fn prepare_log(&self) -> Result<(), StorageError> {
         if self.identity().is_some() {
             return Ok(());
         }
@@ -275,13 +275,13 @@ impl DataDir {
 }
 
 /// Creates the data directory. Fails if it is not writable, or another process holds it.
-pub(crate) fn check_is_free(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
+pub fn check_is_free(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
     Layout::new(root, wal_dir).check_wal_dir()?;
     claim(root, "data-dir").map(drop)
 }
 
 /// Removes the remains of a first start that has failed, so that a tool can fill the directory.
-pub(crate) fn abandon(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
+pub fn abandon(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
     let _lock = claim(root, "data-dir")?;
     first_start::discard(root, wal_dir)
 }
@@ -370,7 +370,7 @@ pub fn cancel_lock_waits_on(flag: &Arc<AtomicBool>) {
 }
 
 /// Retries a non-blocking `flock` until it succeeds or the [lock timeout](set_lock_timeout) passes.
-pub(crate) fn flock_with_timeout(file: &File, operation: FlockOperation) -> Result<(), Errno> {
+pub fn flock_with_timeout(file: &File, operation: FlockOperation) -> Result<(), Errno> {
     let start = Instant::now();
     let timeout = *LOCK_TIMEOUT.lock();
     let is_cancelled = || LOCK_CANCEL.get().is_some_and(|flag| flag.load(Ordering::Relaxed));
@@ -419,7 +419,7 @@ pub(super) fn create_private(path: &Path) -> Result<(), StorageError> {
 }
 
 /// The file for CRLs from other members, for the `side` "client" or "peer".
-pub(crate) fn passed_crl_file(root: &Path, side: &str) -> PathBuf {
+pub fn passed_crl_file(root: &Path, side: &str) -> PathBuf {
     root.join(REVOCATIONS).join(format!("{side}.crl"))
 }
 
@@ -429,7 +429,7 @@ pub fn is_empty(folder: &Path) -> Result<bool, StorageError> {
 }
 
 /// Whether a directory holds a file other than the [`IGNORED`] ones, at any depth.
-pub(crate) fn holds_files(folder: &Path) -> Result<bool, StorageError> {
+pub fn holds_files(folder: &Path) -> Result<bool, StorageError> {
     for path in list(folder)?.iter().filter(|path| !is_ignored(path)) {
         if !path.is_dir() || holds_files(path)? {
             return Ok(true);
@@ -438,12 +438,12 @@ pub(crate) fn holds_files(folder: &Path) -> Result<bool, StorageError> {
     Ok(false)
 }
 
-pub(crate) fn is_ignored(path: &Path) -> bool {
+pub fn is_ignored(path: &Path) -> bool {
     IGNORED.iter().any(|name| path.ends_with(name))
 }
 
 /// The paths in a directory; empty if it does not exist.
-pub(crate) fn list(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
+pub fn list(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -190,7 +190,7 @@ impl Space {
     }
 
     /// Subscribes to whether a WAL write is waiting for space.
-    pub(crate) fn log_stalls(&self) -> watch::Receiver<bool> {
+    pub fn log_stalls(&self) -> watch::Receiver<bool> {
         self.inner.log_is_stalled.subscribe()
     }
 
@@ -256,7 +256,7 @@ impl Space {
 
     /// Blocks while the disk is full. `buffered` is the size of the memtables that have yet to be
     /// flushed.
-    pub(crate) fn wait(&self, buffered: u64) {
+    pub fn wait(&self, buffered: u64) {
         self.inner.buffered.store(buffered, Ordering::Relaxed);
         if self.poll_disks() > FreeSpace::Full {
             return;
@@ -302,7 +302,7 @@ fn measure(free: u64, margin: u64, buffered: u64, was_ample: bool) -> FreeSpace 
 }
 
 /// Whether an I/O error is `ENOSPC` or `EDQUOT`, so that a retry may succeed later.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

@@ -26,9 +26,10 @@ use super::fjall_workarounds::verify;
 use super::fjall_workarounds::writeback::Writeback;
 use super::gradual_removal;
 pub use super::keyspace::Space;
-use crate::failpoint::{self, Point, scaled};
 pub(super) use database::Database;
 use database::check_cut;
+use etcd_base::failpoint::{self, Point, scaled};
+use etcd_base::types::opaque::Opaque;
 pub use runs::Run;
 use runs::{BoundedRun, RunQueue};
 pub use tables::Table;
@@ -71,7 +72,7 @@ impl Default for Options {
 /// The state database. Clones share it; it closes when the last clone, view and batch is dropped.
 #[derive(Clone)]
 pub struct Engine {
-    inner: Arc<Inner>,
+    inner: Opaque<Inner>,
 }
 
 struct Inner {
@@ -118,7 +119,7 @@ impl Engine {
             dir: dir.to_path_buf(),
             _writeback: Writeback::of(&[dir.to_path_buf(), tables]),
         };
-        let engine = Self { inner: Arc::new(inner) };
+        let engine = Self { inner: Opaque::new(inner) };
         engine.retry_while_full(reopen::flush_recovered)?;
         engine.undo_runs()?;
         failpoint::hit(Point::StartState);
@@ -281,15 +282,17 @@ impl Engine {
 
     /// Whether this is the only handle: no clone, view, scan or batch besides.
     pub fn is_alone(&self) -> bool {
-        Arc::strong_count(&self.inner) == 1
+        Opaque::is_last(&self.inner)
     }
 
     /// Closes the database and deletes its directory, unless another handle exists. Waits for
     /// running compactions. A failure to delete is only logged.
     pub fn remove(self) {
-        let Ok(inner) = Arc::try_unwrap(self.inner) else { return };
-        let dir = inner.dir.clone();
-        drop(inner);
+        if !self.is_alone() {
+            return;
+        }
+        let dir = self.inner.dir.clone();
+        drop(self);
         if let Err(error) = gradual_removal::remove_folder(&dir) {
             tracing::warn!(dir = %dir.display(), %error, "cannot remove a replaced state database");
         }
@@ -360,8 +363,10 @@ mod journal_bypass;
 mod reopen;
 mod runs;
 mod tables;
+#[cfg(any(test, feature = "testing"))]
+mod testing;
 mod view;
 mod writing;
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -8,11 +8,11 @@ use super::disk_space::is_full;
 use super::encryption::{CipherError, KeyError};
 use super::fjall_workarounds::verify::is_damage;
 use super::go_etcd_data::KEEP_KEYS;
-use crate::telemetry::engine_errors::failed_journal_sync;
-use crate::types::identity::IdentityError;
+use etcd_base::telemetry::engine_errors::failed_journal_sync;
+use etcd_base::types::identity::IdentityError;
 
 /// The advice for damage. One file from an older copy would not fit the others.
-pub(crate) const REPAIR: &str =
+pub const REPAIR: &str =
     "in a cluster, replace this member with `etcd rejoin`; for a sole member, restore a backup";
 
 #[derive(Debug, thiserror::Error)]
@@ -150,7 +150,7 @@ impl StorageError {
 
     /// Whether a file of the store is damaged or missing, as opposed to a wrong setting or a disk
     /// that refuses writes.
-    pub(crate) fn is_damage(&self) -> bool {
+    pub fn is_damage(&self) -> bool {
         match self {
             Self::Damaged { .. } => true,
             Self::Engine { source, .. } => is_damage(source),
@@ -161,7 +161,7 @@ impl StorageError {
 
     /// Whether a write failed on a full disk and may be retried. A failed fsync is never retried,
     /// whatever its cause.
-    pub(crate) fn is_no_space(&self) -> bool {
+    pub fn is_no_space(&self) -> bool {
         use fjall::Error::{Io, Storage};
         match self {
             Self::Io { what, source, .. }

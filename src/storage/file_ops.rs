@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::StorageError;
 use super::datadir::create_private;
 use super::format::sync_dir;
-use crate::files::parent;
+use etcd_base::files::parent;
 
 /// Creates a private directory and its missing parents, and syncs the name of each.
 pub(super) fn create_durably(dir: &Path) -> Result<(), StorageError> {

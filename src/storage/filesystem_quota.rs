@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::time::Duration;
 
-use crate::types::clock::unix_time;
+use etcd_base::types::clock::unix_time;
 use nix::errno::Errno;
 use nix::sys::quota::{Dqblk, QuotaType, quotactl_get};
 use rustix::fs::{major, minor, stat};

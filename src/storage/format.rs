@@ -8,9 +8,9 @@ use std::{fs, io};
 
 use super::encryption::Keyring;
 use super::error::StorageError;
-use crate::failpoint::{self, Point};
-use crate::files::{self, Access, Progress, ReplaceError, Replacement};
-use crate::types::hex::{hex, unhex};
+use etcd_base::failpoint::{self, Point};
+use etcd_base::files::{self, Access, Progress, ReplaceError, Replacement};
+use etcd_base::types::hex::{hex, unhex};
 
 /// The format version of a data directory in plaintext.
 pub(crate) const VERSION: u64 = 1;

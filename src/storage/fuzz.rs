@@ -9,11 +9,11 @@ use super::datadir::MEMBER;
 use super::fjall_workarounds::{journal, verify};
 use super::format::{self, Phase};
 use super::{bbolt, contact_mark, generations, history_file};
-use crate::types::fuzz::{Seed, in_temp_dir};
+use etcd_base::types::fuzz::{Seed, in_temp_dir};
 
 /// Fuzzes the parsers of `format`, `CURRENT` and fjall's `current`. Whatever parses must survive a
 /// round trip.
-pub(crate) fn format(bytes: &[u8]) {
+pub fn format(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     if let Ok(header) = format::decode(Path::new("header"), &text) {
         assert_eq!(
@@ -31,7 +31,7 @@ pub(crate) fn format(bytes: &[u8]) {
 
 /// Reads the input as `member/applied`, as `member/contact`, and under a valid checksum as
 /// `member/history`.
-pub(crate) fn marks(bytes: &[u8]) {
+pub fn marks(bytes: &[u8]) {
     let json = String::from_utf8_lossy(bytes);
     let _ =
         history_file::decode(format!("{json}\nchecksum: {}", format::checksum(&json)).as_bytes());
@@ -46,7 +46,7 @@ pub(crate) fn marks(bytes: &[u8]) {
 
 /// Fuzzes journal repair. As the newest journal the input must be intact after one repair; as an
 /// older journal it must be accepted only if it is intact.
-pub(crate) fn journal(bytes: &[u8]) {
+pub fn journal(bytes: &[u8]) {
     in_temp_dir(|folder| {
         let older = folder.join("1.jnl");
         if std::fs::write(&older, bytes).is_err() {
@@ -69,7 +69,7 @@ pub(crate) fn journal(bytes: &[u8]) {
 
 /// Fuzzes the bbolt reader. The meta pages are replaced with valid ones, because their checksum
 /// would reject nearly every input.
-pub(crate) fn bolt(bytes: &[u8]) {
+pub fn bolt(bytes: &[u8]) {
     let mut bytes = bytes.to_vec();
     let sample = bbolt::sample::file();
     let meta = ..2 * bbolt::sample::PAGE;
@@ -89,7 +89,7 @@ pub(crate) fn bolt(bytes: &[u8]) {
     });
 }
 
-pub(crate) fn seeds() -> Vec<Seed> {
+pub fn seeds() -> Vec<Seed> {
     let header = |phase: Phase| format::encode(&phase.into()).into_bytes();
     let pointer = [&7_u64.to_le_bytes()[..], &[1; 16], &[0]].concat();
     let mut torn = [batch(3, &[item()]), batch(4, &[item(), clear()])].concat();

@@ -18,7 +18,7 @@ use super::datadir::{create_private, list};
 use super::disk_space;
 use super::error::StorageError;
 use super::format;
-use crate::files;
+use etcd_base::files;
 
 pub(super) const CURRENT: &str = "CURRENT";
 /// Exists while a database beside the current one may be encrypted with another key, or in
@@ -257,7 +257,7 @@ pub(super) fn read_current(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::datadir::DataDir;
+    use crate::datadir::DataDir;
 
     fn started(root: &Path) -> DataDir {
         let mut dir = DataDir::open(root, None).unwrap();

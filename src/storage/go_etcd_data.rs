@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::datadir::{MEMBER, holds_files, inspect, is_within, list};
 use super::error::StorageError;
-use crate::lifecycle::Contents;
+use etcd_lifecycle::Contents;
 
 /// Advice on moving a Go etcd's data, for error messages.
 pub const KEEP_KEYS: &str = "to keep its keys, stop its server and start this one with the same --data-dir and \
@@ -70,7 +70,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::storage::datadir::DataDir;
+    use crate::datadir::DataDir;
 
     fn put(file: PathBuf) {
         fs::create_dir_all(file.parent().unwrap()).unwrap();

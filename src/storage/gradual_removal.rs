@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(4);
 
 /// Truncates an unlinked file to zero in steps. A file that still has a hard link, as in a backup
 /// made with `cp -l`, is left unchanged.
-pub(crate) fn give_back(file: &File) -> io::Result<()> {
+pub fn give_back(file: &File) -> io::Result<()> {
     let mut left = if is_removed(file)? { file.metadata()?.len() } else { 0 };
     while left > 0 {
         left = left.saturating_sub(STEP);

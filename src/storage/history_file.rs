@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use super::datadir::MEMBER;
 use super::error::StorageError;
 use super::format;
-use crate::files;
-use crate::lifecycle::HistoryRecord;
+use etcd_base::files;
+use etcd_lifecycle::HistoryRecord;
 
 pub(super) fn decode(bytes: &[u8]) -> Option<HistoryRecord> {
     let (json, sum) = std::str::from_utf8(bytes).ok()?.split_once("\nchecksum: ")?;
@@ -60,9 +60,9 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::types::history::{History, HistoryId};
-    use crate::types::identity::Identity;
-    use crate::types::ids::{ClusterId, MemberId};
+    use etcd_base::types::history::{History, HistoryId};
+    use etcd_base::types::identity::Identity;
+    use etcd_base::types::ids::{ClusterId, MemberId};
 
     #[test]
     fn a_record_reads_back_unless_it_is_damaged() {

@@ -6,7 +6,7 @@ use fjall::config::{
     BlockSizePolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy, PinningPolicy,
 };
 
-use crate::failpoint::scaled;
+use etcd_base::failpoint::scaled;
 
 /// A fjall keyspace of the state database. `docs/format.md` lists the contents of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -54,7 +54,7 @@ impl Space {
     }
 
     /// The keyspace's position in [`Self::ALL`].
-    pub(crate) const fn slot(self) -> usize {
+    pub const fn slot(self) -> usize {
         match self {
             Self::Records => 0,
             Self::Leases => 1,
@@ -65,7 +65,7 @@ impl Space {
         }
     }
 
-    pub(crate) fn from_slot(slot: u8) -> Option<Self> {
+    pub fn from_slot(slot: u8) -> Option<Self> {
         Self::ALL.get(usize::from(slot)).copied()
     }
 

@@ -20,10 +20,10 @@ use super::format;
 use super::history_file::HistoryFile;
 use super::location_mark;
 use super::scratch::ScratchFile;
-use crate::files;
-use crate::lifecycle::HistoryRecord;
-use crate::types::identity::Identity;
-use crate::types::origin::Origin;
+use etcd_base::files;
+use etcd_base::types::identity::Identity;
+use etcd_base::types::origin::Origin;
+use etcd_lifecycle::HistoryRecord;
 
 /// Name of the staging directory: inside the target if that exists, otherwise a suffix of the
 /// target's name.

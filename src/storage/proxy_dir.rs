@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::datadir::{Lock, PROXY, claim, create_private, discard_first_start};
 use super::error::StorageError;
 use super::format;
-use crate::files;
+use etcd_base::files;
 
 /// Size limit for reading `proxy/cluster`; enough for thousands of members.
 const MAX_BYTES: u64 = 1 << 20;
@@ -81,8 +81,8 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::lifecycle::Contents;
-    use crate::storage::datadir::{DataDir, MEMBER, inspect};
+    use crate::datadir::{DataDir, MEMBER, inspect};
+    use etcd_lifecycle::Contents;
 
     #[test]
     fn the_members_are_remembered_in_etcds_form() {

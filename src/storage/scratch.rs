@@ -15,7 +15,7 @@ use rustix::fs::{Advice, fadvise};
 
 use super::encryption::Cipher;
 use super::read_at::ReadAt;
-use crate::files;
+use etcd_base::files;
 
 /// Bytes that are encrypted together: a page of a snapshot file.
 const BLOCK: usize = 4096;

@@ -19,7 +19,7 @@ use super::limits::{
 use super::send_queue::{Item, Part, Revision};
 use super::watcher::Watcher;
 use super::watcher_table::{WatcherTable, indexes};
-use crate::state::mvcc::recent_events::RevisionEvents;
+use etcd_state::mvcc::recent_events::RevisionEvents;
 
 /// Maximum unsynced watchers examined at the start of a catch-up round.
 const MAX_SCANNED: usize = 8_192;

@@ -7,8 +7,8 @@ use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
-use crate::proto::etcdserverpb::WatchResponse;
-use crate::state::reader::Change;
+use etcd_proto::etcdserverpb::WatchResponse;
+use etcd_state::reader::Change;
 
 /// The protobuf tag of `WatchResponse.events`.
 const EVENT: u8 = (11 << 3) | 2;
@@ -153,10 +153,10 @@ fn length((change, previous): StoredEvent<'_>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::mvccpb::event::EventType;
-    use crate::proto::mvccpb::{Event, KeyValue};
-    use crate::types::revision::Revision;
-    use crate::watch::response;
+    use crate::response;
+    use etcd_base::types::revision::Revision;
+    use etcd_proto::mvccpb::event::EventType;
+    use etcd_proto::mvccpb::{Event, KeyValue};
 
     /// Puts and deletions of many sizes, with and without previous values, stored and decoded.
     fn samples() -> (Vec<(Change, Option<Bytes>)>, Vec<Event>) {

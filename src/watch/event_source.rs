@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use crate::proto::mvccpb::KeyValue;
-use crate::state::mvcc::holds::Hold;
-use crate::state::mvcc::recent_events::RevisionEvents;
-use crate::state::reader::{Change, Changes, Choose};
-use crate::state::{ReadError, Reader};
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
+use etcd_proto::mvccpb::KeyValue;
+use etcd_state::mvcc::holds::Hold;
+use etcd_state::mvcc::recent_events::RevisionEvents;
+use etcd_state::reader::{Change, Changes, Choose};
+use etcd_state::{ReadError, Reader};
 
 /// Why history could not be read.
 #[derive(Debug, thiserror::Error)]

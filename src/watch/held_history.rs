@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::hub::Inner;
 use super::watcher_table::WatcherTable;
-use crate::state::mvcc::holds::Hold;
+use etcd_state::mvcc::holds::Hold;
 
 /// The pause between two checks while a compaction waits. It grows, since each visits all streams.
 const MIN_PAUSE: Duration = Duration::from_millis(2);

@@ -16,9 +16,9 @@ use super::limits::{
 use super::previous;
 use super::watcher::WatchOptions;
 use super::watcher_index::WatcherIndex;
-use crate::state::reader::{Candidate, Change, Changes, Choice};
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
+use etcd_state::reader::{Candidate, Change, Changes, Choice};
 
 /// How many records are scanned in the time that it takes to start and end one transfer.
 const RECORDS_PER_TRANSFER: usize = 64;

@@ -16,12 +16,12 @@ use super::metrics::Metrics;
 use super::send_queue::{SendQueue, Totals};
 use super::stream::{StreamOptions, WatchStream};
 use super::watcher_table::{Store, WatcherTable};
-use crate::proto::etcdserverpb::WatchCreateRequest;
-use crate::state::Ranges;
-use crate::tasks::blocking::run_blocking;
-use crate::tasks::{Stage, Stop, Supervisor};
-use crate::telemetry::metrics::{IntCounter, Registry};
-use crate::transport::ClientIdentity;
+use etcd_base::tasks::blocking::run_blocking;
+use etcd_base::tasks::{Stage, Stop, Supervisor};
+use etcd_base::telemetry::metrics::{IntCounter, Registry};
+use etcd_net::transport::ClientIdentity;
+use etcd_proto::etcdserverpb::WatchCreateRequest;
+use etcd_state::Ranges;
 
 /// Pause before retrying a failed history read for watchers. A broken store stops the member.
 const RETRY: Duration = Duration::from_millis(500);

@@ -225,7 +225,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::state::proptest_config;
+    use etcd_test_support::proptest_config;
 
     fn key(number: u64) -> Bytes {
         Bytes::from(format!("{number:03}"))

@@ -1,8 +1,8 @@
 //! How many watchers there are, and which are furthest behind.
 
 use super::watcher_table::WatcherTable;
-use crate::transport::ClientIdentity;
-use crate::types::range::KeyRange;
+use etcd_base::types::range::KeyRange;
+use etcd_net::transport::ClientIdentity;
 
 /// The slowest are chosen among so many unsynced watchers, since events wait meanwhile.
 const MAX_SCANNED: usize = 65_536;

@@ -12,9 +12,9 @@ use super::history::Subs;
 use super::limits::{MAX_MESSAGE_BYTES, PAGE_BYTES, PAGE_EVENTS, SCANNED_RECORDS};
 use super::watcher::WatchOptions;
 use super::{previous, response};
-use crate::state::reader::{Candidate, Changes, Choice};
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
+use etcd_state::reader::{Candidate, Changes, Choice};
 
 /// Why a watch stream cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Watch metrics, under etcd's names.
 
-use crate::state::Ranges;
-use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
+use etcd_base::telemetry::metrics::{IntCounter, IntGauge, Registry};
+use etcd_state::Ranges;
 
 #[derive(Clone)]
 pub(super) struct Metrics {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::event_source::Source;
-use crate::state::reader::Change;
+use etcd_state::reader::Change;
 
 /// The assumed size of a deleted value. One that was overwritten is assumed to be like the new one.
 const DELETED_BYTES: usize = 1 << 10;

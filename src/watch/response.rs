@@ -9,9 +9,9 @@ use super::event_source::Source;
 use super::limits::REPLAYED_BYTES;
 use super::send_queue::{Item, Part, kv_bytes};
 use super::watcher::WatchOptions;
-use crate::proto::etcdserverpb::{ResponseHeader, WatchResponse};
-use crate::proto::mvccpb::Event;
-use crate::state::Ranges;
+use etcd_proto::etcdserverpb::{ResponseHeader, WatchResponse};
+use etcd_proto::mvccpb::Event;
+use etcd_state::Ranges;
 
 /// etcd's cancel reason for a range that can hold no key.
 pub(super) const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -136,7 +136,7 @@ pub(super) fn split(whole: WatchResponse, limit: usize) -> VecDeque<WatchRespons
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::mvccpb::KeyValue;
+    use etcd_proto::mvccpb::KeyValue;
 
     fn with_events(values: &[usize]) -> WatchResponse {
         let event = |size: &usize| Event {

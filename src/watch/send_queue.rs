@@ -15,10 +15,10 @@ use super::limits::{
     WATCHER_BYTES,
 };
 use super::watcher::WatchOptions;
-use crate::proto::etcdserverpb::WatchResponse;
-use crate::proto::mvccpb::{Event, KeyValue};
-use crate::state::mvcc::recent_events::RevisionEvents;
-use crate::telemetry::metrics::IntGauge;
+use etcd_base::telemetry::metrics::IntGauge;
+use etcd_proto::etcdserverpb::WatchResponse;
+use etcd_proto::mvccpb::{Event, KeyValue};
+use etcd_state::mvcc::recent_events::RevisionEvents;
 
 /// One revision's events, shared by all streams that receive them, with a cache of previous values.
 #[derive(Debug)]

@@ -16,8 +16,8 @@ use super::large_revision::{Failure, Step, Transfer};
 use super::limits::WATCHER_BYTES;
 use super::response;
 use super::send_queue::{Item, SendQueue, Taken};
-use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use crate::transport::ClientIdentity;
+use etcd_net::transport::ClientIdentity;
+use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 /// Server settings for watch streams.
 #[derive(Clone, Copy, Debug)]

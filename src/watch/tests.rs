@@ -21,15 +21,15 @@ use tokio::time::timeout;
 use super::event_source::{HistoryError, Source};
 use super::limits::QUEUED_RESPONSES;
 use super::{Hub, StreamOptions, WatchStream};
-use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use crate::proto::mvccpb::event::EventType;
-use crate::proto::mvccpb::{Event, KeyValue};
-use crate::state::mvcc::holds::Hold;
-use crate::state::mvcc::recent_events::RevisionEvents;
-use crate::state::reader::{Candidate, Change, Changes, Choice, Choose};
-use crate::tasks::{Stage, Supervisor};
-use crate::telemetry::metrics::Registry;
-use crate::types::revision::Revision;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::revision::Revision;
+use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use etcd_proto::mvccpb::event::EventType;
+use etcd_proto::mvccpb::{Event, KeyValue};
+use etcd_state::mvcc::holds::Hold;
+use etcd_state::mvcc::recent_events::RevisionEvents;
+use etcd_state::reader::{Candidate, Change, Changes, Choice, Choose};
 
 /// A timeout that only a hang can reach.
 const TIMEOUT: Duration = Duration::from_secs(20);

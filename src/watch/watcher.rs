@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::proto::etcdserverpb::WatchCreateRequest;
-use crate::proto::etcdserverpb::watch_create_request::FilterType;
-use crate::proto::mvccpb::Event;
-use crate::proto::mvccpb::event::EventType;
-use crate::types::range::KeyRange;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::WatchCreateRequest;
+use etcd_proto::etcdserverpb::watch_create_request::FilterType;
+use etcd_proto::mvccpb::Event;
+use etcd_proto::mvccpb::event::EventType;
 
 /// The options of a watcher other than its key range.
 #[derive(Clone, Copy, Debug)]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::group::Group;
 use super::intervals::{End, Intervals};
-use crate::types::range::KeyRange;
+use etcd_base::types::range::KeyRange;
 
 /// All watched ranges: single keys in a hash map, the others in an interval tree.
 #[derive(Debug, Default)]

@@ -10,10 +10,10 @@ use super::send_queue::{EventIndexes, Item, Part, Revision, SendQueue};
 use super::slab::Slab;
 use super::watcher::{WatchOptions, Watcher, range_bytes, range_of};
 use super::watcher_index::WatcherIndex;
-use crate::proto::etcdserverpb::WatchCreateRequest;
-use crate::state::mvcc::recent_events::RevisionEvents;
-use crate::transport::ClientIdentity;
-use crate::types::range::KeyRange;
+use etcd_base::types::range::KeyRange;
+use etcd_net::transport::ClientIdentity;
+use etcd_proto::etcdserverpb::WatchCreateRequest;
+use etcd_state::mvcc::recent_events::RevisionEvents;
 
 /// Slot number that marks a watcher cancelled by compaction. Its watch ID stays in use until the
 /// client cancels it.

@@ -1,15 +1,13 @@
-//! Checks that a file imports only from its own module and from lower layers, according to the
-//! table in `src/lib.rs`. Also confines some crates, and etcd's error texts, to the modules that
-//! own them.
+//! What Cargo cannot check of the layers: the order of the modules inside a crate, the size of a
+//! crate, and which files may use some libraries and etcd's error texts.
 
 mod bindings;
 mod vocabulary;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Crates that may be used only under these paths of `src`.
+/// Libraries that may be used only under these paths of `src`.
 const LIBRARIES: [(&str, &[&str]); 3] = [
     ("openraft", &["consensus/"]),
     ("fjall", &["storage/"]),
@@ -17,82 +15,86 @@ const LIBRARIES: [(&str, &[&str]); 3] = [
         "aws_lc_rs",
         &[
             "storage/encryption/cipher.rs",
-            "transport/tls/provider.rs",
-            "types/hash.rs",
-            "types/keys.rs",
-            "types/signatures",
+            "net/transport/tls/provider.rs",
+            "base/types/hash.rs",
+            "base/types/keys.rs",
+            "base/types/signatures",
         ],
     ),
 ];
+
+/// Paths of `src`, each with the only modules of its own crate that it may use.
+const LOWER_MODULES: [(&str, &[&str]); 6] = [
+    ("base/types/", &["types"]),
+    ("base/args/", &["args", "types"]),
+    ("net/transport/", &["transport"]),
+    ("pki/certs/", &["certs"]),
+    ("state/logins/", &["logins"]),
+    ("ctl/archive/", &["archive"]),
+];
+
+/// A larger crate takes too long to compile after an edit.
+const MAX_CRATE_LINES: usize = 30_000;
 
 /// The prefix of etcd's error texts, and the paths that may contain it outside tests: the API, and
 /// the tools that recognise these errors.
 const WIRE: (&str, [&str; 3]) = ("etcdserver: ", ["api/errors/", "cli/", "ctl/"]);
 
-type Layers = BTreeMap<String, u32>;
-
 #[test]
-fn imports_only_go_down() {
+fn no_file_breaks_a_rule() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let layers = layers(&fs::read_to_string(src.join("lib.rs")).unwrap());
     let mut files = Vec::new();
     rust_files(&src, &mut files).unwrap();
-    assert!(files.len() > layers.len(), "only {} files found in {}", files.len(), src.display());
+    assert!(files.len() > 100, "only {} files found in {}", files.len(), src.display());
     let mut violations = Vec::new();
     for path in files {
         let name = path.strip_prefix(&src).unwrap().to_str().unwrap();
-        if name != "lib.rs" {
-            violations.extend(check(&layers, name, &fs::read_to_string(&path).unwrap()));
-        }
+        violations.extend(check(name, &fs::read_to_string(&path).unwrap()));
     }
-    assert!(
-        violations.is_empty(),
-        "{} broken rule(s):\n{}",
-        violations.len(),
-        violations.join("\n")
-    );
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn every_crate_is_small_and_in_the_diagram() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let page = fs::read_to_string(root.join("docs/architecture.md")).unwrap();
+    let diagram = page.split("```").nth(1).unwrap();
+    let dirs = fs::read_dir(root.join("src")).unwrap().map(|entry| entry.unwrap().path());
+    let crates: Vec<PathBuf> = dirs.filter(|dir| dir.join("Cargo.toml").exists()).collect();
+    assert!(crates.len() > 10, "{crates:?}");
+    for dir in crates {
+        let name = dir.file_name().unwrap().to_str().unwrap();
+        assert!(words(diagram, name).next().is_some(), "the diagram lacks {name}");
+        let mut files = Vec::new();
+        rust_files(&dir, &mut files).unwrap();
+        let lines = files.iter().map(|file| fs::read_to_string(file).unwrap().lines().count());
+        let lines: usize = lines.sum();
+        assert!(lines <= MAX_CRATE_LINES, "{name} has {lines} lines: split it");
+    }
 }
 
 #[test]
 fn a_broken_rule_is_found_and_a_kept_one_is_not() {
-    let layers = layers(
-        "//! | 9 | `bin/`: x |\n//! | 7 | `api`, `storage/up/` |\n//! | 2 | `storage`, `certs` |",
-    );
     for (file, text, violations) in [
-        ("storage/a.rs", "use crate::api::X;", 1),
-        ("storage/a.rs", "fn f() {}\nfn g() { crate::certs::h(); }", 1),
-        ("api/a.rs", "use crate::{certs::{A, b::C}, api, attic};", 1),
-        ("bin/etcd.rs", "fn main() { etcd::api::run(); another_etcd::x(); etcd::attic::f(); }", 1),
-        ("storage/up/a.rs", "use crate::{api::X, certs::Y};", 1),
-        ("attic/a.rs", "fn f() {}", 1),
-        ("storage/a.rs", "let c = '\"'; use crate::api::X; let d = '\"';", 1),
-        ("storage/a.rs", "let s = r#\"crate::api \"\"#; crate::attic::f();", 1),
-        ("storage/a.rs", "let s = \"crate::api, \\\" openraft::\"; fjall::open();", 0),
-        ("storage/a.rs", "// crate::api\n/* /**/ crate::api */ fn f<'a>(x: &'a str) {}", 0),
+        ("pki/certs/a.rs", "use crate::issuer::X;", 1),
+        ("pki/issuer/a.rs", "use crate::certs::X;", 0),
+        ("base/args/a.rs", "fn f() {}\nfn g() { crate::files::h(); }", 1),
+        ("base/args/a.rs", "use crate::{types::{A, b::C}, args, tasks};", 1),
+        ("pki/certs/a.rs", "let c = '\"'; use crate::issuer::X; let d = '\"';", 1),
+        ("pki/certs/a.rs", "let s = r#\"crate::issuer \"\"#; crate::attic::f();", 1),
+        ("storage/a.rs", "let s = \"\\\" openraft::\"; fjall::open();", 0),
+        ("pki/certs/a.rs", "// crate::a\n/* /**/ crate::a */ fn f<'a>(x: &'a str) {}", 0),
         ("storage/a.rs", "use openraft::Raft;", 1),
         ("api/a.rs", "use rustls::crypto::{CryptoProvider, aws_lc_rs};", 1),
         ("api/a.rs", "let fjall = 1; self.fjall.len();", 0),
         ("api/a.rs", "format!(\"etcdserver: {x}\")", 1),
         ("api/errors/auth.rs", "\"etcdserver: x\"", 0),
         ("api/a.rs", "fn f() {}\n#[cfg(test)]\nmod tests { f(\"etcdserver: x\"); }", 0),
-        ("api/a/tests.rs", "use crate::storage; f(\"etcdserver: x\");", 0),
+        ("api/a/tests.rs", "f(\"etcdserver: x\");", 0),
     ] {
-        let found = check(&layers, file, text);
+        let found = check(file, text);
         assert_eq!(found.len(), violations, "{file}: {text}: {found:?}");
     }
-}
-
-/// Parses the rows ``//! | layer | `module` … |`` of the table in `src/lib.rs`.
-fn layers(lib: &str) -> Layers {
-    let mut layers = Layers::new();
-    for row in lib.lines().filter_map(|line| line.strip_prefix("//! | ")) {
-        let Some((layer, modules)) = row.split_once(" | ") else { continue };
-        let Ok(layer) = layer.parse() else { continue };
-        for module in modules.split('`').skip(1).step_by(2) {
-            layers.insert(module.trim_end_matches('/').to_owned(), layer);
-        }
-    }
-    layers
 }
 
 /// The files of the programs, tests, benchmarks and examples.
@@ -117,28 +119,17 @@ fn rust_files(dir: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
 }
 
 /// The violations in one file, each as `src/FILE:LINE: rule`.
-fn check(layers: &Layers, file: &str, text: &str) -> Vec<String> {
-    let module = file.split(['/', '.']).next().unwrap_or_default();
-    // A folder inside a module may have a row of its own.
-    let of_folder = file.rsplit_once('/').and_then(|(folder, _)| layers.get(folder));
-    let Some(&layer) = of_folder.or(layers.get(module)) else {
-        return vec![format!("src/{file}:1: `{module}` is not in the table of src/lib.rs")];
-    };
+fn check(file: &str, text: &str) -> Vec<String> {
     let (code, texts) = split(text);
     let mut violations = Vec::new();
     let mut report = |at: usize, rule: String| {
         violations.push(format!("src/{file}:{}: {rule}", text[..at].matches('\n').count() + 1));
     };
-    for (at, other) in modules_named(&code, if module == "bin" { "etcd" } else { "crate" }) {
-        match layers.get(other) {
-            Some(&below) if other == module || below < layer => {}
-            Some(level) => report(
-                at,
-                format!(
-                    "`{module}` (layer {layer}) uses `{other}` (layer {level}); imports only go down"
-                ),
-            ),
-            None => report(at, format!("`{other}` is not in the table of src/lib.rs")),
+    for (path, allowed) in LOWER_MODULES.iter().filter(|(path, _)| file.starts_with(path)) {
+        for (at, other) in modules_named(&code, "crate") {
+            if !allowed.contains(&other) {
+                report(at, format!("src/{path} must not use `{other}`, which lies above it"));
+            }
         }
     }
     let is_in = |homes: &[&str]| homes.iter().any(|home| file.starts_with(home));

@@ -31,12 +31,12 @@ const ALLOWED: [&str; 6] =
 /// Files with the terms of a protocol: the sections of a DNS message (RFC 1035, section 4.1), and
 /// the one-word fields of our protobuf messages, which are offered API.
 const PROTOCOL_TERMS: [(&str, &str); 6] = [
-    ("src/transport/dns/", "answers authorities"),
+    ("src/net/transport/dns/", "answers authorities"),
     ("src/consensus/peers/receive_snapshot", "answer piece"),
     ("src/consensus/peers/send_snapshot", "answer piece"),
     ("src/consensus/peers/fuzz", "piece"),
-    ("src/maintenance/crl_exchange", "authorities"),
-    ("src/transport/fuzz", "authorities"),
+    ("src/cluster/maintenance/crl_exchange", "authorities"),
+    ("src/net/transport/fuzz", "authorities"),
 ];
 
 #[test]

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use super::sketch::{Sketch, add, fingerprint, load};
-use crate::proto::load::{ActivityResponse, Client, ClientTraffic, NamedTraffic, Traffic};
-use crate::transport::{ClientIdentity, Identity};
-use crate::types::method::Method;
+use etcd_base::types::method::Method;
+use etcd_net::transport::{ClientIdentity, Identity};
+use etcd_proto::load::{ActivityResponse, Client, ClientTraffic, NamedTraffic, Traffic};
 
 /// Longer names of users and certificates are cut. No limit can name them either.
 const MAX_CLIENT_NAME_BYTES: usize = 1024;

@@ -19,7 +19,7 @@ pub use counts::{ClientNames, Operation};
 use view::View;
 pub use view::{Grouping, cut};
 
-use crate::proto::load::{ActivityResponse, Traffic};
+use etcd_proto::load::{ActivityResponse, Traffic};
 
 /// Each viewer takes up to a few megabytes, and time for every sampled key.
 pub const MAX_VIEWERS: usize = 16;

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::proto::load::Traffic;
+use etcd_proto::load::Traffic;
 
 /// The entries that an eviction keeps; it happens at twice as many.
 pub(super) const KEPT: usize = 1024;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::sketch::KEPT;
 use super::{Activity, ClientNames, Grouping, MAX_VIEWERS, Operation, Viewer};
-use crate::proto::load::{NamedTraffic, Traffic};
-use crate::types::method::Method;
+use etcd_base::types::method::Method;
+use etcd_proto::load::{NamedTraffic, Traffic};
 
 const REQUEST: Traffic = Traffic { requests: 1, received_bytes: 60, sent_bytes: 30, limited: 0 };
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::counts::Counts;
 use super::sketch::{Sketch, fingerprint};
-use crate::proto::load::{ActivityResponse, NamedTraffic, Traffic};
+use etcd_proto::load::{ActivityResponse, NamedTraffic, Traffic};
 
 /// Longer keys are reported by their start, and a prefix ends within it.
 const MAX_KEY_BYTES: usize = 512;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::proto::etcdserverpb::Compare;
+use etcd_proto::etcdserverpb::Compare;
 
 const MAX: usize = 128;
 

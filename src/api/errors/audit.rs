@@ -2,7 +2,7 @@
 
 use tonic::Status;
 
-use crate::audit::Unrecorded;
+use etcd_audit::Unrecorded;
 
 pub fn unrecorded(error: Unrecorded) -> Status {
     Status::unavailable(format!("etcdserver: {error}"))

@@ -3,8 +3,8 @@
 use tonic::Status;
 
 use super::{Refusal, internal, refused};
-use crate::state::ApplyError;
-use crate::tokens::{PasswordError, SignError};
+use etcd_state::ApplyError;
+use etcd_state::logins::{PasswordError, SignError};
 
 /// A permission error of the Maintenance service, where etcd sends its internal error text with the
 /// code `Unknown`.

@@ -3,9 +3,9 @@
 use tonic::Status;
 
 use super::{Refusal, deadline_exceeded, no_leader, refused, stopped};
-use crate::api::downgrade::DowngradeError;
-use crate::consensus::{ChangeError, MoveError, ProposeError, ReadError as LinearError};
-use crate::lessor::LessorError;
+use crate::downgrade::DowngradeError;
+use etcd_consensus::lessor::LessorError;
+use etcd_consensus::{ChangeError, MoveError, ProposeError, ReadError as LinearError};
 
 const TIMED_OUT: &str = "etcdserver: request timed out";
 

@@ -12,7 +12,7 @@ mod state;
 
 use std::time::Duration;
 
-use tonic::{Code, Status};
+use tonic::Status;
 
 pub use activity::*;
 pub use audit::*;
@@ -20,9 +20,10 @@ pub use auth::*;
 pub use consensus::*;
 pub use state::*;
 
-use crate::export::ExportError;
-use crate::maintenance::DefragmentError;
-use crate::transport::{Full, Refusal};
+use etcd_cluster::go_snapshot::ExportError;
+use etcd_cluster::maintenance::DefragmentError;
+pub use etcd_net::client::go_status::{as_go_prints, code_label};
+use etcd_net::transport::{Full, Refusal};
 
 const STOPPED: &str = "etcdserver: server stopped";
 
@@ -324,42 +325,15 @@ pub fn internal(error: &impl std::fmt::Display) -> Status {
     Status::internal(format!("etcdserver: {error}"))
 }
 
-/// Formats a status as grpc-go prints it. etcd uses this form in a watcher's `cancel_reason`.
-pub fn as_go_prints(status: &Status) -> String {
-    let code = code_label(status.code());
-    format!("rpc error: code = {code} desc = {}", status.message())
-}
-
-/// A code as spelt in the metric label `grpc_code`.
-pub fn code_label(code: Code) -> &'static str {
-    match code {
-        Code::Ok => "OK",
-        Code::Cancelled => "Canceled",
-        Code::Unknown => "Unknown",
-        Code::InvalidArgument => "InvalidArgument",
-        Code::DeadlineExceeded => "DeadlineExceeded",
-        Code::NotFound => "NotFound",
-        Code::AlreadyExists => "AlreadyExists",
-        Code::PermissionDenied => "PermissionDenied",
-        Code::ResourceExhausted => "ResourceExhausted",
-        Code::FailedPrecondition => "FailedPrecondition",
-        Code::Aborted => "Aborted",
-        Code::OutOfRange => "OutOfRange",
-        Code::Unimplemented => "Unimplemented",
-        Code::Internal => "Internal",
-        Code::Unavailable => "Unavailable",
-        Code::DataLoss => "DataLoss",
-        Code::Unauthenticated => "Unauthenticated",
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use tonic::Code;
+
     use super::*;
-    use crate::api::check::CheckError;
-    use crate::consensus::{ProposeError, ReadError as LinearError};
-    use crate::lessor::LessorError;
-    use crate::state::{ApplyError, ReadError};
+    use crate::check::CheckError;
+    use etcd_consensus::lessor::LessorError;
+    use etcd_consensus::{ProposeError, ReadError as LinearError};
+    use etcd_state::{ApplyError, ReadError};
 
     #[test]
     fn codes_and_words_are_etcds() {

@@ -7,11 +7,11 @@ use super::{
     Refusal, auth_failed, auth_not_enabled, auth_old_revision, internal, no_password_user, refused,
     response_too_large, role_not_found, user_not_found,
 };
-use crate::api::check::CheckError;
-use crate::state::limits::{Exceeded, LimitError};
-use crate::state::{ApplyError, ReadError};
-use crate::types::go_formats::quote;
-use crate::types::ids::MemberId;
+use crate::check::CheckError;
+use etcd_base::types::go_formats::quote;
+use etcd_base::types::ids::MemberId;
+use etcd_state::limits::{Exceeded, LimitError};
+use etcd_state::{ApplyError, ReadError};
 
 impl From<CheckError> for Status {
     fn from(error: CheckError) -> Self {

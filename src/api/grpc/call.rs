@@ -23,12 +23,12 @@ use super::identity::CallCredentials;
 use super::metadata::CallOptions;
 use super::meter::Meter;
 use super::rate_limit::StreamPace;
-use crate::api::errors;
-use crate::api::rate_limit::Limited;
-use crate::state::Demand;
-use crate::state::v2::SERVED_HEADER;
-use crate::transport::{Account, Charge};
-use crate::types::method::{Guard, Method, Source};
+use crate::errors;
+use crate::rate_limit::Limited;
+use etcd_base::types::method::{Guard, Method, Source};
+use etcd_net::transport::{Account, Charge};
+use etcd_state::Demand;
+use etcd_state::v2::SERVED_HEADER;
 
 /// An admitted call: its request messages and its context.
 pub(super) struct Call {
@@ -58,7 +58,7 @@ pub(super) struct WaitingCaller {
     pub(super) account: Account,
 }
 
-pub(crate) type Reply = BoxFuture<'static, Response<Body>>;
+pub type Reply = BoxFuture<'static, Response<Body>>;
 
 impl Call {
     pub(super) fn unary<Q, A, F, H>(self, handler: H) -> Reply

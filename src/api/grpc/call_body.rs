@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 
 use super::Frames;
-use crate::transport::{Account, RequestBody};
+use etcd_net::transport::{Account, RequestBody};
 
 /// Where the request messages of a call come from.
 pub(crate) enum CallBody {

@@ -6,13 +6,13 @@ use http::{HeaderMap, HeaderName};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
 
-use crate::api::errors;
+use crate::errors;
 
 // A `&str` header name would be validated and lowercased on every lookup.
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Deadline(Option<Instant>);
+pub struct Deadline(Option<Instant>);
 
 pub(super) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
     let Some(value) = headers.get(&TIMEOUT) else { return Ok(None) };
@@ -28,7 +28,7 @@ impl Deadline {
 
     /// Fails if the deadline has passed. Called before any write, because tokio's timers fire only
     /// at the next millisecond.
-    pub(crate) fn check(self) -> Result<(), Status> {
+    pub fn check(self) -> Result<(), Status> {
         match self.0 {
             Some(end) if end <= Instant::now() => Err(errors::deadline_exceeded()),
             _ => Ok(()),
@@ -36,7 +36,7 @@ impl Deadline {
     }
 
     /// Resolves to the client's error when the deadline passes.
-    pub(crate) async fn passed(self) -> Status {
+    pub async fn passed(self) -> Status {
         match self.0 {
             Some(end) => sleep_until(end).await,
             None => std::future::pending().await,
@@ -58,7 +58,7 @@ impl Deadline {
         self.0.map(|end| end.saturating_duration_since(Instant::now()))
     }
 
-    pub(crate) fn is_set(self) -> bool {
+    pub fn is_set(self) -> bool {
         self.0.is_some()
     }
 }

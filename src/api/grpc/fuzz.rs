@@ -11,22 +11,22 @@ use prost::Message;
 use super::framing::decoded_size::decoded_size;
 use super::framing::frame::{self, Frames};
 
-use crate::api::check;
-use crate::api::peer::HashRequest;
-use crate::proto::etcdserverpb as pb;
-use crate::proto::health::HealthCheckRequest;
-use crate::proto::load;
-use crate::proto::members::{EncryptionRequest, RecordBackupRequest, ReplaceRequest};
-use crate::proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
-use crate::proto::v3lockpb::{LockRequest, UnlockRequest};
-use crate::transport::{Memory, Purpose};
-use crate::types::fuzz::Seed;
-use crate::types::method::Method;
+use crate::check;
+use crate::peer::HashRequest;
+use etcd_base::types::fuzz::Seed;
+use etcd_base::types::method::Method;
+use etcd_net::transport::{Memory, Purpose};
+use etcd_proto::etcdserverpb as pb;
+use etcd_proto::health::HealthCheckRequest;
+use etcd_proto::load;
+use etcd_proto::members::{EncryptionRequest, RecordBackupRequest, ReplaceRequest};
+use etcd_proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
+use etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
 
 const MAX_OPS: usize = 128;
 
 /// Frames a request body, split into chunks whose length is the first input byte.
-pub(crate) fn frames(bytes: &[u8]) {
+pub fn frames(bytes: &[u8]) {
     let Some((size, body)) = bytes.split_first() else { return };
     let chunks: Vec<_> = body
         .chunks(usize::from(*size).max(1))
@@ -49,7 +49,7 @@ pub(crate) fn frames(bytes: &[u8]) {
 }
 
 /// Sizes, decodes and validates a request of the method that the first input byte selects.
-pub(crate) fn request(bytes: &[u8]) {
+pub fn request(bytes: &[u8]) {
     let Some((number, message)) = bytes.split_first() else { return };
     let Some(method) = Method::ALL.get(usize::from(*number) % Method::ALL.len()) else { return };
     if decoded_size(*method, message, MAX_OPS).is_ok_and(|weight| weight < 64 << 20) {
@@ -136,12 +136,12 @@ fn decode(method: Method, message: Bytes) {
 }
 
 /// Decodes the request body of the peer port's `/members/hashkv`.
-pub(crate) fn hash_request(bytes: &[u8]) {
+pub fn hash_request(bytes: &[u8]) {
     let _ = serde_json::from_slice::<HashRequest>(bytes);
 }
 
 /// Parses the input as a request path and as a `grpc-timeout`.
-pub(crate) fn head(bytes: &[u8]) {
+pub fn head(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let _ = (Method::find(&text), super::unknown(&text));
     if let Ok(value) = http::HeaderValue::from_bytes(bytes) {
@@ -151,7 +151,7 @@ pub(crate) fn head(bytes: &[u8]) {
     }
 }
 
-pub(crate) fn seeds() -> Vec<Seed> {
+pub fn seeds() -> Vec<Seed> {
     let put = pb::PutRequest { key: "key".into(), value: "value".into(), ..Default::default() };
     let op = |request| pb::RequestOp { request: Some(request) };
     let inner = pb::TxnRequest {

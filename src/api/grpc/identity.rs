@@ -18,21 +18,21 @@ use tonic::Status;
 use super::record::CallRecord;
 use super::spans::CallTrace;
 use super::{Reply, Shared};
-use crate::api::backend::Backend;
-use crate::api::errors;
-use crate::consensus::{ReadError, epoch_of};
-use crate::proto::load::Traffic;
-use crate::state::auth::Caller;
-use crate::state::{ApplyError, Demand};
-use crate::tokens::TokenOwner;
-use crate::transport::{ClientIdentity, Identity};
-use crate::types::certificate::{CertificateInfo, GATEWAY_MARK};
-use crate::types::hex::hex;
-use crate::types::hosts::site;
+use crate::backend::Backend;
+use crate::errors;
+use etcd_base::types::certificate::{CertificateInfo, GATEWAY_MARK};
+use etcd_base::types::hex::hex;
+use etcd_base::types::hosts::site;
+use etcd_consensus::{ReadError, epoch_of};
+use etcd_net::transport::{ClientIdentity, Identity};
+use etcd_proto::load::Traffic;
+use etcd_state::auth::Caller;
+use etcd_state::logins::TokenOwner;
+use etcd_state::{ApplyError, Demand};
 
 /// A call with this metadata gets it back with the name of its user in hexadecimal digits, unless it
 /// has no user.
-pub(crate) const USER_HEADER: &str = "x-etcd-rs-user";
+pub const USER_HEADER: &str = "x-etcd-rs-user";
 
 /// The token and the certificate that a call presents.
 #[derive(Clone, Default)]

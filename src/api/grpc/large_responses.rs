@@ -16,16 +16,16 @@ use super::call::WaitingCaller;
 use super::framing::body::Encoded;
 use super::framing::frame;
 use super::framing::stream::prefix;
-use crate::api::backend::Backend;
-use crate::api::{errors, header};
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse};
-use crate::state::reader::RangeResult;
-use crate::state::{ReadError, Reader, has_filters};
-use crate::tasks::FairShare;
-use crate::transport::{Account, Purpose, Reservation};
-use crate::types::range::KeyRange;
+use crate::backend::Backend;
+use crate::{errors, header};
+use etcd_base::tasks::FairShare;
+use etcd_base::types::range::KeyRange;
+use etcd_net::transport::{Account, Purpose, Reservation};
+use etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse};
+use etcd_state::reader::RangeResult;
+use etcd_state::{ReadError, Reader, has_filters};
 
 /// Responses with up to this many keys are built on the connection's thread: most come from memory,
 /// and a thread switch would cost more.

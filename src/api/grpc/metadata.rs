@@ -18,11 +18,11 @@ pub(super) struct CallOptions {
 }
 
 /// Whether the call has `hasleader: true`, as set by `WithRequireLeader` of etcd's Go client.
-pub(crate) fn needs_leader(headers: &HeaderMap) -> bool {
+pub fn needs_leader(headers: &HeaderMap) -> bool {
     headers.get(&HAS_LEADER).is_some_and(|value| value == "true")
 }
 
 /// The auth token of a call, from `token` or `authorization`.
-pub(crate) fn token(headers: &HeaderMap) -> Option<HeaderValue> {
+pub fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(&TOKEN).or_else(|| headers.get(http::header::AUTHORIZATION)).cloned()
 }

@@ -11,9 +11,9 @@ use super::audit::Auditor;
 use super::record::CallRecord;
 use super::slow_log::FinishedCall;
 use super::spans::CallTrace;
-use crate::api::metrics::Read;
-use crate::proto::load::Traffic;
-use crate::types::method::{Kind, Method};
+use crate::metrics::Read;
+use etcd_base::types::method::{Kind, Method};
+use etcd_proto::load::Traffic;
 
 /// A stream keeps a request of up to this size, so that its responses count for the request's key.
 const MAX_KEPT_REQUEST_BYTES: usize = 1024;

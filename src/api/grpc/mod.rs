@@ -5,8 +5,8 @@ mod call;
 mod call_body;
 mod deadline;
 mod framing;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod identity;
 mod large_responses;
 mod metadata;
@@ -31,22 +31,23 @@ use tokio::sync::watch as channel;
 use tonic::Status;
 
 use audit::Auditor;
-pub(in crate::api) use audit::request::kind as audit_kind;
-pub(in crate::api) use audit::{AuditedCall, Via};
-pub(crate) use call::Reply;
+pub(crate) use audit::request::kind as audit_kind;
+pub(crate) use audit::{AuditedCall, Via};
+pub use call::Reply;
 use call::{Call, CallContext};
 pub(crate) use call_body::CallBody;
-pub(crate) use deadline::{Deadline, parse_timeout};
+pub use deadline::Deadline;
+pub(crate) use deadline::parse_timeout;
 pub use framing::body::{Body, Encoded};
-pub(crate) use framing::body::{refuse, respond, trailers};
-pub(crate) use framing::encoding::Encoding;
-pub(crate) use framing::frame::Frames;
+pub use framing::body::{refuse, respond, trailers};
+pub use framing::encoding::Encoding;
+pub use framing::frame::Frames;
 use identity::CallCredentials;
-pub(crate) use identity::USER_HEADER;
+pub use identity::USER_HEADER;
 use metadata::CallOptions;
-pub(crate) use metadata::{needs_leader, token};
+pub use metadata::{needs_leader, token};
 use meter::Meter;
-pub(in crate::api) use propose::{check_prefix_quotas, check_write};
+pub(crate) use propose::{check_prefix_quotas, check_write};
 use record::CallRecord;
 use services::concurrency::abandoned_waits::AbandonedWaits;
 use services::concurrency::{election, lock, observe_leader};
@@ -54,17 +55,17 @@ use services::{
     auth, cluster, downgrade, health, keep_alive, kv, lease, limits, maintenance, snapshot, usage,
     watch,
 };
-pub(crate) use slow_log::content;
+pub use slow_log::content;
 use slow_reads::ReadLatency;
 
 use super::backend::Backend;
 use super::errors;
 use super::metrics::Metrics;
-use crate::config::MetricsMode;
-use crate::export::WITHOUT_KEYS;
-use crate::tasks::{Stage, Stop, Supervisor};
-use crate::transport::{Account, Memory};
-use crate::types::method::{Kind, Method, ServedBy, Source};
+use etcd_base::tasks::{Stage, Stop, Supervisor};
+use etcd_base::types::method::{Kind, Method, ServedBy, Source};
+use etcd_cluster::go_snapshot::WITHOUT_KEYS;
+use etcd_config::MetricsMode;
+use etcd_net::transport::{Account, Memory};
 
 /// Streams that require a leader end after this many consecutive checks without one, an election
 /// timeout apart, as in etcd.
@@ -72,7 +73,7 @@ const LEADERLESS_CHECKS: u32 = 3;
 
 /// The memory charged to a connection for each open call: its HTTP/2 stream, its future, its
 /// metrics, and a small message in each direction.
-pub(crate) const CALL_BYTES: usize = 4 << 10;
+pub const CALL_BYTES: usize = 4 << 10;
 
 /// The gRPC services; clones share everything.
 #[derive(Clone)]
@@ -182,7 +183,7 @@ impl Grpc {
     }
 
     /// Starts the audit log's entry of a request that may be refused before [`Self::call`].
-    pub(in crate::api) fn audit(
+    pub(crate) fn audit(
         &self,
         method: Option<Method>,
         headers: &HeaderMap,
@@ -243,7 +244,7 @@ fn refused(status: &Status) -> Reply {
 }
 
 /// The error for a path that names no known method.
-pub(crate) fn unknown(path: &str) -> Status {
+pub fn unknown(path: &str) -> Status {
     match path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) {
         Some((service, method)) if Method::has_service(service) => {
             errors::unknown_method(service, method)

@@ -6,12 +6,12 @@ use tonic::Status;
 
 use super::Shared;
 use super::identity::CallCredentials;
-use crate::api::backend::Backend;
-use crate::api::{check, errors};
-use crate::maintenance::raise_no_space;
-use crate::proto::internal::request::Op;
-use crate::state::{Outcome, Response, quota};
-use crate::storage::disk_space::FreeSpace;
+use crate::backend::Backend;
+use crate::{check, errors};
+use etcd_cluster::maintenance::raise_no_space;
+use etcd_proto::internal::request::Op;
+use etcd_state::{Outcome, Response, quota};
+use etcd_storage::disk_space::FreeSpace;
 
 /// Validates an operation, proposes it, and waits until this member has applied it.
 pub(super) async fn propose(
@@ -33,7 +33,7 @@ pub(super) async fn propose(
 }
 
 /// Counts the quotas that an applied write of `user` exceeded, and fails if one has refused it.
-pub(in crate::api) fn check_prefix_quotas(
+pub(crate) fn check_prefix_quotas(
     backend: &Backend,
     outcome: &Outcome,
     user: &str,
@@ -45,7 +45,7 @@ pub(in crate::api) fn check_prefix_quotas(
 }
 
 /// Checks disk space, the quota and the request itself, in etcd's order.
-pub(in crate::api) async fn check_write(backend: &Backend, op: &Op) -> Result<(), Status> {
+pub(crate) async fn check_write(backend: &Backend, op: &Op) -> Result<(), Status> {
     match backend.disk.room() {
         FreeSpace::Ample => {}
         FreeSpace::Low if quota::cost(op) == 0 => {}

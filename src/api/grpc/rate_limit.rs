@@ -11,12 +11,12 @@ use tonic::Status;
 use super::Shared;
 use super::call::CallContext;
 use super::identity::CallCredentials;
-use crate::api::Backend;
-use crate::api::rate_limit::{Limited, MAX_WAIT, Pacer};
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::etcdserverpb::{AlarmRequest, RangeRequest};
-use crate::types::method::Method;
-use crate::types::range::KeyRange;
+use crate::Backend;
+use crate::rate_limit::{Limited, MAX_WAIT, Pacer};
+use etcd_base::types::method::Method;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::alarm_request::AlarmAction;
+use etcd_proto::etcdserverpb::{AlarmRequest, RangeRequest};
 
 /// Renewals and health; the login and the member list that both need; what an operator needs to
 /// see and lift a limit; and the master key's ID and the record of a backup, which follow a large snapshot.

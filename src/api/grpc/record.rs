@@ -11,11 +11,11 @@ use tonic::Code;
 use super::identity::CallCredentials;
 use super::request_keys::KeyLayout;
 use super::spans::CallTrace;
-use crate::api::activity::{ClientNames, Operation};
-use crate::api::{Backend, errors};
-use crate::proto::load::Traffic;
-use crate::transport::Identity;
-use crate::types::method::{Audit, Kind, Method};
+use crate::activity::{ClientNames, Operation};
+use crate::{Backend, errors};
+use etcd_base::types::method::{Audit, Kind, Method};
+use etcd_net::transport::Identity;
+use etcd_proto::load::Traffic;
 
 /// The record of a call that is audited, traced or counted. Other calls have none, and pay only for
 /// an empty `Option`.
@@ -121,7 +121,7 @@ impl CallRecord {
             "common-name" = certificate.map_or("", |certificate| &certificate.common_name),
             uris = certificate.map(|certificate| certificate.uris.join(",")).unwrap_or_default(),
             serial = certificate
-                .map(|certificate| crate::types::hex::hex(&certificate.serial))
+                .map(|certificate| etcd_base::types::hex::hex(&certificate.serial))
                 .unwrap_or_default(),
             "remote-addr" = self.caller.as_ref().map_or("", |caller| &caller.remote),
             "administrative call"

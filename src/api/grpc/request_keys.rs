@@ -1,7 +1,7 @@
 //! Finds the keys of an encoded request without decoding it.
 
 use super::framing::decoded_size::{COMPARE, DEEPEST, FAILURE, Fields, NESTED, SUCCESS};
-use crate::types::method::Method;
+use etcd_base::types::method::Method;
 
 /// Further keys of a transaction are left out.
 const MAX_KEYS: usize = 1024;
@@ -65,8 +65,8 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::proto::etcdserverpb::request_op::Request;
-    use crate::proto::etcdserverpb::{
+    use etcd_proto::etcdserverpb::request_op::Request;
+    use etcd_proto::etcdserverpb::{
         Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
     };
 

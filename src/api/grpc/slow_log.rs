@@ -8,12 +8,12 @@ use prost::Message;
 use tonic::Code;
 
 use super::services::read_only_txn::is_read_only;
-use crate::api::errors::code_label;
-use crate::config;
-use crate::proto::etcdserverpb::{RangeRequest, TxnRequest};
-use crate::proto::internal::request::Op;
-use crate::state::RequestText;
-use crate::types::method::Method;
+use crate::errors::code_label;
+use etcd_base::types::method::Method;
+use etcd_config as config;
+use etcd_proto::etcdserverpb::{RangeRequest, TxnRequest};
+use etcd_proto::internal::request::Op;
+use etcd_state::RequestText;
 
 pub(super) struct FinishedCall<'a> {
     pub(super) method: Method,
@@ -81,7 +81,7 @@ impl FinishedCall<'_> {
 }
 
 /// A KV request as text. Other requests give an empty text, as they may contain passwords.
-pub(crate) fn content(method: Method, message: &Bytes) -> String {
+pub fn content(method: Method, message: &Bytes) -> String {
     let message = message.clone();
     let op = match method {
         Method::Range => {

@@ -19,13 +19,13 @@ use prost::Message;
 use tonic::Code;
 
 use super::services::read_only_txn::is_read_only;
-use crate::api::Tracer;
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{
+use crate::Tracer;
+use etcd_base::types::method::Method;
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
     RangeRequest, TxnRequest, WatchCreateRequest,
 };
-use crate::types::method::Method;
 
 /// Client-supplied strings are cut to this length, which bounds the memory of a queued span.
 const MAX_ATTRIBUTE_BYTES: usize = 1024;

@@ -18,33 +18,33 @@ use tonic::{Code, Status};
 use tower::util::BoxCloneSyncService;
 
 use super::{Body, CallBody, Deadline, Grpc, check_head};
-use crate::api::{Backend, Health};
-use crate::config::CorruptionChecks;
-use crate::consensus::Settings;
-use crate::consensus::tests::Running;
-use crate::lessor::{Lessor, LessorParts};
-use crate::maintenance::{
+use crate::{Backend, Health};
+use etcd_base::types::ids::{ClusterId, MemberId, RequestIds};
+use etcd_cluster::maintenance::{
     CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts, DefragmentParts,
     Defragmenter, DiskParts, DiskWatch,
 };
-use crate::proto::etcdserverpb::cluster_client::ClusterClient;
-use crate::proto::etcdserverpb::kv_client::KvClient;
-use crate::proto::etcdserverpb::lease_client::LeaseClient;
-use crate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::proto::etcdserverpb::watch_client::WatchClient;
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
-use crate::proto::etcdserverpb::{
+use etcd_config::CorruptionChecks;
+use etcd_consensus::Settings;
+use etcd_consensus::lessor::{Lessor, LessorParts};
+use etcd_consensus::testing::Running;
+use etcd_proto::etcdserverpb::cluster_client::ClusterClient;
+use etcd_proto::etcdserverpb::kv_client::KvClient;
+use etcd_proto::etcdserverpb::lease_client::LeaseClient;
+use etcd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use etcd_proto::etcdserverpb::watch_client::WatchClient;
+use etcd_proto::etcdserverpb::watch_request::RequestUnion;
+use etcd_proto::etcdserverpb::{
     AlarmRequest, CompactionRequest, DefragmentRequest, DeleteRangeRequest, HashKvRequest,
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest, MemberAddRequest,
     MemberListRequest, MemberRemoveRequest, PutRequest, RangeRequest, RangeResponse, StatusRequest,
     TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use crate::proto::health::HealthCheckRequest;
-use crate::proto::health::health_client::HealthClient;
-use crate::storage::disk_space::Space;
-use crate::tokens::{Passwords, Provider};
-use crate::types::ids::{ClusterId, MemberId, RequestIds};
-use crate::watch::Hub;
+use etcd_proto::health::HealthCheckRequest;
+use etcd_proto::health::health_client::HealthClient;
+use etcd_state::logins::{Passwords, Provider};
+use etcd_storage::disk_space::Space;
+use etcd_watch::Hub;
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -183,14 +183,14 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         compacts_automatically: false,
         near_quota: None,
         ids: RequestIds::new(MemberId(1), 1),
-        settings: crate::config::Member::default(),
+        settings: etcd_config::Member::default(),
         master_key_id: None,
         tracer: None,
         audit: None,
         health,
         disk,
         registry: running.registry.clone(),
-        rates: crate::api::RateLimits::new(running.reader.clone(), &running.registry),
+        rates: crate::RateLimits::new(running.reader.clone(), &running.registry),
         activity: Arc::default(),
         hashes: Arc::new(tokio::sync::Semaphore::new(Backend::HASHES)),
         snapshots: Arc::new(tokio::sync::Semaphore::new(Backend::SNAPSHOTS)),

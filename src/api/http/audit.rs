@@ -9,8 +9,8 @@ use axum::middleware::{self, Next};
 use axum::response::Response;
 
 use super::{respond, v2};
-use crate::api::{Backend, json_gateway};
-use crate::audit::{AuditLog, Entry, Kind, OK, Pending};
+use crate::{Backend, json_gateway};
+use etcd_audit::{AuditLog, Entry, Kind, OK, Pending};
 
 /// The first path segments of health checks and metrics, which must work without the audit log.
 const EXEMPT: [&str; 5] = ["health", "livez", "readyz", "metrics", "version"];
@@ -19,7 +19,7 @@ const PUBLIC: [&str; 7] = ["v2", "v3", "v3alpha", "v3beta", "debug", "new", "siz
 
 /// Marks the response to a request that the JSON gateway has recorded itself.
 #[derive(Clone, Copy)]
-pub(in crate::api) struct Recorded;
+pub(crate) struct Recorded;
 
 /// Puts the audit log, if it is on, in front of all routes.
 pub(super) fn around(router: Router, backend: &Arc<Backend>) -> Router {
@@ -40,7 +40,7 @@ async fn record(
     if let Some(method) = json_gateway::rpc(request.uri().path()) {
         let response = next.run(request).await;
         if response.extensions().get::<Recorded>().is_none() {
-            entry.kind = crate::api::grpc::audit_kind(method).unwrap_or(Kind::Read);
+            entry.kind = crate::grpc::audit_kind(method).unwrap_or(Kind::Read);
             entry.may_touch_any_key();
             let result = result(&mut entry, response.status());
             log.record(&entry, result);

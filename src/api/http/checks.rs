@@ -11,9 +11,9 @@ use axum::routing::any;
 
 use super::health::{Pairs, excluded};
 use super::respond;
-use crate::api::Backend;
-use crate::proto::etcdserverpb::AlarmType;
-use crate::telemetry::metrics::{IntCounterVec, IntGaugeVec};
+use crate::Backend;
+use etcd_base::telemetry::metrics::{IntCounterVec, IntGaugeVec};
+use etcd_proto::etcdserverpb::AlarmType;
 
 /// The checks of `/readyz` that etcd lacks. They are listed only while they fail, so that the usual
 /// output stays etcd's.

@@ -13,8 +13,8 @@ use axum::middleware::Next;
 use axum::response::Response;
 
 use super::respond;
-use crate::api::Backend;
-use crate::transport::Identity;
+use crate::Backend;
+use etcd_net::transport::Identity;
 
 const ANY: &str = "*";
 

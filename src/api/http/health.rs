@@ -11,9 +11,9 @@ use axum::routing::any;
 use serde_json::json;
 
 use super::respond;
-use crate::api::Backend;
-use crate::proto::etcdserverpb::AlarmType;
-use crate::telemetry::metrics::IntCounter;
+use crate::Backend;
+use etcd_base::telemetry::metrics::IntCounter;
+use etcd_proto::etcdserverpb::AlarmType;
 
 #[derive(Clone)]
 pub(super) struct Health {

@@ -10,7 +10,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use super::respond;
-use crate::telemetry::metrics::{self, IntCounter, IntGauge, Registry};
+use etcd_base::telemetry::metrics::{self, IntCounter, IntGauge, Registry};
 
 /// The `/metrics` handler's own `promhttp_` metrics.
 #[derive(Clone)]

@@ -5,8 +5,8 @@ mod checks;
 mod cross_origin;
 mod health;
 mod metrics;
-pub(crate) mod pprof;
-pub(crate) mod respond;
+pub mod pprof;
+pub mod respond;
 pub mod v2;
 mod vars;
 
@@ -22,10 +22,10 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::Backend;
-pub(in crate::api) use audit::Recorded;
+pub(crate) use audit::Recorded;
 
-use crate::types::clock::unix_time;
-use crate::types::version::{Level, Minor};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::version::{Level, Minor};
 
 /// The HTTP routes of a client listener, with `more` behind the same CORS and host checks.
 pub fn client_router(backend: &Arc<Backend>, more: Router) -> Router {

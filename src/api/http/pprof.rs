@@ -11,7 +11,7 @@ use axum::routing::any;
 
 use super::health::Pairs;
 use super::respond;
-use crate::telemetry::profile;
+use etcd_base::telemetry::profile;
 
 /// The duration of a CPU profile if the request has no `seconds` parameter.
 const DEFAULT: Duration = Duration::from_secs(30);
@@ -27,7 +27,7 @@ const INDEX: &str = "<html>\n<head>\n<title>/debug/pprof/</title>\n</head>\n<bod
     do not exist here.</p>\n</body>\n</html>\n";
 
 /// The routes of `--enable-pprof`.
-pub(crate) fn router() -> Router {
+pub fn router() -> Router {
     Router::new()
         .route("/debug/pprof", any(moved))
         .route("/debug/pprof/", any(|| async { respond::html(INDEX) }))

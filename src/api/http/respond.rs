@@ -10,7 +10,7 @@ const PLAIN: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8")
 const NOSNIFF: (HeaderName, HeaderValue) =
     (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 
-pub(crate) fn with<const N: usize>(
+pub fn with<const N: usize>(
     status: StatusCode,
     headers: [(HeaderName, HeaderValue); N],
     body: impl Into<Body>,
@@ -22,12 +22,12 @@ pub(crate) fn with<const N: usize>(
 }
 
 /// Plain text with `X-Content-Type-Options: nosniff`, as from Go's `http.Error`.
-pub(crate) fn text(status: StatusCode, body: impl Into<Body>) -> Response {
+pub fn text(status: StatusCode, body: impl Into<Body>) -> Response {
     with(status, [(CONTENT_TYPE, PLAIN), NOSNIFF], body)
 }
 
 /// Plain text without `nosniff`, as Go sends a body whose type it has detected.
-pub(crate) fn bare_text(body: String) -> Response {
+pub fn bare_text(body: String) -> Response {
     with(StatusCode::OK, [(CONTENT_TYPE, PLAIN)], body)
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn html(body: &'static str) -> Response {
 }
 
 /// A 200 response whose JSON body has no trailing newline.
-pub(crate) fn json(body: &impl Serialize) -> Response {
+pub fn json(body: &impl Serialize) -> Response {
     let kind = HeaderValue::from_static("application/json");
     // The bodies are plain structs, whose serialization cannot fail.
     let text = serde_json::to_string(body).unwrap_or_default();
@@ -56,13 +56,13 @@ pub(crate) fn not_found() -> Response {
 }
 
 /// A redirect if the path has repeated slashes, and otherwise 404.
-pub(crate) async fn not_found_for(uri: Uri) -> Response {
+pub async fn not_found_for(uri: Uri) -> Response {
     moved(&uri).unwrap_or_else(not_found)
 }
 
 /// Redirects a path with repeated slashes to its clean form, as when a script joins
 /// `http://host:2379/` and `/v3/kv/range`.
-pub(in crate::api) fn moved(uri: &Uri) -> Option<Response> {
+pub(crate) fn moved(uri: &Uri) -> Option<Response> {
     let path = uri.path();
     let mut clean = String::with_capacity(path.len());
     for character in path.chars() {
@@ -79,7 +79,7 @@ pub(in crate::api) fn moved(uri: &Uri) -> Option<Response> {
 }
 
 /// 405 for an endpoint that serves only GET. As in etcd, HEAD is rejected too.
-pub(crate) fn method_not_allowed() -> Response {
+pub fn method_not_allowed() -> Response {
     let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
     response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
     response

@@ -9,8 +9,8 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::respond;
-use crate::api::Backend;
-use crate::telemetry::metrics;
+use crate::Backend;
+use etcd_base::telemetry::metrics;
 
 /// Serves etcd's four variables. `memstats` has only the fields that apply without Go's runtime.
 pub(super) async fn vars(State(backend): State<Arc<Backend>>, method: Method) -> Response {

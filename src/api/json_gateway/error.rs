@@ -6,7 +6,7 @@ use axum::response::Response;
 use serde::Serialize;
 use tonic::{Code, Status};
 
-use crate::api::http::respond;
+use crate::http::respond;
 
 #[derive(Serialize)]
 struct Refusal<'a> {

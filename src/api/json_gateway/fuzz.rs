@@ -11,14 +11,14 @@ use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 use super::request_stream::RequestStream;
 use super::schema::METHODS;
-use crate::transport::Memory;
-use crate::types::fuzz::Seed;
+use etcd_base::types::fuzz::Seed;
+use etcd_net::transport::Memory;
 
 const LIMIT: usize = 64 << 10;
 
 /// Converts a JSON body to protobuf and checks that the output is well formed. The first input byte
 /// selects the method, the second the chunk size.
-pub(crate) fn texts(bytes: &[u8]) {
+pub fn texts(bytes: &[u8]) {
     let [method, size, body @ ..] = bytes else { return };
     let Some(method) = METHODS.get(usize::from(*method) % METHODS.len()) else { return };
     let chunks: Vec<_> = body
@@ -47,7 +47,7 @@ pub(crate) fn texts(bytes: &[u8]) {
     assert_eq!(account.held(), 0);
 }
 
-pub(crate) fn seeds() -> Vec<Seed> {
+pub fn seeds() -> Vec<Seed> {
     let seed = |name, path: &str, text: &str| {
         let method = METHODS.iter().position(|method| method.path == path).unwrap_or_default();
         // The method's index fits a byte: there are fewer than 256 gRPC methods.

@@ -3,8 +3,8 @@
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::request::Parts;
 
-use crate::transport::Identity;
-use crate::types::certificate::GATEWAY_MARK;
+use etcd_base::types::certificate::GATEWAY_MARK;
+use etcd_net::transport::Identity;
 
 /// True if the certificate names a user, as over gRPC. A browser presents its certificate for any
 /// page, so a cross-origin request needs a token whatever `--cors` allows. So does one that a proxy

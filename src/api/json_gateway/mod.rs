@@ -4,8 +4,8 @@
 //! back. The conversion is driven by tables generated from the `.proto` files.
 
 mod error;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod login;
 mod paths;
 mod request;
@@ -38,9 +38,9 @@ use super::backend::Backend;
 use super::errors;
 use super::grpc::{AuditedCall, CallBody, Deadline, Grpc, Via, parse_timeout};
 use super::http::{Recorded, respond};
-use crate::transport::{Departure, Memory};
-use crate::types;
-use crate::types::certificate::GATEWAY_MARK;
+use etcd_base::types;
+use etcd_base::types::certificate::GATEWAY_MARK;
+use etcd_net::transport::{Departure, Memory};
 
 /// The factor by which a JSON request may exceed the gRPC message limit, for field names and
 /// base64.

@@ -238,9 +238,9 @@ fn from_base64(text: &str) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::json_gateway::paths;
-    use crate::proto::etcdserverpb::request_op::Request;
-    use crate::proto::etcdserverpb::{RangeRequest, TxnRequest, WatchRequest};
+    use crate::json_gateway::paths;
+    use etcd_proto::etcdserverpb::request_op::Request;
+    use etcd_proto::etcdserverpb::{RangeRequest, TxnRequest, WatchRequest};
 
     fn read<M: prost::Message + Default>(path: &str, text: &str) -> Result<M, String> {
         let mut out = Vec::new();

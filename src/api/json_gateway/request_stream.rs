@@ -13,8 +13,8 @@ use tonic::Status;
 
 use super::request;
 use super::schema::Method;
-use crate::api::errors;
-use crate::transport::{Account, Charge, Purpose, Reservation};
+use crate::errors;
+use etcd_net::transport::{Account, Charge, Purpose, Reservation};
 
 /// How long the body of a rejected request is drained.
 const LINGER: Duration = Duration::from_secs(1);
@@ -238,8 +238,8 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::api::json_gateway::paths;
-    use crate::transport::Memory;
+    use crate::json_gateway::paths;
+    use etcd_net::transport::Memory;
 
     fn stalling(path: &str, begun: &'static str, account: &Account) -> RequestStream {
         let begun = stream::iter([Ok::<_, std::io::Error>(Bytes::from(begun))]);

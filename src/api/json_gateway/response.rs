@@ -12,9 +12,9 @@ use super::error::last_line;
 use super::request_stream::RequestError;
 use super::schema::Method;
 use super::writer::Writer;
-use crate::api::errors;
-use crate::api::grpc::Body;
-use crate::transport::{Account, DisconnectGuard, charged};
+use crate::errors;
+use crate::grpc::Body;
+use etcd_net::transport::{Account, DisconnectGuard, charged};
 
 /// A text of up to this size is covered by the memory charge of its call.
 const COVERED: usize = 4 << 10;

@@ -20,11 +20,11 @@ use tonic::Status;
 
 use super::schema::Method;
 use super::{Gateway, JSON_BYTES, error};
-use crate::api::errors;
-use crate::api::grpc::Via;
-use crate::api::http::respond;
-use crate::transport::{Departure, Memory, Takeover};
-use crate::types::hash::sha1;
+use crate::errors;
+use crate::grpc::Via;
+use crate::http::respond;
+use etcd_base::types::hash::sha1;
+use etcd_net::transport::{Departure, Memory, Takeover};
 use session::{IDLE_TIMEOUT, Session};
 
 /// The GUID that is appended to the client's key (RFC 6455, section 1.3).

@@ -227,13 +227,13 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
-    use crate::api::json_gateway::{paths, schema};
-    use crate::proto::etcdserverpb::response_op::Response;
-    use crate::proto::etcdserverpb::{
+    use crate::json_gateway::{paths, schema};
+    use etcd_proto::etcdserverpb::response_op::Response;
+    use etcd_proto::etcdserverpb::{
         AlarmMember, AlarmResponse, HashResponse, PutResponse, RangeResponse, ResponseHeader,
         ResponseOp, TxnResponse, WatchResponse,
     };
-    use crate::proto::mvccpb::{Event, KeyValue};
+    use etcd_proto::mvccpb::{Event, KeyValue};
 
     /// Converts `messages` with several chunk sizes, and checks that the JSON is the same.
     fn written(path: &str, messages: &[Vec<u8>]) -> String {

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// Keeps the arithmetic of instants from overflowing, whatever the debt.
 const MAX_DELAY: Duration = Duration::from_secs(365 * 24 * 3600);
 
-pub(in crate::api) struct Bucket {
+pub(crate) struct Bucket {
     /// Tokens a second; zero is unlimited.
     rate: f64,
     capacity: f64,
@@ -21,13 +21,13 @@ impl Bucket {
         Self::with_capacity(rate, rate, now)
     }
 
-    pub(in crate::api) fn with_capacity(rate: u64, capacity: u64, now: Instant) -> Self {
+    pub(crate) fn with_capacity(rate: u64, capacity: u64, now: Instant) -> Self {
         let capacity = capacity as f64;
         Self { rate: rate as f64, capacity, balance: capacity, updated: now }
     }
 
     /// The time until the bucket holds `tokens`.
-    pub(in crate::api) fn delay(&mut self, tokens: usize, now: Instant) -> Duration {
+    pub(crate) fn delay(&mut self, tokens: usize, now: Instant) -> Duration {
         if self.rate == 0.0 {
             return Duration::ZERO;
         }
@@ -39,7 +39,7 @@ impl Bucket {
     }
 
     /// Takes tokens whether or not they are there. Call [`Self::delay`] first, which refills.
-    pub(in crate::api) fn take(&mut self, tokens: usize) {
+    pub(crate) fn take(&mut self, tokens: usize) {
         self.balance -= tokens as f64;
     }
 

@@ -10,13 +10,13 @@ use tonic::Status;
 
 use super::limiter::MAX_WAIT;
 use super::subject::{Action, Subject};
-use crate::state::Reader;
+use etcd_state::Reader;
 
 /// How soon a waiting stream notices that its limit was changed or deleted.
 const RECHECK: Duration = Duration::from_millis(250);
 
 /// The limits of a client's user and certificate. A request has to be within both.
-pub(in crate::api) struct Limited {
+pub(crate) struct Limited {
     pub(super) subjects: [Option<Arc<Subject>>; 2],
     pub(super) reader: Reader,
 }
@@ -24,7 +24,7 @@ pub(in crate::api) struct Limited {
 impl Limited {
     /// Waits until a request of `bytes` is within the rates, or refuses it at once if that takes
     /// longer than `max_wait`. Calls `exceeded` if it is over a limit, also one that only logs.
-    pub(in crate::api) async fn admit(
+    pub(crate) async fn admit(
         &self,
         bytes: usize,
         max_wait: Option<Duration>,
@@ -61,7 +61,7 @@ impl Limited {
     }
 
     /// Counts the bytes of a response, and returns for each limit when its debt is paid.
-    pub(in crate::api) fn charge(&self, bytes: usize) -> [Option<Instant>; 2] {
+    pub(crate) fn charge(&self, bytes: usize) -> [Option<Instant>; 2] {
         let now = Instant::now();
         self.subjects.each_ref().map(|subject| {
             let delay = subject.as_ref()?.limiter.charge(bytes, now);
@@ -95,17 +95,17 @@ impl Limited {
 
 /// Holds back the next message of a stream until the debt of the one before it is paid.
 #[derive(Default)]
-pub(in crate::api) struct Pacer(Option<BoxFuture<'static, ()>>);
+pub(crate) struct Pacer(Option<BoxFuture<'static, ()>>);
 
 impl Pacer {
-    pub(in crate::api) fn sent(&mut self, limited: Limited, bytes: usize) {
+    pub(crate) fn sent(&mut self, limited: Limited, bytes: usize) {
         let ends = limited.charge(bytes);
         if ends.iter().any(Option::is_some) {
             self.0 = Some(Box::pin(limited.pause(ends)));
         }
     }
 
-    pub(in crate::api) fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if let Some(pause) = &mut self.0 {
             ready!(pause.as_mut().poll(context));
             self.0 = None;

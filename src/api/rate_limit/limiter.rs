@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::bucket::Bucket;
-use crate::proto::load::Limit;
+use etcd_proto::load::Limit;
 
 /// The longest that a request waits before it is refused instead.
-pub(in crate::api) const MAX_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(1);
 /// Max requests that wait for one limit.
 const MAX_WAITERS: usize = 1024;
 

@@ -13,17 +13,17 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-pub(in crate::api) use bucket::Bucket;
-pub(in crate::api) use limited::{Limited, Pacer};
-pub(in crate::api) use limiter::MAX_WAIT;
+pub(crate) use bucket::Bucket;
+pub(crate) use limited::{Limited, Pacer};
+pub(crate) use limiter::MAX_WAIT;
 use subject::{Kind, Subject};
 
-use crate::proto::load::subject::Kind as Named;
-use crate::state::Reader;
-use crate::state::auth::ROOT;
-use crate::state::limits::Limits;
-use crate::telemetry::metrics::{IntCounterVec, Registry};
-use crate::transport::ClientIdentity;
+use etcd_base::telemetry::metrics::{IntCounterVec, Registry};
+use etcd_net::transport::ClientIdentity;
+use etcd_proto::load::subject::Kind as Named;
+use etcd_state::Reader;
+use etcd_state::auth::ROOT;
+use etcd_state::limits::Limits;
 
 pub struct RateLimits {
     reader: Reader,
@@ -50,7 +50,7 @@ impl RateLimits {
     }
 
     /// The limits of a client; `None` if it has none. `client` is called only if someone has one.
-    pub(in crate::api) fn of(&self, client: impl FnOnce() -> ClientIdentity) -> Option<Limited> {
+    pub(crate) fn of(&self, client: impl FnOnce() -> ClientIdentity) -> Option<Limited> {
         if !self.reader.has_rates() {
             return None;
         }
@@ -70,7 +70,7 @@ impl RateLimits {
     }
 
     /// Follows the replicated limits. Those that are unchanged keep their buckets.
-    pub(in crate::api) fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         let limits = self.reader.limits();
         if self.table.read().source.as_ref().is_some_and(|source| Arc::ptr_eq(source, &limits)) {
             return;

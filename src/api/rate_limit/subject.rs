@@ -6,12 +6,12 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::limiter::Limiter;
-use crate::api::errors;
-use crate::proto::load::Limit;
-use crate::state::limits::Limits;
-use crate::telemetry::metrics::{IntCounter, IntCounterVec};
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::types::go_formats::escape;
+use crate::errors;
+use etcd_base::telemetry::metrics::{IntCounter, IntCounterVec};
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::go_formats::escape;
+use etcd_proto::load::Limit;
+use etcd_state::limits::Limits;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -24,9 +24,9 @@ use tonic::transport::Endpoint;
 use tracing::Dispatch;
 use tracing::instrument::WithSubscriber;
 
-use crate::config;
-use crate::tasks::{Stage, Stop, Supervisor};
-use crate::telemetry::metrics::{IntCounter, Registry};
+use etcd_base::tasks::{Stage, Stop, Supervisor};
+use etcd_base::telemetry::metrics::{IntCounter, Registry};
+use etcd_config as config;
 use partial_success::Listener;
 
 /// The instrumentation scope of etcd's spans.

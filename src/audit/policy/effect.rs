@@ -3,9 +3,9 @@
 use std::slice::from_ref;
 
 use super::{Rule, covers, error};
-use crate::audit::Kind;
-use crate::config::yaml::YamlError;
-use crate::types::range::KeyRange;
+use crate::Kind;
+use etcd_base::types::range::KeyRange;
+use etcd_config::yaml::YamlError;
 
 /// Fails if less is recorded than the policy asks for. Returns the other rules without effect.
 pub(super) fn check(rules: &[Rule]) -> Result<Vec<YamlError>, YamlError> {

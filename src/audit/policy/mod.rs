@@ -7,13 +7,13 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::audit::AuditError;
-use crate::audit::entry::{Entry, Kind};
-use crate::config::yaml::{self, Content, Node, YamlError};
-use crate::files;
-use crate::types::hash::sha256;
-use crate::types::hex::hex;
-use crate::types::range::KeyRange;
+use crate::AuditError;
+use crate::entry::{Entry, Kind};
+use etcd_base::files;
+use etcd_base::types::hash::sha256;
+use etcd_base::types::hex::hex;
+use etcd_base::types::range::KeyRange;
+use etcd_config::yaml::{self, Content, Node, YamlError};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 

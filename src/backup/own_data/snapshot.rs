@@ -10,19 +10,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::FutureExt;
 
 use super::{copy_folder, copy_log};
-use crate::backup::BackupError;
-use crate::backup::contents::Contents;
-use crate::backup::encryption::Recipients;
-use crate::backup::offline::{self, Purpose};
-use crate::consensus::{self, ConsensusError};
-use crate::export::{Blob, Export, ExportError};
-use crate::files::{self, AsOwner, Reading, Resolved};
-use crate::state::{Machine, Reader};
-use crate::storage::StorageError;
-use crate::storage::datadir::StoppedMember;
-use crate::storage::encryption::MasterKeys;
-use crate::storage::scratch::ScratchFile;
-use crate::storage::wal::{Wal, WalOptions};
+use crate::BackupError;
+use crate::contents::Contents;
+use crate::encryption::Recipients;
+use crate::offline::{self, Purpose};
+use etcd_base::files::{self, AsOwner, Reading, Resolved};
+use etcd_cluster::go_snapshot::{Blob, Export, ExportError};
+use etcd_consensus::{self as consensus, ConsensusError};
+use etcd_state::{Machine, Reader};
+use etcd_storage::StorageError;
+use etcd_storage::datadir::StoppedMember;
+use etcd_storage::encryption::MasterKeys;
+use etcd_storage::scratch::ScratchFile;
+use etcd_storage::wal::{Wal, WalOptions};
 
 /// A temporary copy of a stopped member's state with its WAL applied; deleted on drop.
 pub struct MemberCopy {

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::report::Report;
-use crate::cli::checklist::{Check, Checklist};
+use crate::checklist::{Check, Checklist};
 
 struct Row<'a> {
     outcome: &'static str,
@@ -56,7 +56,7 @@ pub(super) fn render(checklist: &Checklist) -> Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::cert::report::Output;
+    use crate::cert::report::Output;
 
     #[test]
     fn checks_keep_their_order_and_only_a_failure_fails() {

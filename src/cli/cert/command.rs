@@ -6,53 +6,53 @@ use std::time::Duration;
 
 use super::context::Context;
 use super::report::{CommandError, Output, Report};
-use crate::args::{
+use crate::command::failure::Failure;
+use crate::command::output::show_exit;
+use crate::command::{Command, Environment, variables};
+use crate::daemon::ETCD;
+use etcd_base::args::{
     Dialect, Flag, HELP, Kind, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values, flags,
     secret,
 };
-use crate::certs::KeyType;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show_exit;
-use crate::cli::command::{Command, Environment, variables};
-use crate::cli::daemon::ETCD;
-use crate::types::clock::unix_time;
-use crate::types::duration::parse_ttl;
-use crate::types::go_formats;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::duration::parse_ttl;
+use etcd_base::types::go_formats;
+use etcd_pki::certs::KeyType;
 
-flags! { pub(super) COMMON;
+flags! { pub(crate) COMMON;
     PKI_DIR: String = "pki-dir", "Directory of certificates and keys; ETCD_PKI_DIR or /etc/etcd/pki if not given.",
         placeholder("DIR");
     OUTPUT: String = "output", "Output format.", placeholder("text|json");
 }
 
-pub(super) const FORCE: Flag<bool> = Flag::new("force", "Replace existing files.");
-pub(super) const SAN: Flag<Vec<String>> =
+pub(crate) const FORCE: Flag<bool> = Flag::new("force", "Replace existing files.");
+pub(crate) const SAN: Flag<Vec<String>> =
     Flag::new("san", "More host names and addresses for the certificate.").placeholder("NAME,…");
-pub(super) const TTL: Flag<String> =
+pub(crate) const TTL: Flag<String> =
     Flag::new("ttl", "Validity, such as 12h, 1d12h, 2w or 10y.").placeholder("90d");
-pub(super) const KEY_TYPE: Flag<String> = Flag::new(
+pub(crate) const KEY_TYPE: Flag<String> = Flag::new(
     "key-type",
     "Type of new keys, which renewals keep. Default: that of the old key, or else ecdsa.\n    \
      curl on CentOS 7 needs rsa.",
 )
 .placeholder("ecdsa|rsa");
-pub(super) const CACERT: Flag<String> =
+pub(crate) const CACERT: Flag<String> =
     Flag::new("cacert", "Trusted CA bundle; ca.crt of the directory if not given.")
         .placeholder("FILE");
-pub(super) const TIMEOUT: Flag<String> =
+pub(crate) const TIMEOUT: Flag<String> =
     Flag::new("timeout", "Timeout for connecting, and again for the handshake.").placeholder("5s");
-pub(super) const ADDRESS: Flag<String> =
+pub(crate) const ADDRESS: Flag<String> =
     Flag::new("address", "The address or host name at which other machines reach this one.")
         .placeholder("HOST");
-pub(super) const NOW: Flag<bool> =
+pub(crate) const NOW: Flag<bool> =
     Flag::new("now", "Enable and start etcd.service, and wait until the member votes.");
-pub(super) const ENDPOINTS: Flag<Vec<String>> =
+pub(crate) const ENDPOINTS: Flag<Vec<String>> =
     Flag::new("endpoints", "Client URLs of the cluster.")
         .default("https://127.0.0.1:2379")
         .placeholder("URL,…");
 
 /// A subcommand without flags of its own or a handler, as the base for struct update syntax.
-pub(super) const fn command(
+pub(crate) const fn command(
     path: &'static str,
     usage: &'static str,
     about: &'static str,
@@ -61,7 +61,7 @@ pub(super) const fn command(
 }
 
 /// Runs a subcommand, and prints its report or error in the format of `--output`.
-pub(super) fn perform(
+pub(crate) fn perform(
     run: fn(&Args, &Context) -> Result<Report, CommandError>,
     parsed: &mut Parsed,
     env: &Environment,
@@ -70,7 +70,7 @@ pub(super) fn perform(
 }
 
 /// Like [`perform`], with another prefix for errors.
-pub(super) fn perform_as(
+pub(crate) fn perform_as(
     program: &str,
     run: fn(&Args, &Context) -> Result<Report, CommandError>,
     parsed: &mut Parsed,
@@ -95,7 +95,7 @@ pub(super) fn perform_as(
 
 /// Warns of the variables that are named like a flag of the command, and not read. It cannot refuse
 /// them: `ETCD_*` variables belong to the server, whose units run these commands.
-pub(super) fn warn_of_variables(command: &Command, values: &Values, env: &Environment) {
+pub(crate) fn warn_of_variables(command: &Command, values: &Values, env: &Environment) {
     // `--data-dir` defaults to the server's setting.
     let is_read = |flag: &Spec| [PKI_DIR.name, "data-dir"].contains(&flag.name);
     for flag in command.flags.iter().chain(command.inherited).filter(|flag| !is_read(flag)) {
@@ -109,7 +109,7 @@ pub(super) fn warn_of_variables(command: &Command, values: &Values, env: &Enviro
 
 /// Parses the words after the command's name. Flags have one dash or two, like the server's.
 /// If the command takes the server's flags, unknown flags are kept among the arguments.
-pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, String> {
+pub(crate) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, String> {
     let flags = [command.flags, command.inherited, &[HELP.spec]].concat();
     let mut parsed = Parsed { values: Values::new(&flags), ..Parsed::default() };
     let mut tokens = Tokenizer::new(Dialect::Go, words);
@@ -143,7 +143,7 @@ pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, Str
     Ok(parsed)
 }
 
-pub(super) fn help(command: &Command) -> String {
+pub(crate) fn help(command: &Command) -> String {
     let Command { path, usage, about, description, .. } = command;
     let example = command.examples().join("\n  ");
     let more = if command.takes_server_flags { " [flags of the server]" } else { "" };
@@ -166,10 +166,10 @@ pub(super) fn help(command: &Command) -> String {
 
 /// The parsed command line of a subcommand. An empty value counts as not given.
 #[derive(Debug)]
-pub(super) struct Args {
+pub(crate) struct Args {
     values: Values,
     /// The command-line words that are not flags of the subcommand, in order.
-    pub(super) rest: Vec<String>,
+    pub(crate) rest: Vec<String>,
 }
 
 impl From<Parsed> for Args {
@@ -180,16 +180,16 @@ impl From<Parsed> for Args {
 }
 
 impl Args {
-    pub(super) fn get(&self, flag: &Flag<String>) -> Option<&str> {
+    pub(crate) fn get(&self, flag: &Flag<String>) -> Option<&str> {
         self.values.non_empty(flag)
     }
 
-    pub(super) fn is_given(&self, flag: &Spec) -> bool {
+    pub(crate) fn is_given(&self, flag: &Spec) -> bool {
         self.values.is_given(flag)
     }
 
     /// Warns of flags that have no effect in this form of the command; `when` says which that is.
-    pub(super) fn warn_of(&self, flags: &[Spec], when: &str) {
+    pub(crate) fn warn_of(&self, flags: &[Spec], when: &str) {
         let is_set = |flag: &&Spec| {
             self.values.given(flag).is_some_and(|text| !text.is_empty() && text != flag.default)
         };
@@ -198,11 +198,11 @@ impl Args {
         }
     }
 
-    pub(super) fn on(&self, flag: &Flag<bool>) -> bool {
+    pub(crate) fn on(&self, flag: &Flag<bool>) -> bool {
         self.values.get(flag)
     }
 
-    pub(super) fn key_type(&self) -> Result<Option<KeyType>, CommandError> {
+    pub(crate) fn key_type(&self) -> Result<Option<KeyType>, CommandError> {
         let unknown =
             |name| CommandError::Usage(format!("--key-type is ecdsa or rsa, not {name:?}"));
         self.get(&KEY_TYPE)
@@ -210,7 +210,7 @@ impl Args {
             .transpose()
     }
 
-    pub(super) fn list(&self, flag: &Flag<Vec<String>>) -> Vec<String> {
+    pub(crate) fn list(&self, flag: &Flag<Vec<String>>) -> Vec<String> {
         let items = self.values.get(flag);
         if items.is_empty() && !flag.spec.default.is_empty() {
             return vec![flag.spec.default.to_owned()];
@@ -219,13 +219,13 @@ impl Args {
     }
 
     /// Reads a flag as a certificate validity period, such as `90d`; see [`parse_ttl`].
-    pub(super) fn ttl(&self, flag: &Flag<String>) -> Result<Option<Duration>, CommandError> {
+    pub(crate) fn ttl(&self, flag: &Flag<String>) -> Result<Option<Duration>, CommandError> {
         let ttl = self.get(flag).map(parse_ttl).transpose();
         ttl.map_err(|error| CommandError::Usage(format!("--{}: {error}", flag.name)))
     }
 
     /// Reads a flag as a duration in Go's syntax, such as `1m30s`.
-    pub(super) fn duration(
+    pub(crate) fn duration(
         &self,
         flag: &Flag<String>,
         default: Duration,
@@ -238,7 +238,7 @@ impl Args {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::cert::commands::find;
+    use crate::cert::commands::find;
 
     fn parse(command: &str, words: &[&str]) -> Result<Args, String> {
         let words: Vec<_> = words.iter().map(OsString::from).collect();

@@ -6,49 +6,49 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::command::{ADDRESS, Args, PKI_DIR};
-use super::machine::settings::is_foreign;
 use super::report::CommandError;
-use crate::args::Flag;
-use crate::certs::{
+use crate::command::runtime;
+use crate::machine::settings::is_foreign;
+use crate::user_certificate;
+use etcd_base::args::Flag;
+use etcd_base::types::hash::sha256;
+use etcd_base::types::pki_files::DEFAULT_DIR;
+use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_base::types::url::Url;
+use etcd_pki::certs::{
     CertError, CertificateInfo, Files, Layout, Lifetimes, Owner, Purpose,
     make_dir as make_cert_dir, read,
 };
-use crate::cli::command::runtime;
-use crate::cli::user_certificate;
-use crate::issuer::AllIssuers;
-use crate::types::hash::sha256;
-use crate::types::pki_files::DEFAULT_DIR;
-use crate::types::shell::{shell_path, shell_word};
-use crate::types::url::Url;
+use etcd_pki::issuer::AllIssuers;
 
 /// The time for one exchange with another issuer, which may bring many batches of records.
-pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(super) struct Context {
+pub(crate) struct Context {
     /// The time at which the command started, since the Unix epoch.
-    pub(super) now: Duration,
-    pub(super) env: Vec<(String, String)>,
+    pub(crate) now: Duration,
+    pub(crate) env: Vec<(String, String)>,
 }
 
 impl Context {
-    pub(super) fn seconds(&self) -> i64 {
+    pub(crate) fn seconds(&self) -> i64 {
         self.now.as_secs().cast_signed()
     }
 
-    pub(super) fn variable(&self, name: &str) -> Option<&str> {
+    pub(crate) fn variable(&self, name: &str) -> Option<&str> {
         self.env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 }
 
 /// The directory that `--pki-dir` names, or the default.
-pub(super) fn layout(args: &Args) -> Result<Layout, CommandError> {
+pub(crate) fn layout(args: &Args) -> Result<Layout, CommandError> {
     let dir = args.get(&PKI_DIR).unwrap_or(DEFAULT_DIR);
     Ok(Layout::of(&absolute(dir)?))
 }
 
 /// The directory in the user's home, if no other is named and this user may not write to the
 /// default one.
-pub(super) fn home_layout(args: &Args, context: &Context) -> Option<Layout> {
+pub(crate) fn home_layout(args: &Args, context: &Context) -> Option<Layout> {
     let is_own = rustix::process::geteuid().is_root()
         || rustix::fs::access(DEFAULT_DIR, rustix::fs::Access::WRITE_OK).is_ok();
     let home = user_certificate::layout(|name| context.variable(name));
@@ -56,13 +56,13 @@ pub(super) fn home_layout(args: &Args, context: &Context) -> Option<Layout> {
 }
 
 /// Like [`layout`], but the directory in the user's home if that is where it has joined.
-pub(super) fn own_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
+pub(crate) fn own_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
     let home = home_layout(args, context).filter(|home| home.root().exists());
     home.map_or_else(|| layout(args), Ok)
 }
 
 /// The value of `--address`, validated.
-pub(super) fn address(args: &Args) -> Result<Option<&str>, CommandError> {
+pub(crate) fn address(args: &Args) -> Result<Option<&str>, CommandError> {
     let Some(host) = args.get(&ADDRESS) else { return Ok(None) };
     let is_name =
         host.chars().all(|letter| letter.is_ascii_alphanumeric() || "-.".contains(letter));
@@ -82,7 +82,7 @@ pub(super) fn address(args: &Args) -> Result<Option<&str>, CommandError> {
 /// The service's certificate directory: `--pki-dir`, else `ETCD_PKI_DIR`, else the default. An
 /// empty variable also yields the default: it only stops the server from finding certificates by
 /// itself, and they may still be named one by one.
-pub(super) fn service_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
+pub(crate) fn service_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
     let dir = args.get(&PKI_DIR).or(context.variable("ETCD_PKI_DIR"));
     let dir = dir.filter(|dir| !dir.is_empty()).unwrap_or(DEFAULT_DIR);
     Ok(Layout::of(&absolute(dir)?))
@@ -90,7 +90,7 @@ pub(super) fn service_layout(args: &Args, context: &Context) -> Result<Layout, C
 
 /// Creates a certificate directory if it is missing, and returns the owner for files in it. The top
 /// directory is world-readable; subdirectories and directories elsewhere are private.
-pub(super) fn make_dir(layout: &Layout, dir: &Path) -> Result<Option<Owner>, CommandError> {
+pub(crate) fn make_dir(layout: &Layout, dir: &Path) -> Result<Option<Owner>, CommandError> {
     let top = layout.dir();
     if !dir.starts_with(top) {
         make_cert_dir(dir, 0o700, None)?;
@@ -103,12 +103,12 @@ pub(super) fn make_dir(layout: &Layout, dir: &Path) -> Result<Option<Owner>, Com
 }
 
 /// Makes a path absolute, because it is printed in commands that may be run elsewhere.
-pub(super) fn absolute(path: &str) -> Result<PathBuf, CommandError> {
+pub(crate) fn absolute(path: &str) -> Result<PathBuf, CommandError> {
     std::path::absolute(path).map_err(|error| CommandError::Failed(format!("{path}: {error}")))
 }
 
 /// ` --pki-dir DIR` for suggested commands; empty for the default directory.
-pub(super) fn dir_flag(layout: &Layout) -> String {
+pub(crate) fn dir_flag(layout: &Layout) -> String {
     if layout.dir() == Path::new(DEFAULT_DIR) {
         return String::new();
     }
@@ -116,7 +116,7 @@ pub(super) fn dir_flag(layout: &Layout) -> String {
 }
 
 /// The beginning of an `etcdctl` command that connects with these files.
-pub(super) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
+pub(crate) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
     let endpoints: Vec<String> = endpoints.split(',').map(shell_word).collect();
     format!(
         "etcdctl --endpoints {} --cacert {} --cert {} --key {}",
@@ -128,7 +128,7 @@ pub(super) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
 }
 
 /// The advice to move the root's private key off this machine, if it is here.
-pub(super) fn root_key_advice(layout: &Layout) -> Option<String> {
+pub(crate) fn root_key_advice(layout: &Layout) -> Option<String> {
     let key = layout.root_key();
     let text = format!(
         "move {} to a safe location off this machine; it is needed only by `etcd cert recover`, \
@@ -140,13 +140,13 @@ pub(super) fn root_key_advice(layout: &Layout) -> Option<String> {
 }
 
 /// The validity period for leaf certificates: the flag's value, or the default.
-pub(super) fn leaf_ttl(args: &Args, flag: &Flag<String>) -> Result<Duration, CommandError> {
+pub(crate) fn leaf_ttl(args: &Args, flag: &Flag<String>) -> Result<Duration, CommandError> {
     let life = args.ttl(flag)?;
     Ok(life.unwrap_or(Lifetimes::default().leaf))
 }
 
 /// The host names and IP addresses of a `--san` flag, validated.
-pub(super) fn sans(args: &Args, flag: &Flag<Vec<String>>) -> Result<Vec<String>, CommandError> {
+pub(crate) fn sans(args: &Args, flag: &Flag<Vec<String>>) -> Result<Vec<String>, CommandError> {
     let names = args.list(flag);
     let letter = |letter: char| letter.is_ascii_alphanumeric() || "-_.*".contains(letter);
     match names.iter().find(|name| name.parse::<IpAddr>().is_err() && !name.chars().all(letter)) {
@@ -157,7 +157,7 @@ pub(super) fn sans(args: &Args, flag: &Flag<Vec<String>>) -> Result<Vec<String>,
     }
 }
 
-pub(super) fn purpose(word: &str) -> Result<Purpose, CommandError> {
+pub(crate) fn purpose(word: &str) -> Result<Purpose, CommandError> {
     match word {
         "server" => Ok(Purpose::Server),
         "peer" => Ok(Purpose::Peer),
@@ -169,7 +169,7 @@ pub(super) fn purpose(word: &str) -> Result<Purpose, CommandError> {
 }
 
 /// Resolves `--owner` to a user and group ID.
-pub(super) fn owner(name: Option<&str>) -> Result<Option<Owner>, CommandError> {
+pub(crate) fn owner(name: Option<&str>) -> Result<Option<Owner>, CommandError> {
     let Some(name) = name else { return Ok(None) };
     let known = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     find_owner(name, &known).map(Some).ok_or_else(|| {
@@ -191,7 +191,7 @@ fn find_owner(name: &str, known: &str) -> Option<Owner> {
 }
 
 /// Parses the URLs of `--issuer`, or `default` if there are none. All must be TLS URLs.
-pub(super) fn issuers(given: Vec<String>, default: String) -> Result<Vec<Url>, CommandError> {
+pub(crate) fn issuers(given: Vec<String>, default: String) -> Result<Vec<Url>, CommandError> {
     let invalid = |text: String| CommandError::Usage(format!("--issuer: {text}"));
     let given = if given.is_empty() { vec![default] } else { given };
     let mut urls = Vec::new();
@@ -206,7 +206,7 @@ pub(super) fn issuers(given: Vec<String>, default: String) -> Result<Vec<Url>, C
 }
 
 /// The pin that identifies the root: the SHA-256 of its SubjectPublicKeyInfo.
-pub(super) fn pin(layout: &Layout) -> Result<Vec<u8>, CommandError> {
+pub(crate) fn pin(layout: &Layout) -> Result<Vec<u8>, CommandError> {
     let path = layout.original_root();
     let roots = certificates(&path)?;
     let root = roots
@@ -216,7 +216,7 @@ pub(super) fn pin(layout: &Layout) -> Result<Vec<u8>, CommandError> {
 }
 
 /// Like [`layout`], for a command that acts as the member.
-pub(super) fn readable_layout(args: &Args) -> Result<Layout, CommandError> {
+pub(crate) fn readable_layout(args: &Args) -> Result<Layout, CommandError> {
     let layout = layout(args)?;
     if std::fs::read_dir(layout.dir())
         .is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
@@ -229,32 +229,32 @@ pub(super) fn readable_layout(args: &Args) -> Result<Layout, CommandError> {
     Ok(layout)
 }
 
-pub(super) fn block_on<T>(job: impl Future<Output = T>) -> Result<T, CommandError> {
+pub(crate) fn block_on<T>(job: impl Future<Output = T>) -> Result<T, CommandError> {
     runtime::block_on(job).map_err(CommandError::Failed)
 }
 
 /// Exchanges records and revocations with the other issuers.
-pub(super) fn sync_issuers(layout: &Layout) -> Result<AllIssuers, CommandError> {
+pub(crate) fn sync_issuers(layout: &Layout) -> Result<AllIssuers, CommandError> {
     Ok(block_on(AllIssuers::sync(layout, SYNC_TIMEOUT))??)
 }
 
 /// Reads the certificates of a PEM file; a missing file is an error.
-pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateInfo>, CertError> {
+pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateInfo>, CertError> {
     let what = path.display().to_string();
     match read(path)? {
-        Some(text) => CertificateInfo::from_pem(&what, &text),
+        Some(text) => Ok(CertificateInfo::from_pem(&what, &text)?),
         None => Err(CertError::Content { what, detail: "there is no such file".to_owned() }),
     }
 }
 
 /// The SHA-256 of a certificate or a key as browsers and `openssl` show it.
-pub(super) fn fingerprint(bytes: &[u8]) -> String {
+pub(crate) fn fingerprint(bytes: &[u8]) -> String {
     let pairs: Vec<String> = sha256(bytes).iter().map(|byte| format!("{byte:02X}")).collect();
     pairs.join(":")
 }
 
 /// Formats Unix seconds as `2026-11-26 13:00:00Z`.
-pub(super) fn timestamp(seconds: i64) -> String {
+pub(crate) fn timestamp(seconds: i64) -> String {
     let layout =
         time::macros::format_description!("[year]-[month]-[day] [hour]:[minute]:[second]Z");
     let time = time::OffsetDateTime::from_unix_timestamp(seconds).ok();
@@ -262,7 +262,7 @@ pub(super) fn timestamp(seconds: i64) -> String {
 }
 
 /// Formats seconds as whole minutes, hours or days; negative means in the past.
-pub(super) fn short_duration(seconds: i64) -> String {
+pub(crate) fn short_duration(seconds: i64) -> String {
     let (sign, length) = if seconds < 0 { ("-", seconds.saturating_neg()) } else { ("", seconds) };
     match length {
         0..7200 => format!("{sign}{}m", length / 60),

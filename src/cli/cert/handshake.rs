@@ -11,11 +11,11 @@ use tokio::net::TcpStream;
 use super::command::{Args, CACERT, TIMEOUT};
 use super::context;
 use super::report::CommandError;
-use crate::config::{Tls, TlsLimits};
-use crate::transport::{
+use etcd_base::types::url::{Scheme, Url};
+use etcd_config::{Tls, TlsLimits};
+use etcd_net::transport::{
     HandshakeFailure, Material, ProbeResult, TlsError, probe, speaks_plaintext,
 };
-use crate::types::url::{Scheme, Url};
 
 /// Timeout for connecting, and again for the handshake, without `--timeout`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,7 +62,7 @@ impl Prober {
     }
 
     /// The client's certificate chain, reread from its file; empty if that fails.
-    pub(super) fn certificates(&self) -> Vec<crate::certs::CertificateInfo> {
+    pub(super) fn certificates(&self) -> Vec<etcd_pki::certs::CertificateInfo> {
         let certificate = self.material.as_ref().and_then(Material::certificate);
         certificate.and_then(|(path, _)| context::certificates(path).ok()).unwrap_or_default()
     }
@@ -145,9 +145,9 @@ pub(super) fn explain(error: &io::Error, url: &Url) -> (String, String) {
 pub(super) fn chain(
     result: &ProbeResult,
     url: &Url,
-) -> Result<Vec<crate::certs::CertificateInfo>, CommandError> {
+) -> Result<Vec<etcd_pki::certs::CertificateInfo>, CommandError> {
     let what = url.to_string();
-    let read = |der: &Vec<u8>| crate::certs::CertificateInfo::from_der(&what, der);
+    let read = |der: &Vec<u8>| etcd_pki::certs::CertificateInfo::from_der(&what, der);
     result.chain.iter().map(read).collect::<Result<_, _>>().map_err(Into::into)
 }
 

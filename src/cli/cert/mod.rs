@@ -1,14 +1,11 @@
 //! `etcd cert …`: issues, checks, renews and revokes certificates.
 
 mod checks;
-mod command;
-pub(in crate::cli) mod commands;
-mod context;
+pub mod command;
+pub(crate) mod commands;
+pub(crate) mod context;
 mod handshake;
-mod machine;
-#[cfg(feature = "tools")]
-pub(in crate::cli) mod recovery;
-mod report;
+pub(crate) mod report;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -21,8 +18,8 @@ use super::command::Command;
 use super::command::dispatch::finish;
 use super::command::failure::Failure;
 use super::command::output::{show_exit, show_help};
-use crate::args::HELP;
-use crate::config::Exit;
+use etcd_base::args::HELP;
+use etcd_config::Exit;
 
 /// Runs one command line. `args` are the words after `etcd cert`.
 pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> ExitCode {
@@ -51,18 +48,7 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
     })
 }
 
-/// Runs `etcd rejoin`, which shares the flags and most steps of `etcd cert join`.
-pub fn rejoin(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> ExitCode {
-    finish(execute("etcd rejoin", &commands::rejoin::COMMAND, args, env))
-}
-
-/// Runs `etcd recover`.
-#[cfg(feature = "tools")]
-pub fn recover(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> ExitCode {
-    finish(execute("etcd recover", &recovery::COMMAND, args, env))
-}
-
-fn execute(
+pub(crate) fn execute(
     program: &str,
     command: &Command,
     args: &[OsString],
@@ -84,8 +70,8 @@ fn execute(
 }
 
 /// Fuzzing entry point for the parser of `init --set` files.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn described(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn described(bytes: &[u8]) {
     let _ = commands::init::described_set::Set::parse(&String::from_utf8_lossy(bytes));
 }
 

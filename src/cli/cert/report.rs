@@ -4,20 +4,20 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
 
-use crate::certs::{Action, Step};
-use crate::config::Exit;
+use etcd_config::Exit;
+use etcd_pki::certs::{Action, Step};
 
 /// Exit code for an invalid command line.
-pub(super) const USAGE_EXIT_CODE: i32 = 2;
+pub(crate) const USAGE_EXIT_CODE: i32 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Output {
+pub(crate) enum Output {
     Text,
     Json,
 }
 
 impl Output {
-    pub(super) fn of(value: Option<&str>) -> Result<Self, String> {
+    pub(crate) fn of(value: Option<&str>) -> Result<Self, String> {
         match value {
             None | Some("text") => Ok(Self::Text),
             Some("json") => Ok(Self::Json),
@@ -26,7 +26,7 @@ impl Output {
     }
 
     /// Finds `--output=json` in a command line that may not parse.
-    pub(super) fn requested(words: &[String]) -> Self {
+    pub(crate) fn requested(words: &[String]) -> Self {
         let next = words.iter().skip(1).map(String::as_str).chain([""]);
         let is_json = |(word, next): (&String, &str)| {
             let word = word.trim_start_matches('-');
@@ -38,39 +38,39 @@ impl Output {
 
 /// A command's output. Commands fill in both the text and the JSON form.
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(crate) struct Report {
     text: String,
     json: Map<String, Value>,
     warnings: Vec<String>,
     notes: String,
-    pub(super) code: i32,
+    pub(crate) code: i32,
 }
 
 impl Report {
     /// Adds a line to the text output.
-    pub(super) fn say(&mut self, line: impl AsRef<str>) {
+    pub(crate) fn say(&mut self, line: impl AsRef<str>) {
         // Writing to a string cannot fail.
         let _ = writeln!(self.text, "{}", line.as_ref());
     }
 
     /// Sets a field of the JSON output.
-    pub(super) fn set(&mut self, name: &str, value: Value) {
+    pub(crate) fn set(&mut self, name: &str, value: Value) {
         self.json.insert(name.to_owned(), value);
     }
 
     /// Adds a warning: on standard error for text, in `warnings` for JSON.
-    pub(super) fn warn(&mut self, line: impl Into<String>) {
+    pub(crate) fn warn(&mut self, line: impl Into<String>) {
         self.warnings.push(line.into());
     }
 
     /// Adds a line to standard error, for commands whose standard output is meant to be captured.
-    pub(super) fn note(&mut self, line: impl AsRef<str>) {
+    pub(crate) fn note(&mut self, line: impl AsRef<str>) {
         // Writing to a string cannot fail.
         let _ = writeln!(self.notes, "{}", line.as_ref());
     }
 
     /// Reports which files were created, replaced or kept.
-    pub(super) fn steps(&mut self, steps: &[Step]) {
+    pub(crate) fn steps(&mut self, steps: &[Step]) {
         let widest = steps.iter().map(|step| step.path.display().to_string().len()).max();
         let widest = widest.unwrap_or_default();
         for step in steps {
@@ -91,7 +91,7 @@ impl Report {
     }
 
     /// Adds a table, each column as wide as its widest cell.
-    pub(super) fn columns<const N: usize>(&mut self, lines: &[[String; N]]) {
+    pub(crate) fn columns<const N: usize>(&mut self, lines: &[[String; N]]) {
         let mut widths = [0; N];
         for line in lines {
             for (width, cell) in widths.iter_mut().zip(line) {
@@ -105,7 +105,7 @@ impl Report {
     }
 
     /// Like [`Self::next`], but prints the suggested next steps on standard error.
-    pub(super) fn note_next(&mut self, lines: &[String]) {
+    pub(crate) fn note_next(&mut self, lines: &[String]) {
         for line in lines {
             self.note(line);
         }
@@ -117,7 +117,7 @@ impl Report {
     }
 
     /// Adds the commands that the operator should run next to the report.
-    pub(super) fn next(&mut self, lines: &[String]) {
+    pub(crate) fn next(&mut self, lines: &[String]) {
         if !lines.is_empty() {
             self.say("\nNext:");
         }
@@ -128,7 +128,7 @@ impl Report {
     }
 
     /// Renders the report into standard output, standard error and an exit code.
-    pub(super) fn finish(mut self, output: Output) -> Exit {
+    pub(crate) fn finish(mut self, output: Output) -> Exit {
         let warnings = self.warnings.iter().map(|line| format!("warning: {line}\n"));
         let stderr: String = warnings.chain([self.notes.clone()]).collect();
         match output {
@@ -145,7 +145,7 @@ impl Report {
 }
 
 #[derive(Debug)]
-pub(super) enum CommandError {
+pub(crate) enum CommandError {
     /// The command line is invalid.
     Usage(String),
     Failed(String),
@@ -153,38 +153,44 @@ pub(super) enum CommandError {
     Ended(Exit),
 }
 
-impl From<crate::certs::CertError> for CommandError {
-    fn from(error: crate::certs::CertError) -> Self {
+impl From<etcd_pki::certs::CertError> for CommandError {
+    fn from(error: etcd_pki::certs::CertError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-impl From<crate::issuer::IssuerError> for CommandError {
-    fn from(error: crate::issuer::IssuerError) -> Self {
+impl From<etcd_pki::certs::InvalidCertificate> for CommandError {
+    fn from(error: etcd_pki::certs::InvalidCertificate) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-impl From<crate::storage::StorageError> for CommandError {
-    fn from(error: crate::storage::StorageError) -> Self {
+impl From<etcd_pki::issuer::IssuerError> for CommandError {
+    fn from(error: etcd_pki::issuer::IssuerError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-impl From<crate::backup::BackupError> for CommandError {
-    fn from(error: crate::backup::BackupError) -> Self {
+impl From<etcd_storage::StorageError> for CommandError {
+    fn from(error: etcd_storage::StorageError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-impl From<crate::bootstrap::RejoinError> for CommandError {
-    fn from(error: crate::bootstrap::RejoinError) -> Self {
+impl From<etcd_backup::BackupError> for CommandError {
+    fn from(error: etcd_backup::BackupError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<etcd_cluster::startup::RejoinError> for CommandError {
+    fn from(error: etcd_cluster::startup::RejoinError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
 impl CommandError {
-    pub(super) fn finish(self, program: &str, output: Output) -> Exit {
+    pub(crate) fn finish(self, program: &str, output: Output) -> Exit {
         let (code, message) = match self {
             Self::Ended(exit) if output == Output::Text || exit.code == 0 => return exit,
             Self::Ended(exit) => (exit.code, config_errors(&exit.stderr)),

@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use crate::args::{Kind, Parsed, Spec, flags};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show_help;
-use crate::cli::command::{Arguments, Command, Run, Tool};
+use crate::command::failure::{ExitKind, Failure};
+use crate::command::output::show_help;
+use crate::command::{Arguments, Command, Run, Tool};
+use etcd_base::args::{Kind, Parsed, Spec, flags};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shell {

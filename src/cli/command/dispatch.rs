@@ -7,10 +7,10 @@ use super::failure::{ExitKind, Failure};
 use super::find::{Found, find, unknown};
 use super::output::show_help;
 use super::{Command, Run, Tool};
-use crate::args::{self, HELP, Parsed};
-use crate::telemetry::logging::{Severity, journal_stream};
-use crate::types::url::mask_logins;
-use crate::types::version::Level;
+use etcd_base::args::{self, HELP, Parsed};
+use etcd_base::telemetry::logging::{Severity, journal_stream};
+use etcd_base::types::url::mask_logins;
+use etcd_base::types::version::Level;
 
 /// Finds the command and parses its flags. Returns `None` after printing the help, if the command
 /// line has `--help` or names only a command group such as `member`.

@@ -2,7 +2,7 @@
 
 use tonic::{Code, Status};
 
-pub use crate::api::errors::as_go_prints;
+pub use etcd_net::client::go_status::as_go_prints;
 
 /// The exit codes of etcd's tools (`pkg/cobrautl/error.go`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use super::{Command, Tool};
-use crate::args::{FlagSet, HELP, Kind, Spec, is_flag, suggest};
+use etcd_base::args::{FlagSet, HELP, Kind, Spec, is_flag, suggest};
 
 pub enum Found {
     /// A command, and the command line without the command's name.

@@ -1,8 +1,8 @@
 //! Help in the default layout of Go's cobra library.
 
 use super::Command;
-use crate::args::HELP;
-use crate::args::help::{Padding, columns, sorted_flag_table};
+use etcd_base::args::HELP;
+use etcd_base::args::help::{Padding, columns, sorted_flag_table};
 
 /// cobra pads command names to at least this width.
 const MIN_NAME_WIDTH: usize = 11;
@@ -50,7 +50,7 @@ pub fn usage(command: &Command) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::utl::ETCDUTL;
+    use crate::utl::ETCDUTL;
 
     #[test]
     fn help_has_the_layout_of_cobra() {

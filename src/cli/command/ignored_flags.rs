@@ -3,7 +3,7 @@
 
 use super::variables::{is_among, is_own, name};
 use super::{Command, Environment};
-use crate::args::{Spec, Values};
+use etcd_base::args::{Spec, Values};
 
 /// The global flags that few commands of our own obey, and those commands.
 const OBEYED_BY: [(&str, &[&str]); 3] = [

@@ -12,9 +12,9 @@ pub mod variables;
 
 use failure::Failure;
 
-use crate::args::{Parsed, Spec};
-use crate::config::server_flags;
-use crate::types::version::Level;
+use etcd_base::args::{Parsed, Spec};
+use etcd_base::types::version::Level;
+use etcd_config::server_flags;
 
 pub type Environment = std::collections::BTreeMap<String, String>;
 
@@ -188,7 +188,7 @@ impl Command {
 }
 
 /// Parses the value of the tools' `--emulated-version`.
-pub(in crate::cli) fn emulated_level(text: &str) -> Result<Level, Failure> {
+pub(crate) fn emulated_level(text: &str) -> Result<Level, Failure> {
     Level::parse(text).ok_or_else(|| {
         Failure::bad_args(format!("--emulated-version must be 3.5 or 3.7, not {text:?}"))
     })

@@ -1,8 +1,8 @@
 use std::io::Write;
 
 use super::failure::{ExitKind, Failure};
-use crate::config;
-use crate::telemetry::logging::{Severity, journal_stream};
+use etcd_base::telemetry::logging::{Severity, journal_stream};
+use etcd_config as config;
 
 /// Writes to standard output. A closed pipe, as after `| head`, ends the command.
 pub fn show(text: &[u8]) -> Result<(), Failure> {

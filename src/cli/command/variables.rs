@@ -2,7 +2,7 @@
 
 use super::failure::Failure;
 use super::{Command, Environment};
-use crate::args::{Spec, Values};
+use etcd_base::args::{Spec, Values};
 
 /// The commands and groups that etcd's tools do not have.
 const OWN: [&str; 20] = [

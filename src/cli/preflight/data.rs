@@ -11,15 +11,15 @@ use super::peers;
 use super::report::Report;
 use super::running::{self, Access};
 use super::scratch::Scratch;
-use crate::backup::BackupError;
-use crate::backup::contents::database;
-use crate::bootstrap::Inquiry;
-use crate::config::Loaded;
-use crate::lifecycle::Contents;
-use crate::migration::conversion::{self, Inspection, V2Summary};
-use crate::migration::go::v2::V2Counts;
-use crate::storage::datadir::inspect;
-use crate::types::byte_size::byte_size;
+use etcd_backup::BackupError;
+use etcd_backup::contents::database;
+use etcd_backup::migration::conversion::{self, Inspection, V2Summary};
+use etcd_backup::migration::go::v2::V2Counts;
+use etcd_base::types::byte_size::byte_size;
+use etcd_cluster::startup::Inquiry;
+use etcd_config::Loaded;
+use etcd_lifecycle::Contents;
+use etcd_storage::datadir::inspect;
 
 /// The usual speed of a conversion.
 const BYTES_PER_SECOND: u64 = 100_000_000;

@@ -14,8 +14,8 @@ use std::ffi::OsString;
 use self::report::Report;
 use self::running::Access;
 use self::source::Source;
-use crate::args::flags;
-use crate::config::{Exit, Launch, misspelt_protections};
+use etcd_base::args::flags;
+use etcd_config::{Exit, Launch, misspelt_protections};
 
 flags! { pub(super) FLAGS;
     PID: String = "pid", "take the settings of this running process";
@@ -62,7 +62,7 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
 /// Why a start would refuse the settings of `launch` or the files that they name, and the
 /// configuration if it is valid. Changes to the server's working directory.
 #[cfg(feature = "tools")]
-pub fn start_refusals(launch: Launch) -> (Vec<String>, Option<crate::config::Config>) {
+pub fn start_refusals(launch: Launch) -> (Vec<String>, Option<etcd_config::Config>) {
     let source = Source { launch, description: String::new(), process: None };
     if let Err(reason) = source.enter() {
         return (vec![reason], None);

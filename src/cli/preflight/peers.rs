@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::report::Report;
-use crate::bootstrap::{Identity, Inquiry, reach};
-use crate::config::Config;
-use crate::consensus::Member;
-use crate::lifecycle::{ListedMember, OpenStore, Step};
-use crate::migration::conversion::logged_members;
-use crate::telemetry::metrics::Registry;
-use crate::transport::{Credentials, Material, Metrics};
+use etcd_backup::migration::conversion::logged_members;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_cluster::startup::{Identity, Inquiry, reach};
+use etcd_config::Config;
+use etcd_consensus::Member;
+use etcd_lifecycle::{ListedMember, OpenStore, Step};
+use etcd_net::transport::{Credentials, Material, Metrics};
 
 /// Returns whether the member would convert without the others. Errors of the files are left to the
 /// rehearsal, which says more.

@@ -2,8 +2,8 @@
 
 use std::fmt::{Display, Write as _};
 
-use crate::cli::checklist::{Checklist, Finding, Severity};
-use crate::config::Exit;
+use crate::checklist::{Checklist, Finding, Severity};
+use etcd_config::Exit;
 
 #[derive(Default)]
 pub(super) struct Report(Checklist);

@@ -10,21 +10,21 @@ use tonic::{Response, Status};
 use super::data::Findings;
 use super::report::Report;
 use super::scratch::Scratch;
-use crate::backup::BackupError;
-use crate::backup::contents::database;
-use crate::client::{Client, Options};
-use crate::config::{Config, Launch, Tls};
-use crate::export::schema::TAKEOVER;
-use crate::migration::conversion::{self, Inspection};
-use crate::migration::go::v2::V2Content;
-use crate::proto::etcdserverpb::{
+use etcd_backup::BackupError;
+use etcd_backup::contents::database;
+use etcd_backup::migration::conversion::{self, Inspection};
+use etcd_backup::migration::go::v2::V2Content;
+use etcd_base::types::url::Url;
+use etcd_base::types::version::Minor;
+use etcd_cluster::go_snapshot::schema::TAKEOVER;
+use etcd_config::{Config, Launch, Tls};
+use etcd_net::client::{Client, Options};
+use etcd_net::transport::{ProbeResult, probe};
+use etcd_proto::etcdserverpb::{
     AuthenticateRequest, MemberListRequest, SnapshotRequest, StatusRequest, StatusResponse,
 };
-use crate::storage::datadir::check_is_exchangeable;
-use crate::storage::scratch::ScratchFile;
-use crate::transport::{ProbeResult, probe};
-use crate::types::url::Url;
-use crate::types::version::Minor;
+use etcd_storage::datadir::check_is_exchangeable;
+use etcd_storage::scratch::ScratchFile;
 
 const ATTEMPTS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(15);

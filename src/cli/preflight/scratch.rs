@@ -9,8 +9,8 @@ use std::sync::atomic::AtomicBool;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use crate::files;
-use crate::storage::scratch::ScratchFile;
+use etcd_base::files;
+use etcd_storage::scratch::ScratchFile;
 
 /// A private directory that is removed on drop.
 pub(super) struct Scratch {

@@ -4,11 +4,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use super::report::Report;
-use crate::cli::config::{certificates, key_file_error};
-use crate::config::{Config, Launch, Loaded, LooseDirectories, Token};
-use crate::telemetry::metrics::Registry;
-use crate::tokens::JwtKeys;
-use crate::transport::Material;
+use crate::config::{certificates, key_file_error};
+use etcd_base::telemetry::metrics::Registry;
+use etcd_config::{Config, Launch, Loaded, LooseDirectories, Token};
+use etcd_net::transport::Material;
+use etcd_state::logins::JwtKeys;
 
 /// Returns the configuration, unless it is invalid.
 pub(super) fn check(launch: &Launch, report: &mut Report) -> Option<Loaded> {

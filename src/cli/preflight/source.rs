@@ -6,8 +6,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::cli::config::service;
-use crate::config::Launch;
+use crate::config::service;
+use etcd_config::Launch;
 
 pub(super) struct Source {
     pub(super) launch: Launch,

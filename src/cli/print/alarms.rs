@@ -5,10 +5,10 @@ use prost::Message;
 use super::fields::field;
 use super::json::{Object, array};
 use super::{Format, fields, json};
-use crate::cli::command::failure::Failure;
-use crate::cli::print::Output;
-use crate::proto::etcdserverpb::{AlarmMember, AlarmResponse};
-use crate::types::version::Level;
+use crate::command::failure::Failure;
+use crate::print::Output;
+use etcd_base::types::version::Level;
+use etcd_proto::etcdserverpb::{AlarmMember, AlarmResponse};
 
 pub fn alarms(output: Output, response: &AlarmResponse) -> Result<Vec<u8>, Failure> {
     match output.format {

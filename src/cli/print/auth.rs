@@ -7,19 +7,19 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::cli::command::failure::Failure;
-use crate::cli::print::fields::field;
-use crate::cli::print::json::{Object, Switch, array, text};
-use crate::cli::print::{Format, Output, fields, json};
-use crate::proto::authpb::Permission;
-use crate::proto::authpb::permission::Type;
-use crate::proto::etcdserverpb::{
+use crate::command::failure::Failure;
+use crate::print::fields::field;
+use crate::print::json::{Object, Switch, array, text};
+use crate::print::{Format, Output, fields, json};
+use etcd_base::types::go_formats::quote;
+use etcd_base::types::range::{UNBOUNDED, prefix_end};
+use etcd_base::types::version::Level;
+use etcd_proto::authpb::Permission;
+use etcd_proto::authpb::permission::Type;
+use etcd_proto::etcdserverpb::{
     AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse, AuthUserGetResponse,
     AuthUserListResponse, ResponseHeader,
 };
-use crate::types::go_formats::quote;
-use crate::types::range::{UNBOUNDED, prefix_end};
-use crate::types::version::Level;
 
 type Text = Result<Vec<u8>, Failure>;
 

@@ -4,9 +4,9 @@ use prost::Message;
 
 use super::json::{Object, text};
 use super::{Format, json};
-use crate::cli::command::failure::Failure;
-use crate::cli::print::Output;
-use crate::proto::etcdserverpb::DowngradeResponse;
+use crate::command::failure::Failure;
+use crate::print::Output;
+use etcd_proto::etcdserverpb::DowngradeResponse;
 
 pub fn downgrade(
     output: Output,

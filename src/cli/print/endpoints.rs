@@ -1,16 +1,16 @@
 //! Output of `endpoint status` and `endpoint hashkv`.
 
-use crate::cli::command::failure::Failure;
-use crate::cli::print::fields::field;
-use crate::cli::print::json::{Object, Switch, array, text};
-use crate::cli::print::members::texts;
-use crate::cli::print::{Format, Output, fields, header_of, json, table};
-use crate::proto::etcdserverpb::{DowngradeInfo, HashKvResponse, StatusResponse};
-use crate::types::go_formats::quote;
-use crate::types::version::Level;
-use crate::types::version::Level::{V3_5, V3_7};
+use crate::command::failure::Failure;
+use crate::print::fields::field;
+use crate::print::json::{Object, Switch, array, text};
+use crate::print::members::texts;
+use crate::print::{Format, Output, fields, header_of, json, table};
+use etcd_base::types::go_formats::quote;
+use etcd_base::types::version::Level;
+use etcd_base::types::version::Level::{V3_5, V3_7};
+use etcd_proto::etcdserverpb::{DowngradeInfo, HashKvResponse, StatusResponse};
 
-pub use crate::types::byte_size::byte_size as size;
+pub use etcd_base::types::byte_size::byte_size as size;
 
 #[derive(Debug)]
 pub struct ServerStatus {

@@ -2,11 +2,11 @@
 
 use std::fmt::{Display, Write};
 
-use crate::cli::print::{Health, KvResponse, Output, header_of};
-use crate::proto::etcdserverpb::ResponseHeader;
-use crate::proto::mvccpb::KeyValue;
-use crate::types::go_formats::{hex_id, quote};
-use crate::types::version::Level;
+use crate::print::{Health, KvResponse, Output, header_of};
+use etcd_base::types::go_formats::{hex_id, quote};
+use etcd_base::types::version::Level;
+use etcd_proto::etcdserverpb::ResponseHeader;
+use etcd_proto::mvccpb::KeyValue;
 
 pub fn render(output: Output, response: &KvResponse<'_>) -> String {
     let mut out = String::new();

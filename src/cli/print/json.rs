@@ -6,10 +6,10 @@ use std::fmt::Display;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::cli::print::{Health, KvResponse, header_of};
-use crate::proto::etcdserverpb::ResponseHeader;
-use crate::proto::mvccpb::{Event, KeyValue};
-use crate::types::version::Level;
+use crate::print::{Health, KvResponse, header_of};
+use etcd_base::types::version::Level;
+use etcd_proto::etcdserverpb::ResponseHeader;
+use etcd_proto::mvccpb::{Event, KeyValue};
 
 /// A JSON object that keeps its fields in insertion order, unlike `serde_json::Map`.
 #[derive(Default)]
@@ -21,7 +21,7 @@ impl Object {
         self
     }
 
-    pub(in crate::cli) fn unless_empty(self, name: &str, value: impl Display, empty: bool) -> Self {
+    pub(crate) fn unless_empty(self, name: &str, value: impl Display, empty: bool) -> Self {
         if empty { self } else { self.always(name, value) }
     }
 
@@ -106,7 +106,7 @@ fn response_op(level: Level, response: &KvResponse<'_>) -> String {
 
 /// A boolean JSON field that is omitted when false, as with Go's `omitempty`.
 #[derive(Default, PartialEq)]
-pub(in crate::cli) struct Switch(pub bool);
+pub(crate) struct Switch(pub bool);
 
 impl Display for Switch {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -119,7 +119,7 @@ pub fn header(header: Option<&ResponseHeader>) -> String {
 }
 
 /// A `ResponseHeader` as a JSON object that takes more fields, for Go structs that embed it.
-pub(in crate::cli) fn header_object(header: Option<&ResponseHeader>) -> Object {
+pub(crate) fn header_object(header: Option<&ResponseHeader>) -> Object {
     let header = header_of(header);
     Object::default()
         .number("cluster_id", header.cluster_id)
@@ -150,7 +150,7 @@ fn event(event: &Event) -> String {
     object.end()
 }
 
-pub(in crate::cli) fn array(items: impl Iterator<Item = String>) -> String {
+pub(crate) fn array(items: impl Iterator<Item = String>) -> String {
     format!("[{}]", items.collect::<Vec<_>>().join(","))
 }
 

@@ -2,15 +2,15 @@
 
 use prost::Message;
 
-use crate::cli::command::failure::Failure;
-use crate::cli::print::fields::field;
-use crate::cli::print::json::{Object, array, text};
-use crate::cli::print::{Format, Output, fields, json};
-use crate::proto::etcdserverpb::{
+use crate::command::failure::Failure;
+use crate::print::fields::field;
+use crate::print::json::{Object, array, text};
+use crate::print::{Format, Output, fields, json};
+use etcd_base::types::go_formats::{hex_id, quote};
+use etcd_proto::etcdserverpb::{
     LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
     LeaseTimeToLiveResponse, ResponseHeader,
 };
-use crate::types::go_formats::{hex_id, quote};
 
 /// A lease response, prepared for every output format.
 pub struct LeaseOutput {

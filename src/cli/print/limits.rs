@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use super::json::{Object, array, text};
 use super::{Format, Output, json, table};
-use crate::cli::command::failure::Failure;
-use crate::proto::etcdserverpb::ResponseHeader;
-use crate::proto::load::subject::Kind;
-use crate::proto::load::{Limit, LimitListResponse, Subject};
-use crate::types::byte_size::{byte_size, exact_byte_size};
-use crate::types::go_formats::escape;
-use crate::types::version::Level;
+use crate::command::failure::Failure;
+use etcd_base::types::byte_size::{byte_size, exact_byte_size};
+use etcd_base::types::go_formats::escape;
+use etcd_base::types::version::Level;
+use etcd_proto::etcdserverpb::ResponseHeader;
+use etcd_proto::load::subject::Kind;
+use etcd_proto::load::{Limit, LimitListResponse, Subject};
 
 const COLUMNS: [&str; 8] =
     ["kind", "name", "requests/s", "bytes/s", "quota", "used", "mode", "history"];

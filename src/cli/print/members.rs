@@ -2,13 +2,13 @@
 
 use prost::Message;
 
-use crate::cli::command::failure::Failure;
-use crate::cli::print::fields::field;
-use crate::cli::print::json::{Object, Switch, array, text};
-use crate::cli::print::{Format, Output, fields, header_of, table};
-use crate::proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
-use crate::types::go_formats::quote;
-use crate::types::version::Level;
+use crate::command::failure::Failure;
+use crate::print::fields::field;
+use crate::print::json::{Object, Switch, array, text};
+use crate::print::{Format, Output, fields, header_of, table};
+use etcd_base::types::go_formats::quote;
+use etcd_base::types::version::Level;
+use etcd_proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
 
 /// The response to a membership change, and the sentence that the simple format prints for it.
 pub struct Change<'a, M> {

@@ -15,12 +15,12 @@ pub mod usage;
 
 use prost::Message;
 
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::etcdserverpb::{
+use crate::command::failure::{ExitKind, Failure};
+use etcd_base::types::version::Level;
+use etcd_proto::etcdserverpb::response_op::Response;
+use etcd_proto::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, TxnResponse, WatchResponse,
 };
-use crate::types::version::Level;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {

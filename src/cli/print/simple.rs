@@ -1,7 +1,7 @@
 //! The `simple` output format: one item per line.
 
-use crate::cli::print::{Health, KvResponse, Output};
-use crate::proto::mvccpb::KeyValue;
+use crate::print::{Health, KvResponse, Output};
+use etcd_proto::mvccpb::KeyValue;
 
 pub fn render(output: Output, response: &KvResponse<'_>) -> Vec<u8> {
     let mut out = Vec::new();

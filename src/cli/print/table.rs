@@ -1,7 +1,7 @@
 //! The `table` output format, as drawn by the Go package tablewriter.
 
-use crate::cli::print::Health;
-use crate::types::version::Level;
+use crate::print::Health;
+use etcd_base::types::version::Level;
 
 /// Cells wider than this are wrapped at spaces.
 const WRAP_WIDTH: usize = 30;

@@ -1,7 +1,7 @@
 //! Compares the output formats with what etcd's `etcdctl` printed for the same responses.
 
 use super::*;
-use crate::proto::mvccpb::{Event, KeyValue};
+use etcd_proto::mvccpb::{Event, KeyValue};
 
 const HEADER: ResponseHeader =
     ResponseHeader { cluster_id: 12, member_id: 13, revision: 15, raft_term: 2 };

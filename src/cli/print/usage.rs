@@ -5,10 +5,10 @@ use std::collections::BinaryHeap;
 
 use super::json::{self, Object};
 use super::{Format, Output};
-use crate::cli::command::failure::Failure;
-use crate::proto::load::{KeyUsage, ListResponse, PrefixUsage, Space, UsageResponse};
-use crate::types::byte_size::byte_size;
-use crate::types::go_formats::escape;
+use crate::command::failure::Failure;
+use etcd_base::types::byte_size::byte_size;
+use etcd_base::types::go_formats::escape;
+use etcd_proto::load::{KeyUsage, ListResponse, PrefixUsage, Space, UsageResponse};
 
 /// Prefixes in a brief tree, and keys in each of its lists.
 const BRIEF_PREFIXES: usize = 20;

@@ -14,16 +14,16 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 
 use self::remotes::{Remote, Remotes};
-use crate::args::help::sorted_flag_table;
-use crate::args::{self, HELP, Values, flags};
-use crate::client::{Resolver, Service};
-use crate::config::{Exit, Tls, TlsLimits};
-use crate::open_file_limit;
-use crate::systemd::Notifier;
-use crate::tasks::{Stage, Supervisor};
-use crate::telemetry::logging;
-use crate::transport::{Material, dial_as};
-use crate::types::url::{Scheme, Url, socket_address};
+use etcd_base::args::help::sorted_flag_table;
+use etcd_base::args::{self, HELP, Values, flags};
+use etcd_base::open_file_limit;
+use etcd_base::systemd::Notifier;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::telemetry::logging;
+use etcd_base::types::url::{Scheme, Url, socket_address};
+use etcd_config::{Exit, Tls, TlsLimits};
+use etcd_net::client::{Resolver, Service};
+use etcd_net::transport::{Material, dial_as};
 
 flags! { pub(super) FLAGS + [HELP];
     DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records name the endpoints";

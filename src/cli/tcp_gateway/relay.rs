@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
-use crate::transport::keep_alive;
+use etcd_net::transport::keep_alive;
 
 /// Relays until both sides have closed. After one side half-closes, the other gets `linger` to
 /// follow, so that a member that hangs does not hold the connection forever.

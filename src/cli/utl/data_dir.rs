@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use crate::args::{Flag, Parsed, Spec};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::utl::encryption::master_keys;
-use crate::files::Reading;
-use crate::storage::StorageError;
-use crate::storage::datadir::{DataDir, as_owner};
+use crate::command::failure::{ExitKind, Failure};
+use crate::utl::encryption::master_keys;
+use etcd_base::args::{Flag, Parsed, Spec};
+use etcd_base::files::Reading;
+use etcd_storage::StorageError;
+use etcd_storage::datadir::{DataDir, as_owner};
 
 pub const DATA_DIR: Flag<String> = Flag::new("data-dir", "data directory (required)");
 pub const WAL_DIR: Flag<String> =

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use crate::args::{Flag, Values};
-use crate::backup::encryption::{Identities, Recipients};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::config::{Encryption, KeySource};
-use crate::key_sources;
-use crate::storage::encryption::MasterKeys;
+use crate::command::failure::{ExitKind, Failure};
+use etcd_backup::encryption::{Identities, Recipients};
+use etcd_base::args::{Flag, Values};
+use etcd_config::key_sources;
+use etcd_config::{Encryption, KeySource};
+use etcd_storage::encryption::MasterKeys;
 
 pub const KEY: Flag<String> = Flag::new(
     "encryption-key",

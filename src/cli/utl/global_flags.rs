@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::args::{Parsed, Values, flags};
-use crate::cli::command::failure::Failure;
-use crate::cli::command::{Environment, emulated_level};
-use crate::storage::datadir::set_lock_timeout;
-use crate::types::version::Level;
+use crate::command::failure::Failure;
+use crate::command::{Environment, emulated_level};
+use etcd_base::args::{Parsed, Values, flags};
+use etcd_base::types::version::Level;
+use etcd_storage::datadir::set_lock_timeout;
 
 const EMULATED_VERSION_VARIABLE: &str = "ETCDUTL_EMULATED_VERSION";
 

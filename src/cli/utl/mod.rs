@@ -13,10 +13,10 @@ use std::process::ExitCode;
 use super::command::dispatch::{finish, resolve};
 use super::command::failure::Failure;
 use super::command::{Environment, Tool, help, ignored_flags, variables};
-use crate::args::Spec;
-use crate::types::version::Level;
 pub use commands::snapshot::{restore, restore_flags, snapshot_status};
 pub use commands::stopped_member::defrag;
+use etcd_base::args::Spec;
+use etcd_base::types::version::Level;
 
 pub static ETCDUTL: Tool = Tool {
     name: "etcdutl",

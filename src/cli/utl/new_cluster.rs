@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::data_dir::{failed, path};
-use crate::args::{Flag, Parsed, Values};
-use crate::bootstrap;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::config::{self, Config};
-use crate::consensus::{Founding, Member};
-use crate::files::{AsOwner, Reading};
-use crate::storage::datadir::as_owner;
-use crate::storage::encryption::MasterKeys;
-use crate::storage::new_data_dir::NewDataDir;
-use crate::types::url::Url;
+use crate::command::failure::{ExitKind, Failure};
+use etcd_base::args::{Flag, Parsed, Values};
+use etcd_base::files::{AsOwner, Reading};
+use etcd_base::types::url::Url;
+use etcd_cluster::startup;
+use etcd_config::{self as config, Config};
+use etcd_consensus::{Founding, Member};
+use etcd_storage::datadir::as_owner;
+use etcd_storage::encryption::MasterKeys;
+use etcd_storage::new_data_dir::NewDataDir;
 
 pub const ADVERTISE: Flag<String> =
     Flag::new("initial-advertise-peer-urls", "peer URLs of this member, as the cluster knows them")
@@ -78,7 +78,7 @@ pub fn begin_output_dir(
 /// Computes the IDs of this member and its cluster, and the initial members, from the flags.
 pub async fn new_cluster(parsed: &Parsed) -> Result<Founding, Failure> {
     let failure = |text| Failure::new(ExitKind::Error, text);
-    let founders = bootstrap::founders(&cluster_config(parsed).map_err(failure)?).await;
+    let founders = startup::founders(&cluster_config(parsed).map_err(failure)?).await;
     founders.map_err(|error| failure(error.to_string()))
 }
 

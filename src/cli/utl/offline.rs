@@ -6,13 +6,13 @@ use std::sync::atomic::AtomicBool;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-use crate::args::Parsed;
-use crate::backup::BackupError;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::migration::carried::Carried;
-use crate::migration::go::v2::V2Counts;
-use crate::storage::datadir::cancel_lock_waits_on;
-use crate::types::go_formats::io_error;
+use crate::command::failure::{ExitKind, Failure};
+use etcd_backup::BackupError;
+use etcd_backup::migration::carried::Carried;
+use etcd_backup::migration::go::v2::V2Counts;
+use etcd_base::args::Parsed;
+use etcd_base::types::go_formats::io_error;
+use etcd_storage::datadir::cancel_lock_waits_on;
 
 /// Runs a command under umask 077: the files that it creates hold all keys, like a data directory.
 pub fn with_private_umask(

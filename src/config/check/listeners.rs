@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use super::Diagnostics;
-use crate::config::settings::Config;
-use crate::config::settings::member::Member;
-use crate::config::settings::process::General;
-use crate::config::settings::tls::{Tls, TlsLimits};
-use crate::config::stack::{Layer, Stack};
-use crate::types::url::{Scheme, Url};
+use crate::settings::Config;
+use crate::settings::member::Member;
+use crate::settings::process::General;
+use crate::settings::tls::{Tls, TlsFlags};
+use crate::stack::{Layer, Stack};
+use etcd_base::types::url::{Scheme, Url};
 
 pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     let member = &config.member;
@@ -81,7 +81,7 @@ fn plaintext_anywhere(stack: &Stack, config: &Config, found: &mut Diagnostics) {
 
 /// Names the flag, variable or file key that requires TLS, and says how to turn it off.
 fn tls_demand(stack: &Stack) -> (String, String) {
-    match stack.origin(TlsLimits::REQUIRED.name) {
+    match stack.origin(TlsFlags::REQUIRED.name) {
         Some(origin) if origin.layer == Layer::Environment => {
             let has_pki_variable = General::PKI_DIR.layer(stack) == Some(Layer::Environment);
             let pki = if has_pki_variable { " and an empty ETCD_PKI_DIR" } else { "" };

@@ -15,11 +15,11 @@ use super::settings::features::Features;
 use super::settings::logging::{Log, Tracing};
 use super::settings::member::Member;
 use super::settings::process::General;
-use super::settings::tls::{TlsLimits, TlsVersion};
+use super::settings::tls::{TlsFlags, TlsVersion};
 use super::settings::{Config, cipher_suites, log_outputs};
 use super::stack::{Entry, Layer, Stack};
 use super::{invisible, settings};
-use crate::args::suggest::nearest;
+use etcd_base::args::suggest::nearest;
 
 #[derive(Debug, Default)]
 pub(super) struct Diagnostics {
@@ -358,7 +358,7 @@ fn tls(config: &Config, found: &mut Diagnostics) {
 
 /// As in etcd, cipher suites are validated even if no listener uses TLS.
 fn suites(stack: &Stack, config: &Config, found: &mut Diagnostics) {
-    let names = TlsLimits::CIPHER_SUITES.get(stack);
+    let names = TlsFlags::CIPHER_SUITES.get(stack);
     if config.tls.min == TlsVersion::V13 && !names.is_empty() {
         found.error("cipher suites cannot be configured when only TLS1.3 is enabled");
         return;

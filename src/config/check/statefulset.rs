@@ -1,11 +1,11 @@
 //! Checks that the settings of a StatefulSet's pod fit together.
 
 use super::Diagnostics;
-use crate::config::settings::Config;
-use crate::config::settings::cluster::Cluster;
-use crate::config::settings::discovery::Discovery;
-use crate::config::settings::statefulset::StatefulSet;
-use crate::config::stack::Stack;
+use crate::settings::Config;
+use crate::settings::cluster::Cluster;
+use crate::settings::discovery::Discovery;
+use crate::settings::statefulset::StatefulSet;
+use crate::stack::Stack;
 
 pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     let set = &config.statefulset;

@@ -3,10 +3,10 @@
 
 use super::protections::{self, Intent};
 use super::{Parser, join};
-use crate::config::invisible;
-use crate::config::schema::Setting;
-use crate::config::settings::is_default;
-use crate::config::yaml::{Content, Node};
+use crate::invisible;
+use crate::schema::Setting;
+use crate::settings::is_default;
+use crate::yaml::{Content, Node};
 
 /// An entry of the configuration file that etcd ignores, such as an unknown or repeated key.
 pub(super) struct Ignored<'a> {

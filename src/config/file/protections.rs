@@ -1,13 +1,13 @@
 //! Recognizes security settings among the keys that etcd ignores. A server must not start with less
 //! security than the operator meant to configure.
 
-use crate::args::suggest::nearest;
-use crate::config::schema::Setting;
-use crate::config::settings::audit::Audit;
-use crate::config::settings::encryption::Encryption;
-use crate::config::settings::member::Member;
-use crate::config::settings::tls::{ClientTls, PeerTls, TlsLimits};
-use crate::config::{invisible, settings};
+use crate::schema::Setting;
+use crate::settings::audit::Audit;
+use crate::settings::encryption::Encryption;
+use crate::settings::member::Member;
+use crate::settings::tls::{ClientTls, PeerTls, TlsFlags};
+use crate::{invisible, settings};
+use etcd_base::args::suggest::nearest;
 
 /// A setting that restricts who may connect, or how, or who can read the data, or records that.
 struct Protection {
@@ -44,17 +44,17 @@ const PROTECTIONS: [Protection; 11] = [
         ],
         flags: [ClientTls::ALLOWED_HOSTNAME.name, PeerTls::ALLOWED_HOSTNAME.name],
     },
-    Protection { keys: &["ciphersuites"], flags: [TlsLimits::CIPHER_SUITES.name; 2] },
-    Protection { keys: &["tlsminversion"], flags: [TlsLimits::MIN_VERSION.name; 2] },
-    Protection { keys: &["requiretls"], flags: [TlsLimits::REQUIRED.name; 2] },
+    Protection { keys: &["ciphersuites"], flags: [TlsFlags::CIPHER_SUITES.name; 2] },
+    Protection { keys: &["tlsminversion"], flags: [TlsFlags::MIN_VERSION.name; 2] },
+    Protection { keys: &["requiretls"], flags: [TlsFlags::REQUIRED.name; 2] },
     Protection { keys: &["hostwhitelist"], flags: [Member::HOST_WHITELIST.name; 2] },
     Protection { keys: &["encryptionkey"], flags: [Encryption::KEY.name; 2] },
     Protection { keys: &["auditlogoutput"], flags: [Audit::OUTPUT.name; 2] },
 ];
 
 /// The security setting that the operator meant by a YAML key that etcd ignores.
-pub(in crate::config) struct Intent {
-    pub(in crate::config) setting: &'static Setting,
+pub(crate) struct Intent {
+    pub(crate) setting: &'static Setting,
     /// The `--peer-*` counterpart of `setting`, if the ignored YAML key could mean either one.
     pub(super) alternative: Option<&'static Setting>,
     /// False if the YAML key or its section is misspelt, so that the intended setting is a guess.
@@ -62,7 +62,7 @@ pub(in crate::config) struct Intent {
 }
 
 /// The security setting that `key` in `section` stands for, if any.
-pub(in crate::config) fn intent(section: &str, key: &str) -> Option<Intent> {
+pub(crate) fn intent(section: &str, key: &str) -> Option<Intent> {
     let outer = normalize(section);
     let squeezed = normalize(key);
     let stem = squeezed.strip_prefix("peer").unwrap_or(&squeezed);
@@ -95,7 +95,7 @@ pub(super) fn is_enabled_in(line: &str) -> bool {
 }
 
 /// The setting that implies `name`: trusted CAs make a server require client certificates.
-pub(in crate::config) fn implied_by(name: &str) -> Option<&'static str> {
+pub(crate) fn implied_by(name: &str) -> Option<&'static str> {
     let pairs = [
         (ClientTls::CERT_AUTH, ClientTls::TRUSTED_CA_FILE),
         (PeerTls::CERT_AUTH, PeerTls::TRUSTED_CA_FILE),

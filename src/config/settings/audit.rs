@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::log_outputs;
-use crate::config::schema::settings;
-use crate::config::value::Text;
+use crate::schema::settings;
+use crate::value::Text;
 
 const JOURNAL: &str = "/run/systemd/journal/socket";
 const SYSLOG: &str = "/dev/log";
@@ -75,7 +75,8 @@ impl AuditOutput {
     }
 
     /// The name of an output that cannot be read back; `None` for a file.
-    pub(crate) const fn stream_name(&self) -> Option<&'static str> {
+    #[doc(hidden)]
+    pub const fn stream_name(&self) -> Option<&'static str> {
         match self {
             Self::File(_) => None,
             Self::Journal(_) => Some("systemd/journal"),

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::schema::settings;
-use crate::config::value::{Text, Uint};
-use crate::types::go_formats::syntax as go_syntax;
+use crate::schema::settings;
+use crate::value::{Text, Uint};
+use etcd_base::types::go_formats::syntax as go_syntax;
+pub use etcd_base::types::jwt_settings::Jwt;
 
 /// etcd's default for the `ttl` option of JWTs.
 const JWT_TTL: Duration = Duration::from_secs(5 * 60);
@@ -44,21 +45,8 @@ pub enum Token {
     Jwt(Jwt),
 }
 
-/// The options of `--auth-token=jwt`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Jwt {
-    /// The JWT signing algorithm, such as `RS256`.
-    pub method: String,
-    /// The PEM file of the public key that verifies JWTs.
-    pub public_key: Option<PathBuf>,
-    /// The file that signs JWTs: a PEM private key, or the HMAC secret.
-    pub private_key: Option<PathBuf>,
-    /// The lifetime of a JWT.
-    pub ttl: Duration,
-}
-
 /// Parses `--auth-token`.
-pub(in crate::config) fn token(text: &str) -> Result<Token, String> {
+pub(crate) fn token(text: &str) -> Result<Token, String> {
     let invalid =
         |reason: String| format!("auth: invalid auth options: --auth-token={text}: {reason}");
     let (kind, options) = text.split_once(',').unwrap_or((text, ""));
@@ -129,7 +117,7 @@ fn validate_jwt(jwt: Jwt) -> Result<Jwt, String> {
 }
 
 /// The bcrypt cost to use. As in etcd, one out of range is replaced by the default, with a warning.
-pub(in crate::config) fn cost(configured: u64) -> (u32, Option<String>) {
+pub(crate) fn cost(configured: u64) -> (u32, Option<String>) {
     let valid = |cost: u64| u32::try_from(cost).ok().filter(|cost| BCRYPT_COSTS.contains(cost));
     if let Some(cost) = valid(configured) {
         return (cost, None);

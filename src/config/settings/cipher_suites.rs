@@ -3,19 +3,7 @@
 //! They are listed here rather than taken from rustls, so that an unknown name is reported with all
 //! other configuration errors, even if no listener uses TLS.
 
-/// The supported cipher suites. `--cipher-suites` restricts only TLS 1.2, but etcd accepts TLS 1.3
-/// names too.
-pub const SUPPORTED: [&str; 9] = [
-    "TLS_AES_128_GCM_SHA256",
-    "TLS_AES_256_GCM_SHA384",
-    "TLS_CHACHA20_POLY1305_SHA256",
-    "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
-    "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
-    "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
-    "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
-    "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
-    "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
-];
+pub use etcd_base::types::tls_settings::SUPPORTED_SUITES as SUPPORTED;
 
 /// Go's older names of two suites, each with its IANA name.
 const OLDER: [(&str, &str); 2] = [
@@ -44,12 +32,12 @@ const RETIRED: [&str; 16] = [
 ];
 
 /// The IANA name of the suite, if it is supported.
-pub(crate) fn supported(name: &str) -> Option<&'static str> {
+pub fn supported(name: &str) -> Option<&'static str> {
     let older = OLDER.iter().find(|(older, _)| *older == name);
     let name = older.map_or(name, |(_, registered)| registered);
     SUPPORTED.iter().find(|suite| **suite == name).copied()
 }
 
-pub(in crate::config) fn is_retired(name: &str) -> bool {
+pub(crate) fn is_retired(name: &str) -> bool {
     RETIRED.contains(&name)
 }

@@ -3,10 +3,10 @@
 use super::discovery::Discovery;
 use super::initial_cluster::{self, InitialMember};
 use super::member::Member;
-use crate::config::invisible;
-use crate::config::schema::settings;
-use crate::config::stack::Stack;
-use crate::config::value::{Bool, Int, Text};
+use crate::invisible;
+use crate::schema::settings;
+use crate::stack::Stack;
+use crate::value::{Bool, Int, Text};
 
 /// The value of `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,7 +67,7 @@ settings! {
 
 impl Cluster {
     /// Whether the user set `--initial-cluster`.
-    pub(in crate::config) fn is_explicit(stack: &Stack) -> bool {
+    pub(crate) fn is_explicit(stack: &Stack) -> bool {
         Self::INITIAL_CLUSTER.is_set(stack) && !Self::INITIAL_CLUSTER.is_derived(stack)
     }
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::config::schema::settings;
-use crate::config::value::{AlphaGate, Bool, Int, Text, Time, duration};
-use crate::types::go_formats::syntax as go_syntax;
+use crate::schema::settings;
+use crate::value::{AlphaGate, Bool, Int, Text, Time, duration};
+use etcd_base::types::go_formats::syntax as go_syntax;
 
 /// How much history automatic compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Retention {
 }
 
 settings! {
-    pub(in crate::config) struct RetentionFlags in Other {
+    pub(crate) struct RetentionFlags in Other {
         /// How the retention is measured: periodic (by time) or revision (by number of revisions).
         mode: String = Text("auto-compaction-mode", "periodic");
         /// History that automatic compaction keeps: a duration such as 30m, a number of hours, or

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::tls::Tls;
-use crate::config::schema::settings;
-use crate::config::stack::Stack;
-use crate::config::value::{Bool, List, Millis, Secret, Text, Time};
+use crate::schema::settings;
+use crate::stack::Stack;
+use crate::value::{Bool, List, Millis, Secret, Text, Time};
 
 /// How the initial members of a cluster find each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl fmt::Debug for Password {
 }
 
 settings! {
-    pub(in crate::config) struct DiscoveryFlags in Clustering {
+    pub(crate) struct DiscoveryFlags in Clustering {
         /// Discovery URL used to bootstrap the cluster, instead of --initial-cluster.
         url: String = Text("discovery", "") as URL;
         /// HTTP proxy for traffic to the discovery service.

@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::schema::settings;
-use crate::config::value::{List, PositiveTime, Text};
+use crate::schema::settings;
+use crate::value::{List, PositiveTime, Text};
 
 settings! {
     /// The master keys of encryption at rest.
@@ -38,12 +38,14 @@ pub enum KeySource {
 
 impl KeySource {
     /// Parses the value of `--encryption-key`; `None` if it is empty.
-    pub(crate) fn parse_current(text: &str) -> Result<Option<Self>, String> {
+    #[doc(hidden)]
+    pub fn parse_current(text: &str) -> Result<Option<Self>, String> {
         (!text.is_empty()).then(|| Self::parse("encryption-key", text)).transpose()
     }
 
     /// Parses the values of `--encryption-old-keys`.
-    pub(crate) fn parse_old(texts: &[String]) -> Result<Vec<Self>, String> {
+    #[doc(hidden)]
+    pub fn parse_old(texts: &[String]) -> Result<Vec<Self>, String> {
         texts.iter().map(|text| Self::parse("encryption-old-keys", text)).collect()
     }
 

@@ -1,10 +1,10 @@
 //! Feature gates and the syntax of `--feature-gates`.
 
 use super::process::General;
-use crate::config::schema::settings;
-use crate::config::stack::Stack;
-use crate::config::value::{AlphaGate, Bool, Kind, Stage, words};
-use crate::types::go_formats::syntax as go_syntax;
+use crate::schema::settings;
+use crate::stack::Stack;
+use crate::value::{AlphaGate, Bool, Kind, Stage, words};
+use etcd_base::types::go_formats::syntax as go_syntax;
 
 /// Each maturity stage of feature gates, the name that sets all its gates, and its metrics label.
 const STAGES: [(Stage, &str, &str); 2] =
@@ -74,7 +74,7 @@ pub(super) fn gates(stack: &Stack) -> Vec<Gate> {
 
 /// Parses `Name=true,Other=false`. Gates that are set through `AllAlpha` or `AllBeta` come first,
 /// so that a gate which is named overrides its stage. The error texts are etcd's.
-pub(in crate::config) fn parse_gates(text: &str) -> Result<Vec<(&'static str, bool)>, String> {
+pub(crate) fn parse_gates(text: &str) -> Result<Vec<(&'static str, bool)>, String> {
     let mut by_stage = Vec::new();
     let mut by_name = Vec::new();
     for item in words(text) {

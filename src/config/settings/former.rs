@@ -5,10 +5,10 @@ use std::path::Path;
 
 use super::logging::Log;
 use super::tls::{ClientTls, PeerTls};
-use crate::config::schema::{Topic, settings};
-use crate::config::stack::Stack;
-use crate::config::value::{Bool, List, Text};
-use crate::files;
+use crate::schema::{Topic, settings};
+use crate::stack::Stack;
+use crate::value::{Bool, List, Text};
+use etcd_base::files;
 
 /// The levels of capnslog with ours, from the fewest lines to all.
 const LEVELS: [(&str, &str); 7] = [
@@ -22,7 +22,7 @@ const LEVELS: [(&str, &str); 7] = [
 ];
 
 settings! {
-    pub(in crate::config) struct Former in Logging {
+    pub(crate) struct Former in Logging {
         /// etcd 3.3's name for --trusted-ca-file.
         ca_file: String = Text("ca-file", "").file_keys(&[]).under(Topic::Security);
         /// etcd 3.3's name for --peer-trusted-ca-file.
@@ -38,7 +38,7 @@ settings! {
 }
 
 /// Sets the successors.
-pub(in crate::config) fn derive(stack: &mut Stack) {
+pub(crate) fn derive(stack: &mut Stack) {
     let former = Former::extract(stack, &mut Vec::new());
     for (file, flag, successor) in [
         (former.ca_file, "--ca-file", ClientTls::TRUSTED_CA_FILE),
@@ -64,7 +64,7 @@ pub(in crate::config) fn derive(stack: &mut Stack) {
 }
 
 /// What [`derive`] could not pass on. Relative paths begin at `directory`; without one, no file is read.
-pub(in crate::config) fn warnings(stack: &Stack, directory: Option<&Path>) -> Vec<String> {
+pub(crate) fn warnings(stack: &Stack, directory: Option<&Path>) -> Vec<String> {
     let former = Former::extract(stack, &mut Vec::new());
     let unknown = former.package_levels.iter().filter(|item| level(item).is_none());
     let mut warnings = Vec::from_iter(unknown.map(|item| {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::Config;
-use crate::types::url::Url;
+use etcd_base::types::url::Url;
 
 /// A member's name and its sorted peer URLs.
 pub type InitialMember = (String, Vec<Url>);

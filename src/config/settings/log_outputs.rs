@@ -42,7 +42,7 @@ fn percent_decode(text: &str) -> Option<String> {
 
 /// Normalizes the rotation JSON as Go's decoder would: keys ignore case, and nulls and unknown keys
 /// are dropped. Also returns the unknown keys.
-pub(in crate::config) fn rotation(json: String) -> (String, Vec<String>) {
+pub(crate) fn rotation(json: String) -> (String, Vec<String>) {
     let Ok(given) = serde_json::from_str::<Map<String, Value>>(&json) else {
         return (json, Vec::new());
     };

@@ -1,8 +1,8 @@
 //! Settings of the log and of distributed tracing.
 
 use super::log_outputs;
-use crate::config::schema::settings;
-use crate::config::value::{Bool, Int, List, Text};
+use crate::schema::settings;
+use crate::value::{Bool, Int, List, Text};
 
 /// The layout of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::schema::{Topic, settings};
-use crate::config::value::{
+use crate::schema::{Topic, settings};
+use crate::value::{
     Bool, Int, List, Millis, Origins, PositiveTime, Text, Time, Uint, Uint32, Urls, duration,
 };
-use crate::types::url::Url;
-use crate::types::version::Level;
+use etcd_base::types::url::Url;
+use etcd_base::types::version::Level;
 
 /// grpc-go's minimum interval between client pings, which etcd leaves in force for zero.
 const GRPC_MIN_PING_INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -163,7 +163,8 @@ settings! {
 
 impl Member {
     /// These settings for a member that came from the Go etcd, whose release 3.3 has other defaults.
-    pub(crate) fn after_conversion(&self, is_of_3_3: bool) -> Self {
+    #[doc(hidden)]
+    pub fn after_conversion(&self, is_of_3_3: bool) -> Self {
         let mut member = self.clone();
         member.has_defaults_3_3 = is_of_3_3;
         member.enable_v2 |= is_of_3_3 && !self.enable_v2_is_set;

@@ -1,7 +1,7 @@
 //! The declarations of all settings, the [`Config`] that they make up, and lookup by name.
 //!
 //! To add a setting, add a field to one of the `settings!` blocks in this directory. Then
-//! `ETCD_WRITE_DOCS=1 cargo test --lib config::generated` updates the manual and the sample file.
+//! `ETCD_WRITE_DOCS=1 cargo test -p etcd-config generated` updates the manual and the sample file.
 
 pub(super) mod audit;
 pub(super) mod auth;
@@ -30,21 +30,21 @@ use super::invisible;
 use super::schema::{self, Setting};
 use super::stack::{Entry, Origin, Stack};
 use super::value::Kind;
-use crate::lifecycle::Contents;
-use crate::storage::datadir::inspect;
-use crate::types::url::mask_login;
 use audit::Audit;
 use auth::Auth;
 use cluster::Cluster;
 use compaction::{AutoCompaction, CorruptionChecks, RetentionFlags};
 use discovery::{DiscoveryFlags, Proxying};
 use encryption::Encryption;
+use etcd_base::types::url::mask_login;
+use etcd_lifecycle::Contents;
+use etcd_storage::datadir::inspect;
 use features::Features;
 use logging::{Log, Tracing};
 use member::Member;
 use process::{General, Hardening, LooseDirectories};
 use statefulset::StatefulSet;
-use tls::{ClientTls, PeerTls, Tls, TlsLimits};
+use tls::{ClientTls, PeerTls, Tls, TlsFlags, TlsLimits};
 
 /// The configuration of the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ const SECTIONS: &[&[Setting]] = &[
     StatefulSet::SETTINGS,
     ClientTls::SETTINGS,
     PeerTls::SETTINGS,
-    TlsLimits::SETTINGS,
+    TlsFlags::SETTINGS,
     Log::SETTINGS,
     Audit::SETTINGS,
     Tracing::SETTINGS,
@@ -125,7 +125,7 @@ impl Config {
         };
         let cluster =
             Cluster::extract(stack, errors).with_members(discovery.into(), has_data, stack, errors);
-        let tls = TlsLimits::extract(stack, errors);
+        let tls = TlsLimits::from(TlsFlags::extract(stack, errors));
         let log = Log::extract(stack, errors).with_resolved_outputs(errors);
         let mut compaction = AutoCompaction::extract(stack, errors);
         compaction.near_quota_if_new &= !AutoCompaction::NEAR_QUOTA.is_set(stack);
@@ -243,7 +243,7 @@ pub(super) fn display(entry: &Entry) -> String {
 }
 
 /// A setting's value without its secrets. Only a proxy's URL can lack the scheme by which
-/// [`crate::types::url::mask_logins`] finds a login.
+/// [`etcd_base::types::url::mask_logins`] finds a login.
 pub(super) fn mask(setting: &Setting, text: &str) -> String {
     match setting.kind {
         Kind::Secret => setting.kind.display(&text.into()),
@@ -253,7 +253,7 @@ pub(super) fn mask(setting: &Setting, text: &str) -> String {
 }
 
 /// A command line without its secrets.
-pub(crate) fn mask_arguments(arguments: &[String]) -> Vec<String> {
+pub fn mask_arguments(arguments: &[String]) -> Vec<String> {
     let setting = |word: &str| by_flag(word.strip_prefix('-')?.trim_start_matches('-'));
     let previous = [""].into_iter().chain(arguments.iter().map(String::as_str));
     let masked = previous.zip(arguments).map(|(previous, word)| {
@@ -276,7 +276,7 @@ mod tests {
     use std::collections::HashSet;
 
     use super::*;
-    use crate::args::suggest::nearest;
+    use etcd_base::args::suggest::nearest;
 
     #[test]
     fn no_two_settings_share_a_flag_or_a_path() {

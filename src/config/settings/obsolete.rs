@@ -1,8 +1,8 @@
 //! Settings of etcd that have no effect on this server. They are parsed and accepted with a
 //! warning, so that existing configurations start.
 
-use crate::config::schema::Setting;
-use crate::config::value::{Kind, Stage};
+use crate::schema::Setting;
+use crate::value::{Kind, Stage};
 
 pub(super) const V2_IN_V3: &str =
     "the keys of API version 2 are always kept among those of version 3";
@@ -73,6 +73,6 @@ const FORMER_KEYS: &[(&str, &str)] = &[
 ];
 
 /// The key that replaced `path`, if `path` is such a key. Ignores case.
-pub(in crate::config) fn replacement(path: &str) -> Option<&'static str> {
+pub(crate) fn replacement(path: &str) -> Option<&'static str> {
     FORMER_KEYS.iter().find(|(key, _)| key.eq_ignore_ascii_case(path)).map(|(_, new)| *new)
 }

@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use super::tls::TlsLimits;
-use crate::config::schema::{Topic, settings};
-use crate::config::stack::Stack;
-use crate::config::value::{Bool, Text};
+use super::tls::TlsFlags;
+use crate::schema::{Topic, settings};
+use crate::stack::Stack;
+use crate::value::{Bool, Text};
 
 settings! {
     /// Settings that control how the rest of the configuration is loaded.
-    pub(in crate::config) struct General in Other {
+    pub(crate) struct General in Other {
         /// Path to the configuration file; variables and flags override it.
         config_file: String = Text("config-file", "").file_keys(&[]) as CONFIG_FILE;
         /// Print the version and exit.
@@ -63,7 +63,7 @@ pub enum LooseDirectories {
 
 impl LooseDirectories {
     pub(super) fn of(stack: &Stack) -> Self {
-        let allowed = TlsLimits::ALLOW_LOOSE_MODES;
+        let allowed = TlsFlags::ALLOW_LOOSE_MODES;
         match (allowed.get(stack), allowed.is_set(stack)) {
             (false, _) => Self::Refuse,
             (true, true) => Self::Leave,

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::schema::settings;
-use crate::config::value::{List, Text};
-use crate::types::duration;
+use crate::schema::settings;
+use crate::value::{List, Text};
+use etcd_base::types::duration;
 
 settings! {
     /// How a pod of a StatefulSet finds its cluster and gets its certificates.
@@ -43,12 +43,14 @@ impl StatefulSet {
     }
 
     /// The ordinal in the name of one of its pods; `None` for any other name.
-    pub(crate) fn ordinal(&self, pod: &str) -> Option<u32> {
+    #[doc(hidden)]
+    pub fn ordinal(&self, pod: &str) -> Option<u32> {
         let ordinal = pod.rsplit_once('-')?.1.parse().ok()?;
         (self.pod(ordinal) == pod).then_some(ordinal)
     }
 
-    pub(crate) fn pod(&self, ordinal: u32) -> String {
+    #[doc(hidden)]
+    pub fn pod(&self, ordinal: u32) -> String {
         format!("{}-{ordinal}", self.name)
     }
 }

@@ -3,68 +3,14 @@
 use std::path::PathBuf;
 
 use super::cipher_suites;
-use crate::config::schema::settings;
-use crate::config::value::{Bool, List, Text, Uint};
-
-/// The certificates and verification rules of one end of a TLS connection.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tls {
-    /// The certificate chain to present, in PEM.
-    pub cert_file: Option<PathBuf>,
-    /// The private key of `cert_file`, in PEM.
-    pub key_file: Option<PathBuf>,
-    /// The certificate chain that a server presents on outgoing connections.
-    pub client_cert_file: Option<PathBuf>,
-    /// The private key of `client_cert_file`.
-    pub client_key_file: Option<PathBuf>,
-    /// The trusted CAs. On a listener, setting them makes client certificates mandatory.
-    pub trusted_ca_file: Option<PathBuf>,
-    /// The certificate revocation list (CRL).
-    pub crl_file: Option<PathBuf>,
-    /// The file that stores CRLs received from other members; it need not exist.
-    pub passed_crl_file: Option<PathBuf>,
-    /// Whether client certificates are required and verified.
-    pub client_cert_auth: bool,
-    /// Whether to generate a self-signed certificate if none is configured.
-    pub auto: bool,
-    /// The common names that the remote certificate may have; empty allows any.
-    pub allowed_cn: Vec<String>,
-    /// The subject alternative names (SAN) that the remote certificate may have; empty allows any.
-    pub allowed_hostname: Vec<String>,
-    /// Whether to skip the check that a peer's address is among its certificate's SANs.
-    pub skip_client_san_verify: bool,
-}
-
-impl Tls {
-    /// The paths of all configured files.
-    pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        let files = [
-            &self.cert_file,
-            &self.key_file,
-            &self.client_cert_file,
-            &self.client_key_file,
-            &self.trusted_ca_file,
-            &self.crl_file,
-            &self.passed_crl_file,
-        ];
-        files.into_iter().flatten()
-    }
-
-    /// Whether a TLS listener demands and verifies its callers' certificates.
-    pub(crate) fn verifies_callers(&self) -> bool {
-        self.client_cert_auth || self.trusted_ca_file.is_some()
-    }
-
-    /// Whether no TLS setting is configured.
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-}
+use crate::schema::settings;
+use crate::value::{Bool, List, Text, Uint};
+pub use etcd_base::types::tls_settings::{Tls, TlsLimits, TlsVersion};
 
 const NEVER_DIALS_ITSELF: &str = "this server never dials itself";
 
 settings! {
-    pub(in crate::config) struct ClientTls in Security {
+    pub(crate) struct ClientTls in Security {
         /// Path to the server's TLS certificate for clients, PEM.
         cert_file: Option<PathBuf> = Text("cert-file", "")
             .file_keys(&["client-transport-security.cert-file"]) as CERT_FILE;
@@ -107,7 +53,7 @@ settings! {
 }
 
 settings! {
-    pub(in crate::config) struct PeerTls in Security {
+    pub(crate) struct PeerTls in Security {
         /// Path to the TLS certificate for peers, PEM.
         cert_file: Option<PathBuf> = Text("peer-cert-file", "")
             .file_keys(&["peer-transport-security.cert-file"]) as CERT_FILE;
@@ -187,16 +133,6 @@ impl From<PeerTls> for Tls {
     }
 }
 
-/// A TLS protocol version.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TlsVersion {
-    /// TLS 1.2.
-    #[default]
-    V12,
-    /// TLS 1.3.
-    V13,
-}
-
 fn parse_version(text: &str) -> Result<Option<TlsVersion>, String> {
     match text {
         "" => Ok(None),
@@ -207,25 +143,37 @@ fn parse_version(text: &str) -> Result<Option<TlsVersion>, String> {
 }
 
 settings! {
-    /// TLS settings that apply to every listener.
-    pub struct TlsLimits in Security {
+    pub(crate) struct TlsFlags in Security {
         /// Minimum TLS version: TLS1.2 or TLS1.3.
-        pub min: TlsVersion = Text("tls-min-version", "TLS1.2") as MIN_VERSION
+        min: TlsVersion = Text("tls-min-version", "TLS1.2") as MIN_VERSION
             => |text| parse_version(&text).map(Option::unwrap_or_default);
         /// Maximum TLS version: TLS1.2 or TLS1.3; empty is the newest.
-        pub max: Option<TlsVersion> = Text("tls-max-version", "") => |text| parse_version(&text);
+        max: Option<TlsVersion> = Text("tls-max-version", "") => |text| parse_version(&text);
         /// Allowed TLS 1.2 cipher suites by their IANA names; empty allows all that are supported.
-        pub cipher_suites: Vec<&'static str> = List("cipher-suites", "") as CIPHER_SUITES
+        cipher_suites: Vec<&'static str> = List("cipher-suites", "") as CIPHER_SUITES
             // `check::suites` reports the unknown names.
             => |names| Ok(names.iter().filter_map(|name| cipher_suites::supported(name)).collect());
         /// Validity of generated certificates in years.
-        pub self_signed_cert_validity_years: u32 = Uint("self-signed-cert-validity", "1")
+        self_signed_cert_validity_years: u32 = Uint("self-signed-cert-validity", "1")
             => |years| Ok(u32::try_from(years).unwrap_or(u32::MAX).max(1));
         /// Refuse to start if a URL to listen on or to advertise is plaintext http.
-        pub required: bool = Bool("require-tls", "false") as REQUIRED;
+        required: bool = Bool("require-tls", "false") as REQUIRED;
         /// Accept private keys and data that other users can read. If unset, such keys get a
         /// warning and the data directory is changed to mode 0700; true leaves the directory as it
         /// is; false refuses both, as the packaged service does.
-        pub loose_keys: bool = Bool("allow-loose-modes", "true") as ALLOW_LOOSE_MODES;
+        loose_keys: bool = Bool("allow-loose-modes", "true") as ALLOW_LOOSE_MODES;
+    }
+}
+
+impl From<TlsFlags> for TlsLimits {
+    fn from(flags: TlsFlags) -> Self {
+        Self {
+            min: flags.min,
+            max: flags.max,
+            cipher_suites: flags.cipher_suites,
+            self_signed_cert_validity_years: flags.self_signed_cert_validity_years,
+            required: flags.required,
+            loose_keys: flags.loose_keys,
+        }
     }
 }

@@ -7,7 +7,7 @@ use saphyr_parser::ScanError;
 const INDENT: usize = 32;
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark.
-pub(in crate::config) fn decode(bytes: &[u8]) -> Option<String> {
+pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let units = rest.chunks(2).map(|pair| pair.try_into().ok().map(unit));
         String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
@@ -20,7 +20,7 @@ pub(in crate::config) fn decode(bytes: &[u8]) -> Option<String> {
 }
 
 /// Removes a byte order mark and turns every line break of YAML 1.1 into `\n`.
-pub(in crate::config) fn normalize(text: &str) -> String {
+pub(crate) fn normalize(text: &str) -> String {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     text.replace(['\r', '\u{85}', '\u{2028}', '\u{2029}'], "\n")
 }

@@ -4,14 +4,14 @@
 use saphyr_parser::{Event, Parser, ScalarStyle};
 
 use super::{YamlError, repaired};
-use crate::config::invisible;
+use crate::invisible;
 
 /// Odd characters and joined items, by line.
 pub fn find(text: &str) -> Vec<YamlError> {
     scan(text, |scalar| scalar.odd_character().or_else(|| scalar.joined_items()))
 }
 
-pub(in crate::config) fn joined_items(text: &str) -> Vec<YamlError> {
+pub(crate) fn joined_items(text: &str) -> Vec<YamlError> {
     scan(text, |scalar| scalar.joined_items())
 }
 

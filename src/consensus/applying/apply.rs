@@ -5,23 +5,23 @@ use std::time::{Duration, Instant};
 
 use openraft::EntryPayload;
 
-use crate::consensus::peers::Removal;
-use crate::consensus::propose::proposer::Shared;
-use crate::consensus::raft::types::{
+use crate::peers::Removal;
+use crate::propose::proposer::Shared;
+use crate::raft::types::{
     LogEntry, LogId, StoredMembership, decode_log_id, decode_membership, encode_log_id,
     encode_membership, position,
 };
 #[cfg(test)]
-use crate::consensus::simulation;
-use crate::failpoint::{self, Point};
-use crate::proto::internal::ProposalBatch;
-use crate::state::{
+use crate::simulation;
+use etcd_base::failpoint::{self, Point};
+use etcd_base::tasks::Supervisor;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::internal::ProposalBatch;
+use etcd_state::{
     Entry, Image, Machine, Maintenance, Outcome, Payload, Persisting, Reader, Received,
     RequestText, StateError,
 };
-use crate::storage::applied_mark::AppliedMark;
-use crate::tasks::Supervisor;
-use crate::types::ids::MemberId;
+use etcd_storage::applied_mark::AppliedMark;
 
 /// Maximum number of requests that are applied inline. Above it, the apply thread is faster,
 /// because openraft can append the next entries meanwhile.

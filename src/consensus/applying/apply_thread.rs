@@ -15,12 +15,12 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::apply::{Apply, Persist};
-use crate::consensus::propose::channel_wait;
-use crate::consensus::raft::types::LogEntry;
+use crate::propose::channel_wait;
+use crate::raft::types::LogEntry;
 #[cfg(test)]
-use crate::consensus::simulation;
-use crate::state::{Image, Maintenance, Received, StateError};
-use crate::tasks::{Stage, Supervisor};
+use crate::simulation;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_state::{Image, Maintenance, Received, StateError};
 
 /// Capacity of the apply queue, in groups of committed entries. A leader refuses proposals long
 /// before it is full, so the limit matters only on followers.

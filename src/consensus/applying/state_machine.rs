@@ -4,7 +4,7 @@
 //! real applied index is in [`Progress`]. This is safe because the log is purged only up to a
 //! snapshot, and the apply thread itself builds snapshots.
 //!
-//! [`Progress`]: crate::consensus::status::Progress
+//! [`Progress`]: crate::status::Progress
 
 use std::io;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::apply::Durable;
 use super::apply_thread::{ApplyQueue, Work};
-use crate::consensus::members;
-use crate::consensus::propose::proposer::Shared;
-use crate::consensus::raft::log_store::OnDisk;
-use crate::consensus::raft::types::{LogId, StoredMembership, TypeConfig, position};
-use crate::state::Received;
-use crate::tasks::blocking::run_blocking;
-use crate::types::identity::Identity;
+use crate::members;
+use crate::propose::proposer::Shared;
+use crate::raft::log_store::OnDisk;
+use crate::raft::types::{LogId, StoredMembership, TypeConfig, position};
+use etcd_base::tasks::blocking::run_blocking;
+use etcd_base::types::identity::Identity;
+use etcd_state::Received;
 
 type Meta = SnapshotMetaOf<TypeConfig>;
 

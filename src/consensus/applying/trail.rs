@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 
-use crate::consensus::raft::types::{LogEntry, decode_log_id, position};
-use crate::lifecycle::Trail;
-use crate::state::Machine;
+use crate::raft::types::{LogEntry, decode_log_id, position};
+use etcd_lifecycle::Trail;
+use etcd_state::Machine;
 
 /// The trail up to the last entry that is queued for the state machine. Clones share it.
 #[derive(Clone, Debug, Default)]

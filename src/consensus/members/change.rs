@@ -1,9 +1,9 @@
 //! Membership changes and their errors, and how both are encoded for forwarding to the leader.
 
-use crate::audit::{Entry, Kind};
-use crate::proto::peer::{self, change_request};
-use crate::transport::Identity;
-use crate::types::ids::MemberId;
+use etcd_audit::{Entry, Kind};
+use etcd_base::types::ids::MemberId;
+use etcd_net::transport::Identity;
+use etcd_proto::peer::{self, change_request};
 
 /// A membership change that concerns one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ pub(crate) struct Changed {
 
 impl Change {
     /// Describes a change that arrived by the peer port.
-    pub(crate) fn audit_entry(&self, method: &'static str, caller: Option<Identity>) -> Entry {
+    pub fn audit_entry(&self, method: &'static str, caller: Option<Identity>) -> Entry {
         let (action, id, peer_urls) = match self {
             Self::Add { peer_urls, is_learner: true } => ("add_learner", None, Some(peer_urls)),
             Self::Add { peer_urls, is_learner: false } => ("add", None, Some(peer_urls)),

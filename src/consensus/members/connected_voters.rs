@@ -8,8 +8,8 @@ use futures::future::join_all;
 
 use super::Inner;
 use super::rules::Voters;
-use crate::consensus::raft::types::{Peer, StoredMembership};
-use crate::types::ids::MemberId;
+use crate::raft::types::{Peer, StoredMembership};
+use etcd_base::types::ids::MemberId;
 
 /// How long a member must have been connected without interruption to count towards the quorum for
 /// a membership change, as in etcd.

@@ -13,11 +13,11 @@ use openraft::{ChangeMembers, EntryPayload};
 use super::replace::replaced;
 use super::rules::is_ready;
 use super::{Change, ChangeError, Changed, Inner};
-use crate::consensus::raft::leadership_transfer::hand_over;
-use crate::consensus::raft::progress;
-use crate::consensus::raft::types::{LogId, Membership, Peer, StoredMembership, TypeConfig};
-use crate::types::clock::unix_time;
-use crate::types::ids::MemberId;
+use crate::raft::leadership_transfer::hand_over;
+use crate::raft::progress;
+use crate::raft::types::{LogId, Membership, Peer, StoredMembership, TypeConfig};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::ids::MemberId;
 
 type Written =
     Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;

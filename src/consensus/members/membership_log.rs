@@ -1,8 +1,8 @@
 //! Logs membership changes with etcd's messages, which operators and scripts search for.
 
-use crate::consensus::raft::types::Membership;
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
+use crate::raft::types::Membership;
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
 
 /// Logs each member that was added, promoted, updated or removed between `before` and `after`.
 /// Every member logs the changes it applies, so a new member logs all members.

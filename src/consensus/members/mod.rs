@@ -26,9 +26,9 @@ use super::node::Core;
 use super::peers::Links;
 use super::propose::forward_to_leader::never_sent;
 use super::propose::proposer::Shared;
-use crate::proto::peer::raft_client::RaftClient;
-use crate::state::Reader;
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::peer::raft_client::RaftClient;
+use etcd_state::Reader;
 
 /// How long to wait for a leader change before the request is sent to the leader again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

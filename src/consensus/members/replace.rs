@@ -17,10 +17,10 @@ use openraft::raft::Precondition;
 use super::leader_changes::{NextMembership, membership, outcome, peer};
 use super::standby::learner;
 use super::{ChangeError, Changed, Changes, Inner};
-use crate::consensus::raft::types::{Peer, StoredMembership};
-use crate::failpoint::{self, Point};
-use crate::tasks::Stop;
-use crate::types::ids::MemberId;
+use crate::raft::types::{Peer, StoredMembership};
+use etcd_base::failpoint::{self, Point};
+use etcd_base::tasks::Stop;
+use etcd_base::types::ids::MemberId;
 
 /// Maximum entries by which a learner may lag when it replaces a voter; allows for entries in
 /// flight.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::ChangeError;
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {

@@ -2,8 +2,8 @@
 
 use super::leader_changes::NextMembership;
 use super::{ChangeError, Changed, Changes, Inner};
-use crate::consensus::raft::types::{Peer, StoredMembership};
-use crate::types::ids::MemberId;
+use crate::raft::types::{Peer, StoredMembership};
+use etcd_base::types::ids::MemberId;
 
 /// What a standby's record has in place of the voter that it replaces. Earlier releases find no such
 /// voter, so they keep the value and promote nobody.

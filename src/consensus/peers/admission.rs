@@ -14,11 +14,11 @@ use super::findings::SECOND_PROCESS;
 use super::history::{
     CALLER_HAD_ANOTHER_STORE, CALLER_LOST_DATA, HistoryGuard, OTHER_HISTORY, REMOVED,
 };
-use crate::lifecycle::{Conflict, Witness};
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::transport::Credentials;
-use crate::types::identity::Identity;
-use crate::types::ids::{ClusterId, MemberId};
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::{ClusterId, MemberId};
+use etcd_lifecycle::{Conflict, Witness};
+use etcd_net::transport::Credentials;
 
 /// Headers of every peer request; the IDs are hexadecimal, as in etcd.
 pub(super) const CLUSTER: &str = "x-etcd-cluster-id";
@@ -53,7 +53,7 @@ pub struct PeerIdentity {
     pub witness: Option<Witness>,
     /// Dials peers over the simulated network instead of real sockets.
     #[cfg(test)]
-    pub(crate) dialer: Option<crate::consensus::simulation::SimulatedDialer>,
+    pub(crate) dialer: Option<crate::simulation::SimulatedDialer>,
 }
 
 impl PeerIdentity {

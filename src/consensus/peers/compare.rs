@@ -9,15 +9,15 @@ use tonic::metadata::MetadataMap;
 use super::connections::{Links, PeerChannel};
 use super::findings::{Findings, Responder};
 use super::network::Network;
-use crate::lifecycle::{Baseline, Content, Finding, Report, Route, Trail};
-use crate::proto::peer::checks_client::ChecksClient;
-use crate::proto::peer::raft_client::RaftClient;
-use crate::proto::peer::{
+use etcd_base::tasks::blocking::run_blocking;
+use etcd_base::types::ids::MemberId;
+use etcd_lifecycle::{Baseline, Content, Finding, Report, Route, Trail};
+use etcd_proto::peer::checks_client::ChecksClient;
+use etcd_proto::peer::raft_client::RaftClient;
+use etcd_proto::peer::{
     Agreement, CompareAnswer, CompareQuestion, ForkReport, KvHashQuestion, Standing, compare_answer,
 };
-use crate::state::Reader;
-use crate::tasks::blocking::run_blocking;
-use crate::types::ids::MemberId;
+use etcd_state::Reader;
 
 /// Timeout for a hash over all keys: enough to read the largest store that etcd recommends.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(120);

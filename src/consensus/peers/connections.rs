@@ -18,9 +18,10 @@ use super::connector::Connector;
 use super::history::HistoryGuard;
 use super::metrics::PeerMetrics;
 use super::tunnel::Tunnel;
-use crate::consensus::raft::types::{Membership, Peer};
-use crate::tasks::Supervisor;
-use crate::types::ids::MemberId;
+use crate::raft::types::{Membership, Peer};
+use etcd_base::tasks::Supervisor;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::opaque::Opaque;
 
 /// A gRPC channel to a peer that adds the identity headers to every request.
 pub type PeerChannel = InterceptedService<Channel, PeerHeaders>;
@@ -28,7 +29,7 @@ pub type PeerChannel = InterceptedService<Channel, PeerHeaders>;
 /// The channels to all other members. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Links {
-    inner: Arc<Inner>,
+    inner: Opaque<Inner>,
 }
 
 struct Inner {
@@ -80,7 +81,7 @@ impl Links {
         let new_links_receiver = Mutex::new(Some(receiver));
         let inner =
             Inner { identity, history, metrics, supervisor, links, new_links, new_links_receiver };
-        let links = Self { inner: Arc::new(inner) };
+        let links = Self { inner: Opaque::new(inner) };
         for (id, peer_urls) in members {
             links.add(id.0, &Peer { peer_urls, ..Peer::default() });
         }

@@ -21,11 +21,11 @@ use super::backoff::Backoff;
 use super::counted_stream::{Counted, counted};
 use super::metrics::{PeerMetrics, Presence, Traffic};
 use super::tunnel::Tunnel;
-use crate::tasks::joined::FutureSet;
-use crate::tasks::{Stage, Supervisor};
-use crate::transport::{Connection, Credentials, dial_with};
-use crate::types::ids::MemberId;
-use crate::types::url::Url;
+use etcd_base::tasks::joined::FutureSet;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::url::Url;
+use etcd_net::transport::{Connection, Credentials, dial_with};
 
 /// The HTTP/2 window of a peer connection. h2 closes a connection with more than one small unread
 /// frame per 512 bytes of it, and a fleet's calls to the leader each cause one.
@@ -54,7 +54,7 @@ pub(super) struct Connector {
     /// Whether calls to the peer currently go through a tunnel.
     is_tunnelled: AtomicBool,
     #[cfg(test)]
-    dialer: Option<crate::consensus::simulation::SimulatedDialer>,
+    dialer: Option<crate::simulation::SimulatedDialer>,
 }
 
 impl Connector {

@@ -1,7 +1,7 @@
 //! A peer connection that counts its bytes and marks the peer as active while it is open.
 
 use super::metrics::{Connected, Traffic};
-use crate::transport::{Connection, Observed, Observer};
+use etcd_net::transport::{Connection, Observed, Observer};
 
 pub(super) type Counted = Observed<Connection, Counter>;
 

@@ -12,11 +12,11 @@ use tokio::sync::Notify;
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
-use crate::consensus::applying::trail::SharedTrail;
-use crate::lifecycle::{Calling, Finding, Processes, Report, Route, Trail};
-use crate::telemetry::metrics::{IntCounter, Registry};
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::types::ids::MemberId;
+use crate::applying::trail::SharedTrail;
+use etcd_base::telemetry::metrics::{IntCounter, Registry};
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::ids::MemberId;
+use etcd_lifecycle::{Calling, Finding, Processes, Report, Route, Trail};
 
 const PROCESS: &str = "x-etcd-rs-process";
 const TRAIL: &str = "x-etcd-rs-trail";

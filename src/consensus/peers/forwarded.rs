@@ -8,12 +8,12 @@ use openraft::raft::ClientWriteResult;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use crate::consensus::node::Core;
-use crate::consensus::propose::proposer::Shared;
-use crate::consensus::propose::sessions::{BatchKey, Sessions};
-use crate::consensus::raft::types::{Callback, Proposal, TypeConfig, position};
-use crate::proto::peer::{ForwardRequest, ProposeAnswer};
-use crate::types::ids::MemberId;
+use crate::node::Core;
+use crate::propose::proposer::Shared;
+use crate::propose::sessions::{BatchKey, Sessions};
+use crate::raft::types::{Callback, Proposal, TypeConfig, position};
+use etcd_base::types::ids::MemberId;
+use etcd_proto::peer::{ForwardRequest, ProposeAnswer};
 
 const REFUSED: ProposeAnswer = ProposeAnswer { not_leader: true, entry: 0 };
 

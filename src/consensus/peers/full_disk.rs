@@ -11,8 +11,8 @@ use futures::{Stream, StreamExt};
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::proto::peer::AppendRequest;
-use crate::storage::disk_space::Space;
+use etcd_proto::peer::AppendRequest;
+use etcd_storage::disk_space::Space;
 
 /// How long an append stream waits for disk space before it fails and the leader backs off.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -76,7 +76,7 @@ mod tests {
     use futures::{poll, stream};
 
     use super::*;
-    use crate::proto::peer::Entry;
+    use etcd_proto::peer::Entry;
 
     #[tokio::test]
     async fn entries_wait_for_a_stalled_log_and_heartbeats_do_not() {

@@ -8,19 +8,19 @@ use openraft::raft::{
 use prost::Message;
 
 use super::wire;
-use crate::consensus::members::Change;
-use crate::consensus::raft::types::{LogEntry, LogId, Proposal, TypeConfig, Vote};
-use crate::lifecycle::Trail;
-use crate::proto::etcdserverpb::PutRequest;
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ProposalBatch, Request};
-use crate::proto::peer;
-use crate::types::fuzz::Seed;
-use crate::types::history::Lineage;
-use crate::types::origin::Origin;
+use crate::members::Change;
+use crate::raft::types::{LogEntry, LogId, Proposal, TypeConfig, Vote};
+use etcd_base::types::fuzz::Seed;
+use etcd_base::types::history::Lineage;
+use etcd_base::types::origin::Origin;
+use etcd_lifecycle::Trail;
+use etcd_proto::etcdserverpb::PutRequest;
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ProposalBatch, Request};
+use etcd_proto::peer;
 
 /// Decodes an append request; whatever decodes must survive a round trip.
-pub(crate) fn append(bytes: &[u8]) {
+pub fn append(bytes: &[u8]) {
     let Ok(message) = peer::AppendRequest::decode(bytes) else { return };
     if let Ok(request) = wire::to_append(message) {
         let encoded = wire::from_append(&request);
@@ -30,7 +30,7 @@ pub(crate) fn append(bytes: &[u8]) {
 }
 
 /// Fuzzes the decoders of peer messages other than append requests, checking round trips.
-pub(crate) fn message(bytes: &[u8]) {
+pub fn message(bytes: &[u8]) {
     appended(bytes);
     votes(bytes);
     transfers(bytes);
@@ -38,7 +38,7 @@ pub(crate) fn message(bytes: &[u8]) {
 }
 
 /// Decodes the messages by which members compare their data.
-pub(crate) fn comparison(bytes: &[u8]) {
+pub fn comparison(bytes: &[u8]) {
     let _ = peer::CompareQuestion::decode(bytes);
     if let Ok(response) = peer::CompareAnswer::decode(bytes) {
         trail(&response.trail, response.index);
@@ -46,7 +46,7 @@ pub(crate) fn comparison(bytes: &[u8]) {
 }
 
 /// Parses the headers in which a member describes its store; each must survive a round trip.
-pub(crate) fn headers(bytes: &[u8]) {
+pub fn headers(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     if let Some(lineage) = Lineage::parse(&text) {
         assert_eq!(Lineage::parse(&lineage.to_string()), Some(lineage));
@@ -125,7 +125,7 @@ fn requests(bytes: &[u8]) {
     let _ = peer::KvHashAnswer::decode(bytes);
 }
 
-pub(crate) fn seeds() -> Vec<Seed> {
+pub fn seeds() -> Vec<Seed> {
     let id = |index| LogId::new_term_index(3, index);
     let put = PutRequest { key: "key".into(), value: "value".into(), ..Default::default() };
     let request = Request { op: Some(Op::Put(put)), ..Default::default() };

@@ -14,8 +14,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Status, Streaming};
 
 use super::connections::PeerChannel;
-use crate::proto::peer::raft_client::RaftClient;
-use crate::proto::peer::{AppendAnswer, AppendRequest};
+use etcd_proto::peer::raft_client::RaftClient;
+use etcd_proto::peer::{AppendAnswer, AppendRequest};
 
 const HEARTBEATS: &str = "x-etcd-rs-heartbeats";
 /// An older call is replaced, so that heartbeats follow their channel to a new connection.

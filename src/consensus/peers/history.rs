@@ -3,7 +3,6 @@
 //! Every peer call carries the caller's lineage and origin. The receiver refuses a [`Conflict`];
 //! otherwise it stores what is new to it before the call reaches Raft.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
@@ -13,19 +12,20 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use super::admission::is_second_process_error;
 use super::findings::Findings;
-use crate::consensus::applying::apply::Durable;
-use crate::consensus::applying::trail::SharedTrail;
-use crate::consensus::error::ConsensusError;
-use crate::consensus::settings::{Bootstrap, Parts};
-use crate::lifecycle::{Beginning, Caller, Conflict, Exclusion, HistoryRecord, Roster, Witness};
-use crate::state::Reader;
-use crate::storage::history_file::HistoryFile;
-use crate::tasks::Supervisor;
-use crate::telemetry::metrics::IntCounter;
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::types::history::{History, HistoryId, Lineage};
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
+use crate::applying::apply::Durable;
+use crate::applying::trail::SharedTrail;
+use crate::error::ConsensusError;
+use crate::settings::{Bootstrap, Parts};
+use etcd_base::tasks::Supervisor;
+use etcd_base::telemetry::metrics::IntCounter;
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::history::{History, HistoryId, Lineage};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::opaque::Opaque;
+use etcd_lifecycle::{Beginning, Caller, Conflict, Exclusion, HistoryRecord, Roster, Witness};
+use etcd_state::Reader;
+use etcd_storage::history_file::HistoryFile;
 
 /// Header that names those of `caller` and `receiver` that have served, by the caller's state.
 const SERVED: &str = "x-etcd-rs-served";
@@ -43,7 +43,7 @@ pub(super) const REMOVED: &str = "the member has been permanently removed from t
 
 /// This member's lineage. Clones share it.
 #[derive(Clone)]
-pub(crate) struct HistoryGuard(Arc<Inner>);
+pub(crate) struct HistoryGuard(Opaque<Inner>);
 
 struct Inner {
     member: MemberId,
@@ -88,7 +88,7 @@ impl HistoryGuard {
         let findings = Findings::new(random()?, trail, &parts.registry);
         findings.leave_content_to_checks(parts.settings.leaves_content_to_checks);
         let help = "Calls of peers that were refused for another history or for lost data.";
-        Ok(Self(Arc::new(Inner {
+        Ok(Self(Opaque::new(Inner {
             member: parts.identity.member,
             file: parts.history.clone(),
             kept: Mutex::new(Kept { headers: headers(&record), record, is_saved }),

@@ -10,8 +10,8 @@ use std::collections::HashMap;
 use openraft::raft::{AppendError, AppendResult};
 use parking_lot::Mutex;
 
-use crate::consensus::raft::types::{TypeConfig, position};
-use crate::types::ids::MemberId;
+use crate::raft::types::{TypeConfig, position};
+use etcd_base::types::ids::MemberId;
 
 /// The highest 1-based index that each follower has acknowledged to this leader in its current
 /// term.
@@ -56,7 +56,7 @@ pub(super) fn describe(member: MemberId, acknowledged: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::raft::types::LogId;
+    use crate::raft::types::LogId;
 
     #[test]
     fn acknowledgements_count_within_their_term_only() {

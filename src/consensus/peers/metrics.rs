@@ -7,12 +7,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::statistics::RaftStatistics;
-use crate::state::membership::Members;
-use crate::telemetry::metrics::{
+use etcd_base::telemetry::metrics::{
     HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry, buckets,
 };
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::types::ids::MemberId;
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::ids::MemberId;
+use etcd_state::membership::Members;
 
 /// The lines a minute about one peer. A Go etcd accepts each connection, and closes it at once.
 const PRESENCE_LINES: u32 = 20;

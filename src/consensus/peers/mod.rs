@@ -9,8 +9,8 @@ mod counted_stream;
 mod findings;
 mod forwarded;
 mod full_disk;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod heartbeat_call;
 mod history;
 mod log_reversion;

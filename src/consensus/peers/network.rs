@@ -33,16 +33,16 @@ use super::heartbeat_call::HeartbeatCall;
 use super::log_reversion::{self, Acknowledged};
 use super::removal::Removal;
 use super::wire::{self, Malformed};
-use crate::consensus::applying::apply_thread::Work;
-use crate::consensus::applying::state_machine::SnapshotHandle;
-use crate::consensus::propose::proposer::Shared;
-use crate::consensus::raft::types::{Peer, TypeConfig, Vote, position};
-use crate::proto::peer::raft_client::RaftClient;
-use crate::proto::peer::{AppendRequest, VoteAnswer};
-use crate::state::Reader;
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::types::clock::unix_time;
-use crate::types::ids::{MemberId, RequestIds};
+use crate::applying::apply_thread::Work;
+use crate::applying::state_machine::SnapshotHandle;
+use crate::propose::proposer::Shared;
+use crate::raft::types::{Peer, TypeConfig, Vote, position};
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::ids::{MemberId, RequestIds};
+use etcd_proto::peer::raft_client::RaftClient;
+use etcd_proto::peer::{AppendRequest, VoteAnswer};
+use etcd_state::Reader;
 
 pub(super) type Failed = RPCError<TypeConfig>;
 type Appended = Result<AppendResult<TypeConfig>, Failed>;
@@ -410,7 +410,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        let mut pauses = crate::tasks::Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut pauses = etcd_base::tasks::Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         Some(Backoff::new(std::iter::repeat_with(move || pauses.next_pause())))
     }
 }

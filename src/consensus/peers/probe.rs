@@ -10,11 +10,11 @@ use super::admission::is_wrong_peer;
 use super::connections::{Links, PeerChannel};
 use super::network::Network;
 use super::wire;
-use crate::consensus::raft::types::TypeConfig;
-use crate::proto::peer::ProbeQuestion;
-use crate::proto::peer::raft_client::RaftClient;
-use crate::tasks::{Stop, until_tick};
-use crate::types::ids::MemberId;
+use crate::raft::types::TypeConfig;
+use etcd_base::tasks::{Stop, until_tick};
+use etcd_base::types::ids::MemberId;
+use etcd_proto::peer::ProbeQuestion;
+use etcd_proto::peer::raft_client::RaftClient;
 
 /// Interval between probes of a peer, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);

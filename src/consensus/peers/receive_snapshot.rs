@@ -12,16 +12,16 @@ use tonic::{Status, Streaming};
 use super::findings::Findings;
 use super::metrics::{PeerMetrics, Traffic};
 use super::wire;
-use crate::consensus::applying::state_machine::SnapshotHandle;
-use crate::consensus::node::Core;
-use crate::consensus::raft::types::{TypeConfig, Vote, decode_log_id, decode_membership, position};
-use crate::proto::peer::{
+use crate::applying::state_machine::SnapshotHandle;
+use crate::node::Core;
+use crate::raft::types::{TypeConfig, Vote, decode_log_id, decode_membership, position};
+use etcd_base::tasks::Stop;
+use etcd_base::tasks::blocking::run_blocking;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::peer::{
     SnapshotAnswer, SnapshotHead, SnapshotPiece, snapshot_answer, snapshot_piece,
 };
-use crate::state::{ChunkOutcome, Received, Receiver, SnapshotInbox};
-use crate::tasks::Stop;
-use crate::tasks::blocking::run_blocking;
-use crate::types::ids::MemberId;
+use etcd_state::{ChunkOutcome, Received, Receiver, SnapshotInbox};
 
 /// How long a partial snapshot is kept for resuming; about as long as a sender retries without
 /// progress.

@@ -20,16 +20,16 @@ use super::compare::Depth;
 use super::connections::PeerChannel;
 use super::network::{Failed, PeerClient};
 use super::wire;
-use crate::consensus::applying::apply_thread::Work;
-use crate::consensus::raft::log_retention::RetentionGuard;
-use crate::consensus::raft::types::{TypeConfig, Vote};
-use crate::failpoint::scaled;
-use crate::proto::peer::raft_client::RaftClient;
-use crate::proto::peer::{
+use crate::applying::apply_thread::Work;
+use crate::raft::log_retention::RetentionGuard;
+use crate::raft::types::{TypeConfig, Vote};
+use etcd_base::failpoint::scaled;
+use etcd_base::tasks::blocking::run_blocking;
+use etcd_proto::peer::raft_client::RaftClient;
+use etcd_proto::peer::{
     SnapshotAnswer, SnapshotHead, SnapshotPiece, snapshot_answer, snapshot_piece,
 };
-use crate::state::Image;
-use crate::tasks::blocking::run_blocking;
+use etcd_state::Image;
 
 /// Snapshot chunks, about 1 MiB each, that are read ahead of the network.
 const READ_AHEAD: usize = 2;

@@ -22,27 +22,27 @@ use super::metrics::PeerMetrics;
 use super::receive_snapshot::SnapshotReceiver;
 use super::tunnel::{self, Tunnel, open_tunnels};
 use super::{compare, heartbeat_call, log_reversion, wire};
-use crate::audit::{AuditLog, OK, Pending};
-use crate::consensus::members::{self, Change, Changes};
-use crate::consensus::node::Core;
-use crate::consensus::propose::proposer::Shared;
-use crate::consensus::raft::early_election::leader_loss;
-use crate::consensus::raft::types::TypeConfig;
-use crate::consensus::raft::types::position;
-use crate::consensus::read::linearizable_reads::LinearReader;
-use crate::proto::peer::raft_server::{Raft, RaftServer};
-use crate::proto::peer::{
+use crate::members::{self, Change, Changes};
+use crate::node::Core;
+use crate::propose::proposer::Shared;
+use crate::raft::early_election::leader_loss;
+use crate::raft::types::TypeConfig;
+use crate::raft::types::position;
+use crate::read::linearizable_reads::LinearReader;
+use etcd_audit::{AuditLog, OK, Pending};
+use etcd_base::tasks::{Stage, Supervisor, joined};
+use etcd_base::types::ids::MemberId;
+use etcd_net::transport::Identity;
+use etcd_proto::peer::raft_server::{Raft, RaftServer};
+use etcd_proto::peer::{
     AppendAnswer, AppendRequest, ChangeAnswer, ChangeRequest, CompareAnswer, CompareQuestion,
     ForwardRequest, ProbeAnswer, ProbeQuestion, ProposeAnswer, ProposeRequest, ReadIndexAnswer,
     ReadIndexRequest, SnapshotAnswer, SnapshotPiece, TermAnswer, TermQuestion, TransferAnswer,
     TransferRequest, TunnelBytes, VoteAnswer, VoteRequest,
 };
-use crate::state::{Reader, SnapshotInbox};
-use crate::storage::damage::DamageRecord;
-use crate::storage::disk_space::{FreeSpace, Space};
-use crate::tasks::{Stage, Supervisor, joined};
-use crate::transport::Identity;
-use crate::types::ids::MemberId;
+use etcd_state::{Reader, SnapshotInbox};
+use etcd_storage::damage::DamageRecord;
+use etcd_storage::disk_space::{FreeSpace, Space};
 
 /// Maximum size of a peer message: the memory limit of a client connection, which bounds every
 /// request, plus the rest of a batch. It does not follow `--max-request-bytes`, because another
@@ -113,7 +113,7 @@ impl PeerService {
     }
 
     /// This service, recording the membership changes that it is sent.
-    pub(crate) fn audited(&self, audit: Option<AuditLog>) -> Self {
+    pub fn audited(&self, audit: Option<AuditLog>) -> Self {
         Self { audit, ..self.clone() }
     }
 
@@ -468,7 +468,7 @@ fn gone(error: &impl std::fmt::Display) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::raft::types::LogId;
+    use crate::raft::types::LogId;
 
     #[tokio::test]
     async fn identical_append_responses_are_sent_once() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
 
 #[derive(Clone, Debug, Default)]
 pub struct RaftStatistics {

@@ -15,8 +15,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::connections::{Links, PeerChannel};
-use crate::proto::peer::raft_client::RaftClient;
-use crate::proto::peer::{TermAnswer, TermQuestion};
+use etcd_proto::peer::raft_client::RaftClient;
+use etcd_proto::peer::{TermAnswer, TermQuestion};
 
 /// Maximum queued term requests per voter. A voter that reaches it is stalled, and is polled again
 /// once it drains them.

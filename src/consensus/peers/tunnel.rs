@@ -26,10 +26,10 @@ use tonic::{Code, Status, Streaming};
 
 use super::connections::{Links, NewLink, PeerChannel};
 use super::connector::{CONNECTION_WINDOW, JoinedExecutor, STREAM_WINDOW};
-use crate::proto::peer::TunnelBytes;
-use crate::proto::peer::raft_client::RaftClient;
-use crate::tasks::{Stage, Stop, Supervisor};
-use crate::types::ids::MemberId;
+use etcd_base::tasks::{Stage, Stop, Supervisor};
+use etcd_base::types::ids::MemberId;
+use etcd_proto::peer::TunnelBytes;
+use etcd_proto::peer::raft_client::RaftClient;
 
 /// Maximum bytes in one tunnel message.
 const CHUNK: usize = 64 << 10;

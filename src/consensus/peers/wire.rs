@@ -7,10 +7,8 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
-use crate::consensus::raft::types::{
-    LogEntry, LogId, TypeConfig, Vote, decode_entry, encode_payload,
-};
-use crate::proto::peer::{self, append_answer, transfer_answer};
+use crate::raft::types::{LogEntry, LogId, TypeConfig, Vote, decode_entry, encode_payload};
+use etcd_proto::peer::{self, append_answer, transfer_answer};
 
 /// No cluster reaches a higher term or index, not even by a restore, and adding to it cannot overflow.
 const MAX_NUMBER: u64 = u64::MAX / 2;
@@ -202,8 +200,8 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::consensus::raft::types::Proposal;
-    use crate::proto::internal::{ProposalBatch, Request};
+    use crate::raft::types::Proposal;
+    use etcd_proto::internal::{ProposalBatch, Request};
 
     const ID: fn(u64) -> LogId = |index| LogId::new_term_index(3, index);
 

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use openraft::Raft;
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use tokio::time::{sleep, timeout};
@@ -21,15 +20,15 @@ use super::forward_to_leader::Forwarded;
 use super::forwarder::Forwarder;
 use super::proposer::Shared;
 use super::request_queue::Queued;
-use crate::consensus::applying::state_machine::Applier;
-use crate::consensus::error::ProposeError;
-use crate::consensus::peers::Links;
-use crate::consensus::raft::types::{Callback, Proposal, TypeConfig};
-use crate::consensus::status::Leadership;
-use crate::proto::internal::ProposalBatch;
-use crate::tasks::{Stage, Stop, Supervisor, ticks};
-use crate::types::clock::unix_time;
-use crate::types::ids::{MemberId, RequestIds};
+use crate::error::ProposeError;
+use crate::node::Core;
+use crate::peers::Links;
+use crate::raft::types::{Callback, Proposal, TypeConfig};
+use crate::status::Leadership;
+use etcd_base::tasks::{Stage, Stop, Supervisor, ticks};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::ids::{MemberId, RequestIds};
+use etcd_proto::internal::ProposalBatch;
 
 /// Maximum entries that are proposed but not committed. More would split the same requests over
 /// more entries; fewer would leave the WAL idle while openraft works.
@@ -42,7 +41,7 @@ const EXPIRE_EVERY: Duration = Duration::from_millis(250);
 /// The task that moves requests from the proposal queue into openraft.
 pub(crate) struct Batcher {
     shared: Arc<Shared>,
-    raft: Raft<TypeConfig, Applier>,
+    raft: Core,
     links: Links,
     supervisor: Supervisor,
     id: MemberId,
@@ -83,7 +82,7 @@ impl Drop for Slot {
 impl Batcher {
     pub(crate) fn new(
         shared: Arc<Shared>,
-        raft: Raft<TypeConfig, Applier>,
+        raft: Core,
         links: Links,
         supervisor: Supervisor,
     ) -> Self {

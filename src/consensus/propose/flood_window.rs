@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::batcher::SLOTS;
-use crate::proto::internal::Request;
-use crate::proto::internal::request::Op;
+use etcd_proto::internal::Request;
+use etcd_proto::internal::request::Op;
 
 /// The window holds one small put for each such part of a commit's latency. A put takes less, so a
 /// larger window cannot feed its own growth.

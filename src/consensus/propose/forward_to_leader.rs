@@ -2,10 +2,10 @@
 
 use tonic::{Code, Response, Status};
 
-use crate::consensus::peers::PeerChannel;
-use crate::consensus::raft::types::Proposal;
-use crate::proto::peer::raft_client::RaftClient;
-use crate::proto::peer::{ForwardRequest, ProposeAnswer, ProposeRequest, ReadIndexRequest};
+use crate::peers::PeerChannel;
+use crate::raft::types::Proposal;
+use etcd_proto::peer::raft_client::RaftClient;
+use etcd_proto::peer::{ForwardRequest, ProposeAnswer, ProposeRequest, ReadIndexRequest};
 
 /// The result of forwarding a batch to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

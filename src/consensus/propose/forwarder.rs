@@ -13,12 +13,12 @@ use parking_lot::Mutex;
 
 use super::forward_to_leader::{self, Forwarded};
 use super::proposer::Shared;
-use crate::consensus::peers::Links;
-use crate::consensus::raft::types::Proposal;
-use crate::proto::peer::ForwardRequest;
-use crate::tasks::Backoff;
-use crate::types::clock::unix_time;
-use crate::types::ids::MemberId;
+use crate::peers::Links;
+use crate::raft::types::Proposal;
+use etcd_base::tasks::Backoff;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::peer::ForwardRequest;
 
 /// The pause before a call is first repeated; it doubles up to a quarter of the election timeout.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 use super::proposer::Shared;
-use crate::proto::internal::Request;
-use crate::proto::internal::request::Op;
-use crate::types::ids::LeaseId;
+use etcd_base::types::ids::LeaseId;
+use etcd_proto::internal::Request;
+use etcd_proto::internal::request::Op;
 
 /// The lease IDs that must not be granted at the moment.
 #[derive(Debug, Default)]

@@ -11,20 +11,20 @@ use tokio::time::timeout;
 use super::grant_fence::{FencedIds, GrantFence};
 use super::request_queue::{Queue, Queued};
 use super::waiters::{Budget, Permit, Waiter, Waiters};
-use crate::consensus::applying::trail::SharedTrail;
-use crate::consensus::error::ProposeError;
-use crate::consensus::metrics::Metrics;
-use crate::consensus::peers::Links;
-use crate::consensus::raft::log_retention::Retention;
-use crate::consensus::status::{Leadership, Progress};
-use crate::proto::etcdserverpb::request_op::Request as Inner;
-use crate::proto::etcdserverpb::{LeaseCheckpointRequest, RequestOp, TxnRequest};
-use crate::proto::internal::Request;
-use crate::proto::internal::request::Op;
-use crate::state::auth::Caller;
-use crate::state::{Outcome, kind};
-use crate::tasks::FairShare;
-use crate::types::ids::LeaseId;
+use crate::applying::trail::SharedTrail;
+use crate::error::ProposeError;
+use crate::metrics::Metrics;
+use crate::peers::Links;
+use crate::raft::log_retention::Retention;
+use crate::status::{Leadership, Progress};
+use etcd_base::tasks::FairShare;
+use etcd_base::types::ids::LeaseId;
+use etcd_proto::etcdserverpb::request_op::Request as Inner;
+use etcd_proto::etcdserverpb::{LeaseCheckpointRequest, RequestOp, TxnRequest};
+use etcd_proto::internal::Request;
+use etcd_proto::internal::request::Op;
+use etcd_state::auth::Caller;
+use etcd_state::{Outcome, kind};
 
 /// What etcd's own envelope adds to a request: a header field with a 64-bit id. Counted so that
 /// the size limit falls on the same byte.
@@ -270,7 +270,7 @@ fn entries_bytes(request: &Request) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::metrics::Registry;
+    use etcd_base::telemetry::metrics::Registry;
 
     #[test]
     fn a_timeout_names_a_failed_leader_or_a_lost_connection() {

@@ -13,9 +13,9 @@ use tokio::sync::Notify;
 use super::flood_window::{FloodWindow, WindowShare, cost};
 use super::grant_fence::FencedIds;
 use super::waiters::Waiter;
-use crate::consensus::error::ProposeError;
-use crate::proto::internal::Request;
-use crate::tasks::FairShare;
+use crate::error::ProposeError;
+use etcd_base::tasks::FairShare;
+use etcd_proto::internal::Request;
 
 /// Maximum requests in one log entry.
 pub(crate) const MAX_BATCH_REQUESTS: usize = 256;

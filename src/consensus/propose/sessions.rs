@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use parking_lot::Mutex;
 
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
 
 /// Sessions that are kept for each member. Only one belongs to a running process; the others catch
 /// calls of earlier runs that the network has delayed.

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 use super::flood_window::WindowShare;
-use crate::consensus::error::ProposeError;
-use crate::state::Outcome;
+use crate::error::ProposeError;
+use etcd_state::Outcome;
 
 pub(crate) type ProposeResult = Result<Outcome, ProposeError>;
 

@@ -18,10 +18,10 @@ use openraft::raft::{TransferLeaderRequest, VoteResponse};
 use tokio::time::{sleep, timeout};
 
 use super::types::{Membership, TypeConfig};
-use crate::consensus::node::Core;
-use crate::consensus::peers::{Links, Network};
-use crate::tasks::{Stop, until_tick};
-use crate::types::ids::MemberId;
+use crate::node::Core;
+use crate::peers::{Links, Network};
+use etcd_base::tasks::{Stop, until_tick};
+use etcd_base::types::ids::MemberId;
 
 /// The leader counts as lost after a silence of the election timeout divided by this number.
 const SILENCE: u32 = 5;
@@ -111,7 +111,7 @@ fn is_successor(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::raft::types::{Vote, decode_log_id};
+    use crate::raft::types::{Vote, decode_log_id};
 
     /// Which of the voters 1 to 5 campaign, given each live member's ID, last log index and whether
     /// it has lost its leader, member 5.

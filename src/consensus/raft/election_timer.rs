@@ -11,10 +11,10 @@ use std::time::Duration;
 use openraft::async_runtime::Instant as _;
 use tokio::time::{Instant, sleep};
 
-use crate::consensus::node::Core;
-use crate::consensus::peers::Network;
-use crate::consensus::settings::Settings;
-use crate::tasks::{Stop, until_tick};
+use crate::node::Core;
+use crate::peers::Network;
+use crate::settings::Settings;
+use etcd_base::tasks::{Stop, until_tick};
 
 /// Campaigns whenever the election timeout passes, until `stop`.
 pub(crate) async fn run_election_timer(

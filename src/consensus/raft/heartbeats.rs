@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
-use crate::consensus::node::Core;
-use crate::consensus::peers::Links;
-use crate::consensus::propose::proposer::Shared;
-use crate::tasks::{Stop, ticks};
+use crate::node::Core;
+use crate::peers::Links;
+use crate::propose::proposer::Shared;
+use etcd_base::tasks::{Stop, ticks};
 
 /// Triggers a heartbeat at each interval while this member leads.
 pub(crate) async fn run_heartbeats(

@@ -8,13 +8,13 @@ use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
 
 use super::types::TypeConfig;
-use crate::consensus::node::Core;
-use crate::consensus::peers::Links;
-use crate::consensus::propose::proposer::Shared;
-use crate::consensus::read::read_index::leads;
-use crate::consensus::status::Leadership;
-use crate::tasks::{Stop, Supervisor, joined, ticks};
-use crate::types::ids::MemberId;
+use crate::node::Core;
+use crate::peers::Links;
+use crate::propose::proposer::Shared;
+use crate::read::read_index::leads;
+use crate::status::Leadership;
+use etcd_base::tasks::{Stop, Supervisor, joined, ticks};
+use etcd_base::types::ids::MemberId;
 
 /// Signals each change of the vote, the role or the membership, and closes when openraft stops.
 ///

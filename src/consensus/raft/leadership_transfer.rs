@@ -6,10 +6,10 @@ use std::time::Instant;
 use openraft::async_runtime::WatchReceiver;
 
 use super::progress;
-use crate::consensus::error::MoveError;
-use crate::consensus::node::{Core, Node};
-use crate::consensus::propose::proposer::Shared;
-use crate::types::ids::MemberId;
+use crate::error::MoveError;
+use crate::node::{Core, Node};
+use crate::propose::proposer::Shared;
+use etcd_base::types::ids::MemberId;
 
 impl Node {
     /// Transfers leadership to another voter and waits until it leads.

@@ -13,9 +13,9 @@ use tokio::sync::Notify;
 
 use super::progress::matched;
 use super::types::LogId;
-use crate::consensus::node::Core;
-use crate::failpoint::scaled;
-use crate::tasks::Stop;
+use crate::node::Core;
+use etcd_base::failpoint::scaled;
+use etcd_base::tasks::Stop;
 
 /// Bytes of new log entries after which a snapshot is built, so that the log can be purged.
 const SNAPSHOT_BYTES: u64 = 64 * 1024 * 1024;

@@ -26,10 +26,10 @@ use super::types::{
     LogEntry, LogId, StoredMembership, TypeConfig, Vote, decode_entry, decode_log_id, decode_vote,
     encode_log_id, encode_payload, encode_vote,
 };
-use crate::failpoint::{self, Point};
-use crate::storage::wal::{Frame, LogPos, Recovered, Wal};
-use crate::tasks::blocking::run_blocking;
-use crate::types::ids::MemberId;
+use etcd_base::failpoint::{self, Point};
+use etcd_base::tasks::blocking::run_blocking;
+use etcd_base::types::ids::MemberId;
+use etcd_storage::wal::{Frame, LogPos, Recovered, Wal};
 
 /// Maximum bytes that [`RaftLogReader::limited_get_log_entries`] returns, so that a message to a
 /// follower that is far behind stays small.

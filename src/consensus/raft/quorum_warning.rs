@@ -8,13 +8,13 @@ use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
-use crate::consensus::membership::members_of;
-use crate::consensus::node::Core;
-use crate::consensus::peers::Links;
-use crate::consensus::propose::proposer::Shared;
-use crate::state::Reader;
-use crate::tasks::Stop;
-use crate::telemetry::rate_limited_log::RateLimitedLog;
+use crate::membership::members_of;
+use crate::node::Core;
+use crate::peers::Links;
+use crate::propose::proposer::Shared;
+use etcd_base::tasks::Stop;
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_state::Reader;
 
 /// Election timeouts between two checks for a quorum; long enough for an ordinary election.
 const CHECK_EVERY: u32 = 2;

@@ -17,22 +17,22 @@ use super::leadership::{track_leadership, watch_role};
 use super::log_store::LogStore;
 use super::quorum_warning::QuorumWarning;
 use super::types::{LogEntry, LogId, Peer, Vote};
-use crate::consensus::applying::apply::Durable;
-use crate::consensus::applying::apply_thread::ApplyQueue;
-use crate::consensus::applying::state_machine::Applier;
-use crate::consensus::error::ConsensusError;
-use crate::consensus::membership::Member;
-use crate::consensus::node::Core;
-use crate::consensus::peers::Network;
-use crate::consensus::propose::batcher::Batcher;
-use crate::consensus::propose::proposer::Shared;
-use crate::consensus::read::linearizable_reads::LinearReader;
-use crate::consensus::settings::{Bootstrap, Settings};
-use crate::state::Reader;
-use crate::tasks::joined::FutureSet;
-use crate::tasks::{Stage, Stop, Supervisor};
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
+use crate::applying::apply::Durable;
+use crate::applying::apply_thread::ApplyQueue;
+use crate::applying::state_machine::Applier;
+use crate::error::ConsensusError;
+use crate::membership::Member;
+use crate::node::Core;
+use crate::peers::Network;
+use crate::propose::batcher::Batcher;
+use crate::propose::proposer::Shared;
+use crate::read::linearizable_reads::LinearReader;
+use crate::settings::{Bootstrap, Settings};
+use etcd_base::tasks::joined::FutureSet;
+use etcd_base::tasks::{Stage, Stop, Supervisor};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
+use etcd_state::Reader;
 
 pub(crate) struct RaftCoreParts {
     pub(crate) id: MemberId,
@@ -67,7 +67,8 @@ impl RaftCoreParts {
         let config = Arc::clone(&self.config);
         let network = self.network.clone();
         let started = FutureSet::scope(async {
-            let core = Core::new(self.id.0, config, network, log, applier).await;
+            let core =
+                openraft::Raft::new(self.id.0, config, network, log, applier).await.map(Core::new);
             core.map(|core| (watch_role(&core), core))
         });
         let (role, core) = started.await.map_err(core_error)?;

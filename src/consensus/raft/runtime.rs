@@ -13,7 +13,7 @@ use futures::FutureExt;
 use openraft::{AsyncRuntime, OptionalSend};
 use tokio::sync::oneshot;
 
-use crate::tasks::joined;
+use etcd_base::tasks::joined;
 
 type Tokio = openraft_rt_tokio::TokioRuntime;
 type Instant = <Tokio as AsyncRuntime>::Instant;

@@ -15,8 +15,8 @@ use openraft::{EntryPayload, RaftTypeConfig};
 use prost::Message;
 
 use super::runtime::Runtime;
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ProposalBatch, Request};
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ProposalBatch, Request};
 
 /// Standard Raft: one leader per term, so a term and an index name an entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -18,15 +18,15 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::read_index::{LeaderState, leads};
-use crate::consensus::error::ReadError;
-use crate::consensus::node::Core;
-use crate::consensus::peers::{Links, TermPoller};
-use crate::consensus::propose::forward_to_leader;
-use crate::consensus::propose::proposer::Shared;
-use crate::consensus::raft::log_store::LatestMarks;
-use crate::consensus::raft::types::TypeConfig;
-use crate::tasks::Stop;
-use crate::types::ids::MemberId;
+use crate::error::ReadError;
+use crate::node::Core;
+use crate::peers::{Links, TermPoller};
+use crate::propose::forward_to_leader;
+use crate::propose::proposer::Shared;
+use crate::raft::log_store::LatestMarks;
+use crate::raft::types::TypeConfig;
+use etcd_base::tasks::Stop;
+use etcd_base::types::ids::MemberId;
 
 /// Pause before a failed read index round is retried, as in etcd.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

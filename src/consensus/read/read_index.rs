@@ -14,10 +14,10 @@ use std::collections::BTreeSet;
 
 use openraft::metrics::RaftServerMetrics;
 
-use crate::consensus::raft::log_store::LatestMarks;
-use crate::consensus::raft::types::TypeConfig;
-use crate::consensus::status::Progress;
-use crate::types::ids::MemberId;
+use crate::raft::log_store::LatestMarks;
+use crate::raft::types::TypeConfig;
+use crate::status::Progress;
+use etcd_base::types::ids::MemberId;
 
 /// Whether this member is the leader and has applied an entry of its own term, and so everything
 /// that earlier leaders committed.

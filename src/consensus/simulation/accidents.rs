@@ -10,11 +10,11 @@ use super::network::address;
 use super::replacement::{RETRY_INTERVAL, TIMEOUT};
 use super::run::Cluster;
 use super::start::NoStart;
-use crate::lifecycle::{Cause, Repair, Step, diagnose};
-use crate::proto::internal::MemberAttributes;
-use crate::proto::internal::request::Op;
-use crate::state::membership::LEVEL;
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
+use etcd_lifecycle::{Cause, Repair, Step, diagnose};
+use etcd_proto::internal::MemberAttributes;
+use etcd_proto::internal::request::Op;
+use etcd_state::membership::LEVEL;
 
 /// The counters that the seeds of an ordinary test run must all raise.
 pub(super) const COUNTERS: [&str; 6] =

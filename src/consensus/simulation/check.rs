@@ -14,11 +14,11 @@ use super::operation::{Operation, Value};
 use super::recording::{Acknowledged, History, number};
 use super::run::LEADER;
 use super::world::World;
-use crate::lifecycle::Finding;
-use crate::proto::mvccpb;
-use crate::state::reader::Limits;
-use crate::types::ids::MemberId;
-use crate::types::range::KeyRange;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::range::KeyRange;
+use etcd_lifecycle::Finding;
+use etcd_proto::mvccpb;
+use etcd_state::reader::Limits;
 
 /// The revision of the first write.
 pub(super) const FIRST_REVISION: i64 = 2;

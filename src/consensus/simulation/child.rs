@@ -14,7 +14,7 @@ pub(super) fn run(test: &str, seed: u64, broken: &str, script: &Path) -> Output 
     let dir = tempfile::Builder::new().prefix("simulation-").tempdir_in(scratch_dir()).unwrap();
     launcher()
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", &format!("consensus::simulation::tests::{test}")])
+        .args(["--exact", &format!("simulation::tests::{test}")])
         .args(["--ignored", "--nocapture", "--test-threads=1"])
         .env("SIMULATION_SEED", seed.to_string())
         .env("SIMULATION_BREAK", broken)
@@ -49,7 +49,7 @@ fn scratch_dir() -> PathBuf {
 fn library() -> &'static Path {
     static LIBRARY: OnceLock<PathBuf> = OnceLock::new();
     LIBRARY.get_or_init(|| {
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/src/consensus/simulation/shim.c");
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/simulation/shim.c");
         let programs = std::env::current_exe().unwrap();
         let dir = programs.parent().unwrap();
         let draft = dir.join(format!("simulation-{}.so", std::process::id()));

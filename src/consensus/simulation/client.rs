@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 
 use super::member::Running;
 use super::operation::{Action, Operation, Outcome};
-use super::recording::{History, LastRead, Reply, choose, delete, get, put, swap};
+use super::recording::{History, LastRead, Reply, choose, delete, get, swap, write};
 use super::world::World;
-use crate::proto::internal::request::Op;
-use crate::state::Response;
+use etcd_proto::internal::request::Op;
+use etcd_state::Response;
 
 /// How many keys the simulation uses; few, so that its clients contend for each.
 pub(super) const KEYS: usize = 4;
@@ -105,7 +105,7 @@ async fn execute(
 ) -> Option<Reply> {
     let op = match action {
         Action::Get => return read(world, member, key, seen).await,
-        Action::Put(value) => Op::Put(put(&name(key), value)),
+        Action::Put(value) => Op::Put(write(&name(key), value)),
         Action::Delete => Op::DeleteRange(delete(&name(key))),
         Action::Swap { to, .. } => Op::Txn(swap(&name(key), *seen, to)),
     };

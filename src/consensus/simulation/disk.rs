@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::world::World;
-use crate::storage::wal::stepped::{Disk, DiskFile};
+use etcd_storage::wal::stepped::{Disk, DiskFile};
 
 const SECTOR: usize = 512;
 

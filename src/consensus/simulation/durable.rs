@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
 
 type Watcher = Box<dyn Fn() + Send>;
 
@@ -20,7 +20,7 @@ pub(super) fn forget(member: MemberId) {
 }
 
 /// Reports that everything `member` has applied is synced.
-pub(in crate::consensus) fn is_durable(member: MemberId) {
+pub(crate) fn is_durable(member: MemberId) {
     if let Some(watcher) = WATCHERS.lock().get(&member.0) {
         watcher();
     }

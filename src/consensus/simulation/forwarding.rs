@@ -11,14 +11,14 @@ use tokio::time::sleep;
 use super::member::{Crash, DiskLatency, ELECTION, Running};
 use super::run::Cluster;
 use super::world::World;
-use crate::consensus::error::ProposeError;
-use crate::consensus::raft::types::Proposal;
-use crate::consensus::tests::put;
-use crate::proto::etcdserverpb::RangeRequest;
-use crate::proto::internal::{ProposalBatch, Request};
-use crate::proto::peer::ForwardRequest;
-use crate::proto::peer::raft_client::RaftClient;
-use crate::state::auth::Caller;
+use crate::error::ProposeError;
+use crate::raft::types::Proposal;
+use crate::testing::put;
+use etcd_proto::etcdserverpb::RangeRequest;
+use etcd_proto::internal::{ProposalBatch, Request};
+use etcd_proto::peer::ForwardRequest;
+use etcd_proto::peer::raft_client::RaftClient;
+use etcd_state::auth::Caller;
 
 /// Long enough for a commit on open links, and too short for any timeout.
 const MOMENT: Duration = Duration::from_millis(30);

@@ -11,8 +11,8 @@ use super::member::{Crash, ELECTION, Running, Slot};
 use super::network::address;
 use super::replacement::{RETRY_INTERVAL, TIMEOUT};
 use super::run::Cluster;
-use crate::consensus::{Change, ChangeError, Member};
-use crate::types::ids::MemberId;
+use crate::{Change, ChangeError, Member};
+use etcd_base::types::ids::MemberId;
 
 /// How long the simulation delays injecting a fault until a Raft joint configuration appears.
 const SOON: Duration = ELECTION.saturating_mul(5);

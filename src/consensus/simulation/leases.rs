@@ -10,10 +10,10 @@ use tokio::time::{sleep, timeout};
 use super::client::{Clients, TIMEOUT};
 use super::member::Running;
 use super::run::LEADER;
-use crate::proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
-use crate::proto::internal::request::Op;
-use crate::types::ids::LeaseId;
-use crate::types::range::KeyRange;
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
+use etcd_proto::internal::request::Op;
 
 pub(super) const COUNTERS: [&str; 2] = ["renewals", "expiries"];
 /// The lock's leases have lower IDs.

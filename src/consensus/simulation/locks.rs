@@ -11,11 +11,11 @@ use tokio::time::{sleep, timeout};
 
 use super::client::{Clients, TIMEOUT};
 use super::member::Running;
-use crate::proto::etcdserverpb::LeaseGrantRequest;
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::internal::request::Op;
-use crate::state::lock_queue::{self, Attempt, Claim, Position, Revisions, keys_of};
-use crate::tasks::{Stage, Supervisor};
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_proto::etcdserverpb::LeaseGrantRequest;
+use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd_proto::internal::request::Op;
+use etcd_state::lock_queue::{self, Attempt, Claim, Position, Revisions, keys_of};
 
 /// The lease IDs, one for each lock client. Their TTL is longer than any run.
 pub(super) const LEASES: [i64; 3] = [1, 2, 3];

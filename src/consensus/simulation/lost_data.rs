@@ -11,10 +11,10 @@ use super::neighbours::Neighbours;
 use super::run::{Cluster, LEADER};
 use super::start::NoStart;
 use super::world::World;
-use crate::consensus::ConsensusError;
-use crate::consensus::tests::put;
-use crate::lifecycle::{Refusal, Step};
-use crate::proto::etcdserverpb::RangeRequest;
+use crate::ConsensusError;
+use crate::testing::put;
+use etcd_lifecycle::{Refusal, Step};
+use etcd_proto::etcdserverpb::RangeRequest;
 
 /// The seed chooses the scenario by its remainder, and the victim and all timing at random.
 pub(super) async fn play(seed: u64, dir: &Path) -> Result<String, String> {

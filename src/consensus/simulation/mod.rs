@@ -25,13 +25,6 @@
 //! | `replacement.rs`, `joint_consensus.rs` | replacing a member in several steps, or in one |
 //! | `run.rs`, `check.rs` | one seed, and its final checks |
 
-#[path = "../../../tests/it/cluster/linearizability/checker.rs"]
-mod checker;
-#[path = "../../../tests/it/cluster/linearizability/operation.rs"]
-mod operation;
-#[path = "../../../tests/it/cluster/linearizability/recording.rs"]
-mod recording;
-
 mod accidents;
 mod check;
 mod child;
@@ -66,8 +59,8 @@ pub(crate) use network::SimulatedDialer;
 
 use std::sync::atomic::Ordering;
 
-use crate::proto::etcdserverpb;
-use crate::tasks::blocking::IS_SIMULATED;
+use etcd_base::tasks::blocking::IS_SIMULATED;
+use etcd_test_support::linearizability::{checker, operation, recording};
 
 /// Whether this process runs a simulation, in which nothing may wait for another thread.
 pub(super) fn runs() -> bool {

@@ -10,12 +10,12 @@ use super::member::{ELECTION, Running};
 use super::network::address;
 use super::run::Cluster;
 use super::start::CLUSTER;
-use crate::consensus::{Change, ChangeError, Member};
-use crate::lifecycle::{
+use crate::{Change, ChangeError, Member};
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::url::Url;
+use etcd_lifecycle::{
     Contact, Entry, Failure, ListedCluster, ListedMember, Standing, Survey, Witness,
 };
-use crate::types::ids::MemberId;
-use crate::types::url::Url;
 
 /// The default is a machine that knows nobody.
 #[derive(Default)]

@@ -15,8 +15,8 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Sleep};
 
 use super::world::World;
-use crate::transport::Connection;
-use crate::types::url::Url;
+use etcd_base::types::url::Url;
+use etcd_net::transport::Connection;
 
 /// Maximum bytes in flight in one direction of a connection.
 const WINDOW: usize = 256 << 10;

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use super::member::{ELECTION, Running};
 use super::run::Cluster;
 use super::world::World;
-use crate::consensus::tests::put;
+use crate::testing::put;
 
 /// How long clients of a connected quorum may wait. A silent connection is dropped after two
 /// election timeouts, and an election takes one or two.

@@ -10,8 +10,8 @@ use super::joint_consensus::known;
 use super::member::{Crash, ELECTION, Running};
 use super::network::address;
 use super::run::Cluster;
-use crate::consensus::{Change, ChangeError};
-use crate::tasks::Stage;
+use crate::{Change, ChangeError};
+use etcd_base::tasks::Stage;
 
 /// Pause between two attempts of a membership change.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);

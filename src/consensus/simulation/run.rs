@@ -20,7 +20,7 @@ use super::script::Script;
 use super::start::NoStart;
 use super::watches::Watches;
 use super::world::World;
-use crate::tasks::{Stage, Supervisor};
+use etcd_base::tasks::{Stage, Supervisor};
 
 const CLIENTS: usize = 5;
 /// How soon a healed cluster must have a leader.

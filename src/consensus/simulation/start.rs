@@ -5,11 +5,11 @@ use std::sync::Arc;
 use super::member::{Arrival, Log, Running, Slot, founder, founders};
 use super::neighbours::{Neighbours, url};
 use super::network::address;
-use crate::consensus::{Bootstrap, ConsensusError};
-use crate::lifecycle::{Facts, Flags, Initial, ListedCluster, OpenStore, Step, Survey, decide};
-use crate::storage::datadir;
-use crate::types::identity::Identity;
-use crate::types::ids::ClusterId;
+use crate::{Bootstrap, ConsensusError};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::ClusterId;
+use etcd_lifecycle::{Facts, Flags, Initial, ListedCluster, OpenStore, Step, Survey, decide};
+use etcd_storage::datadir;
 
 pub(super) const CLUSTER: ClusterId = ClusterId(7);
 

@@ -9,16 +9,16 @@ use super::disk::SimDisk;
 use super::member::{Log, Slot, engine_options};
 use super::start::CLUSTER;
 use super::state_dir;
-use crate::consensus::raft::types::{Vote, encode_vote};
-use crate::consensus::{Member, RestorePoint, term_after};
-use crate::lifecycle::HistoryRecord;
-use crate::state::{self, StateError, StateMetadata};
-use crate::storage::datadir::DataDir;
-use crate::storage::engine::Engine;
-use crate::storage::history_file::HistoryFile;
-use crate::storage::wal::LogPos;
-use crate::types::identity::Identity;
-use crate::types::origin::Origin;
+use crate::raft::types::{Vote, encode_vote};
+use crate::{Member, RestorePoint, term_after};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::origin::Origin;
+use etcd_lifecycle::HistoryRecord;
+use etcd_state::{self as state, StateError, StateMetadata};
+use etcd_storage::datadir::DataDir;
+use etcd_storage::engine::Engine;
+use etcd_storage::history_file::HistoryFile;
+use etcd_storage::wal::LogPos;
 
 /// A copy of a data directory and of its WAL's disk.
 pub(super) struct StoreCopy {

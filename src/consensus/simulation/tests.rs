@@ -54,6 +54,7 @@ fn report_of(output: &Output) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn whatever_fails_no_promise_is_broken() {
     if let Some(seed) = variable("SIMULATION_SEED") {
         println!(
@@ -79,7 +80,7 @@ fn whatever_fails_no_promise_is_broken() {
                 Err(output_text) => {
                     failed.fetch_add(1, Ordering::Relaxed);
                     eprintln!(
-                        "{output_text}\nagain: SIMULATION_SEED={seed} cargo test --lib simulation"
+                        "{output_text}\nagain: SIMULATION_SEED={seed} cargo test -p etcd-consensus whatever_fails -- --ignored"
                     );
                 }
             }
@@ -122,7 +123,7 @@ fn scenarios_written_by_hand_go_well() {
     let mut scripts: Vec<PathBuf> = match std::env::var_os("SIMULATION_SCRIPT") {
         Some(path) => vec![path.into()],
         None => {
-            let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/consensus/simulation/scenarios");
+            let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/simulation/scenarios");
             std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
         }
     };
@@ -136,15 +137,17 @@ fn scenarios_written_by_hand_go_well() {
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn the_lock_scenario_finds_a_cleanup_that_deletes_the_key_of_a_later_call() {
     let script = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/src/consensus/simulation/scenarios/lock-is-abandoned-at-a-partitioned-member.txt"
+        "/simulation/scenarios/lock-is-abandoned-at-a-partitioned-member.txt"
     );
     expose("cleanups", Path::new(script), &["two holders"]);
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn injected_bugs_are_detected() {
     let signs: [(&str, &[&str]); 5] = [
         ("early-acks", &["lost:", "not linearizable", "does not start"]),
@@ -174,6 +177,7 @@ fn a_seed_replays_deterministically() {
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn a_write_outlasts_its_connection_and_its_leader_and_is_applied_once() {
     let output = child::run("forwarding_in_this_process", 1, "", Path::new(""));
     report_of(&output).unwrap_or_else(|output_text| panic!("{output_text}"));
@@ -186,6 +190,7 @@ fn forwarding_in_this_process() {
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn a_wiped_member_never_votes_and_a_second_founding_stays_apart() {
     for seed in 1..=variable("SIMULATION_SEEDS").unwrap_or(12) {
         let output = child::run("lost_data_in_this_process", seed, "", Path::new(""));
@@ -201,6 +206,7 @@ fn lost_data_in_this_process() {
 
 /// Even seeds have three members, and odd ones five.
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn all_members_agree_on_a_leader_soon_after_every_kind_of_fault() {
     for seed in 1..=4 {
         let output = child::run("every_fault_in_this_process", seed, "", Path::new(""));
@@ -217,6 +223,7 @@ fn every_fault_in_this_process() {
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn a_transfer_a_lost_member_or_a_firewall_delays_nobody_for_long() {
     for seed in 1..=3 {
         let output = child::run("service_in_this_process", seed, "", Path::new(""));
@@ -236,6 +243,7 @@ const CUT: [(usize, usize); 3] = [(3, 1), (4, 2), (5, 6)];
 
 /// The seed tells a child process which topologies to test: cluster size * 100 + shard number.
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn a_connected_quorum_makes_progress_in_every_topology() {
     let lanes =
         CUT.iter().flat_map(|(count, lanes)| (0..*lanes).map(move |lane| count * 100 + lane));

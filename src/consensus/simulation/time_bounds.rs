@@ -12,8 +12,8 @@ use super::faults;
 use super::member::{Crash, DiskLatency, ELECTION, HEARTBEAT};
 use super::run::{Cluster, LEADER};
 use super::world::World;
-use crate::consensus::tests::put;
-use crate::tasks::Stage;
+use crate::testing::put;
+use etcd_base::tasks::Stage;
 
 /// The earliest that an election timer can run out, since the last heartbeat may be an interval old.
 const BEFORE_TIMEOUT: Duration = ELECTION.saturating_sub(HEARTBEAT);

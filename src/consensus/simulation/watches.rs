@@ -11,11 +11,11 @@ use super::check::{Event, FIRST_REVISION};
 use super::client::{Clients, TIMEOUT};
 use super::member::Running;
 use super::run::LEADER;
-use crate::proto::etcdserverpb::{CompactionRequest, WatchCreateRequest};
-use crate::proto::internal::request::Op;
-use crate::state::{Passwords, baseline_request};
-use crate::tasks::{Stage, Supervisor};
-use crate::watch::StreamOptions;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_proto::etcdserverpb::{CompactionRequest, WatchCreateRequest};
+use etcd_proto::internal::request::Op;
+use etcd_state::{Passwords, baseline_request};
+use etcd_watch::StreamOptions;
 
 pub(super) const COUNTERS: [&str; 4] = ["watched", "overtaken", "compactions", "baselines"];
 const OPTIONS: StreamOptions =

@@ -1,16 +1,16 @@
 //! The `alarm` commands.
 
-use crate::args::Parsed;
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::print::Format;
-use crate::cli::print::alarms::alarms;
-use crate::ctl::commands::command;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse};
-use crate::types::version::Level;
+use crate::commands::command;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::Parsed;
+use etcd_base::types::version::Level;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::print::Format;
+use etcd_cli::print::alarms::alarms;
+use etcd_proto::etcdserverpb::alarm_request::AlarmAction;
+use etcd_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse};
 
 pub(super) static GROUP: Command = command("alarm", "<subcommand> [flags]", "Alarm management");
 

@@ -2,26 +2,26 @@
 
 use std::time::Instant;
 
-use crate::args::{Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::utl;
-use crate::cli::utl::encryption::KEY;
-use crate::cli::utl::offline::with_private_umask;
-use crate::ctl::commands::command;
-use crate::ctl::commands::endpoint::{CLUSTER, target_endpoints};
-use crate::ctl::progress::Progress;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::DefragmentRequest;
-use crate::types::go_formats;
-use crate::types::version::Level;
+use crate::commands::command;
+use crate::commands::endpoint::{CLUSTER, target_endpoints};
+use crate::progress::Progress;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Parsed, flags};
+use etcd_base::types::go_formats;
+use etcd_base::types::version::Level;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::utl;
+use etcd_cli::utl::encryption::KEY;
+use etcd_cli::utl::offline::with_private_umask;
+use etcd_proto::etcdserverpb::DefragmentRequest;
 
 flags! { FLAGS + [CLUSTER, KEY];
     DATA_DIR: String = "data-dir", "data directory to defragment, of a member that does not run";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(defrag(parsed, environment))),
     description: "Returns the space of deleted data to the file system, one member after the other. A\n\

@@ -1,16 +1,16 @@
 //! `downgrade validate`, `enable` and `cancel`, which etcd 3.6 introduced.
 
-use crate::args::Parsed;
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::print::downgrade::downgrade;
-use crate::ctl::commands::command;
-use crate::ctl::global_flags::level;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::DowngradeRequest;
-use crate::proto::etcdserverpb::downgrade_request::DowngradeAction;
-use crate::types::version::Level;
+use crate::commands::command;
+use crate::global_flags::level;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::Parsed;
+use etcd_base::types::version::Level;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::print::downgrade::downgrade;
+use etcd_proto::etcdserverpb::DowngradeRequest;
+use etcd_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 pub(super) static GROUP: Command =
     command("downgrade", "<subcommand> [flags]", "Downgrades the cluster to an older version");

@@ -3,18 +3,18 @@
 use bytes::Bytes;
 use tonic::{Code, Response, Status};
 
-use crate::args::Parsed;
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::print::usage::Style;
-use crate::cli::usage_flags::{self, DEPTH, LIMIT, SEPARATOR};
-use crate::ctl::commands::command;
-use crate::ctl::commands::kv::get::{CONSISTENCY, is_serializable};
-use crate::ctl::commands::kv::key_range::bytes;
-use crate::ctl::session::{Environment, Session, block_on};
+use crate::commands::command;
+use crate::commands::kv::get::{CONSISTENCY, is_serializable};
+use crate::commands::kv::key_range::bytes;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::Parsed;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_cli::print::usage::Style;
+use etcd_cli::usage_flags::{self, DEPTH, LIMIT, SEPARATOR};
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: &[CONSISTENCY.spec, DEPTH.spec, LIMIT.spec, SEPARATOR.spec],
     min_prefix: 2,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),

@@ -2,26 +2,26 @@
 
 use bytes::Bytes;
 
-use crate::args::{Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::print::KvResponse;
-use crate::ctl::commands::command;
-use crate::ctl::commands::kv::key_range::bytes;
-use crate::ctl::concurrency::session::{LeaseSession, SESSION_TTL, failed};
-use crate::ctl::concurrency::waiters::{first_event, oldest, prefix, revision};
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::{RangeResponse, ResponseHeader, WatchCreateRequest};
-use crate::proto::mvccpb::KeyValue;
-use crate::proto::mvccpb::event::EventType;
-use crate::tasks::Signals;
-use crate::types::range::prefix_end;
+use crate::commands::command;
+use crate::commands::kv::key_range::bytes;
+use crate::concurrency::session::{LeaseSession, SESSION_TTL, failed};
+use crate::concurrency::waiters::{first_event, oldest, prefix, revision};
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Parsed, flags};
+use etcd_base::tasks::Signals;
+use etcd_base::types::range::prefix_end;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::print::KvResponse;
+use etcd_proto::etcdserverpb::{RangeResponse, ResponseHeader, WatchCreateRequest};
+use etcd_proto::mvccpb::KeyValue;
+use etcd_proto::mvccpb::event::EventType;
 
 flags! { FLAGS;
     LISTEN: bool = "listen", "observation mode: prints each leader", short('l');
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(elect(parsed, environment))),
     description: "Campaigns in an election with a proposal, waits until it wins, prints its key, and\n\
@@ -122,7 +122,7 @@ async fn first_put(
         start_revision: since + 1,
         ..WatchCreateRequest::default()
     };
-    let put = |event: &crate::proto::mvccpb::Event| event.r#type() == EventType::Put;
+    let put = |event: &etcd_proto::mvccpb::Event| event.r#type() == EventType::Put;
     let found = first_event(&session.client, request, put).await?;
     Ok(found.and_then(|(header, event)| {
         let kv = event.kv?;

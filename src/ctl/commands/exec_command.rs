@@ -5,11 +5,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
-use crate::types::go_formats;
-use crate::types::go_formats::io_error;
+use etcd_base::types::go_formats;
+use etcd_base::types::go_formats::io_error;
 
 /// The error text for a program that could not be started.
-pub(in crate::ctl) fn start_error(program: &OsStr, error: &std::io::Error) -> String {
+pub(crate) fn start_error(program: &OsStr, error: &std::io::Error) -> String {
     let name = program.to_string_lossy();
     if name.contains('/') {
         format!("fork/exec {name}: {}", io_error(error))
@@ -20,7 +20,7 @@ pub(in crate::ctl) fn start_error(program: &OsStr, error: &std::io::Error) -> St
 }
 
 /// The error text for an exit status; `None` for success.
-pub(in crate::ctl) fn exit_error(status: ExitStatus) -> Option<String> {
+pub(crate) fn exit_error(status: ExitStatus) -> Option<String> {
     let Some(signal) = status.signal() else {
         return status.code().filter(|code| *code != 0).map(|code| format!("exit status {code}"));
     };
@@ -31,7 +31,7 @@ pub(in crate::ctl) fn exit_error(status: ExitStatus) -> Option<String> {
 }
 
 /// The exit code to pass on. Go reports death by a signal as -1, which becomes 255.
-pub(in crate::ctl) fn code(status: ExitStatus) -> u8 {
+pub(crate) fn code(status: ExitStatus) -> u8 {
     status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
 }
 

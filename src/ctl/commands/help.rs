@@ -1,14 +1,14 @@
 //! The commands that describe the program itself: `help`, `options`, `version` and `completion`.
 
-use crate::cli::command::Command;
-use crate::cli::command::completion::{Shell, script};
-use crate::cli::command::dispatch::explain;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show_help;
-use crate::ctl::commands::command;
-use crate::ctl::global_flags::level;
-use crate::ctl::{ETCDCTL, help_3_5, help_3_7};
-use crate::types::version::Level;
+use crate::commands::command;
+use crate::global_flags::level;
+use crate::{ETCDCTL, help_3_5, help_3_7};
+use etcd_base::types::version::Level;
+use etcd_cli::command::Command;
+use etcd_cli::command::completion::{Shell, script};
+use etcd_cli::command::dispatch::explain;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show_help;
 
 pub(super) static HELP: Command = Command {
     run: Some(|command, parsed, _| explain(command.tool, level(&parsed.values), &parsed.arguments)),

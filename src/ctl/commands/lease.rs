@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use tonic::{Response, Status};
 
-use crate::args::{Flag, Parsed};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::print::Format;
-use crate::cli::print::lease::LeaseOutput;
-use crate::ctl::commands::{command, exactly};
-use crate::ctl::concurrency::lease_keep_alive::LeaseKeeper;
-use crate::ctl::global_flags::DIAL_TIMEOUT;
-use crate::ctl::session::{Environment, Session, block_on, log_failed_call};
-use crate::proto::etcdserverpb::{
+use crate::commands::{command, exactly};
+use crate::concurrency::lease_keep_alive::LeaseKeeper;
+use crate::global_flags::DIAL_TIMEOUT;
+use crate::session::{Environment, Session, block_on, log_failed_call};
+use etcd_base::args::{Flag, Parsed};
+use etcd_base::types::go_formats;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::print::Format;
+use etcd_cli::print::lease::LeaseOutput;
+use etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
 };
-use crate::types::go_formats;
 
 pub(super) static GROUP: Command = command("lease", "<subcommand> [flags]", "Lease management");
 

@@ -5,22 +5,22 @@ use std::os::unix::ffi::OsStrExt;
 
 use tonic::{Response, Status};
 
-use crate::args::{Flag, Parsed, Values, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::print::limits::{History, Style, title};
-use crate::ctl::commands::command;
-use crate::ctl::commands::du::if_served;
-use crate::ctl::commands::kv::key_range::bytes;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::load::subject::Kind;
-use crate::proto::load::{
+use crate::commands::command;
+use crate::commands::du::if_served;
+use crate::commands::kv::key_range::bytes;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Flag, Parsed, Values, flags};
+use etcd_base::types::byte_size::parse_byte_size;
+use etcd_base::types::go_formats::escape;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::print::limits::{History, Style, title};
+use etcd_proto::load::subject::Kind;
+use etcd_proto::load::{
     Limit, LimitDeleteRequest, LimitListRequest, LimitListResponse, LimitSetRequest, Subject,
     UsageRequest,
 };
-use crate::types::byte_size::parse_byte_size;
-use crate::types::go_formats::escape;
 
 flags! { FLAGS;
     BYTES: String = "bytes", "maximum bytes per second, received and sent together, such as 10MB";
@@ -29,7 +29,7 @@ flags! { FLAGS;
     REQUESTS: u64 = "requests", "maximum requests per second";
 }
 
-pub(in crate::ctl) static GROUP: Command = Command {
+pub(crate) static GROUP: Command = Command {
     min_prefix: 2,
     ..command(
         "limit",
@@ -38,7 +38,7 @@ pub(in crate::ctl) static GROUP: Command = Command {
     )
 };
 
-pub(in crate::ctl) static SET: Command = Command {
+pub(crate) static SET: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(set(parsed, environment))),
     description: "For a user or a certificate name, --requests and --bytes set the rates that each member allows.\n\
@@ -72,7 +72,7 @@ async fn set(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     show(style.set(response.header.as_ref(), &limit).as_bytes())
 }
 
-pub(in crate::ctl) static DELETE: Command = Command {
+pub(crate) static DELETE: Command = Command {
     run: Some(|_, parsed, environment| block_on(delete(parsed, environment))),
     description: "No rate limit applies to the `limit` commands themselves.",
     example: "limit delete certificate kube-apiserver",
@@ -92,7 +92,7 @@ async fn delete(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     show(style.deleted(response.header.as_ref(), &subject).as_bytes())
 }
 
-pub(in crate::ctl) static LIST: Command = Command {
+pub(crate) static LIST: Command = Command {
     run: Some(|_, parsed, environment| block_on(list(parsed, environment))),
     description: "The history of a prefix is the size of its old revisions. It takes space in the store until\n\
                   a compaction, but does not count against the quota.",

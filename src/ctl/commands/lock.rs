@@ -8,22 +8,22 @@ use std::process::{ExitStatus, Stdio};
 use bytes::Bytes;
 use rustix::process::{Pid, Signal as Raw, kill_process};
 
-use crate::args::{Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::ctl::commands::kv::key_range::bytes;
-use crate::ctl::commands::{command, exec_command};
-use crate::ctl::concurrency::session::{LeaseSession, SESSION_TTL, failed};
-use crate::ctl::concurrency::waiters::HeldKey;
-use crate::ctl::session::{Environment, block_on};
-use crate::tasks::Signal;
+use crate::commands::kv::key_range::bytes;
+use crate::commands::{command, exec_command};
+use crate::concurrency::session::{LeaseSession, SESSION_TTL, failed};
+use crate::concurrency::waiters::HeldKey;
+use crate::session::{Environment, block_on};
+use etcd_base::args::{Parsed, flags};
+use etcd_base::tasks::Signal;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
 
 flags! { FLAGS;
     TTL: i64 = "ttl",
         "timeout of the session: seconds until the lock of a dead client is free", default("10");
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(lock(parsed, environment))),
     description: "Waits for the lock. With a command it runs that while it holds the lock, and \

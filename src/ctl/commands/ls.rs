@@ -2,20 +2,20 @@
 
 use bytes::Bytes;
 
-use crate::args::{Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::print::usage::Style;
-use crate::cli::usage_flags::{SEPARATOR, separator};
-use crate::ctl::commands::command;
-use crate::ctl::commands::du::{if_served, optional_prefix};
-use crate::ctl::commands::kv::get::{CONSISTENCY, is_serializable};
-use crate::ctl::commands::kv::key_range::open_range;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::RangeRequest;
-use crate::proto::load::{ListEntry, ListRequest, ListResponse};
-use crate::types::range::{next_key, prefix_end};
+use crate::commands::command;
+use crate::commands::du::{if_served, optional_prefix};
+use crate::commands::kv::get::{CONSISTENCY, is_serializable};
+use crate::commands::kv::key_range::open_range;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Parsed, flags};
+use etcd_base::types::range::{next_key, prefix_end};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::print::usage::Style;
+use etcd_cli::usage_flags::{SEPARATOR, separator};
+use etcd_proto::etcdserverpb::RangeRequest;
+use etcd_proto::load::{ListEntry, ListRequest, ListResponse};
 
 /// Max names in a response of `List`, and keys in one of `Range`.
 const PAGE_SIZE: u32 = 5_000;
@@ -24,7 +24,7 @@ flags! { FLAGS + [CONSISTENCY, SEPARATOR];
     REV: i64 = "rev", "kv revision to read at";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     min_prefix: 2,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),

@@ -4,17 +4,17 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::args::{Kind, Spec};
-use crate::cli::cert::GROUP as CERT;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show_help;
-use crate::cli::command::{Command, Tool};
-use crate::cli::utl::ETCDUTL;
-use crate::ctl::ETCDCTL;
-use crate::ctl::commands::command;
-use crate::types::version::Level;
+use crate::ETCDCTL;
+use crate::commands::command;
+use etcd_base::args::{Kind, Spec};
+use etcd_base::types::version::Level;
+use etcd_cli::cert::GROUP as CERT;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show_help;
+use etcd_cli::command::{Command, Tool};
+use etcd_cli::utl::ETCDUTL;
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     hidden: true,
     run: Some(|_, parsed, _| man(&parsed.arguments)),
     description: "Writes the manual pages of etcd, etcd cert, etcdctl and etcdutl into a folder, or that of\n\
@@ -30,7 +30,7 @@ fn man(arguments: &[OsString]) -> Result<(), Failure> {
         [dir] => {
             let dir = Path::new(dir);
             let pages = [
-                ("etcd.1", plain("etcd", "distributed key-value store", &crate::config::help())),
+                ("etcd.1", plain("etcd", "distributed key-value store", &etcd_config::help())),
                 ("etcd-cert.1", cert_page()),
                 ("etcdctl.1", page(&ETCDCTL)),
                 ("etcdutl.1", page(&ETCDUTL)),

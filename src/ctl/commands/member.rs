@@ -2,22 +2,22 @@
 
 use tonic::Code;
 
-use crate::args::{Flag, Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::print::members as print;
-use crate::cli::print::members::Change;
-use crate::ctl::commands::kv::get::{CONSISTENCY, is_serializable};
-use crate::ctl::commands::{command, texts};
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::{
+use crate::commands::kv::get::{CONSISTENCY, is_serializable};
+use crate::commands::{command, texts};
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Flag, Parsed, flags};
+use etcd_base::types::go_formats;
+use etcd_base::types::url::Url;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::print::members as print;
+use etcd_cli::print::members::Change;
+use etcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
     MemberUpdateRequest, ResponseHeader,
 };
-use crate::proto::members::ReplaceRequest;
-use crate::types::go_formats;
-use crate::types::url::Url;
+use etcd_proto::members::ReplaceRequest;
 
 const PEER_URLS: Flag<String> = Flag::new("peer-urls", "comma separated peer URLs of the member");
 

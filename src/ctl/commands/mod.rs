@@ -30,9 +30,9 @@ mod user;
 mod watch;
 
 use super::ETCDCTL;
-use crate::args::Parsed;
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
+use etcd_base::args::Parsed;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
 
 /// All commands and command groups, in the Go `etcdctl`'s order, which "did you mean" hints follow.
 pub(super) static COMMANDS: &[&Command] = &[
@@ -153,7 +153,7 @@ fn exactly<const N: usize>(parsed: &Parsed, error: &str) -> Result<[String; N], 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::utl::ETCDUTL;
+    use etcd_cli::utl::ETCDUTL;
 
     #[test]
     fn every_command_is_explained_with_an_example() {

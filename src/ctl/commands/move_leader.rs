@@ -1,16 +1,16 @@
 //! `etcdctl move-leader`: transfers leadership to another member.
 
-use crate::args::Parsed;
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::print::Format;
-use crate::ctl::commands::command;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
-use crate::types::go_formats;
+use crate::commands::command;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::Parsed;
+use etcd_base::types::go_formats;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::print::Format;
+use etcd_proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(move_leader(parsed, environment))),
     description: "The leader must be among --endpoints: only it can transfer its leadership.",
     example: "move-leader 8e9e05c52164694d --endpoints=https://10.0.0.1:2379",

@@ -2,22 +2,22 @@
 
 use bytes::Bytes;
 
-use crate::args::{Parsed, Spec, Values};
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::print::auth as print;
-use crate::ctl::commands::auth::print_done;
-use crate::ctl::commands::kv::key_range::{FROM_KEY, PREFIX};
-use crate::ctl::commands::{command, exactly, texts};
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::authpb::Permission;
-use crate::proto::authpb::permission::Type;
-use crate::proto::etcdserverpb::{
+use crate::commands::auth::print_done;
+use crate::commands::kv::key_range::{FROM_KEY, PREFIX};
+use crate::commands::{command, exactly, texts};
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Parsed, Spec, Values};
+use etcd_base::types::range::{UNBOUNDED, prefix_end};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::print::auth as print;
+use etcd_proto::authpb::Permission;
+use etcd_proto::authpb::permission::Type;
+use etcd_proto::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest,
     AuthRoleListRequest, AuthRoleRevokePermissionRequest,
 };
-use crate::types::range::{UNBOUNDED, prefix_end};
 
 const RANGE: &[Spec] = &[FROM_KEY.spec, PREFIX.spec];
 

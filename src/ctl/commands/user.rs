@@ -1,16 +1,16 @@
 //! The `user` commands.
 
-use crate::args::{Flag, Parsed, Values};
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::print::auth as print;
-use crate::ctl::commands::auth::print_done;
-use crate::ctl::commands::role::show_role;
-use crate::ctl::commands::{command, exactly};
-use crate::ctl::session::{Environment, Session, block_on, prompt_password};
-use crate::proto::authpb::UserAddOptions;
-use crate::proto::etcdserverpb::{
+use crate::commands::auth::print_done;
+use crate::commands::role::show_role;
+use crate::commands::{command, exactly};
+use crate::session::{Environment, Session, block_on, prompt_password};
+use etcd_base::args::{Flag, Parsed, Values};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::print::auth as print;
+use etcd_proto::authpb::UserAddOptions;
+use etcd_proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
     AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };

@@ -5,10 +5,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
 
-use crate::client::Client;
-use crate::client::keep_alive::KeepAlive;
-use crate::ctl::session::resume::{is_retryable, resume_elsewhere};
-use crate::proto::etcdserverpb::LeaseKeepAliveResponse;
+use crate::session::resume::{is_retryable, resume_elsewhere};
+use etcd_net::client::Client;
+use etcd_net::client::keep_alive::KeepAlive;
+use etcd_proto::etcdserverpb::LeaseKeepAliveResponse;
 
 /// etcd's maximum lease TTL. A larger TTL in a response is capped to it.
 const MAX_TTL: Duration = Duration::from_secs(9_000_000_000);
@@ -17,7 +17,7 @@ const MAX_TTL: Duration = Duration::from_secs(9_000_000_000);
 const MIN_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// Renews a lease after each third of its TTL.
-pub(in crate::ctl) struct LeaseKeeper {
+pub(crate) struct LeaseKeeper {
     client: Client,
     lease: KeepAlive,
     due: Instant,
@@ -28,7 +28,7 @@ pub(in crate::ctl) struct LeaseKeeper {
 
 impl LeaseKeeper {
     /// The first renewal is due at once, and fails if no server responds within `timeout`.
-    pub(in crate::ctl) fn new(client: Client, id: i64, timeout: Duration) -> Self {
+    pub(crate) fn new(client: Client, id: i64, timeout: Duration) -> Self {
         let now = Instant::now();
         Self {
             client,
@@ -41,7 +41,7 @@ impl LeaseKeeper {
 
     /// Waits until the next renewal is due and makes it. `None` means that the lease has expired or
     /// was revoked. Fails only before the first successful renewal.
-    pub(in crate::ctl) async fn next(&mut self) -> Result<Option<LeaseKeepAliveResponse>, Status> {
+    pub(crate) async fn next(&mut self) -> Result<Option<LeaseKeepAliveResponse>, Status> {
         sleep_until(self.due).await;
         loop {
             let sent = Instant::now();

@@ -5,21 +5,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use crate::args::Parsed;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::print::KvResponse;
-use crate::ctl::concurrency::lease_keep_alive::LeaseKeeper;
-use crate::ctl::concurrency::waiters::{HeldKey, wait_in_queue};
-use crate::ctl::global_flags::COMMAND_TIMEOUT;
-use crate::ctl::session::{Environment, Session};
-use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
-use crate::tasks::{Signal, Signals};
+use crate::concurrency::lease_keep_alive::LeaseKeeper;
+use crate::concurrency::waiters::{HeldKey, wait_in_queue};
+use crate::global_flags::COMMAND_TIMEOUT;
+use crate::session::{Environment, Session};
+use etcd_base::args::Parsed;
+use etcd_base::tasks::{Signal, Signals};
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::print::KvResponse;
+use etcd_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
 
 /// The default TTL of a session's lease, in seconds.
-pub(in crate::ctl) const SESSION_TTL: i64 = 60;
+pub(crate) const SESSION_TTL: i64 = 60;
 
 /// A lease that is renewed in the background, and the signals that end its use.
-pub(in crate::ctl) struct LeaseSession {
+pub(crate) struct LeaseSession {
     session: Session,
     lease: i64,
     /// The renewal task, which ends when the lease is lost.
@@ -33,7 +33,7 @@ pub(in crate::ctl) struct LeaseSession {
 
 impl LeaseSession {
     /// Connects and grants a lease of `ttl` seconds.
-    pub(in crate::ctl) async fn begin(
+    pub(crate) async fn begin(
         parsed: &mut Parsed,
         environment: &Environment,
         ttl: i64,
@@ -63,11 +63,7 @@ impl LeaseSession {
     }
 
     /// Joins the queue for the lock or election `name`, and waits until this client is first.
-    pub(in crate::ctl) async fn wait_for(
-        &mut self,
-        name: &[u8],
-        value: Bytes,
-    ) -> Result<HeldKey, Failure> {
+    pub(crate) async fn wait_for(&mut self, name: &[u8], value: Bytes) -> Result<HeldKey, Failure> {
         tokio::select! {
             held = wait_in_queue(&self.session, name, value, self.lease) => {
                 held?.ok_or_else(|| failed(self.expired))
@@ -81,11 +77,7 @@ impl LeaseSession {
     }
 
     /// Prints the key held for a lock or election, or fails with `gone` if it no longer exists.
-    pub(in crate::ctl) async fn print(
-        &mut self,
-        held: &HeldKey,
-        gone: &str,
-    ) -> Result<(), Failure> {
+    pub(crate) async fn print(&mut self, held: &HeldKey, gone: &str) -> Result<(), Failure> {
         let session = &self.session;
         let request = RangeRequest { key: held.key.clone(), ..RangeRequest::default() };
         let mut kv = session.client.kv();
@@ -99,7 +91,7 @@ impl LeaseSession {
         session.print(&KvResponse::Get(&response))
     }
 
-    pub(in crate::ctl) async fn hold(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn hold(&mut self) -> Result<(), Failure> {
         match self.next().await {
             Some(_) => Ok(()),
             None => Err(failed(self.expired)),
@@ -107,7 +99,7 @@ impl LeaseSession {
     }
 
     /// Waits for the next signal. Returns `None`, once, when the lease is lost.
-    pub(in crate::ctl) async fn next(&mut self) -> Option<Signal> {
+    pub(crate) async fn next(&mut self) -> Option<Signal> {
         if self.lost {
             return Some(self.signals.next().await);
         }
@@ -122,7 +114,7 @@ impl LeaseSession {
 
     /// Revokes the lease, which deletes its key, and returns `outcome` or else the revocation's
     /// error.
-    pub(in crate::ctl) async fn end(mut self, outcome: Result<(), Failure>) -> Result<(), Failure> {
+    pub(crate) async fn end(mut self, outcome: Result<(), Failure>) -> Result<(), Failure> {
         self.keeping.abort_all();
         if self.lost {
             return outcome;
@@ -141,7 +133,7 @@ impl LeaseSession {
     }
 }
 
-pub(in crate::ctl) fn failed(message: impl Into<String>) -> Failure {
+pub(crate) fn failed(message: impl Into<String>) -> Failure {
     Failure::new(ExitKind::Error, message)
 }
 

@@ -4,39 +4,39 @@
 use bytes::Bytes;
 use tonic::Status;
 
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::client::Client;
-use crate::client::watch::Watch;
-use crate::ctl::session::Session;
-use crate::ctl::session::resume::is_retryable;
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::etcdserverpb::{
+use crate::session::Session;
+use crate::session::resume::is_retryable;
+use etcd_base::types::range::prefix_end;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_net::client::Client;
+use etcd_net::client::watch::Watch;
+use etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::response_op::Response;
+use etcd_proto::etcdserverpb::{
     PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest, WatchCreateRequest,
 };
-use crate::proto::mvccpb::Event;
-use crate::proto::mvccpb::event::EventType;
-use crate::types::range::prefix_end;
+use etcd_proto::mvccpb::Event;
+use etcd_proto::mvccpb::event::EventType;
 
 /// Pause before the keys waiting for a lock or election are read again after their watch failed.
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// This client's key, once it is first in the queue for a lock or an election.
 #[derive(Debug)]
-pub(in crate::ctl) struct HeldKey {
-    pub(in crate::ctl) key: Bytes,
+pub(crate) struct HeldKey {
+    pub(crate) key: Bytes,
     /// The store's revision at which this client's key was found to be first in the wait queue.
-    pub(in crate::ctl) revision: i64,
+    pub(crate) revision: i64,
 }
 
-pub(in crate::ctl) fn prefix(name: &[u8]) -> Bytes {
+pub(crate) fn prefix(name: &[u8]) -> Bytes {
     Bytes::from([name, b"/"].concat())
 }
 
 /// Joins the queue of a lock or election with a key of this value and lease, and waits until all
 /// older keys are deleted; `None` if the own key is gone by then.
-pub(in crate::ctl) async fn wait_in_queue(
+pub(crate) async fn wait_in_queue(
     session: &Session,
     name: &[u8],
     value: Bytes,
@@ -65,7 +65,7 @@ pub(in crate::ctl) async fn wait_in_queue(
 }
 
 /// A request for the oldest key under `prefix`.
-pub(in crate::ctl) fn oldest(prefix: &Bytes) -> RangeRequest {
+pub(crate) fn oldest(prefix: &Bytes) -> RangeRequest {
     RangeRequest {
         key: prefix.clone(),
         range_end: prefix_end(prefix).unwrap_or_default(),
@@ -76,7 +76,7 @@ pub(in crate::ctl) fn oldest(prefix: &Bytes) -> RangeRequest {
     }
 }
 
-pub(in crate::ctl) fn revision(header: Option<&ResponseHeader>) -> i64 {
+pub(crate) fn revision(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
@@ -106,7 +106,7 @@ async fn wait_for_predecessors(
 
 /// Watches until an event matches `wanted`, and returns it with its header. `None` means that the
 /// watch broke or its revision was compacted, so the caller must read the store again.
-pub(in crate::ctl) async fn first_event(
+pub(crate) async fn first_event(
     client: &Client,
     request: WatchCreateRequest,
     wanted: impl Fn(&Event) -> bool,

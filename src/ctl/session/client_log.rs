@@ -1,9 +1,9 @@
 //! JSON log lines on standard error, in the format of etcd's Go client.
 
-use crate::types::clock::unix_time;
-use crate::types::url::mask_logins;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::url::mask_logins;
 
-pub(in crate::ctl) fn log(level: &str, fields: &[(&str, &str)]) {
+pub(crate) fn log(level: &str, fields: &[(&str, &str)]) {
     let now = unix_time();
     let moment = time::OffsetDateTime::UNIX_EPOCH + now;
     let layout = time::macros::format_description!(

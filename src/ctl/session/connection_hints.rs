@@ -8,16 +8,16 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tonic::Status;
 
-use crate::client::retry::is_connection_failure;
-use crate::client::{Client, Endpoint, Failed};
-use crate::transport::{DialError, HandshakeFailure, VerifyFailure, probe, speaks_plaintext};
-use crate::types::pki_files::DEFAULT_DIR;
+use etcd_base::types::pki_files::DEFAULT_DIR;
+use etcd_net::client::retry::is_connection_failure;
+use etcd_net::client::{Client, Endpoint, Failed};
+use etcd_net::transport::{DialError, HandshakeFailure, VerifyFailure, probe, speaks_plaintext};
 
 /// Timeout for probing whether a server speaks TLS or plaintext.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Prints the hints if `status` is a transport failure rather than an error from a server.
-pub(in crate::ctl) async fn print_hints(client: &Client, status: &Status) {
+pub(crate) async fn print_hints(client: &Client, status: &Status) {
     if !is_connection_failure(status) {
         return;
     }
@@ -28,7 +28,7 @@ pub(in crate::ctl) async fn print_hints(client: &Client, status: &Status) {
 }
 
 /// Why an endpoint was not reached, and what to do about it.
-pub(in crate::ctl) async fn of_failure(failed: &Failed, has_certificate: bool) -> (String, String) {
+pub(crate) async fn of_failure(failed: &Failed, has_certificate: bool) -> (String, String) {
     let Some(error) = &failed.error else {
         return hint(
             "no response within the dial timeout",

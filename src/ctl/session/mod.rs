@@ -1,9 +1,9 @@
 //! The settings and the client of a command that talks to servers.
 
-pub(in crate::ctl) mod client_log;
-pub(in crate::ctl) mod connection_hints;
-pub(in crate::ctl) mod resume;
-pub(in crate::ctl) mod settings;
+pub(crate) mod client_log;
+pub(crate) mod connection_hints;
+pub(crate) mod resume;
+pub mod settings;
 
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -12,38 +12,38 @@ use std::time::Duration;
 use http::HeaderValue;
 use tonic::{Response, Status};
 
-use crate::args::{Flag, Values};
-use crate::cli::command::failure::as_go_prints;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::command::runtime;
-use crate::cli::print::{Format, KvResponse, Output, render};
-use crate::cli::srv_endpoints::discover;
-use crate::client::{Client, ClientError, Options, parse_endpoints};
-use crate::config::Tls;
-use crate::ctl::global_flags::{
+use crate::global_flags::{
     AUTH_JWT_TOKEN, CACERT, CERT, COMMAND_TIMEOUT, DEBUG, DIAL_TIMEOUT, DISCOVERY_SRV,
     DISCOVERY_SRV_NAME, ENDPOINTS, HEX, INSECURE_DISCOVERY, INSECURE_SKIP_TLS_VERIFY,
     INSECURE_TRANSPORT, KEEPALIVE_TIME, KEEPALIVE_TIMEOUT, KEY, MAX_RECV_BYTES, MAX_REQUEST_BYTES,
     PASSWORD, USER, WRITE_OUT, level,
 };
-use crate::ctl::session::client_log::log;
-use crate::ctl::session::settings::Settings;
-use crate::transport::TlsError;
-use crate::types::go_formats::io_error;
-use crate::types::url::mask_logins;
-use crate::types::version::Level;
+use crate::session::client_log::log;
+use crate::session::settings::Settings;
+use etcd_base::args::{Flag, Values};
+use etcd_base::types::go_formats::io_error;
+use etcd_base::types::url::mask_logins;
+use etcd_base::types::version::Level;
+use etcd_cli::command::failure::as_go_prints;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::command::runtime;
+use etcd_cli::print::{Format, KvResponse, Output, render};
+use etcd_cli::srv_endpoints::discover;
+use etcd_config::Tls;
+use etcd_net::client::{Client, ClientError, Options, parse_endpoints};
+use etcd_net::transport::TlsError;
 
-pub(in crate::ctl) use crate::cli::command::Environment;
+pub(crate) use etcd_cli::command::Environment;
 
 /// The default of `--max-request-bytes`, as in etcd's client.
 const DEFAULT_MAX_REQUEST_BYTES: usize = 2 << 20;
 /// grpc-go raises shorter keepalive intervals to this minimum.
 const MIN_KEEPALIVE_TIME: Duration = Duration::from_secs(10);
 
-pub(in crate::ctl) struct Session {
-    pub(in crate::ctl) client: Client,
-    pub(in crate::ctl) output: Output,
+pub(crate) struct Session {
+    pub(crate) client: Client,
+    pub(crate) output: Output,
     options: Options,
     timeout: Duration,
     max_request_bytes: usize,
@@ -51,7 +51,7 @@ pub(in crate::ctl) struct Session {
 
 impl Session {
     /// Resolves the settings, creates a client and, if a user is given, logs in.
-    pub(in crate::ctl) async fn open(
+    pub(crate) async fn open(
         values: &mut Values,
         environment: &Environment,
     ) -> Result<Self, Failure> {
@@ -61,7 +61,7 @@ impl Session {
     }
 
     /// Resolves the settings and creates a client without logging in. It dials at its first call.
-    pub(in crate::ctl) async fn prepare(
+    pub(crate) async fn prepare(
         values: &mut Values,
         environment: &Environment,
     ) -> Result<Self, Failure> {
@@ -71,7 +71,7 @@ impl Session {
     }
 
     /// Merges all settings into `values`, and returns the output format.
-    pub(in crate::ctl) fn resolve(
+    pub(crate) fn resolve(
         values: &mut Values,
         environment: &Environment,
     ) -> Result<Format, Failure> {
@@ -83,10 +83,7 @@ impl Session {
     }
 
     /// Creates a client from resolved settings. Unlike [`Self::prepare`], it renews no certificate.
-    pub(in crate::ctl) async fn unconnected(
-        values: &Values,
-        format: Format,
-    ) -> Result<Self, Failure> {
+    pub(crate) async fn unconnected(values: &Values, format: Format) -> Result<Self, Failure> {
         let mut options = options(values)?;
         let discovered = discover(
             values.text(&DISCOVERY_SRV),
@@ -110,7 +107,7 @@ impl Session {
     }
 
     /// Like [`Self::open`], but calls have no timeout unless `--command-timeout` is given explicitly.
-    pub(in crate::ctl) async fn open_without_timeout(
+    pub(crate) async fn open_without_timeout(
         values: &mut Values,
         environment: &Environment,
     ) -> Result<Self, Failure> {
@@ -121,26 +118,26 @@ impl Session {
     }
 
     /// Prints a response in the format of `--write-out`.
-    pub(in crate::ctl) fn print(&self, response: &KvResponse<'_>) -> Result<(), Failure> {
+    pub(crate) fn print(&self, response: &KvResponse<'_>) -> Result<(), Failure> {
         show(&render(self.output, response)?)
     }
 
-    pub(in crate::ctl) fn options(&self) -> &Options {
+    pub(crate) fn options(&self) -> &Options {
         &self.options
     }
 
     /// The options without malformed endpoints, for a command that makes its own clients.
-    pub(in crate::ctl) fn usable_options(&self) -> Options {
+    pub(crate) fn usable_options(&self) -> Options {
         usable(&self.options).0
     }
 
     /// A client for one endpoint, with this session's settings and auth token.
-    pub(in crate::ctl) fn at(&self, endpoint: &str) -> Result<Client, Failure> {
+    pub(crate) fn at(&self, endpoint: &str) -> Result<Client, Failure> {
         Ok(self.alone(endpoint)?.with_token_of(&self.client))
     }
 
     /// A client for one endpoint, logged in at that endpoint if a user is given.
-    pub(in crate::ctl) async fn log_in_at(&self, endpoint: &str) -> Result<Client, Failure> {
+    pub(crate) async fn log_in_at(&self, endpoint: &str) -> Result<Client, Failure> {
         let client = self.alone(endpoint)?;
         log_in(&client, self.options.dial_timeout).await?;
         Ok(client)
@@ -153,19 +150,19 @@ impl Session {
     }
 
     /// A client with its own connection to the same endpoints, and this session's auth token.
-    pub(in crate::ctl) fn new_connection(&self) -> Result<Client, Failure> {
+    pub(crate) fn new_connection(&self) -> Result<Client, Failure> {
         let client =
             Client::lazy(&usable(&self.options).0).map_err(|error| client_failure(&error))?;
         Ok(client.with_token_of(&self.client))
     }
 
     /// The endpoints as the user gave them.
-    pub(in crate::ctl) fn endpoints(&self) -> &[String] {
+    pub(crate) fn endpoints(&self) -> &[String] {
         &self.options.endpoints
     }
 
     /// Makes one call within the command timeout. A failure is logged, with connection hints.
-    pub(in crate::ctl) async fn call<T>(
+    pub(crate) async fn call<T>(
         &self,
         client: &Client,
         call: impl Future<Output = Result<Response<T>, Status>>,
@@ -182,16 +179,13 @@ impl Session {
     }
 
     /// Runs `work`, which may make several calls, within the command timeout.
-    pub(in crate::ctl) async fn within<T>(
-        &self,
-        work: impl Future<Output = T>,
-    ) -> Result<T, Failure> {
+    pub(crate) async fn within<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
         let ended = tokio::time::timeout(self.timeout, work).await;
         ended.map_err(|_| Failure::new(ExitKind::Interrupted, "context deadline exceeded"))
     }
 
     /// Like [`Self::call`] on the session's client, with errors converted to a [`Failure`].
-    pub(in crate::ctl) async fn request<T>(
+    pub(crate) async fn request<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Failure> {
@@ -200,7 +194,7 @@ impl Session {
     }
 
     /// Rejects a request larger than `--max-request-bytes`, with grpc-go's error text.
-    pub(in crate::ctl) fn check_size(&self, request: &impl prost::Message) -> Result<(), Failure> {
+    pub(crate) fn check_size(&self, request: &impl prost::Message) -> Result<(), Failure> {
         let bytes = request.encoded_len();
         let max = self.max_request_bytes;
         if bytes <= max {
@@ -214,9 +208,7 @@ impl Session {
 }
 
 /// Runs an async command on a single-threaded tokio runtime.
-pub(in crate::ctl) fn block_on(
-    command: impl Future<Output = Result<(), Failure>>,
-) -> Result<(), Failure> {
+pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     runtime::block_on(command).map_err(|text| Failure::new(ExitKind::Error, text))?
 }
 
@@ -287,10 +279,7 @@ fn options(values: &Values) -> Result<Options, Failure> {
 
 /// The user name and password from their two flags. Prompts if neither holds a password. `None` if
 /// the name or the password is empty, in which case etcd does not log in either.
-pub(in crate::ctl) fn credentials(
-    user: &str,
-    password: &str,
-) -> Result<Option<(String, String)>, Failure> {
+pub(crate) fn credentials(user: &str, password: &str) -> Result<Option<(String, String)>, Failure> {
     if user.is_empty() {
         return Ok(None);
     }
@@ -304,7 +293,7 @@ pub(in crate::ctl) fn credentials(
 }
 
 /// Prompts for a password, with the terminal's echo turned off.
-pub(in crate::ctl) fn prompt_password(prompt: &str) -> Result<String, Failure> {
+pub(crate) fn prompt_password(prompt: &str) -> Result<String, Failure> {
     let to_failure = |error: std::io::Error| {
         Failure::bad_args(format!("cannot read the password: {error}; give it with --password"))
     };
@@ -329,7 +318,7 @@ pub(in crate::ctl) fn prompt_password(prompt: &str) -> Result<String, Failure> {
 }
 
 /// Logs in within `limit`, if the client has a user.
-pub(in crate::ctl) async fn log_in(client: &Client, limit: Duration) -> Result<(), Failure> {
+pub(crate) async fn log_in(client: &Client, limit: Duration) -> Result<(), Failure> {
     let status = match tokio::time::timeout(limit, client.log_in()).await {
         Ok(Ok(needless)) => {
             // Authentication is disabled on the server; warn that `--user` has no effect.
@@ -344,7 +333,7 @@ pub(in crate::ctl) async fn log_in(client: &Client, limit: Duration) -> Result<(
     Err(Failure::new(ExitKind::BadConnection, describe(&status)))
 }
 
-pub(in crate::ctl) fn client_failure(error: &ClientError) -> Failure {
+pub(crate) fn client_failure(error: &ClientError) -> Failure {
     match error {
         ClientError::NoEndpoints => {
             Failure::new(ExitKind::BadConnection, "etcdclient: no available endpoints")
@@ -363,7 +352,7 @@ pub(in crate::ctl) fn client_failure(error: &ClientError) -> Failure {
 
 /// Logs a failed call as etcd's Go client does. For a timeout the last dial error is added, because
 /// the status does not say why no server responded.
-pub(in crate::ctl) fn log_failed_call(client: &Client, status: &Status) {
+pub(crate) fn log_failed_call(client: &Client, status: &Status) {
     let mut text = as_go_prints(status);
     if status.code() == tonic::Code::DeadlineExceeded
         && let Some(cause) = client.last_dial_error()

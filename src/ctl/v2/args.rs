@@ -3,10 +3,10 @@
 
 use std::ffi::OsString;
 
-use crate::args::{
+use etcd_base::args::{
     Dialect, Flag, HELP, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values, secret,
 };
-use crate::cli::command::Command;
+use etcd_cli::command::Command;
 
 pub(super) const VERSION: Flag<bool> = Flag::new("version", "print the version").short('v');
 

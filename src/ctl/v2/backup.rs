@@ -1,14 +1,14 @@
 //! `backup`.
 
 use super::command;
-use crate::args::{Flag, Parsed};
-use crate::backup::live_copy;
-use crate::backup::own_data::MemberDirs;
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, path};
-use crate::cli::utl::encryption::{KEY, master_keys};
-use crate::cli::utl::offline::with_private_umask;
+use etcd_backup::live_copy;
+use etcd_backup::own_data::MemberDirs;
+use etcd_base::args::{Flag, Parsed};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, path};
+use etcd_cli::utl::encryption::{KEY, master_keys};
+use etcd_cli::utl::offline::with_private_umask;
 
 const BACKUP_DIR: Flag<String> = Flag::new("backup-dir", "directory to copy to (required)");
 const BACKUP_WAL_DIR: Flag<String> =

@@ -15,14 +15,14 @@ use super::settings::{
     DEBUG, DISCOVERY_SRV, DISCOVERY_SRV_NAME, INSECURE_DISCOVERY, NO_SYNC, TIMEOUT, TOTAL_TIMEOUT,
 };
 use super::{failure, plain_failure, settings};
-use crate::args::Values;
-use crate::cli::command::Environment;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::srv_endpoints::discover;
-use crate::client::v2;
-use crate::config::Tls;
-use crate::transport::{DialError, dial_as, http_client};
-use crate::types::url::Url;
+use etcd_base::args::Values;
+use etcd_base::types::url::Url;
+use etcd_cli::command::Environment;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::srv_endpoints::discover;
+use etcd_config::Tls;
+use etcd_net::client::v2;
+use etcd_net::transport::{DialError, dial_as, http_client};
 
 /// The limit for a response is high because a recursive listing holds the whole store.
 const MAX_RESPONSE_BYTES: usize = 2 << 30;

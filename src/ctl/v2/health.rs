@@ -6,10 +6,10 @@ use serde_json::Value;
 
 use super::client::{Client, Member, Request};
 use super::{SERVER_ERROR, UNHEALTHY, command, print_line, until_interrupted};
-use crate::args::{Flag, Parsed};
-use crate::cli::command::failure::Failure;
-use crate::cli::command::{Command, Environment};
-use crate::ctl::session::block_on;
+use crate::session::block_on;
+use etcd_base::args::{Flag, Parsed};
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::{Command, Environment};
 
 /// Interval between the checks of `--forever`.
 const INTERVAL: Duration = Duration::from_secs(10);

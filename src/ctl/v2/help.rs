@@ -1,8 +1,8 @@
 //! The help of the `etcdctl` commands for the v2 API.
 
 use super::args::flags_of;
-use crate::args::help::flag_table;
-use crate::cli::command::Command;
+use etcd_base::args::help::flag_table;
+use etcd_cli::command::Command;
 
 pub(super) fn render(command: &Command) -> String {
     let Command { path, usage, about, description, .. } = command;

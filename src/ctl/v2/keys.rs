@@ -9,11 +9,11 @@ use super::client::{Client, Request};
 use super::response::{Event, Node};
 use super::settings::OUTPUT;
 use super::{SERVER_ERROR, command, failure, plain_failure, print_line};
-use crate::args::{Flag, Parsed, Spec, Values};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::{Command, Environment, Run};
-use crate::client::v2::{FORM, escape, target};
-use crate::ctl::session::block_on;
+use crate::session::block_on;
+use etcd_base::args::{Flag, Parsed, Spec, Values};
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::{Command, Environment, Run};
+use etcd_net::client::v2::{FORM, escape, target};
 
 const SORT: Flag<bool> = Flag::new("sort", "sort by key");
 const QUORUM: Flag<bool> =

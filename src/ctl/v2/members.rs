@@ -5,13 +5,13 @@ use serde_json::json;
 
 use super::client::{Client, Error, Member, Refusal, Request, Response, decode};
 use super::{command, plain_failure, print_line};
-use crate::args::Parsed;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::{Command, Environment};
-use crate::ctl::commands::texts;
-use crate::ctl::session::block_on;
-use crate::types::go_formats::quote;
-use crate::types::url::Url;
+use crate::commands::texts;
+use crate::session::block_on;
+use etcd_base::args::Parsed;
+use etcd_base::types::go_formats::quote;
+use etcd_base::types::url::Url;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::{Command, Environment};
 
 pub(super) static GROUP: Command =
     command("member", "COMMAND [arguments]", "Lists and changes the members");

@@ -14,12 +14,12 @@ mod watch;
 use std::ffi::OsString;
 use std::fmt::Display;
 
-use crate::args::HELP;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::find::{Found, find};
-use crate::cli::command::output::{show, show_help};
-use crate::cli::command::{Command, Environment, Tool};
-use crate::types::version::Level;
+use etcd_base::args::HELP;
+use etcd_base::types::version::Level;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::find::{Found, find};
+use etcd_cli::command::output::{show, show_help};
+use etcd_cli::command::{Command, Environment, Tool};
 
 /// Exit codes that mean something else in API version 2 than in version 3.
 const NO_SUCH_COMMAND: ExitKind = ExitKind::InvalidInput;
@@ -96,7 +96,7 @@ pub(super) fn run(arguments: &[OsString], environment: &Environment) -> Result<(
 /// Whether a command line is valid in API version 2, and has a flag that it lacks in version 3.
 pub(super) fn has_own_flag(arguments: &[OsString]) -> bool {
     if let Found::Command(command, words) = find(&super::ETCDCTL, arguments)
-        && crate::args::parse(&words, &command.all_flags()).is_ok()
+        && etcd_base::args::parse(&words, &command.all_flags()).is_ok()
     {
         return false;
     }

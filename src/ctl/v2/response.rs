@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Error, Refusal, Response, hint};
 use super::settings::OUTPUT;
-use crate::args::Values;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::client::v2;
+use etcd_base::args::Values;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_net::client::v2;
 
 /// A key or a directory. The fields are in the order in which `-o json` prints them.
 #[derive(Default, Deserialize, Serialize)]

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use rustls::ClientConfig;
 
-use crate::args::{Kind, Values, flags, secret};
-use crate::cli::command::Environment;
-use crate::cli::command::failure::Failure;
-use crate::config::{Tls, TlsLimits};
-use crate::ctl::session::credentials;
-use crate::transport::{Material, TlsError};
-use crate::types::go_formats::io_error;
-use crate::types::url::mask_logins;
+use crate::session::credentials;
+use etcd_base::args::{Kind, Values, flags, secret};
+use etcd_base::types::go_formats::io_error;
+use etcd_base::types::url::mask_logins;
+use etcd_cli::command::Environment;
+use etcd_cli::command::failure::Failure;
+use etcd_config::{Tls, TlsLimits};
+use etcd_net::transport::{Material, TlsError};
 
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 

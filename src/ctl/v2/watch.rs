@@ -8,12 +8,12 @@ use std::process::{Child, Stdio};
 use super::client::{Client, Request};
 use super::response::Event;
 use super::{SERVER_ERROR, command, failure, keys, plain_failure, print_line, until_interrupted};
-use crate::args::{Flag, Parsed, Values};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::{Command, Environment};
-use crate::client::v2::target;
-use crate::ctl::commands::exec_command::start_error;
-use crate::ctl::session::block_on;
+use crate::commands::exec_command::start_error;
+use crate::session::block_on;
+use etcd_base::args::{Flag, Parsed, Values};
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::{Command, Environment};
+use etcd_net::client::v2::target;
 
 const AFTER_INDEX: Flag<i64> =
     Flag::new("after-index", "begin with the first change after this index");

@@ -1,14 +1,14 @@
 //! Every combination of facts, against what must never follow from them.
 
 use super::*;
-use crate::lifecycle::{
+use crate::{
     ClusterRecord, Damage, Doubt, Failure, Flags, Initial, ListedMember, PodFacts, PodStage,
     Recovery, Remembered, RestoreProgress, Standing, Store, Survey,
 };
-use crate::types::history::{History, HistoryId, Lineage};
-use crate::types::identity::Identity;
-use crate::types::ids::{ClusterId, MemberId};
-use crate::types::url::Url;
+use etcd_base::types::history::{History, HistoryId, Lineage};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::{ClusterId, MemberId};
+use etcd_base::types::url::Url;
 
 const IDENTITY: Identity = Identity { member: MemberId(1), cluster: ClusterId(9) };
 

@@ -1,9 +1,9 @@
 //! Tests of the repair that member 1 of three chooses.
 
 use super::*;
-use crate::lifecycle::{Contents, Flags, Remembered};
-use crate::types::history::{HistoryId, Lineage};
-use crate::types::identity::Identity;
+use crate::{Contents, Flags, Remembered};
+use etcd_base::types::history::{HistoryId, Lineage};
+use etcd_base::types::identity::Identity;
 
 const OURS: &str = "7 1=a 2=b 3=c";
 const THEIRS: &str = "8 2=e 3=f";

@@ -1,8 +1,8 @@
 //! Tests of the rule for two members that meet.
 
 use super::*;
-use crate::types::identity::Identity;
-use crate::types::ids::ClusterId;
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::ClusterId;
 
 const OTHER: Option<Conflict> = Some(Conflict::OtherHistory);
 const LOST: Option<Conflict> = Some(Conflict::LostData(MemberId(1)));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow::Continue;
 
 use super::{PodFacts, PodWait, report_volume, wait};
-use crate::lifecycle::decide::Rule;
-use crate::lifecycle::{Contents, Facts, Step};
+use crate::decide::Rule;
+use crate::{Contents, Facts, Step};
 
 #[derive(Clone, Debug, Default)]
 pub struct CaFacts {
@@ -83,8 +83,8 @@ pub(super) fn next_step(facts: &Facts, pod: &PodFacts, cas: &CaFacts) -> Rule<St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::{ClusterRecord, Flags, PodStage, RestoreProgress, decide};
-    use crate::types::history::HistoryId;
+    use crate::{ClusterRecord, Flags, PodStage, RestoreProgress, decide};
+    use etcd_base::types::history::HistoryId;
 
     #[test]
     fn a_pod_with_go_data_creates_cas_only_after_the_others_have_had_their_time() {

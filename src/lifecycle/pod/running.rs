@@ -4,9 +4,9 @@
 use std::ops::ControlFlow::Continue;
 
 use super::{ClusterRecord, PodFacts, PodWait, report, wait};
-use crate::lifecycle::decide::{Rule, known};
-use crate::lifecycle::{Facts, Step};
-use crate::types::history::{History, HistoryId};
+use crate::decide::{Rule, known};
+use crate::{Facts, Step};
+use etcd_base::types::history::{History, HistoryId};
 
 #[derive(Clone, Debug)]
 pub struct RunningMember {

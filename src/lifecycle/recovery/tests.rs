@@ -1,12 +1,12 @@
 //! Tries every state of three voters and a standby, with each source, on a voter and on the standby.
 
 use super::*;
-use crate::lifecycle::{
+use crate::{
     Cause, Contents, Entry, Flags, Note, OpenStore, Remembered, Repair, Step, Store, decide,
     diagnose,
 };
-use crate::types::history::Lineage;
-use crate::types::ids::ClusterId;
+use etcd_base::types::history::Lineage;
+use etcd_base::types::ids::ClusterId;
 
 const OLD: HistoryId = HistoryId(7);
 const NEW: HistoryId = HistoryId(8);

@@ -2,10 +2,8 @@
 
 use super::properties::{Checked, Violation};
 use super::world::{Bug, Disk, Group, Log, Snapshot, World};
-use crate::lifecycle::{
-    Baseline, Calling, Content, Exclusion, Finding, Processes, Report, Route, outvoted,
-};
-use crate::types::ids::MemberId;
+use crate::{Baseline, Calling, Content, Exclusion, Finding, Processes, Report, Route, outvoted};
+use etcd_base::types::ids::MemberId;
 
 fn content(log: &Log, index: u64) -> Content {
     let keys = |it: Snapshot| 1 + u64::from(it.has_write) + 2 * u64::from(it.is_foreign);

@@ -1,6 +1,6 @@
 //! The entries of an abstract log, and the trail that a member keeps of them.
 
-use crate::lifecycle::Trail;
+use crate::Trail;
 
 /// Each entry has a number of its own, and a later one has a higher number. It is a whole term,
 /// whose number is the entry's index: the leaders of two forks have forgotten each other's terms,

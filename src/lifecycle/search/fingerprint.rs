@@ -6,11 +6,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::entries::Entries;
 use super::properties::Exception;
 use super::world::{Disk, Line, Log, MAX_MACHINES, Machine, Setup, World, machine_of, member_id};
-use crate::lifecycle::Recovery;
-use crate::types::history::{History, Lineage};
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
-use crate::types::origin::Origin;
+use crate::Recovery;
+use etcd_base::types::history::{History, Lineage};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::origin::Origin;
 
 /// Writes a state with its machines in `order`, and its numbers renamed by first use.
 struct Writer {

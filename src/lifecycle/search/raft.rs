@@ -5,10 +5,10 @@ use super::world::{
     Bug, Disk, Group, Line, Log, MAX_MACHINES, MemberFile, Seat, Setup, Stored, World, machine_of,
     member_id,
 };
-use crate::lifecycle::{Caller, Conflict, Roster, is_surplus};
-use crate::types::history::{History, HistoryId};
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
+use crate::{Caller, Conflict, Roster, is_surplus};
+use etcd_base::types::history::{History, HistoryId};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
 
 /// What a leader commits, besides the publications of its quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

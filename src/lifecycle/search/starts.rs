@@ -5,15 +5,15 @@ use super::raft::Proposal;
 use super::world::{
     Bug, Disk, Group, Line, Log, Seat, Setup, Stored, World, founder, machine_of, member_id,
 };
-use crate::lifecycle::{
+use crate::{
     Beginning, Contents, Damage, Entry, Facts, Failure, Flags, HistoryRecord, Initial, JoinError,
     ListedCluster, ListedMember, Obstacle, OpenStore, Remains, Remembered, Repair, RestoreProgress,
     Source, Standing, Step, Store, Survey, Witness, decide, diagnose,
 };
-use crate::types::history::{History, HistoryId};
-use crate::types::identity::Identity;
-use crate::types::ids::MemberId;
-use crate::types::url::{Scheme, Url};
+use etcd_base::types::history::{History, HistoryId};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::url::{Scheme, Url};
 
 const NAMES: [&str; 5] = ["m0", "m1", "m2", "m3", "m4"];
 const URLS: [&str; 5] = ["http://m0", "http://m1", "http://m2", "http://m3", "http://m4"];

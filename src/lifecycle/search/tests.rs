@@ -56,6 +56,7 @@ fn search_each(firsts: Vec<(String, World)>, bounds: Bounds) -> BTreeSet<Excepti
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn every_life_with_two_accidents_needs_only_the_exceptions_that_the_manual_names() {
     assert_eq!(search_all(3, bounds(Grain::Coarse, 2)), BTreeSet::from(Exception::ALL));
     let page = include_str!("../../../docs/guarantees.md").to_lowercase();
@@ -65,11 +66,13 @@ fn every_life_with_two_accidents_needs_only_the_exceptions_that_the_manual_names
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn without_an_accident_no_order_of_starts_and_calls_draws_a_verdict() {
     assert_eq!(search_all(3, bounds(Grain::Fine, 0)), BTreeSet::new());
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn the_rules_that_lost_data_or_accused_a_member_are_found_out() {
     let flags = World::new(Setup::Flags, 3);
     let converted = World::of_go_etcd(Setup::Flags, 3);
@@ -177,6 +180,7 @@ fn pods_after(events: &[Event]) -> World {
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn pods_that_fill_an_emptied_object_without_the_others_are_found_out() {
     let recovered = [strike(Accident::Outage, 0), strike(Accident::Force, 1), gather(0b010)];
     let restored = [strike(Accident::RestoreAll, 0), gather(0b111), strike(Accident::Wipe, 0)];

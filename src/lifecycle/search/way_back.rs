@@ -3,7 +3,7 @@
 use super::properties::{Checked, Violation};
 use super::raft::Proposal;
 use super::world::{Group, Setup, World};
-use crate::lifecycle::{Obstacle, Recovery};
+use crate::{Obstacle, Recovery};
 
 /// Each round starts all machines, and then takes one piece of advice.
 const MAX_ROUNDS: usize = 8;

@@ -25,14 +25,14 @@ use super::namespace::Namespace;
 use super::response;
 use super::services::message_of;
 use super::upstream::{Upstream, send_message};
-use crate::api::errors;
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::etcdserverpb::{
+use etcd_api::errors;
+use etcd_base::types::method::Method;
+use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::response_op::Response;
+use etcd_proto::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
 };
-use crate::types::method::Method;
 
 /// The value of a leasing key whose owner is to release the key.
 const REVOKE: &[u8] = b"REVOKE";

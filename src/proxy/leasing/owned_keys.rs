@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::Leasing;
-use crate::proto::etcdserverpb::RangeResponse;
+use etcd_proto::etcdserverpb::RangeResponse;
 
 #[derive(Default)]
 pub(super) struct OwnedKeys {

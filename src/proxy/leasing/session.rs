@@ -10,13 +10,13 @@ use tonic::Status;
 
 use super::write::MAX_IN_FLIGHT;
 use super::{Leasing, REVOKE};
-use crate::client::keep_alive::KeepAlive;
-use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
-use crate::proto::mvccpb::event::EventType;
-use crate::proxy::metadata::Caller;
-use crate::proxy::watch::changes;
-use crate::tasks::Stop;
-use crate::types::range::prefix_end;
+use crate::metadata::Caller;
+use crate::watch::changes;
+use etcd_base::tasks::Stop;
+use etcd_base::types::range::prefix_end;
+use etcd_net::client::keep_alive::KeepAlive;
+use etcd_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use etcd_proto::mvccpb::event::EventType;
 
 /// TTL of the proxy's lease for leasing keys, and so how long writers wait for a dead proxy.
 const TTL: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Leasing {
     /// Keeps a lease for the leasing keys until the server stops.
-    pub(in crate::proxy) async fn run(self: Arc<Self>, stop: Stop) {
+    pub(crate) async fn run(self: Arc<Self>, stop: Stop) {
         loop {
             let mut lease = 0;
             if let Some(Err(status)) = stop.until(self.session(&mut lease)).await {

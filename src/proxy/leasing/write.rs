@@ -11,15 +11,15 @@ use tonic::Status;
 
 use super::owned_keys::OwnedWrite;
 use super::{Leasing, REVOKE, created_at, operation};
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::etcdserverpb::{
+use etcd_base::tasks::Backoff;
+use etcd_base::types::range::{KeyRange, UNBOUNDED, prefix_end};
+use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::response_op::Response;
+use etcd_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader, TxnRequest,
 };
-use crate::proto::mvccpb::KeyValue;
-use crate::tasks::Backoff;
-use crate::types::range::{KeyRange, UNBOUNDED, prefix_end};
+use etcd_proto::mvccpb::KeyValue;
 
 /// Backoff while waiting for other leasing proxies to give up ownership of the keys to write.
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
@@ -30,7 +30,7 @@ pub(super) const MAX_IN_FLIGHT: usize = 128;
 impl Leasing {
     /// Executes a request that writes the ranges `touched`, once no other leasing proxy owns any
     /// key in them.
-    pub(in crate::proxy) async fn write(
+    pub(crate) async fn write(
         self: &Arc<Self>,
         request: &Request,
         touched: &[KeyRange],

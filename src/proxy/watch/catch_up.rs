@@ -16,9 +16,9 @@ use super::entry::revision;
 use super::group::WatchSpec;
 use super::slots::{Slot, Slots};
 use super::upstream_stream::{WatchStream, is_final};
-use crate::proto::etcdserverpb::WatchResponse;
-use crate::proxy::metadata::Caller;
-use crate::proxy::upstream::Upstream;
+use crate::metadata::Caller;
+use crate::upstream::Upstream;
+use etcd_proto::etcdserverpb::WatchResponse;
 
 /// Concurrent catch-up watches for all clients. With full HTTP/2 windows they hold 1 GiB.
 pub(super) const MAX_CATCH_UPS: usize = 1_024;
@@ -30,7 +30,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause before a catch-up watch is retried, after an error or because too many are running.
 const PAUSE: Duration = Duration::from_millis(250);
 
-pub(in crate::proxy) struct AbortOnDrop(AbortHandle);
+pub(crate) struct AbortOnDrop(AbortHandle);
 
 impl Drop for AbortOnDrop {
     fn drop(&mut self) {

@@ -17,15 +17,15 @@ use super::group::{Next, Notifier, Subscriber, WatchEnd, WatchSpec};
 use super::permission_check::Permitted;
 use super::send_buffer::SendBuffer;
 use super::watcher::{EventSource, Watcher};
-use crate::api::errors;
-use crate::api::grpc::{Body, Frames, refuse};
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
-use crate::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::proxy::metadata::Caller;
-use crate::proxy::response;
-use crate::proxy::services::{Call, Shared};
-use crate::transport::{Charge, Refusal, RequestBody};
-use crate::types::range::UNBOUNDED;
+use crate::metadata::Caller;
+use crate::response;
+use crate::services::{Call, Shared};
+use etcd_api::errors;
+use etcd_api::grpc::{Body, Frames, refuse};
+use etcd_base::types::range::UNBOUNDED;
+use etcd_net::transport::{Charge, Refusal, RequestBody};
+use etcd_proto::etcdserverpb::watch_request::RequestUnion;
+use etcd_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 
 /// Maximum requests of one client's watch stream whose permission checks run concurrently.
 const MAX_PENDING: usize = 64;
@@ -39,7 +39,7 @@ const OVERHEAD_BYTES: usize = 512 << 10;
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-pub(in crate::proxy) fn watch(call: Call) -> Response<Body> {
+pub(crate) fn watch(call: Call) -> Response<Body> {
     let caller = call.caller();
     let Call { shared, frames, account, charge, .. } = call;
     let watchers = match account.charge(0) {

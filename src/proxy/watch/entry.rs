@@ -4,15 +4,15 @@ use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{encoded_len_varint, key_len};
 
-use crate::proto::etcdserverpb::WatchResponse;
-use crate::proto::mvccpb::Event;
+use etcd_proto::etcdserverpb::WatchResponse;
+use etcd_proto::mvccpb::Event;
 
 /// The protobuf field number of `WatchResponse.events`.
 const EVENTS: u32 = 11;
 
 /// A batch of events, or a progress notification.
 #[derive(Debug)]
-pub(in crate::proxy) struct Entry {
+pub(crate) struct Entry {
     /// The revisions of the first and the last event. For a progress notification both are its
     /// header's revision.
     pub(super) first: i64,
@@ -97,8 +97,8 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::etcdserverpb::ResponseHeader;
-    use crate::proto::mvccpb::KeyValue;
+    use etcd_proto::etcdserverpb::ResponseHeader;
+    use etcd_proto::mvccpb::KeyValue;
 
     fn event(mod_revision: i64) -> Event {
         let kv = KeyValue {

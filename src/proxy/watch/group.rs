@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use tonic::Status;
 
 use super::entry::Entry;
-use crate::proto::etcdserverpb::watch_create_request::FilterType;
-use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use crate::proxy::metadata::Caller;
+use crate::metadata::Caller;
+use etcd_proto::etcdserverpb::watch_create_request::FilterType;
+use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 /// Limits on the responses retained for late and slow watchers: per shared watch, and for all of
 /// them together.
@@ -303,7 +303,7 @@ impl Drop for Group {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::mvccpb::{Event, KeyValue};
+    use etcd_proto::mvccpb::{Event, KeyValue};
 
     #[test]
     fn a_large_response_is_kept_for_its_watcher_until_too_much_follows() {

@@ -12,12 +12,12 @@ use super::group::{Group, Subscriber, WatchEnd, WatchSpec};
 use super::permission_check::PermissionChecker;
 use super::slots::Slots;
 use super::upstream_stream::{StreamCommand, UpstreamStream, WatchStream};
-use crate::proto::etcdserverpb::ResponseHeader;
-use crate::proxy::metadata::Caller;
-use crate::proxy::namespace::Namespace;
-use crate::proxy::upstream::Upstream;
-use crate::tasks::{Stage, Supervisor};
-use crate::telemetry::metrics::{IntCounter, IntGauge, Registry};
+use crate::metadata::Caller;
+use crate::namespace::Namespace;
+use crate::upstream::Upstream;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::telemetry::metrics::{IntCounter, IntGauge, Registry};
+use etcd_proto::etcdserverpb::ResponseHeader;
 
 /// How many revisions in the past a new shared watch may start. More would delay watchers that only
 /// want new events.
@@ -29,7 +29,7 @@ const GROUPS_PER_STREAM: usize = 1_024;
 /// The credentials of a stream to the cluster, and its number among the streams with those.
 type StreamKey = (Caller, usize);
 
-pub(in crate::proxy) struct Hub {
+pub(crate) struct Hub {
     pub(super) upstream: Arc<Upstream>,
     pub(super) permissions: Arc<PermissionChecker>,
     pub(super) namespace: Namespace,
@@ -74,7 +74,7 @@ pub(super) struct Subscription {
 }
 
 impl Hub {
-    pub(in crate::proxy) fn new(
+    pub(crate) fn new(
         upstream: &Arc<Upstream>,
         namespace: Namespace,
         supervisor: Supervisor,

@@ -33,7 +33,7 @@ pub(super) use self::hub::Hub;
 use self::slots::Slots;
 use super::metadata::Caller;
 use super::upstream::Upstream;
-use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 /// Watches a range from the revision `next` on, for the proxy itself.
 pub(super) fn changes(

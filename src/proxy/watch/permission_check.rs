@@ -15,19 +15,17 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
 use tonic::Status;
 
-use crate::api::errors;
-use crate::api::grpc::USER_HEADER;
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{
-    RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
-};
-use crate::proxy::metadata::Caller;
-use crate::proxy::response;
-use crate::proxy::services::message_of;
-use crate::proxy::upstream::{Upstream, send_message};
-use crate::tasks::{Stage, Supervisor};
-use crate::types::method::Method;
-use crate::types::range::UNBOUNDED;
+use crate::metadata::Caller;
+use crate::response;
+use crate::services::message_of;
+use crate::upstream::{Upstream, send_message};
+use etcd_api::errors;
+use etcd_api::grpc::USER_HEADER;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::types::method::Method;
+use etcd_base::types::range::UNBOUNDED;
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::{RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse};
 
 /// Maximum permission checks in flight for one auth token, so that a user whom the cluster slows
 /// delays no other. Identical checks that wait for a permit share one request.

@@ -8,7 +8,7 @@ use prost::Message;
 use prost::encoding::int64;
 
 use super::entry::Entry;
-use crate::proto::etcdserverpb::WatchResponse;
+use etcd_proto::etcdserverpb::WatchResponse;
 
 /// Parts of a watch response with at least this many bytes are shared instead of copied.
 const LARGE: usize = 4 << 10;
@@ -93,8 +93,7 @@ mod tests {
     #[test]
     fn a_response_is_the_same_for_all_but_for_the_number_of_its_watcher() {
         let response = WatchResponse { cancel_reason: "x".repeat(LARGE), ..Default::default() };
-        let header =
-            crate::proto::etcdserverpb::ResponseHeader { revision: 3, ..Default::default() };
+        let header = etcd_proto::etcdserverpb::ResponseHeader { revision: 3, ..Default::default() };
         let entry = Entry::of(WatchResponse { header: Some(header), ..response.clone() }).unwrap();
         let mut buffer = SendBuffer::default();
         for watcher in [0, 300] {

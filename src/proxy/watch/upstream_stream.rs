@@ -15,13 +15,13 @@ use tonic::{Code, Extensions, Request, Response, Status, Streaming};
 use super::entry::Entry;
 use super::group::{Group, WatchEnd};
 use super::hub::Hub;
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
-use crate::proto::etcdserverpb::{
+use crate::metadata::Caller;
+use crate::upstream::{self, Upstream};
+use etcd_base::tasks::{Backoff, Stop};
+use etcd_proto::etcdserverpb::watch_request::RequestUnion;
+use etcd_proto::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use crate::proxy::metadata::Caller;
-use crate::proxy::upstream::{self, Upstream};
-use crate::tasks::{Backoff, Stop};
 
 /// Backoff before a broken watch stream to the cluster is reopened.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
@@ -308,13 +308,13 @@ fn publish_progress(group: &Group, mut response: WatchResponse, reached: i64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Options;
-    use crate::proto::etcdserverpb::ResponseHeader;
-    use crate::proto::mvccpb::{Event, KeyValue};
-    use crate::proxy::namespace::Namespace;
-    use crate::proxy::watch::group::{Next, WatchSpec};
-    use crate::tasks::Supervisor;
-    use crate::telemetry::metrics::Registry;
+    use crate::namespace::Namespace;
+    use crate::watch::group::{Next, WatchSpec};
+    use etcd_base::tasks::Supervisor;
+    use etcd_base::telemetry::metrics::Registry;
+    use etcd_net::client::Options;
+    use etcd_proto::etcdserverpb::ResponseHeader;
+    use etcd_proto::mvccpb::{Event, KeyValue};
 
     fn response(watch_id: i64, revision: i64) -> WatchResponse {
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });

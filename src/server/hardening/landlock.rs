@@ -12,7 +12,7 @@ use landlock::{
     RulesetCreatedAttr, RulesetStatus,
 };
 
-use crate::config::{Config, Tls};
+use etcd_config::{Config, Tls};
 
 /// Applies the Landlock rules and describes them for the log. Fails on a kernel without ABI 2,
 /// since ABI 1 forbids the renames between directories that the WAL and fjall need.

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::geteuid;
 
-use crate::config::{Config, LooseDirectories};
 use crate::server::error::ServerError;
-use crate::storage::datadir::{
+use etcd_config::{Config, LooseDirectories};
+use etcd_storage::datadir::{
     BACKUPS, DataDir, OWN, holds_files, is_empty, is_ignored, is_same, is_within,
 };
-use crate::storage::encryption::MasterKeys;
+use etcd_storage::encryption::MasterKeys;
 
 const GROUP_AND_OTHERS: u32 = 0o077;
 /// The mode bit that marks a directory shared by many users, such as /tmp.

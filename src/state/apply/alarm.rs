@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::Apply;
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::etcdserverpb::{AlarmRequest, AlarmResponse, AlarmType};
+use etcd_proto::etcdserverpb::alarm_request::AlarmAction;
+use etcd_proto::etcdserverpb::{AlarmRequest, AlarmResponse, AlarmType};
 
 impl Apply<'_> {
     /// An unknown alarm action or type yields an empty list.

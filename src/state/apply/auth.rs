@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::Apply;
-use crate::proto::internal::Authenticate;
-use crate::proto::internal::request::Op;
-use crate::state::error::ApplyError;
-use crate::state::response::{Issued, Response};
+use crate::error::ApplyError;
+use crate::response::{Issued, Response};
+use etcd_proto::internal::Authenticate;
+use etcd_proto::internal::request::Op;
 
 /// A change to the simple auth tokens, performed once the applied entries are committed to storage.
 #[derive(Debug)]
-pub(in crate::state) enum TokenEvent {
+pub(crate) enum TokenEvent {
     Issued {
         user: String,
         token: Issued,

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::proto::etcdserverpb::request_op::Request as OpRequest;
-use crate::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
-use crate::proto::internal::request::Op;
-use crate::state::auth::{Auth, Caller, KeyAccess};
-use crate::state::error::ApplyError;
-use crate::state::lease::Leases;
-use crate::types::ids::LeaseId;
+use crate::auth::{Auth, Caller, KeyAccess};
+use crate::error::ApplyError;
+use crate::lease::Leases;
+use etcd_base::types::ids::LeaseId;
+use etcd_proto::etcdserverpb::request_op::Request as OpRequest;
+use etcd_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
+use etcd_proto::internal::request::Op;
 
 /// The access that a caller needs for a request.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +43,7 @@ pub enum Demand<'a> {
 }
 
 /// Checks that `caller` has all the access in `demand`.
-pub(in crate::state) fn authorize(
+pub(crate) fn authorize(
     auth: &Auth,
     leases: &Leases,
     caller: &Caller,

@@ -4,11 +4,11 @@
 use tokio::sync::oneshot;
 
 use super::{Apply, Waiter};
-use crate::proto::etcdserverpb::CompactionRequest;
-use crate::state::error::ApplyError;
-use crate::state::hash::rolling::Change;
-use crate::state::metrics::OpCounts;
-use crate::types::range::V2_PREFIX;
+use crate::error::ApplyError;
+use crate::hash::rolling::Change;
+use crate::metrics::OpCounts;
+use etcd_base::types::range::V2_PREFIX;
+use etcd_proto::etcdserverpb::CompactionRequest;
 
 impl Apply<'_> {
     /// Records a compaction. For a `physical` request, returns a receiver that fires once the

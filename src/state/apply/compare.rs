@@ -5,13 +5,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::proto::etcdserverpb::Compare;
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::state::error::ReadError;
-use crate::state::mvcc::index::KeyMeta;
-use crate::state::mvcc::read::View;
-use crate::state::mvcc::record::Fetch;
-use crate::types::range::KeyRange;
+use crate::error::ReadError;
+use crate::mvcc::index::KeyMeta;
+use crate::mvcc::read::View;
+use crate::mvcc::record::Fetch;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::Compare;
+use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 
 /// Whether a condition holds for every existing key of its range. A range without keys is compared
 /// like a key that does not exist: numbers are zero, and no comparison of values holds.

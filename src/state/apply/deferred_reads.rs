@@ -7,37 +7,37 @@
 
 use std::ops::ControlFlow;
 
-use crate::proto::etcdserverpb::response_op::Response as OpResponse;
-use crate::proto::etcdserverpb::{RangeRequest, TxnResponse};
-use crate::proto::mvccpb::KeyValue;
-use crate::state::error::{ReadError, StateError};
-use crate::state::mvcc::holds::Hold;
-use crate::state::mvcc::index::Root;
-use crate::state::mvcc::read::{self, ByteBudget, View};
-use crate::state::mvcc::record::{Fetch, Records, decode};
-use crate::state::response::Response;
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use crate::error::{ReadError, StateError};
+use crate::mvcc::holds::Hold;
+use crate::mvcc::index::Root;
+use crate::mvcc::read::{self, ByteBudget, View};
+use crate::mvcc::record::{Fetch, Records, decode};
+use crate::response::Response;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
+use etcd_proto::etcdserverpb::response_op::Response as OpResponse;
+use etcd_proto::etcdserverpb::{RangeRequest, TxnResponse};
+use etcd_proto::mvccpb::KeyValue;
 
 /// Max bytes of response data read while one batch of Raft entries is applied. Reads beyond this
 /// are deferred until after apply.
-pub(in crate::state) const INLINE_READ_BYTES: usize = 4 << 20;
+pub(crate) const INLINE_READ_BYTES: usize = 4 << 20;
 
 /// A part of a response that has not been read yet.
 #[derive(Clone, Debug)]
 pub struct DeferredRead {
     /// Path to the operation in the response: its index in each enclosing transaction, outermost
     /// first.
-    pub(in crate::state) path: Vec<usize>,
-    pub(in crate::state) what: DeferredPart,
+    pub(crate) path: Vec<usize>,
+    pub(crate) what: DeferredPart,
     /// The compacted revision when the request was applied.
-    pub(in crate::state) compacted: i64,
+    pub(crate) compacted: i64,
     /// Keeps later compactions from deleting the records before they are read.
-    pub(in crate::state) hold: Option<Hold>,
+    pub(crate) hold: Option<Hold>,
 }
 
 #[derive(Clone, Debug)]
-pub(in crate::state) enum DeferredPart {
+pub(crate) enum DeferredPart {
     /// A range to be read after apply, with the key index as of that operation in its transaction.
     Range { request: RangeRequest, root: Root, revision: i64 },
     /// The revision of the value that a put overwrote, for `prev_kv`.
@@ -47,7 +47,7 @@ pub(in crate::state) enum DeferredPart {
 }
 
 /// Copies `response` and fills in the reads postponed during apply, reading at most `limit` bytes.
-pub(in crate::state) fn complete(
+pub(crate) fn complete(
     records: &Records,
     response: &Response,
     late: &[DeferredRead],
@@ -105,7 +105,7 @@ impl DeferredRead {
     }
 
     /// Whether `error` is a missing record that a compaction deleted after the request was applied.
-    pub(in crate::state) fn is_compacted(&self, error: &ReadError, compacted: i64) -> bool {
+    pub(crate) fn is_compacted(&self, error: &ReadError, compacted: i64) -> bool {
         matches!(error, ReadError::State(StateError::MissingRecord(_)))
             && compacted > self.compacted
     }

@@ -3,20 +3,18 @@
 use std::ops::ControlFlow;
 
 use super::Apply;
-use crate::failpoint;
-use crate::proto::etcdserverpb::{
-    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-};
-use crate::proto::mvccpb::KeyValue;
-use crate::state::apply::deferred_reads::DeferredPart;
-use crate::state::error::{ApplyError, Failure, ReadError, StateError};
-use crate::state::limits::Write;
-use crate::state::metrics::OpCounts;
-use crate::state::mvcc::index::KeyMeta;
-use crate::state::mvcc::read::header;
-use crate::state::mvcc::record::Fetch;
-use crate::types::ids::LeaseId;
-use crate::types::range::KeyRange;
+use crate::apply::deferred_reads::DeferredPart;
+use crate::error::{ApplyError, Failure, ReadError, StateError};
+use crate::limits::Write;
+use crate::metrics::OpCounts;
+use crate::mvcc::index::KeyMeta;
+use crate::mvcc::read::header;
+use crate::mvcc::record::Fetch;
+use etcd_base::failpoint;
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse};
+use etcd_proto::mvccpb::KeyValue;
 
 impl Apply<'_> {
     /// Applies a put outside a transaction. A missing lease is reported before a missing key.

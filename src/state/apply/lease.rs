@@ -1,13 +1,13 @@
 use bytes::Bytes;
 
 use super::Apply;
-use crate::proto::etcdserverpb::{
+use crate::error::{ApplyError, Failure};
+use crate::lease::{Lease, LeaseEvent, MAX_TTL};
+use crate::metrics::OpCounts;
+use etcd_base::types::ids::LeaseId;
+use etcd_proto::etcdserverpb::{
     LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
 };
-use crate::state::error::{ApplyError, Failure};
-use crate::state::lease::{Lease, LeaseEvent, MAX_TTL};
-use crate::state::metrics::OpCounts;
-use crate::types::ids::LeaseId;
 
 impl Apply<'_> {
     pub(super) fn lease_grant(

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::Apply;
-use crate::proto::load::{Limit, Subject};
-use crate::state::auth::ROOT;
-use crate::state::error::ApplyError;
-use crate::state::limits::{self, Write};
-use crate::state::response::Response;
+use crate::auth::ROOT;
+use crate::error::ApplyError;
+use crate::limits::{self, Write};
+use crate::response::Response;
+use etcd_proto::load::{Limit, Subject};
 
 impl Apply<'_> {
     pub(super) fn limit_set(&mut self, limit: &Limit) -> Result<Response, ApplyError> {

@@ -33,9 +33,9 @@ use super::outcome::Outcome;
 use super::persistence::changes::Changes;
 use super::persistence::progress::{Compactions, V2Trim};
 use super::response::Response;
-use crate::proto::etcdserverpb::{DeleteRangeResponse, PutResponse, TxnResponse};
-use crate::proto::internal::Request;
-use crate::proto::internal::request::Op;
+use etcd_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, TxnResponse};
+use etcd_proto::internal::Request;
+use etcd_proto::internal::request::Op;
 
 pub(super) use auth::TokenEvent;
 use deferred_reads::{DeferredPart, DeferredRead};
@@ -48,7 +48,7 @@ pub(super) struct Waiter {
 }
 
 /// All replicated state, plus the side effects that the current batch has collected.
-pub(super) struct Tables {
+pub(crate) struct Tables {
     pub(super) writer: Writer,
     pub(super) records: Arc<Records>,
     pub(super) leases: Arc<Leases>,
@@ -68,7 +68,7 @@ pub(super) struct Tables {
     pub(super) op_totals: OpTotals,
     /// The space quota in bytes.
     pub(super) quota: u64,
-    /// See [`Options::tolerates_excess`](crate::state::Options::tolerates_excess).
+    /// See [`Options::tolerates_excess`](crate::Options::tolerates_excess).
     pub(super) tolerates_excess: bool,
 }
 

@@ -3,12 +3,12 @@
 
 use super::Tables;
 use super::check_permission::{Demand, authorize};
-use crate::proto::etcdserverpb::AlarmType;
-use crate::proto::internal::Request;
-use crate::proto::internal::request::Op;
-use crate::state::auth::Caller;
-use crate::state::error::ApplyError;
-use crate::state::quota;
+use crate::auth::Caller;
+use crate::error::ApplyError;
+use crate::quota;
+use etcd_proto::etcdserverpb::AlarmType;
+use etcd_proto::internal::Request;
+use etcd_proto::internal::request::Op;
 
 pub(super) fn admit(tables: &Tables, request: &Request, op: &Op) -> Result<(), ApplyError> {
     if touches_data(op) && tables.alarms.any(AlarmType::Corrupt) {

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use super::kv::{builds_on_previous, delete_counts, put_counts};
 use super::{Apply, compare};
-use crate::proto::etcdserverpb::request_op::Request as OpRequest;
-use crate::proto::etcdserverpb::response_op::Response as OpResponse;
-use crate::proto::etcdserverpb::{
+use crate::apply::deferred_reads::DeferredPart;
+use crate::error::{ApplyError, Failure, ReadError};
+use crate::limits::Write;
+use crate::metrics::OpCounts;
+use crate::mvcc::read::{self, ByteBudget, View};
+use crate::mvcc::record::Fetch;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::request_op::Request as OpRequest;
+use etcd_proto::etcdserverpb::response_op::Response as OpResponse;
+use etcd_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
     ResponseOp, TxnRequest, TxnResponse,
 };
-use crate::state::apply::deferred_reads::DeferredPart;
-use crate::state::error::{ApplyError, Failure, ReadError};
-use crate::state::limits::Write;
-use crate::state::metrics::OpCounts;
-use crate::state::mvcc::read::{self, ByteBudget, View};
-use crate::state::mvcc::record::Fetch;
-use crate::types::range::KeyRange;
 
 /// Index size, in records, above which counting keys at an old revision is too slow for the apply
 /// thread.
@@ -30,10 +30,10 @@ struct Path<'a> {
 }
 
 /// The branch of one transaction that its comparisons selected.
-pub(in crate::state) struct Branch<'a> {
+pub(crate) struct Branch<'a> {
     succeeded: bool,
     compared: u64,
-    pub(in crate::state) operations: &'a [RequestOp],
+    pub(crate) operations: &'a [RequestOp],
 }
 
 impl<'a> Path<'a> {
@@ -84,7 +84,7 @@ enum Step<'a> {
 }
 
 /// Evaluates a transaction's comparisons, stopping at the first that fails.
-pub(in crate::state) fn branch<'a>(
+pub(crate) fn branch<'a>(
     view: View<'_>,
     source: &impl Fetch,
     txn: &'a TxnRequest,
@@ -130,7 +130,7 @@ fn check_ranges(view: View<'_>, path: &Path<'_>) -> Result<(), ReadError> {
 }
 
 /// Runs a transaction that contains only ranges. Also returns its metric counts.
-pub(in crate::state) fn read_only(
+pub(crate) fn read_only(
     view: View<'_>,
     source: &impl Fetch,
     request: &TxnRequest,

@@ -6,20 +6,20 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::{Auth, ROOT};
-use crate::proto::authpb::{Permission, Role, User, UserAddOptions};
-use crate::proto::etcdserverpb::{
+use crate::error::ApplyError;
+use crate::persistence::changes::Changes;
+use etcd_base::types::range::UNBOUNDED;
+use etcd_proto::authpb::{Permission, Role, User, UserAddOptions};
+use etcd_proto::etcdserverpb::{
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
     AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest,
 };
-use crate::state::error::ApplyError;
-use crate::state::persistence::changes::Changes;
-use crate::types::range::UNBOUNDED;
 
 type Changed = Result<(), ApplyError>;
 
 impl Auth {
     /// Enables authentication; does nothing if it is enabled.
-    pub(in crate::state) fn enable(&mut self, changes: &mut Changes) -> Changed {
+    pub(crate) fn enable(&mut self, changes: &mut Changes) -> Changed {
         if self.enabled {
             return Ok(());
         }
@@ -32,7 +32,7 @@ impl Auth {
     }
 
     /// Disables authentication; returns whether it was enabled.
-    pub(in crate::state) fn disable(&mut self, changes: &mut Changes) -> bool {
+    pub(crate) fn disable(&mut self, changes: &mut Changes) -> bool {
         let was = self.enabled;
         if was {
             self.set_enabled(false, changes);
@@ -42,7 +42,7 @@ impl Auth {
     }
 
     /// Checks that a user whose password was verified may receive a token.
-    pub(in crate::state) fn check_login(&self, name: &str) -> Changed {
+    pub(crate) fn check_login(&self, name: &str) -> Changed {
         if !self.enabled {
             return Err(ApplyError::AuthNotEnabled);
         }
@@ -52,7 +52,7 @@ impl Auth {
         }
     }
 
-    pub(in crate::state) fn add_user(
+    pub(crate) fn add_user(
         &mut self,
         request: &AuthUserAddRequest,
         changes: &mut Changes,
@@ -73,7 +73,7 @@ impl Auth {
         Ok(())
     }
 
-    pub(in crate::state) fn delete_user(&mut self, name: &str, changes: &mut Changes) -> Changed {
+    pub(crate) fn delete_user(&mut self, name: &str, changes: &mut Changes) -> Changed {
         if self.enabled && name == ROOT {
             return Err(ApplyError::InvalidAuthMgmt);
         }
@@ -84,7 +84,7 @@ impl Auth {
         Ok(())
     }
 
-    pub(in crate::state) fn change_password(
+    pub(crate) fn change_password(
         &mut self,
         request: &AuthUserChangePasswordRequest,
         changes: &mut Changes,
@@ -98,7 +98,7 @@ impl Auth {
         Ok(())
     }
 
-    pub(in crate::state) fn grant_role(
+    pub(crate) fn grant_role(
         &mut self,
         request: &AuthUserGrantRoleRequest,
         changes: &mut Changes,
@@ -116,7 +116,7 @@ impl Auth {
         Ok(())
     }
 
-    pub(in crate::state) fn revoke_role(
+    pub(crate) fn revoke_role(
         &mut self,
         request: &AuthUserRevokeRoleRequest,
         changes: &mut Changes,
@@ -134,7 +134,7 @@ impl Auth {
         Ok(())
     }
 
-    pub(in crate::state) fn add_role(&mut self, name: &str, changes: &mut Changes) -> Changed {
+    pub(crate) fn add_role(&mut self, name: &str, changes: &mut Changes) -> Changed {
         if name.is_empty() {
             return Err(ApplyError::RoleEmpty);
         }
@@ -147,7 +147,7 @@ impl Auth {
         Ok(())
     }
 
-    pub(in crate::state) fn delete_role(&mut self, name: &str, changes: &mut Changes) -> Changed {
+    pub(crate) fn delete_role(&mut self, name: &str, changes: &mut Changes) -> Changed {
         if self.enabled && name == ROOT {
             return Err(ApplyError::InvalidAuthMgmt);
         }
@@ -158,7 +158,7 @@ impl Auth {
         Ok(())
     }
 
-    pub(in crate::state) fn grant_permission(
+    pub(crate) fn grant_permission(
         &mut self,
         request: &AuthRoleGrantPermissionRequest,
         changes: &mut Changes,
@@ -172,7 +172,7 @@ impl Auth {
         Ok(())
     }
 
-    pub(in crate::state) fn revoke_permission(
+    pub(crate) fn revoke_permission(
         &mut self,
         request: &AuthRoleRevokePermissionRequest,
         changes: &mut Changes,

@@ -16,7 +16,7 @@ pub use change::has_no_password;
 pub use store::Auth;
 pub(super) use store::KeyAccess;
 
-use crate::proto::internal::Request;
+use etcd_proto::internal::Request;
 
 /// The name of the user, and of the role, that may do everything.
 pub const ROOT: &str = "root";
@@ -38,7 +38,7 @@ pub enum Caller {
 
 impl Caller {
     /// Who made this request, as recorded in its Raft log entry.
-    pub(crate) fn of(request: &Request) -> Self {
+    pub fn of(request: &Request) -> Self {
         if request.internal {
             return Self::Member;
         }

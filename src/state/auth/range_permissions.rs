@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::types::range::{KeyRange, UNBOUNDED, next_key};
+use etcd_base::types::range::{KeyRange, UNBOUNDED, next_key};
 
 /// A set of keys as sorted half-open intervals that neither overlap nor touch. An end of `None` is
 /// unbounded.
@@ -76,7 +76,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::state::proptest_config;
+    use etcd_test_support::proptest_config;
 
     fn set(parts: &[(&'static str, &'static str)]) -> Intervals {
         let parts: Vec<(Bytes, Bytes)> =

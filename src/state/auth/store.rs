@@ -9,12 +9,12 @@ use super::name_map::NameMap;
 use super::range_permissions::Intervals;
 use super::stored_role::{Edit, StoredRole};
 use super::{Caller, ROOT};
-use crate::proto::authpb::permission::Type;
-use crate::proto::authpb::{Permission, Role, User};
-use crate::state::error::ApplyError;
-use crate::state::persistence::changes::Changes;
-use crate::storage::engine::Space;
-use crate::types::range::KeyRange;
+use crate::error::ApplyError;
+use crate::persistence::changes::Changes;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::authpb::permission::Type;
+use etcd_proto::authpb::{Permission, Role, User};
+use etcd_storage::engine::Space;
 
 /// The auth revision of a store that never had users or roles.
 const FIRST_REVISION: u64 = 1;
@@ -55,27 +55,27 @@ struct UserEntry {
 
 /// The key ranges that a user may read and write, merged over all its roles.
 #[derive(Debug)]
-pub(in crate::state) struct RangePermissions {
+pub(crate) struct RangePermissions {
     read: Intervals,
     write: Intervals,
 }
 
 /// A caller's access to keys: unrestricted, or limited to what its roles grant.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::state) enum KeyAccess<'a> {
+pub(crate) enum KeyAccess<'a> {
     All,
     Some(&'a RangePermissions),
 }
 
 impl KeyAccess<'_> {
-    pub(in crate::state) fn may_read(self, key: &[u8], range_end: &[u8]) -> bool {
+    pub(crate) fn may_read(self, key: &[u8], range_end: &[u8]) -> bool {
         match self {
             Self::All => true,
             Self::Some(permissions) => permissions.read.cover(key, range_end),
         }
     }
 
-    pub(in crate::state) fn may_write(self, key: &[u8], range_end: &[u8]) -> bool {
+    pub(crate) fn may_write(self, key: &[u8], range_end: &[u8]) -> bool {
         match self {
             Self::All => true,
             Self::Some(permissions) => permissions.write.cover(key, range_end),
@@ -124,13 +124,13 @@ impl Auth {
         self.roles.names()
     }
 
-    pub(in crate::state) fn has_role(&self, caller: &Caller, role: &str) -> bool {
+    pub(crate) fn has_role(&self, caller: &Caller, role: &str) -> bool {
         let user = caller.name().and_then(|name| self.user(name));
         user.is_some_and(|user| holds(user, role))
     }
 
     /// Checks that the caller is a member or has the root role.
-    pub(in crate::state) fn check_root(&self, caller: &Caller) -> Result<(), ApplyError> {
+    pub(crate) fn check_root(&self, caller: &Caller) -> Result<(), ApplyError> {
         let name = match caller {
             Caller::Member => return Ok(()),
             Caller::User { name, .. } if !name.is_empty() => name,
@@ -142,10 +142,7 @@ impl Auth {
 
     /// Resolves a caller's access to keys. Fails if it has not logged in, or did so before the last
     /// change to users or roles.
-    pub(in crate::state) fn key_access(
-        &self,
-        caller: &Caller,
-    ) -> Result<KeyAccess<'_>, ApplyError> {
+    pub(crate) fn key_access(&self, caller: &Caller) -> Result<KeyAccess<'_>, ApplyError> {
         let (name, revision) = match caller {
             Caller::Member => return Ok(KeyAccess::All),
             Caller::Nobody => return Err(ApplyError::UserEmpty),
@@ -312,14 +309,14 @@ impl Auth {
     }
 
     /// Replaces the auth revision. That stays out of the hashes, as releases before 0.12.0 skip it.
-    pub(in crate::state) fn set_revision(&mut self, revision: u64, changes: &mut Changes) {
+    pub(crate) fn set_revision(&mut self, revision: u64, changes: &mut Changes) {
         self.revision = revision;
         changes.unhashed_batch().put(Space::Auth, REVISION_KEY, &revision.to_be_bytes());
     }
 
     /// Fills an empty auth store with imported users and roles and stages them. Fails if a size
     /// limit is exceeded.
-    pub(in crate::state) fn import(
+    pub(crate) fn import(
         &mut self,
         users: &[User],
         roles: &[Role],
@@ -345,7 +342,7 @@ impl Auth {
     }
 
     /// Loads one stored auth record. Returns `false` if it is malformed.
-    pub(in crate::state) fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
+    pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
         match key {
             ENABLED_KEY => {
                 self.enabled = value == [1];

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use prost::Message;
 
-use crate::proto::authpb::{Permission, Role};
+use etcd_proto::authpb::{Permission, Role};
 
 #[derive(Clone, Debug)]
 pub(super) struct StoredRole {

@@ -15,17 +15,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::content::ContentHash;
 use super::recent::RecentHashes;
 use super::rolling::AppliedHash;
-use crate::lifecycle::{Baseline, Content};
-use crate::proto::authpb::{Permission, User};
-use crate::proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
-use crate::proto::internal::request::Op;
-use crate::state::auth::Auth;
-use crate::state::command::Payload;
-use crate::state::error::StateError;
-use crate::state::mvcc::index::Root;
-use crate::state::mvcc::record;
-use crate::state::published::Published;
-use crate::storage::engine::{Space, View};
+use crate::auth::Auth;
+use crate::command::Payload;
+use crate::error::StateError;
+use crate::mvcc::index::Root;
+use crate::mvcc::record;
+use crate::published::Published;
+use etcd_lifecycle::{Baseline, Content};
+use etcd_proto::authpb::{Permission, User};
+use etcd_proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
+use etcd_proto::internal::request::Op;
+use etcd_storage::engine::{Space, View};
 
 /// After this time, a member that has failed to read a baseline needs a new one.
 const RETRY: Duration = Duration::from_secs(600);
@@ -47,7 +47,7 @@ pub fn baseline_request(passwords: Passwords) -> Op {
 }
 
 /// The baseline that an entry requests, if any.
-pub(in crate::state) fn requested(payload: &Payload) -> Option<Passwords> {
+pub(crate) fn requested(payload: &Payload) -> Option<Passwords> {
     let Payload::Batch(batch) = payload else { return None };
     batch.requests.iter().find_map(|request| {
         let op = request.op.as_ref().filter(|op| matches!(op, Op::LeaseCheckpoint(_)))?;
@@ -68,7 +68,7 @@ pub struct BaselineSource {
 }
 
 impl BaselineSource {
-    pub(in crate::state) fn new(state: &Published, passwords: Passwords) -> Self {
+    pub(crate) fn new(state: &Published, passwords: Passwords) -> Self {
         Self {
             index: state.applied,
             revision: state.revision,
@@ -85,10 +85,7 @@ impl BaselineSource {
 
     /// Reads every record; `None` once `is_wanted` is false. The items are summed, so their order does
     /// not count, and neither does the history, which compactions delete at different times.
-    pub(in crate::state) fn hash(
-        &self,
-        is_wanted: impl Fn() -> bool,
-    ) -> Result<Option<u64>, StateError> {
+    pub(crate) fn hash(&self, is_wanted: impl Fn() -> bool) -> Result<Option<u64>, StateError> {
         let mut sum = self.hash_auth().wrapping_add(item(0, &[&self.revision.to_be_bytes()]));
         for pair in self.view.scan(Space::Leases, Bound::Unbounded, Bound::Unbounded) {
             // Only the ID: each member of the Go etcd raises a TTL to its own minimum.
@@ -135,7 +132,7 @@ fn item(kind: u64, fields: &[&[u8]]) -> u64 {
 }
 
 /// The newest content hashes and their baseline, which the state machine shares with its readers.
-pub(in crate::state) struct Comparable {
+pub(crate) struct Comparable {
     recent: RecentHashes,
     newest: Mutex<Newest>,
     is_requested: Notify,
@@ -156,7 +153,7 @@ impl Newest {
 }
 
 impl Comparable {
-    pub(in crate::state) fn new(hash: ContentHash, applied: u64) -> Self {
+    pub(crate) fn new(hash: ContentHash, applied: u64) -> Self {
         Self {
             recent: RecentHashes::new(hash.at(applied)),
             newest: Mutex::new(Newest::stored(hash)),
@@ -165,24 +162,24 @@ impl Comparable {
     }
 
     /// Takes over the hash of a snapshot that was installed.
-    pub(in crate::state) fn restart(&self, hash: ContentHash, applied: u64) {
+    pub(crate) fn restart(&self, hash: ContentHash, applied: u64) {
         let mut newest = self.newest.lock();
         self.recent.restart(hash.at(applied));
         *newest = Newest::stored(hash);
     }
 
-    pub(in crate::state) fn add(&self, entries: &[AppliedHash]) {
+    pub(crate) fn add(&self, entries: &[AppliedHash]) {
         self.recent.add(entries);
     }
 
-    pub(in crate::state) fn begin(&self, source: BaselineSource) {
+    pub(crate) fn begin(&self, source: BaselineSource) {
         let since = source.index;
         *self.newest.lock() =
             Newest { since, baseline: Baseline::Reading, source: Some(source), failed: None };
         self.is_requested.notify_one();
     }
 
-    pub(in crate::state) async fn next_source(&self) -> BaselineSource {
+    pub(crate) async fn next_source(&self) -> BaselineSource {
         loop {
             let source = self.newest.lock().source.take();
             match source {
@@ -193,12 +190,12 @@ impl Comparable {
     }
 
     /// The baseline at `since`, unless a newer one has replaced it.
-    pub(in crate::state) fn baseline(&self, since: u64) -> Option<Baseline> {
+    pub(crate) fn baseline(&self, since: u64) -> Option<Baseline> {
         let newest = self.newest.lock();
         (newest.since == since).then_some(newest.baseline)
     }
 
-    pub(in crate::state) fn finish(&self, since: u64, baseline: Baseline) {
+    pub(crate) fn finish(&self, since: u64, baseline: Baseline) {
         let mut newest = self.newest.lock();
         if newest.since == since {
             newest.baseline = baseline;
@@ -207,7 +204,7 @@ impl Comparable {
     }
 
     /// The hash is that after the entry `index`.
-    pub(in crate::state) fn content(&self, applied: u64, index: u64) -> Content {
+    pub(crate) fn content(&self, applied: u64, index: u64) -> Content {
         let newest = self.newest.lock();
         let hash = self.recent.at(index).filter(|it| it.since == newest.since).map(|it| it.hash);
         let is_due = newest.failed.is_some_and(|failed| failed.elapsed() > RETRY);

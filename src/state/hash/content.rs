@@ -8,25 +8,25 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::rolling::{AppliedHash, Change};
-use crate::lifecycle::Baseline;
-use crate::state::error::StateError;
-use crate::state::persistence::progress::damaged;
-use crate::storage::engine::{Batch, Engine, Space};
+use crate::error::StateError;
+use crate::persistence::progress::damaged;
+use etcd_lifecycle::Baseline;
+use etcd_storage::engine::{Batch, Engine, Space};
 
 const KEY: &[u8] = b"content_hash";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::state) struct ContentHash {
+pub(crate) struct ContentHash {
     /// The index after which the hash begins.
-    pub(in crate::state) since: u64,
+    pub(crate) since: u64,
     hash: u64,
     /// The hash of the state at `since`, once it has been read.
-    pub(in crate::state) baseline: Option<u64>,
+    pub(crate) baseline: Option<u64>,
 }
 
 impl ContentHash {
     /// Begins after the entry `since`. Before the first entry there is nothing to read.
-    pub(in crate::state) fn after(since: u64) -> Self {
+    pub(crate) fn after(since: u64) -> Self {
         Self { since, hash: 0, baseline: (since == 0).then_some(0) }
     }
 
@@ -49,7 +49,7 @@ impl ContentHash {
         self.hash = xxh3_64_with_seed(value, key);
     }
 
-    pub(in crate::state) fn at(self, applied: u64) -> AppliedHash {
+    pub(crate) fn at(self, applied: u64) -> AppliedHash {
         AppliedHash { applied, since: self.since, hash: self.hash }
     }
 
@@ -65,7 +65,7 @@ impl ContentHash {
     }
 
     /// Also returns the index that the hash covers.
-    pub(in crate::state) fn decode(bytes: &Bytes) -> Option<(u64, Self)> {
+    pub(crate) fn decode(bytes: &Bytes) -> Option<(u64, Self)> {
         let ([applied, since, hash, baseline @ ..], []) = bytes.as_chunks::<8>() else {
             return None;
         };

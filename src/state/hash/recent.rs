@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-use crate::state::hash::rolling::AppliedHash;
+use crate::hash::rolling::AppliedHash;
 
 /// Number of Raft entries whose state hash is kept: a few seconds of a busy cluster, in 64 KiB.
 const LENGTH: usize = 8192;
 
 /// The rolling state hash after each recent Raft entry. Written once per applied batch.
 #[derive(Debug)]
-pub(in crate::state) struct RecentHashes {
+pub(crate) struct RecentHashes {
     inner: Mutex<Inner>,
 }
 
@@ -24,17 +24,17 @@ struct Inner {
 }
 
 impl RecentHashes {
-    pub(in crate::state) fn new(at: AppliedHash) -> Self {
+    pub(crate) fn new(at: AppliedHash) -> Self {
         Self { inner: Mutex::new(Inner::begin(at)) }
     }
 
     /// Discards the remembered state hashes and starts again at `at`, after a snapshot install.
-    pub(in crate::state) fn restart(&self, at: AppliedHash) {
+    pub(crate) fn restart(&self, at: AppliedHash) {
         *self.inner.lock() = Inner::begin(at);
     }
 
     /// Remembers the rolling state hash after each Raft entry of a batch, in index order.
-    pub(in crate::state) fn add(&self, entries: &[AppliedHash]) {
+    pub(crate) fn add(&self, entries: &[AppliedHash]) {
         let mut inner = self.inner.lock();
         for entry in entries {
             if entry.applied != inner.newest.applied + 1 || entry.since != inner.newest.since {
@@ -49,7 +49,7 @@ impl RecentHashes {
     }
 
     /// The rolling state hash after a Raft entry; `None` if it is too old or not applied yet.
-    pub(in crate::state) fn at(&self, applied: u64) -> Option<AppliedHash> {
+    pub(crate) fn at(&self, applied: u64) -> Option<AppliedHash> {
         let inner = self.inner.lock();
         let back = usize::try_from(inner.newest.applied.checked_sub(applied)?).ok()?;
         let position = inner.hashes.len().checked_sub(1)?.checked_sub(back)?;
@@ -58,7 +58,7 @@ impl RecentHashes {
     }
 
     /// Index of the oldest Raft entry whose rolling state hash is remembered.
-    pub(in crate::state) fn oldest(&self) -> u64 {
+    pub(crate) fn oldest(&self) -> u64 {
         let inner = self.inner.lock();
         let before = inner.hashes.len().saturating_sub(1) as u64;
         inner.newest.applied.saturating_sub(before)

@@ -26,13 +26,13 @@ pub struct Hash {
 const LENGTH: usize = 10;
 
 #[derive(Debug, Default)]
-pub(in crate::state) struct ReportedHashes {
+pub(crate) struct ReportedHashes {
     hashes: Mutex<VecDeque<Hash>>,
 }
 
 impl ReportedHashes {
     /// Caches a hash, replacing an earlier one of the same revision.
-    pub(in crate::state) fn note(&self, hash: Hash) {
+    pub(crate) fn note(&self, hash: Hash) {
         let mut hashes = self.hashes.lock();
         hashes.retain(|known| known.revision != hash.revision);
         hashes.push_back(hash);
@@ -41,12 +41,12 @@ impl ReportedHashes {
         }
     }
 
-    pub(in crate::state) fn at(&self, revision: i64) -> Option<Hash> {
+    pub(crate) fn at(&self, revision: i64) -> Option<Hash> {
         self.hashes.lock().iter().find(|known| known.revision == revision).copied()
     }
 
     /// Empties the cache after a snapshot has replaced the state.
-    pub(in crate::state) fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.hashes.lock().clear();
     }
 }

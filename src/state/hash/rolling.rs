@@ -8,9 +8,9 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::content::ContentHash;
-use crate::state::error::StateError;
-use crate::state::persistence::progress::{Progress, damaged};
-use crate::storage::engine::{Batch, Engine, Space};
+use crate::error::StateError;
+use crate::persistence::progress::{Progress, damaged};
+use etcd_storage::engine::{Batch, Engine, Space};
 
 /// The rolling hash at one Raft index. Two are comparable only if `applied` and `since` are equal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,14 +25,14 @@ pub struct AppliedHash {
 
 /// The current value of the rolling hash, and of the content hash, which sees the same changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::state) struct RollingHash {
+pub(crate) struct RollingHash {
     since: u64,
     hash: u64,
-    pub(in crate::state) content: ContentHash,
+    pub(crate) content: ContentHash,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::state) enum Change {
+pub(crate) enum Change {
     Put(Space),
     Delete(Space),
     /// A compaction was accepted. Its later deletions are not hashed, because their timing differs
@@ -59,7 +59,7 @@ const KEY: &[u8] = b"rolling_hash";
 impl RollingHash {
     /// Loads the rolling hash. It restarts at the applied index if it is missing or stale, which
     /// means that an earlier release without it has run.
-    pub(in crate::state) fn load(engine: &Engine, progress: &Progress) -> Result<Self, StateError> {
+    pub(crate) fn load(engine: &Engine, progress: &Progress) -> Result<Self, StateError> {
         let Some(bytes) = engine.get(Space::Meta, KEY)? else { return Ok(Self::after(progress)) };
         let stored =
             Self::decode(&bytes).ok_or_else(|| damaged("the record of the hash", &bytes))?;
@@ -70,11 +70,11 @@ impl RollingHash {
     }
 
     /// Starts a new rolling hash after the entries applied so far.
-    pub(in crate::state) fn after(progress: &Progress) -> Self {
+    pub(crate) fn after(progress: &Progress) -> Self {
         Self { since: progress.applied, hash: 0, content: ContentHash::after(progress.applied) }
     }
 
-    pub(in crate::state) fn add(&mut self, change: Change, key: &[u8], value: &[u8]) {
+    pub(crate) fn add(&mut self, change: Change, key: &[u8], value: &[u8]) {
         self.content.add(change, key, value);
         // Hash key and value separately, so that moving bytes from one to the other changes the
         // result.
@@ -83,11 +83,11 @@ impl RollingHash {
     }
 
     /// Labels the current rolling hash with the Raft index `applied`.
-    pub(in crate::state) fn at(self, applied: u64) -> AppliedHash {
+    pub(crate) fn at(self, applied: u64) -> AppliedHash {
         AppliedHash { applied, since: self.since, hash: self.hash }
     }
 
-    pub(in crate::state) fn store(self, applied: u64, batch: &mut Batch) {
+    pub(crate) fn store(self, applied: u64, batch: &mut Batch) {
         let mut bytes = [0; 24];
         bytes[..8].copy_from_slice(&applied.to_be_bytes());
         bytes[8..16].copy_from_slice(&self.since.to_be_bytes());
@@ -96,7 +96,7 @@ impl RollingHash {
         self.content.store(applied, batch);
     }
 
-    pub(in crate::state) fn decode(bytes: &Bytes) -> Option<AppliedHash> {
+    pub(crate) fn decode(bytes: &Bytes) -> Option<AppliedHash> {
         let (applied, rest) = bytes.split_first_chunk::<8>()?;
         let (since, hash) = rest.split_first_chunk::<8>()?;
         Some(AppliedHash {

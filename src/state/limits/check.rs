@@ -1,8 +1,8 @@
 //! What makes a limit valid.
 
-use crate::proto::load::subject::Kind;
-use crate::proto::load::{Limit, Subject};
-use crate::state::auth::ROOT;
+use crate::auth::ROOT;
+use etcd_proto::load::subject::Kind;
+use etcd_proto::load::{Limit, Subject};
 
 /// Max number of limits. It also bounds the series of their metrics.
 pub const MAX_LIMITS: usize = 1024;

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::quotas::{Quota, Quotas};
-use crate::proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
-use crate::state::mvcc::index::Root;
-use crate::types::range::{KeyRange, next_key};
+use crate::mvcc::index::Root;
+use etcd_base::types::range::{KeyRange, next_key};
+use etcd_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
 /// One step of a request that is valid otherwise.
 #[derive(Clone, Copy)]
-pub(in crate::state) enum Write<'a> {
+pub(crate) enum Write<'a> {
     Put(&'a PutRequest),
     Delete(&'a DeleteRangeRequest),
 }
@@ -27,11 +27,7 @@ pub struct Exceeded {
 }
 
 /// The quotas whose prefixes `writes` would grow and leave above the quota, ascending.
-pub(in crate::state) fn exceeded(
-    quotas: &Quotas,
-    root: &Root,
-    writes: &[Write<'_>],
-) -> Vec<Exceeded> {
+pub(crate) fn exceeded(quotas: &Quotas, root: &Root, writes: &[Write<'_>]) -> Vec<Exceeded> {
     let (puts, deleted) = net(quotas, root, writes);
     // The bytes that puts add and replace below each prefix.
     let mut changes: BTreeMap<usize, (&Quota, u64, u64)> = BTreeMap::new();

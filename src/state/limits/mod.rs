@@ -17,9 +17,9 @@ pub(super) use growth::{Write, exceeded};
 pub(super) use quotas::Quotas;
 
 use super::persistence::changes::Changes;
-use crate::proto::load::Limit;
-use crate::proto::load::subject::Kind;
-use crate::storage::engine::Space;
+use etcd_proto::load::Limit;
+use etcd_proto::load::subject::Kind;
+use etcd_storage::engine::Space;
 
 /// The prefix of the limits' storage keys. They are kept beside the users, because encryption
 /// hides the keys of that keyspace, and because a release that would ignore them refuses such a key.

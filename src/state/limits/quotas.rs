@@ -4,35 +4,35 @@ use std::{iter, slice};
 
 use bytes::Bytes;
 
-use crate::proto::load::subject::Kind;
-use crate::proto::load::{Limit, Subject};
-use crate::types::range::KeyRange;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::load::subject::Kind;
+use etcd_proto::load::{Limit, Subject};
 
 #[derive(Clone, Debug)]
-pub(in crate::state) struct Quota {
-    pub(in crate::state) limit: Limit,
+pub(crate) struct Quota {
+    pub(crate) limit: Limit,
     /// The keys below the prefix.
-    pub(in crate::state) range: KeyRange,
+    pub(crate) range: KeyRange,
     /// The position of the longest other prefix that this one begins with.
     outer: Option<usize>,
 }
 
 impl Quota {
-    pub(in crate::state) fn prefix(&self) -> &Bytes {
+    pub(crate) fn prefix(&self) -> &Bytes {
         self.range.start()
     }
 }
 
 /// Ascending by prefix, so each quota is followed by those nested in it.
 #[derive(Clone, Debug, Default)]
-pub(in crate::state) struct Quotas(Vec<Quota>);
+pub(crate) struct Quotas(Vec<Quota>);
 
 impl Quotas {
-    pub(in crate::state) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(in crate::state) fn iter(&self) -> slice::Iter<'_, Quota> {
+    pub(crate) fn iter(&self) -> slice::Iter<'_, Quota> {
         self.0.iter()
     }
 

@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::Machine;
-use crate::lifecycle::Baseline;
-use crate::state::apply::deferred_reads::INLINE_READ_BYTES;
-use crate::state::apply::{self, TokenEvent};
-use crate::state::command::{Entry, Payload};
-use crate::state::error::StateError;
-use crate::state::hash::baseline::{self, BaselineSource};
-use crate::state::hash::content::ContentHash;
-use crate::state::hash::rolling::AppliedHash;
-use crate::state::mvcc::read::ByteBudget;
-use crate::state::outcome::Outcome;
-use crate::state::persistence::changes::Changes;
-use crate::state::persistence::progress;
-use crate::storage::engine::Batch;
+use crate::apply::deferred_reads::INLINE_READ_BYTES;
+use crate::apply::{self, TokenEvent};
+use crate::command::{Entry, Payload};
+use crate::error::StateError;
+use crate::hash::baseline::{self, BaselineSource};
+use crate::hash::content::ContentHash;
+use crate::hash::rolling::AppliedHash;
+use crate::mvcc::read::ByteBudget;
+use crate::outcome::Outcome;
+use crate::persistence::changes::Changes;
+use crate::persistence::progress;
+use etcd_lifecycle::Baseline;
+use etcd_storage::engine::Batch;
 
 impl Machine {
     /// Applies entries in order, usually in one storage batch, skipping those already applied. Returns the

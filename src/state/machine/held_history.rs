@@ -1,11 +1,11 @@
-//! Where the state machine takes and obeys [holds](crate::state::mvcc::holds) on its history.
+//! Where the state machine takes and obeys [holds](crate::mvcc::holds) on its history.
 
 use std::time::Instant;
 
-use crate::proto::etcdserverpb::AlarmType;
-use crate::state::machine::Machine;
-use crate::state::mvcc::compaction::{Scope, Sweep};
-use crate::state::outcome::Outcome;
+use crate::machine::Machine;
+use crate::mvcc::compaction::{Scope, Sweep};
+use crate::outcome::Outcome;
+use etcd_proto::etcdserverpb::AlarmType;
 
 impl Machine {
     pub(super) fn hold_deferred_reads(&self, outcome: &mut Outcome) {

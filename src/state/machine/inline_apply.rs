@@ -1,14 +1,14 @@
 //! Recognizes requests that take only microseconds, so that they can be applied without a thread
 //! switch.
 
-use crate::proto::etcdserverpb::compare::CompareTarget;
-use crate::proto::etcdserverpb::request_op::Request as OpRequest;
-use crate::proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ProposalBatch, Request};
-use crate::state::apply::branch;
-use crate::state::machine::Machine;
-use crate::types::ids::LeaseId;
+use crate::apply::branch;
+use crate::machine::Machine;
+use etcd_base::types::ids::LeaseId;
+use etcd_proto::etcdserverpb::compare::CompareTarget;
+use etcd_proto::etcdserverpb::request_op::Request as OpRequest;
+use etcd_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ProposalBatch, Request};
 
 /// Max Txn comparisons, or operations per branch on average, to apply without a thread switch.
 const MAX_OPS: usize = 4;

@@ -34,12 +34,12 @@ use super::reader::Reader;
 use super::shared::Shared;
 use super::snapshot::receive::SnapshotInbox;
 use super::snapshot::replaced_states::ReplacedStates;
-use crate::failpoint::{self, Point};
-use crate::storage::encryption::Cipher;
-use crate::storage::engine::Engine;
-use crate::tasks::Supervisor;
-use crate::telemetry::metrics::Registry;
-use crate::types::clock::unix_time;
+use etcd_base::failpoint::{self, Point};
+use etcd_base::tasks::Supervisor;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::clock::unix_time;
+use etcd_storage::encryption::Cipher;
+use etcd_storage::engine::Engine;
 
 use options::Options;
 

@@ -4,18 +4,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::failpoint::scaled;
-use crate::state::mvcc::compaction::CompactionThrottle;
-use crate::state::snapshot::receive::SnapshotInbox;
-use crate::tasks::Supervisor;
-use crate::tokens::SimpleTokens;
+use crate::logins::SimpleTokens;
+use crate::mvcc::compaction::CompactionThrottle;
+use crate::snapshot::receive::SnapshotInbox;
+use etcd_base::failpoint::scaled;
+use etcd_base::tasks::Supervisor;
 
 /// etcd's default for how long an unused token is valid.
 const TOKEN_TTL: Duration = Duration::from_secs(300);
 /// Records between index checkpoints: less than a second of replay at startup.
 const CHECKPOINT_INTERVAL: u64 = 250_000;
 
-/// Options of a [`Machine`](crate::state::Machine). Only `quota` and `tolerates_excess` affect the
+/// Options of a [`Machine`](crate::Machine). Only `quota` and `tolerates_excess` affect the
 /// result of applying an entry, so they should be the same on every member, as in etcd.
 #[derive(Clone)]
 pub struct Options {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::state::quota::reported_size;
-use crate::telemetry::metrics::{Histogram, IntCounter, IntGauge, Registry, buckets};
+use crate::quota::reported_size;
+use etcd_base::telemetry::metrics::{Histogram, IntCounter, IntGauge, Registry, buckets};
 
 #[derive(Clone)]
-pub(in crate::state) struct DiskMetrics {
+pub(crate) struct DiskMetrics {
     commit: Histogram,
     deletion: Histogram,
     deleted: IntCounter,
@@ -72,13 +72,13 @@ impl DiskMetrics {
     }
 
     /// A large commit counts as one for each MiB, because alerts expect etcd's small commits.
-    pub(in crate::state) fn committed(&self, took: Duration, bytes: u64) {
+    pub(crate) fn committed(&self, took: Duration, bytes: u64) {
         let parts = (bytes >> 20).max(1);
         (0..parts).for_each(|_| self.commit.observe(took.as_secs_f64() / parts as f64));
     }
 
     /// Records the size and duration of one batch of a compaction's deletions.
-    pub(in crate::state) fn deleted(&self, took: Duration, records: u64) {
+    pub(crate) fn deleted(&self, took: Duration, records: u64) {
         self.deletion.observe(took.as_secs_f64() * 1000.0);
         self.deleted.inc_by(records);
     }
@@ -95,23 +95,23 @@ impl DiskMetrics {
 
     /// Sets the gauge of on-disk size, to at least the size in use: data in memtables has no disk
     /// space yet.
-    pub(in crate::state) fn allocated(&self, bytes: u64) {
+    pub(crate) fn allocated(&self, bytes: u64) {
         self.allocated.set(reported_size(bytes).max(self.in_use.get()));
     }
 
     /// Records how long a snapshot of the state was held open.
-    pub(in crate::state) fn held(&self, took: Duration) {
+    pub(crate) fn held(&self, took: Duration) {
         self.image.observe(took.as_secs_f64());
     }
 
     /// Records the total time to receive a snapshot from another member, and the time of its final
     /// sync.
-    pub(in crate::state) fn received(&self, took: Duration, sync: Duration) {
+    pub(crate) fn received(&self, took: Duration, sync: Duration) {
         self.received.observe(took.as_secs_f64());
         self.received_sync.observe(sync.as_secs_f64());
     }
 
-    pub(in crate::state) fn snapshot(&self, took: Duration) {
+    pub(crate) fn snapshot(&self, took: Duration) {
         self.snapshot_sync.observe(took.as_secs_f64());
         self.snapshot_save.observe(took.as_secs_f64());
     }

@@ -2,10 +2,10 @@
 
 use parking_lot::Mutex;
 
-use crate::state::membership::LastBackup;
-use crate::telemetry::metrics::{IntGaugeVec, Registry};
+use crate::membership::LastBackup;
+use etcd_base::telemetry::metrics::{IntGaugeVec, Registry};
 
-pub(in crate::state) struct BackupMetric {
+pub(crate) struct BackupMetric {
     time: IntGaugeVec,
     shown: Mutex<Option<LastBackup>>,
 }
@@ -20,7 +20,7 @@ impl BackupMetric {
         Self { time, shown: Mutex::default() }
     }
 
-    pub(in crate::state) fn show(&self, backup: Option<LastBackup>) {
+    pub(crate) fn show(&self, backup: Option<LastBackup>) {
         let mut shown = self.shown.lock();
         if *shown == backup {
             return;

@@ -21,13 +21,13 @@ use super::outcome::Outcome;
 use super::published::Published;
 use super::request_text::{KINDS, kind};
 use super::response::Response;
-use crate::proto::etcdserverpb::AlarmType;
-use crate::proto::internal::Request;
-use crate::proto::mvccpb::event::EventType;
-use crate::telemetry::metrics::{
+use etcd_base::telemetry::metrics::{
     Histogram, IntCounter, IntGauge, IntGaugeVec, Registry, Timed, buckets,
 };
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::etcdserverpb::AlarmType;
+use etcd_proto::internal::Request;
+use etcd_proto::mvccpb::event::EventType;
 
 pub(super) struct Metrics {
     applies: Timed<KINDS>,

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::state::limits::Exceeded;
-use crate::state::published::Published;
-use crate::telemetry::metrics::{IntCounterVec, IntGaugeVec, Registry};
-use crate::telemetry::rate_limited_log::RateLimitedLog;
-use crate::types::go_formats::escape;
+use crate::limits::Exceeded;
+use crate::published::Published;
+use etcd_base::telemetry::metrics::{IntCounterVec, IntGaugeVec, Registry};
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::go_formats::escape;
 
 const REFUSED: &str = "refused";
 const LOGGED: &str = "logged";
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(in crate::state) struct QuotaMetrics {
+pub(crate) struct QuotaMetrics {
     quota: IntGaugeVec,
     used: IntGaugeVec,
     exceeded: IntCounterVec,
@@ -48,7 +48,7 @@ impl QuotaMetrics {
     }
 
     /// Sets the gauges, and removes the series of deleted quotas.
-    pub(in crate::state) fn refresh(&self, state: &Published) {
+    pub(crate) fn refresh(&self, state: &Published) {
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let mut labels = self.labels.lock();
         let mut current = BTreeSet::new();
@@ -74,7 +74,7 @@ impl QuotaMetrics {
         *labels = current;
     }
 
-    pub(in crate::state) fn count(&self, exceeded: &Exceeded, user: &str) {
+    pub(crate) fn count(&self, exceeded: &Exceeded, user: &str) {
         let prefix = escape(&exceeded.prefix);
         let action = if exceeded.log_only { LOGGED } else { REFUSED };
         self.log.log(|suppressed| {

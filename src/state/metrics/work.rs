@@ -1,21 +1,21 @@
 //! Operation counters as etcd keeps them: by MVCC operations, of which one request may need
 //! several, and by MVCC transactions, of which a request that compares and then writes needs two.
 
-use crate::telemetry::metrics::{IntCounter, Registry};
+use etcd_base::telemetry::metrics::{IntCounter, Registry};
 
 /// Operation counts of one MVCC transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::state) struct OpCounts {
+pub(crate) struct OpCounts {
     /// Number of range reads, including those for comparisons and previous values.
-    pub(in crate::state) ranges: u64,
-    pub(in crate::state) puts: u64,
+    pub(crate) ranges: u64,
+    pub(crate) puts: u64,
     /// Delete operations, regardless of how many keys each removed.
-    pub(in crate::state) deletes: u64,
+    pub(crate) deletes: u64,
 }
 
 /// Operation counts that have not been added to the metrics yet.
 #[derive(Debug, Default)]
-pub(in crate::state) struct OpTotals {
+pub(crate) struct OpTotals {
     ranges: u64,
     deletes: u64,
     txns: u64,
@@ -23,7 +23,7 @@ pub(in crate::state) struct OpTotals {
 
 impl OpTotals {
     /// Adds one MVCC transaction. It counts as a `txn` only if it has several operations.
-    pub(in crate::state) fn add(&mut self, work: OpCounts) {
+    pub(crate) fn add(&mut self, work: OpCounts) {
         self.ranges += work.ranges;
         self.deletes += work.deletes;
         self.txns += u64::from(work.ranges + work.puts + work.deletes > 1);

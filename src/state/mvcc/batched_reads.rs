@@ -10,9 +10,9 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::record::{Accept, Fetch, Records, StoredKey, weight};
-use crate::state::error::{ReadError, StateError};
-use crate::storage::engine::{Batch, Space};
-use crate::types::revision::Revision;
+use crate::error::{ReadError, StateError};
+use etcd_base::types::revision::Revision;
+use etcd_storage::engine::{Batch, Space};
 
 /// Records that a scan may skip to reach the next wanted one. A point lookup costs about eight scan
 /// steps.
@@ -29,7 +29,7 @@ pub(super) fn fetch_each<T>(
 }
 
 /// Like [`Fetch::fetch_each`], for records that are read once: none is added to the value cache.
-pub(in crate::state) fn fetch_uncached<T>(
+pub(crate) fn fetch_uncached<T>(
     records: &Records,
     at: &[Revision],
     accept: &Accept<'_, T>,
@@ -77,7 +77,7 @@ fn fetch_with<T>(
 
 /// Stages the deletion of records, given in ascending order with their tombstone flags. Returns the
 /// bytes freed; records that are already gone count as zero.
-pub(in crate::state) fn delete_each(
+pub(crate) fn delete_each(
     records: &Records,
     at: &[(Revision, bool)],
     batch: &mut Batch,
@@ -150,9 +150,9 @@ fn scan<W, E: From<StateError>>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::mvcc::cache::ValueCache;
-    use crate::state::mvcc::record::read_key;
-    use crate::storage::engine::{Engine, Options};
+    use crate::mvcc::cache::ValueCache;
+    use crate::mvcc::record::read_key;
+    use etcd_storage::engine::{Engine, Options};
 
     /// Stores 300 transactions of up to 30 changes, with tombstones and with gaps as compaction
     /// leaves them. Each value is its revision as text.

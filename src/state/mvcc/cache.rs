@@ -13,7 +13,7 @@ use std::mem::{replace, take};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
 
 /// Number of cache shards: a power of two, large enough to make lock contention rare.
 const SHARDS: usize = 64;

@@ -12,9 +12,9 @@ use tokio::sync::oneshot;
 use super::holds::Delay;
 use super::index::{DeletionQueue, Dropped};
 use super::write::Writer;
-use crate::state::error::StateError;
-use crate::state::persistence::write_behind::WriteBehind;
-use crate::types::range::{KeyRange, V2_PREFIX};
+use crate::error::StateError;
+use crate::persistence::write_behind::WriteBehind;
+use etcd_base::types::range::{KeyRange, V2_PREFIX};
 
 /// Maximum leaves of the key index that one compaction step visits.
 const LEAVES: usize = 32;
@@ -43,7 +43,7 @@ impl Default for CompactionThrottle {
 
 /// Which keys a compaction covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state) enum Scope {
+pub(crate) enum Scope {
     All,
     /// Only the keys of the v2 API, whose history is compacted separately.
     V2,
@@ -58,10 +58,10 @@ impl Scope {
     }
 }
 
-pub(in crate::state) struct Sweep {
-    pub(in crate::state) at: i64,
-    pub(in crate::state) scope: Scope,
-    pub(in crate::state) delay: Delay,
+pub(crate) struct Sweep {
+    pub(crate) at: i64,
+    pub(crate) scope: Scope,
+    pub(crate) delay: Delay,
     from: Option<Bytes>,
     swept: bool,
     /// The records dropped from the last leaf that are not queued yet.
@@ -69,10 +69,10 @@ pub(in crate::state) struct Sweep {
     /// MVCC records that compaction has removed from the key index but not yet from disk.
     to_delete: DeletionQueue,
     /// Number of records removed from the key index.
-    pub(in crate::state) dropped: u64,
+    pub(crate) dropped: u64,
     under_way: Option<Deletion>,
-    pub(in crate::state) deleted: u64,
-    pub(in crate::state) begun: Instant,
+    pub(crate) deleted: u64,
+    pub(crate) begun: Instant,
     pace: CompactionThrottle,
     /// Records that may still be deleted before the next throttle pause.
     left: usize,
@@ -87,7 +87,7 @@ struct Deletion {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state) enum Step {
+pub(crate) enum Step {
     /// Part of the key index was searched for records to compact.
     Searched,
     /// Deleting a batch of compacted records has started.
@@ -100,12 +100,7 @@ pub(in crate::state) enum Step {
 }
 
 impl Sweep {
-    pub(in crate::state) fn new(
-        scope: Scope,
-        at: i64,
-        begun: Instant,
-        pace: CompactionThrottle,
-    ) -> Self {
+    pub(crate) fn new(scope: Scope, at: i64, begun: Instant, pace: CompactionThrottle) -> Self {
         let pace = CompactionThrottle { batch: pace.batch.max(1), ..pace };
         Self {
             at,
@@ -126,7 +121,7 @@ impl Sweep {
     }
 
     /// Does one bounded step of the compaction.
-    pub(in crate::state) fn step(
+    pub(crate) fn step(
         &mut self,
         now: Instant,
         writer: &mut Writer,

@@ -30,14 +30,14 @@ impl Hold {
 
 /// All holds on one store.
 #[derive(Default)]
-pub(in crate::state) struct Holds {
+pub(crate) struct Holds {
     all: Mutex<Vec<Weak<AtomicI64>>>,
     /// Whether compacted history was read since a [`Delay`] last checked.
     was_read: AtomicBool,
 }
 
 impl Holds {
-    pub(in crate::state) fn hold(&self, revision: i64) -> Hold {
+    pub(crate) fn hold(&self, revision: i64) -> Hold {
         let hold = Arc::new(AtomicI64::new(revision));
         let mut all = self.all.lock();
         if all.len() == all.capacity() {
@@ -48,7 +48,7 @@ impl Holds {
     }
 
     /// Records that a reader of compacted history has advanced.
-    pub(in crate::state) fn note_read(&self) {
+    pub(crate) fn note_read(&self) {
         self.was_read.store(true, Ordering::Relaxed);
     }
 
@@ -59,24 +59,19 @@ impl Holds {
 }
 
 /// One compaction's wait for the holds below its revision.
-pub(in crate::state) struct Delay {
+pub(crate) struct Delay {
     revision: i64,
     begun: Instant,
     last_read: Instant,
 }
 
 impl Delay {
-    pub(in crate::state) fn new(revision: i64, begun: Instant) -> Self {
+    pub(crate) fn new(revision: i64, begun: Instant) -> Self {
         Self { revision, begun, last_read: begun }
     }
 
     /// Whether the compaction may begin to drop records.
-    pub(in crate::state) fn is_over(
-        &mut self,
-        holds: &Holds,
-        now: Instant,
-        is_urgent: bool,
-    ) -> bool {
+    pub(crate) fn is_over(&mut self, holds: &Holds, now: Instant, is_urgent: bool) -> bool {
         if !holds.any_below(self.revision) {
             return true;
         }

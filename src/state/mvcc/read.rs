@@ -11,28 +11,28 @@ use bytes::Bytes;
 use super::batched_reads::fetch_uncached;
 use super::index::{KeyMeta, Root};
 use super::record::{Fetch, Records, decode};
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
-use crate::proto::mvccpb::KeyValue;
-use crate::state::error::ReadError;
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use crate::error::ReadError;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
+use etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use etcd_proto::mvccpb::KeyValue;
 
 pub use encoded_kvs::EncodedKvs;
-pub(in crate::state) use page_counts::PageCounts;
+pub(crate) use page_counts::PageCounts;
 
 /// A consistent read view of the MVCC store.
 #[derive(Clone, Copy)]
-pub(in crate::state) struct View<'a> {
-    pub(in crate::state) root: &'a Root,
-    pub(in crate::state) revision: i64,
-    pub(in crate::state) compacted: i64,
+pub(crate) struct View<'a> {
+    pub(crate) root: &'a Root,
+    pub(crate) revision: i64,
+    pub(crate) compacted: i64,
 }
 
 impl View<'_> {
     /// Resolves a requested revision, where zero or less means the current one. Fails for a future
     /// or compacted revision.
-    pub(in crate::state) fn resolve(&self, requested: i64) -> Result<i64, ReadError> {
+    pub(crate) fn resolve(&self, requested: i64) -> Result<i64, ReadError> {
         if requested > self.revision {
             return Err(ReadError::FutureRevision);
         }
@@ -42,7 +42,7 @@ impl View<'_> {
 }
 
 /// The memory budget of one read, covering index results and fetched records.
-pub(in crate::state) struct ByteBudget {
+pub(crate) struct ByteBudget {
     limit: usize,
     left: Cell<usize>,
 }
@@ -51,12 +51,12 @@ pub(in crate::state) struct ByteBudget {
 const KEY_BYTES: usize = size_of::<Found>() + size_of::<KeyValue>();
 
 impl ByteBudget {
-    pub(in crate::state) fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self { limit, left: Cell::new(limit) }
     }
 
     /// Charges `bytes` to the read's memory budget, or fails with [`ReadError::TooLarge`].
-    pub(in crate::state) fn take(&self, bytes: usize) -> Result<(), ReadError> {
+    pub(crate) fn take(&self, bytes: usize) -> Result<(), ReadError> {
         let left = self.left.get().checked_sub(bytes);
         self.left.set(left.ok_or(ReadError::TooLarge(self.limit))?);
         Ok(())
@@ -67,7 +67,7 @@ impl ByteBudget {
     }
 
     /// Charges the size of a key and its value to the read's memory budget.
-    pub(in crate::state) fn take_kv(&self, kv: KeyValue) -> Result<KeyValue, ReadError> {
+    pub(crate) fn take_kv(&self, kv: KeyValue) -> Result<KeyValue, ReadError> {
         self.take(kv.key.len() + kv.value.len())?;
         Ok(kv)
     }
@@ -85,7 +85,7 @@ const MAX_CACHED_KEYS: i64 = 1 << 15;
 const MAX_CACHED_PAGE: usize = 64;
 
 /// A response header with only the revision set; the API layer fills in the rest.
-pub(in crate::state) fn header(revision: i64) -> Option<ResponseHeader> {
+pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision, ..ResponseHeader::default() })
 }
 
@@ -100,7 +100,7 @@ pub struct RangeResult {
 }
 
 /// Like [`range`], but builds no `KeyValue` if the request needs nothing from inside the records.
-pub(in crate::state) fn range_stored(
+pub(crate) fn range_stored(
     view: View<'_>,
     records: &Records,
     counts: Option<&PageCounts>,
@@ -142,7 +142,7 @@ pub(in crate::state) fn range_stored(
 
 /// Runs a range request. The header carries the view's revision, not the requested one. Fails with
 /// [`ReadError::TooLarge`] if the budget runs out.
-pub(in crate::state) fn range(
+pub(crate) fn range(
     view: View<'_>,
     source: &impl Fetch,
     request: &RangeRequest,
@@ -152,7 +152,7 @@ pub(in crate::state) fn range(
 }
 
 /// How many keys of the range existed at revision `rev`.
-pub(in crate::state) fn count(view: View<'_>, range: &KeyRange, rev: i64) -> i64 {
+pub(crate) fn count(view: View<'_>, range: &KeyRange, rev: i64) -> i64 {
     let count =
         if rev == view.revision { view.root.count(range) } else { view.root.count_at(range, rev) };
     i64::try_from(count).unwrap_or(i64::MAX)
@@ -471,7 +471,7 @@ pub fn has_filters(request: &RangeRequest) -> bool {
 }
 
 /// The key's value at a revision of the view; `None` if it did not exist then.
-pub(in crate::state) fn get_at(
+pub(crate) fn get_at(
     view: View<'_>,
     source: &impl Fetch,
     key: &[u8],
@@ -483,10 +483,7 @@ pub(in crate::state) fn get_at(
 
 /// Validates a range before its transaction executes. As in etcd, revision zero is the current one,
 /// but a negative revision is compared with the compacted revision like any other.
-pub(in crate::state) fn check_in_txn(
-    view: View<'_>,
-    request: &RangeRequest,
-) -> Result<(), ReadError> {
+pub(crate) fn check_in_txn(view: View<'_>, request: &RangeRequest) -> Result<(), ReadError> {
     Plan::new(request, &ByteBudget::new(0))?;
     match request.revision {
         0 => Ok(()),

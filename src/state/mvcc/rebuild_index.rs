@@ -9,35 +9,32 @@ use bytes::Bytes;
 use super::checkpoint::{self, Chain, Stamp};
 use super::index::{Index, KeyMeta};
 use super::record;
-use crate::state::error::{CheckpointError, StateError};
-use crate::state::lease::Leases;
-use crate::state::persistence::progress::{Compactions, Progress, V2Trim, deleted_up_to};
-use crate::storage::encryption::Cipher;
-use crate::storage::engine::{Engine, Space};
-use crate::types::ids::LeaseId;
-use crate::types::revision::Revision;
+use crate::error::{CheckpointError, StateError};
+use crate::lease::Leases;
+use crate::persistence::progress::{Compactions, Progress, V2Trim, deleted_up_to};
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::revision::Revision;
+use etcd_storage::encryption::Cipher;
+use etcd_storage::engine::{Engine, Space};
 
-pub(in crate::state) struct Reopened {
-    pub(in crate::state) index: Index,
-    pub(in crate::state) origin: Origin,
+pub(crate) struct Reopened {
+    pub(crate) index: Index,
+    pub(crate) origin: Origin,
 }
 
 /// What an index was rebuilt from.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::state) struct Origin {
+pub(crate) struct Origin {
     /// The index checkpoint with its increments, if one was used.
-    pub(in crate::state) chain: Option<Chain>,
+    pub(crate) chain: Option<Chain>,
     /// Number and size of the records replayed into the index.
-    pub(in crate::state) replayed: u64,
-    pub(in crate::state) replayed_bytes: u64,
+    pub(crate) replayed: u64,
+    pub(crate) replayed_bytes: u64,
 }
 
 /// Loads an index checkpoint with its increments; `None` if it is absent, damaged or of
 /// another format.
-pub(in crate::state) fn read_checkpoint(
-    path: &Path,
-    cipher: Option<&Cipher>,
-) -> Option<(Index, Chain)> {
+pub(crate) fn read_checkpoint(path: &Path, cipher: Option<&Cipher>) -> Option<(Index, Chain)> {
     checkpoint::load_chain(path, cipher).unwrap_or_else(|error| {
         if matches!(error, CheckpointError::Format { .. }) {
             tracing::info!(%error, "index checkpoint is of another release, reading all records instead");
@@ -49,7 +46,7 @@ pub(in crate::state) fn read_checkpoint(
 }
 
 /// Rebuilds the in-memory key index at startup, as of the last revision in storage.
-pub(in crate::state) fn reopen(
+pub(crate) fn reopen(
     engine: &Engine,
     checkpoint: Option<(Index, Chain)>,
     progress: &Progress,
@@ -79,7 +76,7 @@ pub(in crate::state) fn reopen(
 
 /// Verifies all records as [`reopen`] does, without building an index. Returns the leases that have
 /// live keys but are missing from `leases`.
-pub(in crate::state) fn lost_leases(
+pub(crate) fn lost_leases(
     engine: &Engine,
     leases: &Leases,
     progress: &Progress,
@@ -164,7 +161,7 @@ fn fits(stamp: Stamp, progress: &Progress, compactions: Compactions, complete_fr
 }
 
 /// Replays a stored record into the index and returns its main revision.
-pub(in crate::state) fn replay(
+pub(crate) fn replay(
     index: &mut Index,
     stored_key: &Bytes,
     value: Bytes,

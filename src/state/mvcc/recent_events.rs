@@ -9,8 +9,8 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use crate::proto::mvccpb::Event;
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
+use etcd_proto::mvccpb::Event;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RevisionEvents {
@@ -67,7 +67,7 @@ impl RecentEvents {
     const MAX_REVISIONS: usize = 4 * 1024;
 
     /// Creates an empty event buffer of at most `budget` bytes for a store at `revision`.
-    pub(in crate::state) fn new(revision: i64, compacted: i64, budget: usize) -> Self {
+    pub(crate) fn new(revision: i64, compacted: i64, budget: usize) -> Self {
         let ring = Ring { batches: VecDeque::new(), first: revision + 1, bytes: 0 };
         Self {
             ring: Arc::new(RwLock::new(ring)),
@@ -79,11 +79,7 @@ impl RecentEvents {
 
     /// Appends the events of committed transactions, in order, and wakes the waiting watchers.
     /// Revisions up to `incomplete` are evicted at once, so that watchers read them from history.
-    pub(in crate::state) fn push(
-        &self,
-        batches: Vec<Arc<RevisionEvents>>,
-        incomplete: Option<i64>,
-    ) {
+    pub(crate) fn push(&self, batches: Vec<Arc<RevisionEvents>>, incomplete: Option<i64>) {
         let Some(newest) = batches.last().map(|batch| batch.revision) else { return };
         let mut dropped = Vec::new();
         {
@@ -106,7 +102,7 @@ impl RecentEvents {
     }
 
     /// Frees the events up to `revision`.
-    pub(crate) fn evict(&self, revision: i64) {
+    pub fn evict(&self, revision: i64) {
         let mut ring = self.ring.write();
         let count = ring.batches.partition_point(|batch| batch.revision <= revision);
         let dropped: Vec<_> = std::iter::from_fn(|| ring.pop()).take(count).collect();
@@ -115,13 +111,13 @@ impl RecentEvents {
     }
 
     /// Notifies subscribers that revisions below `at` are compacted.
-    pub(in crate::state) fn compacted_to(&self, at: i64) {
+    pub(crate) fn compacted_to(&self, at: i64) {
         self.compacted.send_replace(at);
     }
 
     /// Empties the buffer of recent events after a snapshot has replaced the state. Watchers that
     /// are behind then read stored history.
-    pub(in crate::state) fn restart(&self, revision: i64, compacted: i64) {
+    pub(crate) fn restart(&self, revision: i64, compacted: i64) {
         let dropped = {
             let mut ring = self.ring.write();
             ring.first = revision + 1;
@@ -159,7 +155,7 @@ impl RecentEvents {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::mvccpb::KeyValue;
+    use etcd_proto::mvccpb::KeyValue;
 
     fn batch(revision: i64, bytes: usize) -> Arc<RevisionEvents> {
         let kv = KeyValue { value: vec![0; bytes].into(), ..Default::default() };

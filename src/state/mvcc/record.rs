@@ -8,19 +8,19 @@ use tokio::sync::RwLock;
 
 use super::batched_reads;
 use super::cache::ValueCache;
-use crate::proto::mvccpb::KeyValue;
-use crate::state::error::{ReadError, StateError};
-use crate::storage::engine::{Engine, Space};
-use crate::types::revision::Revision;
+use crate::error::{ReadError, StateError};
+use etcd_base::types::revision::Revision;
+use etcd_proto::mvccpb::KeyValue;
+use etcd_storage::engine::{Engine, Space};
 
 /// Encodes a record as canonical protobuf: fields in number order, zero fields omitted. `HashKV`
 /// matches etcd's only with this form.
-pub(in crate::state) fn encode(kv: &KeyValue) -> Bytes {
+pub(crate) fn encode(kv: &KeyValue) -> Bytes {
     kv.encode_to_vec().into()
 }
 
 /// Decodes a record without copying its key and value.
-pub(in crate::state) fn decode(at: Revision, record: Bytes) -> Result<KeyValue, StateError> {
+pub(crate) fn decode(at: Revision, record: Bytes) -> Result<KeyValue, StateError> {
     KeyValue::decode(record).map_err(|error| StateError::Damaged {
         what: format!("record of revision {}.{}", at.main, at.sub),
         why: error.to_string(),
@@ -28,23 +28,23 @@ pub(in crate::state) fn decode(at: Revision, record: Bytes) -> Result<KeyValue, 
 }
 
 /// The storage key of a record: its revision, plus one marker byte for a tombstone.
-pub(in crate::state) struct StoredKey {
-    bytes: [u8; crate::types::revision::TOMBSTONE_BYTES],
+pub(crate) struct StoredKey {
+    bytes: [u8; etcd_base::types::revision::TOMBSTONE_BYTES],
     len: usize,
 }
 
 impl StoredKey {
-    pub(in crate::state) fn new(at: Revision, tombstone: bool) -> Self {
-        let len = crate::types::revision::REVISION_BYTES + usize::from(tombstone);
+    pub(crate) fn new(at: Revision, tombstone: bool) -> Self {
+        let len = etcd_base::types::revision::REVISION_BYTES + usize::from(tombstone);
         Self { bytes: at.to_tombstone_bytes(), len }
     }
 
-    pub(in crate::state) fn as_bytes(&self) -> &[u8] {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
         self.bytes.get(..self.len).unwrap_or(&self.bytes)
     }
 }
 
-pub(in crate::state) fn read_key(key: &[u8]) -> Result<(Revision, bool), StateError> {
+pub(crate) fn read_key(key: &[u8]) -> Result<(Revision, bool), StateError> {
     Revision::from_bytes(key).ok_or_else(|| StateError::Damaged {
         what: "the key of a record".into(),
         why: format!("{} bytes that are not a revision", key.len()),
@@ -52,11 +52,10 @@ pub(in crate::state) fn read_key(key: &[u8]) -> Result<(Revision, bool), StateEr
 }
 
 /// Converts a fetched record for a response, or filters it out with `None`.
-pub(in crate::state) type Accept<'a, T> =
-    dyn Fn(Revision, Bytes) -> Result<Option<T>, ReadError> + 'a;
+pub(crate) type Accept<'a, T> = dyn Fn(Revision, Bytes) -> Result<Option<T>, ReadError> + 'a;
 
 /// Looks up the `KeyValue` records that puts stored, by revision.
-pub(in crate::state) trait Fetch {
+pub(crate) trait Fetch {
     /// The encoded `KeyValue` that the put at revision `at` stored; `None` if there is none.
     fn fetch(&self, at: Revision) -> Result<Option<Bytes>, StateError>;
 
@@ -76,22 +75,22 @@ pub(in crate::state) trait Fetch {
 }
 
 /// Reads committed MVCC records from the value cache, or else from the fjall database.
-pub(in crate::state) struct Records {
-    pub(in crate::state) engine: Engine,
-    pub(in crate::state) cache: ValueCache,
+pub(crate) struct Records {
+    pub(crate) engine: Engine,
+    pub(crate) cache: ValueCache,
     /// Snapshot exports hold this lock for reading; compaction needs it for writing before it
     /// deletes records.
-    pub(in crate::state) deletion_lock: Arc<RwLock<()>>,
+    pub(crate) deletion_lock: Arc<RwLock<()>>,
 }
 
 impl Records {
-    pub(in crate::state) fn new(engine: Engine, cache: ValueCache) -> Self {
+    pub(crate) fn new(engine: Engine, cache: ValueCache) -> Self {
         Self { engine, cache, deletion_lock: Arc::default() }
     }
 
     /// As [`Fetch::fetch_kv`] for a record that is no longer the newest of its key, and so must not
     /// make the cache grow.
-    pub(in crate::state) fn fetch_superseded(&self, at: Revision) -> Result<KeyValue, StateError> {
+    pub(crate) fn fetch_superseded(&self, at: Revision) -> Result<KeyValue, StateError> {
         if let Some(record) = self.cache.get(at) {
             return decode(at, record);
         }
@@ -118,6 +117,6 @@ impl Fetch for Records {
 }
 
 /// The bytes a record takes, as the space quota counts them.
-pub(in crate::state) fn weight(key: &[u8], record: &[u8]) -> u64 {
+pub(crate) fn weight(key: &[u8], record: &[u8]) -> u64 {
     (key.len() + record.len()) as u64
 }

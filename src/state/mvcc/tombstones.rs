@@ -5,10 +5,10 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 
 use super::index::Root;
-use crate::state::hash::rolling::{Change, RollingHash};
-use crate::storage::engine::{Run, Space};
-use crate::types::range::KeyRange;
-use crate::types::revision::{Revision, TOMBSTONE_BYTES};
+use crate::hash::rolling::{Change, RollingHash};
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::{Revision, TOMBSTONE_BYTES};
+use etcd_storage::engine::{Run, Space};
 
 /// Limits of a chunk of records, which fjall commits in a few milliseconds.
 const CHUNK_RECORDS: usize = if cfg!(test) { 5 } else { 2048 };
@@ -117,8 +117,8 @@ fn encode(key: &[u8], record: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::mvccpb::KeyValue;
-    use crate::state::mvcc::record;
+    use crate::mvcc::record;
+    use etcd_proto::mvccpb::KeyValue;
 
     #[test]
     fn a_tombstone_is_encoded_and_weighed_like_any_record() {

@@ -11,13 +11,13 @@ use super::read::View;
 use super::recent_events::RevisionEvents;
 use super::record::{self, Fetch, Records, StoredKey};
 use super::tombstones::{self, DeletedKeys, Tombstones};
-use crate::proto::mvccpb::event::EventType;
-use crate::proto::mvccpb::{Event, KeyValue};
-use crate::state::error::StateError;
-use crate::state::hash::rolling::{Change, RollingHash};
-use crate::storage::engine::{Batch, Space};
-use crate::types::range::KeyRange;
-use crate::types::revision::{Revision, TOMBSTONE_BYTES};
+use crate::error::StateError;
+use crate::hash::rolling::{Change, RollingHash};
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::{Revision, TOMBSTONE_BYTES};
+use etcd_proto::mvccpb::event::EventType;
+use etcd_proto::mvccpb::{Event, KeyValue};
+use etcd_storage::engine::{Batch, Space};
 
 /// A deletion that would bring the staged records to this number is large: it produces its
 /// tombstones on demand and leaves its events to the history. Staging this many delays other writes
@@ -34,7 +34,7 @@ struct Staged {
 }
 
 /// The MVCC store's only writer. A transaction is open from its first change to [`Writer::end`].
-pub(in crate::state) struct Writer {
+pub(crate) struct Writer {
     index: Index,
     records: Arc<Records>,
     /// Revision of the last completed transaction.
@@ -64,16 +64,16 @@ pub(in crate::state) struct Writer {
 }
 
 /// The loaded state from which a [`Writer`] starts.
-pub(in crate::state) struct Start {
-    pub(in crate::state) index: Index,
-    pub(in crate::state) revision: i64,
-    pub(in crate::state) compacted: i64,
-    pub(in crate::state) written: u64,
-    pub(in crate::state) freed: u64,
+pub(crate) struct Start {
+    pub(crate) index: Index,
+    pub(crate) revision: i64,
+    pub(crate) compacted: i64,
+    pub(crate) written: u64,
+    pub(crate) freed: u64,
 }
 
 impl Writer {
-    pub(in crate::state) fn new(start: Start, records: Arc<Records>) -> Self {
+    pub(crate) fn new(start: Start, records: Arc<Records>) -> Self {
         Self {
             index: start.index,
             records,
@@ -94,47 +94,47 @@ impl Writer {
     }
 
     #[cfg(test)]
-    pub(in crate::state) fn set_large_deletion(&mut self, records: usize) {
+    pub(crate) fn set_large_deletion(&mut self, records: usize) {
         self.large_deletion = records;
     }
 
     /// The read view inside the open transaction: it includes the transaction's changes, at the
     /// revision they will get.
-    pub(in crate::state) fn view(&self) -> View<'_> {
+    pub(crate) fn view(&self) -> View<'_> {
         View { root: self.index.view(), revision: self.visible(), compacted: self.compacted }
     }
 
     /// The revision that reads see and response headers carry, counting the open transaction if it
     /// has changes.
-    pub(in crate::state) fn visible(&self) -> i64 {
+    pub(crate) fn visible(&self) -> i64 {
         self.revision + i64::from(self.changes > 0)
     }
 
-    pub(in crate::state) fn compacted(&self) -> i64 {
+    pub(crate) fn compacted(&self) -> i64 {
         self.compacted
     }
 
     /// Bytes of all records, staged ones included.
-    pub(in crate::state) fn live(&self) -> u64 {
+    pub(crate) fn live(&self) -> u64 {
         self.written.saturating_sub(self.freed)
     }
 
     /// Bytes of all records that were ever written, staged ones included.
-    pub(in crate::state) fn written(&self) -> u64 {
+    pub(crate) fn written(&self) -> u64 {
         self.written
     }
 
     /// Bytes of all records that compactions have deleted.
-    pub(in crate::state) fn freed(&self) -> u64 {
+    pub(crate) fn freed(&self) -> u64 {
         self.freed
     }
 
-    pub(in crate::state) fn root(&self) -> Root {
+    pub(crate) fn root(&self) -> Root {
         self.index.root()
     }
 
     /// Writes a key. Returns its previous state.
-    pub(in crate::state) fn put(
+    pub(crate) fn put(
         &mut self,
         key: &Bytes,
         value: Bytes,
@@ -160,11 +160,7 @@ impl Writer {
     }
 
     /// Deletes the keys of a range and returns their number. `visit` gets the last state of each.
-    pub(in crate::state) fn delete(
-        &mut self,
-        range: &KeyRange,
-        mut visit: impl FnMut(KeyMeta),
-    ) -> u64 {
+    pub(crate) fn delete(&mut self, range: &KeyRange, mut visit: impl FnMut(KeyMeta)) -> u64 {
         let root = self.index.view();
         if matches!(range, KeyRange::Single(_)) || !self.is_large(root.count(range) as usize) {
             let mut keys = Vec::new();
@@ -190,7 +186,7 @@ impl Writer {
     }
 
     /// Deletes those of the keys that exist. They must be in ascending order.
-    pub(in crate::state) fn delete_keys(&mut self, mut keys: Vec<Bytes>) {
+    pub(crate) fn delete_keys(&mut self, mut keys: Vec<Bytes>) {
         if !self.is_large(keys.len()) {
             keys.into_iter().for_each(|key| self.delete_key(key));
             return;
@@ -230,7 +226,7 @@ impl Writer {
 
     /// Ends the open transaction, which gets a revision only if it changed something. Returns the
     /// store's revision.
-    pub(in crate::state) fn end(&mut self) -> i64 {
+    pub(crate) fn end(&mut self) -> i64 {
         if std::mem::take(&mut self.changes) > 0 {
             self.revision += 1;
             let mut ended = std::mem::take(&mut self.open);
@@ -241,12 +237,12 @@ impl Writer {
     }
 
     /// Sets the compacted revision; reads below `at` fail once readers see this write batch.
-    pub(in crate::state) fn set_compacted(&mut self, at: i64) {
+    pub(crate) fn set_compacted(&mut self, at: i64) {
         self.compacted = at;
     }
 
     /// One step of compacting the key index; see [`Index::compact_range_step`].
-    pub(in crate::state) fn sweep(
+    pub(crate) fn sweep(
         &mut self,
         range: &KeyRange,
         at: i64,
@@ -257,12 +253,12 @@ impl Writer {
     }
 
     /// Accounts for records that a compaction deleted.
-    pub(in crate::state) fn shrink(&mut self, bytes: u64) {
+    pub(crate) fn shrink(&mut self, bytes: u64) {
         self.freed += bytes;
     }
 
     /// Adds the records staged since the last call to the rolling hash.
-    pub(in crate::state) fn fold(&mut self, rolling: &mut RollingHash) {
+    pub(crate) fn fold(&mut self, rolling: &mut RollingHash) {
         let mut large = self.large.get(self.large_folded..).unwrap_or_default().iter().peekable();
         for one in self.staged.get(self.folded..).unwrap_or_default() {
             while let Some(earlier) = large.next_if(|deletion| deletion.first < one.at) {
@@ -277,7 +273,7 @@ impl Writer {
     }
 
     /// Adds all staged MVCC records to the fjall write batch.
-    pub(in crate::state) fn flush(&self, batch: &mut Batch) {
+    pub(crate) fn flush(&self, batch: &mut Batch) {
         // One allocation holds the storage keys of all records, since they share a lifetime until
         // fjall flushes its memtable.
         let mut keys = BytesMut::with_capacity(self.staged.len() * TOMBSTONE_BYTES);
@@ -291,13 +287,13 @@ impl Writer {
     }
 
     /// The newest staged revision whose events are incomplete, because it has a large deletion.
-    pub(in crate::state) fn incomplete_events(&self) -> Option<i64> {
+    pub(crate) fn incomplete_events(&self) -> Option<i64> {
         self.large.last().map(|deletion| deletion.first.main)
     }
 
     /// Moves the staged records to the cache after their batch is committed. Returns the batch's
     /// events.
-    pub(in crate::state) fn committed(&mut self) -> Vec<Arc<RevisionEvents>> {
+    pub(crate) fn committed(&mut self) -> Vec<Arc<RevisionEvents>> {
         let replaced = std::mem::take(&mut self.replaced);
         for batch in &self.ended {
             self.replaced.extend(batch.prev.iter().flatten());

@@ -1,11 +1,11 @@
 //! Threads for background work that must not delay applying Raft entries.
 
-use crate::state::error::StateError;
-use crate::tasks::{Stage, Supervisor};
+use crate::error::StateError;
+use etcd_base::tasks::{Stage, Supervisor};
 
 /// Runs `work` on a new thread; an error from it stops the process. Logs a warning and returns
 /// `false` if the thread cannot start.
-pub(in crate::state) fn spawn_or_warn(
+pub(crate) fn spawn_or_warn(
     supervisor: &Supervisor,
     name: &'static str,
     work: impl FnOnce() -> Result<(), StateError> + Send + 'static,

@@ -1,35 +1,35 @@
 //! Stages changes other than MVCC records for storage and adds them to the rolling hash.
 
-use crate::state::hash::rolling::{Change, RollingHash};
-use crate::storage::engine::{Batch, Space};
+use crate::hash::rolling::{Change, RollingHash};
+use etcd_storage::engine::{Batch, Space};
 
 /// A storage batch being filled during apply, with the rolling hash over its changes.
-pub(in crate::state) struct Changes {
+pub(crate) struct Changes {
     batch: Batch,
-    pub(in crate::state) rolling: RollingHash,
+    pub(crate) rolling: RollingHash,
 }
 
 impl Changes {
-    pub(in crate::state) fn new(batch: Batch, rolling: RollingHash) -> Self {
+    pub(crate) fn new(batch: Batch, rolling: RollingHash) -> Self {
         Self { batch, rolling }
     }
 
-    pub(in crate::state) fn put(&mut self, space: Space, key: &[u8], value: &[u8]) {
+    pub(crate) fn put(&mut self, space: Space, key: &[u8], value: &[u8]) {
         self.batch.put(space, key, value);
         self.rolling.add(Change::Put(space), key, value);
     }
 
-    pub(in crate::state) fn delete(&mut self, space: Space, key: &[u8]) {
+    pub(crate) fn delete(&mut self, space: Space, key: &[u8]) {
         self.batch.delete(space, key);
         self.rolling.add(Change::Delete(space), key, &[]);
     }
 
     /// The underlying batch, for writes that must stay out of the rolling hash.
-    pub(in crate::state) fn unhashed_batch(&mut self) -> &mut Batch {
+    pub(crate) fn unhashed_batch(&mut self) -> &mut Batch {
         &mut self.batch
     }
 
-    pub(in crate::state) fn into_parts(self) -> (Batch, RollingHash) {
+    pub(crate) fn into_parts(self) -> (Batch, RollingHash) {
         (self.batch, self.rolling)
     }
 }

@@ -9,20 +9,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::failpoint::{self, Point};
-use crate::state::error::{CheckpointError, StateError};
-use crate::state::machine::options::Options;
-use crate::state::mvcc::checkpoint::{self, Increment, Stamp};
-use crate::state::mvcc::compaction::{Scope, Sweep};
-use crate::state::mvcc::index::Root;
-use crate::state::mvcc::rebuild_index::Origin;
-use crate::state::mvcc::write::Writer;
-use crate::state::persistence::background_thread::spawn_or_warn;
-use crate::state::persistence::progress::Compactions;
-use crate::storage::disk_space::{FreeSpace, Space, is_full};
-use crate::storage::engine::Engine;
-use crate::storage::gradual_removal;
-use crate::tasks::Supervisor;
+use crate::error::{CheckpointError, StateError};
+use crate::machine::options::Options;
+use crate::mvcc::checkpoint::{self, Increment, Stamp};
+use crate::mvcc::compaction::{Scope, Sweep};
+use crate::mvcc::index::Root;
+use crate::mvcc::rebuild_index::Origin;
+use crate::mvcc::write::Writer;
+use crate::persistence::background_thread::spawn_or_warn;
+use crate::persistence::progress::Compactions;
+use etcd_base::failpoint::{self, Point};
+use etcd_base::tasks::Supervisor;
+use etcd_storage::disk_space::{FreeSpace, Space, is_full};
+use etcd_storage::engine::Engine;
+use etcd_storage::gradual_removal;
 
 /// Bytes that a start reads in the time it needs to put one record into the index.
 const BYTES_PER_RECORD: u64 = 1024;
@@ -34,7 +34,7 @@ const INCREMENTS: usize = 32;
 const INCREMENTS_WHILE_SWEEPING: usize = 256;
 
 /// Writes index checkpoints often enough to keep startup fast.
-pub(in crate::state) struct Checkpoints {
+pub(crate) struct Checkpoints {
     path: Option<PathBuf>,
     interval: u64,
     /// Free disk space, checked before each index checkpoint.
@@ -90,7 +90,7 @@ struct Status {
 }
 
 impl Checkpoints {
-    pub(in crate::state) fn new(options: &Options, origin: Origin, writer: &Writer) -> Self {
+    pub(crate) fn new(options: &Options, origin: Origin, writer: &Writer) -> Self {
         let newest = origin.chain.map_or(Newest::NONE, |chain| Newest {
             stamp: chain.stamp,
             increments: Some(chain.increments),
@@ -115,7 +115,7 @@ impl Checkpoints {
 
     /// Switches to the index checkpoint file of a newly installed snapshot. A checkpoint in
     /// progress still goes to the old file.
-    pub(in crate::state) fn move_to(&mut self, path: PathBuf) {
+    pub(crate) fn move_to(&mut self, path: PathBuf) {
         self.path = self.path.is_some().then_some(path);
         self.newest = Newest::NONE;
         self.dropped = 0;
@@ -124,7 +124,7 @@ impl Checkpoints {
     }
 
     /// Starts an index checkpoint if one is due. Only for when no compaction is pending.
-    pub(in crate::state) fn start_if_due(
+    pub(crate) fn start_if_due(
         &mut self,
         engine: &Engine,
         writer: &Writer,
@@ -142,7 +142,7 @@ impl Checkpoints {
     /// A start cannot replay deleted records. So unless the whole store is quickly read, a
     /// compaction waits until a checkpoint has reached its revision. The trims of API version 2 do
     /// not: writes may be waiting for them.
-    pub(in crate::state) fn admit(
+    pub(crate) fn admit(
         &mut self,
         sweep: &Sweep,
         engine: &Engine,
@@ -178,7 +178,7 @@ impl Checkpoints {
     }
 
     /// Accounts for a compaction step that has dropped `records` from the index.
-    pub(in crate::state) fn swept(&mut self, records: u64, is_complete: bool) {
+    pub(crate) fn swept(&mut self, records: u64, is_complete: bool) {
         self.dropped += records;
         self.newest.outdated += records;
         if is_complete {
@@ -187,7 +187,7 @@ impl Checkpoints {
     }
 
     /// Whether no index checkpoint is in progress or due.
-    pub(in crate::state) fn is_idle(&self, writer: &Writer, compactions: Compactions) -> bool {
+    pub(crate) fn is_idle(&self, writer: &Writer, compactions: Compactions) -> bool {
         !self.is_due(writer, compactions) && !self.is_busy()
     }
 
@@ -228,7 +228,7 @@ impl Checkpoints {
         self.increments().is_none_or(|count| count >= INCREMENTS)
     }
 
-    pub(in crate::state) fn is_due(&self, writer: &Writer, compactions: Compactions) -> bool {
+    pub(crate) fn is_due(&self, writer: &Writer, compactions: Compactions) -> bool {
         self.is_overtaken(compactions) || self.is_bloated(writer) || self.is_behind(writer)
     }
 
@@ -291,7 +291,7 @@ impl Checkpoints {
 
     /// Writes a full index checkpoint, unless the newest one is up to date. Never call it during a
     /// compaction.
-    pub(in crate::state) fn write_now(
+    pub(crate) fn write_now(
         &mut self,
         engine: &Engine,
         writer: &Writer,

@@ -8,44 +8,44 @@ use std::thread;
 
 use bytes::Bytes;
 
-use crate::state::alarm::Alarms;
-use crate::state::apply::Tables;
-use crate::state::auth::Auth;
-use crate::state::error::StateError;
-use crate::state::hash::rolling::RollingHash;
-use crate::state::lease::{Lease, Leases};
-use crate::state::limits::{self, Limits};
-use crate::state::membership::Members;
-use crate::state::metrics::OpTotals;
-use crate::state::mvcc::cache::ValueCache;
-use crate::state::mvcc::index::{Index, Root};
-use crate::state::mvcc::rebuild_index::{self, Origin, Reopened};
-use crate::state::mvcc::record::Records;
-use crate::state::mvcc::write::{Start, Writer};
-use crate::state::persistence::progress;
-use crate::state::persistence::progress::{Compactions, Progress, V2Trim};
-use crate::storage::encryption::Cipher;
-use crate::storage::engine::{Engine, Space, View};
-use crate::types::ids::LeaseId;
-use crate::types::range::KeyRange;
+use crate::alarm::Alarms;
+use crate::apply::Tables;
+use crate::auth::Auth;
+use crate::error::StateError;
+use crate::hash::rolling::RollingHash;
+use crate::lease::{Lease, Leases};
+use crate::limits::{self, Limits};
+use crate::membership::Members;
+use crate::metrics::OpTotals;
+use crate::mvcc::cache::ValueCache;
+use crate::mvcc::index::{Index, Root};
+use crate::mvcc::rebuild_index::{self, Origin, Reopened};
+use crate::mvcc::record::Records;
+use crate::mvcc::write::{Start, Writer};
+use crate::persistence::progress;
+use crate::persistence::progress::{Compactions, Progress, V2Trim};
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::range::KeyRange;
+use etcd_storage::encryption::Cipher;
+use etcd_storage::engine::{Engine, Space, View};
 
 /// How far the Raft log is applied, with the rolling hash and the membership at that point.
 #[derive(Clone)]
-pub(in crate::state) struct LogState {
-    pub(in crate::state) progress: Progress,
-    pub(in crate::state) rolling: RollingHash,
+pub(crate) struct LogState {
+    pub(crate) progress: Progress,
+    pub(crate) rolling: RollingHash,
     /// Whether any Raft entry was ever applied.
-    pub(in crate::state) started: bool,
+    pub(crate) started: bool,
     /// The newest membership, as consensus encodes it.
-    pub(in crate::state) membership: Option<Bytes>,
+    pub(crate) membership: Option<Bytes>,
     /// Log ID of the last snapshot installed from another member, as consensus encodes it.
-    pub(in crate::state) received: Option<Bytes>,
+    pub(crate) received: Option<Bytes>,
 }
 
 /// A state loaded from storage and checked for consistency.
-pub(in crate::state) struct Loaded {
-    pub(in crate::state) log_state: LogState,
-    pub(in crate::state) origin: Origin,
+pub(crate) struct Loaded {
+    pub(crate) log_state: LogState,
+    pub(crate) origin: Origin,
     compactions: Compactions,
     v2_trim: V2Trim,
     /// Bytes of all records that compactions have deleted.
@@ -61,7 +61,7 @@ pub(in crate::state) struct Loaded {
 impl Loaded {
     /// Loads the state from the engine that `open` returns, starting the index from `checkpoint` if
     /// that is usable. The checkpoint is read meanwhile, since either can take seconds.
-    pub(in crate::state) fn open<E: From<StateError>>(
+    pub(crate) fn open<E: From<StateError>>(
         open: impl FnOnce() -> Result<Engine, E>,
         checkpoint: Option<&Path>,
         cipher: Option<&Cipher>,
@@ -85,15 +85,12 @@ impl Loaded {
 
     /// As [`Self::open`], for an engine that is open already.
     #[cfg(test)]
-    pub(in crate::state) fn load(
-        engine: &Engine,
-        checkpoint: Option<&Path>,
-    ) -> Result<Self, StateError> {
+    pub(crate) fn load(engine: &Engine, checkpoint: Option<&Path>) -> Result<Self, StateError> {
         Self::open(|| Ok(engine.clone()), checkpoint, engine.cipher()).map(|(_, loaded)| loaded)
     }
 
     /// Loads the state from an engine whose `records` records are all in `index` already.
-    pub(in crate::state) fn with_index(
+    pub(crate) fn with_index(
         engine: &Engine,
         index: Index,
         records: u64,
@@ -146,7 +143,7 @@ impl Loaded {
 
     /// Converts the loaded state to the tables that apply works on. The loaded leases replace the
     /// contents of `leases`; `quota` is in bytes.
-    pub(in crate::state) fn into_tables(
+    pub(crate) fn into_tables(
         self,
         engine: &Engine,
         leases: Arc<Leases>,
@@ -194,7 +191,7 @@ fn leases(view: &View) -> Result<Leases, StateError> {
     Ok(leases)
 }
 
-pub(in crate::state) fn alarms(view: &View) -> Result<Alarms, StateError> {
+pub(crate) fn alarms(view: &View) -> Result<Alarms, StateError> {
     let mut alarms = Alarms::default();
     for pair in view.scan(Space::Alarms, Bound::Unbounded, Bound::Unbounded) {
         let (key, _) = pair?;
@@ -205,7 +202,7 @@ pub(in crate::state) fn alarms(view: &View) -> Result<Alarms, StateError> {
     Ok(alarms)
 }
 
-pub(in crate::state) fn members(view: &View) -> Result<Members, StateError> {
+pub(crate) fn members(view: &View) -> Result<Members, StateError> {
     let mut members = Members::default();
     for pair in view.scan(Space::Members, Bound::Unbounded, Bound::Unbounded) {
         let (key, value) = pair?;
@@ -216,7 +213,7 @@ pub(in crate::state) fn members(view: &View) -> Result<Members, StateError> {
     Ok(members)
 }
 
-pub(in crate::state) fn auth_and_limits(view: &View) -> Result<(Auth, Limits), StateError> {
+pub(crate) fn auth_and_limits(view: &View) -> Result<(Auth, Limits), StateError> {
     let mut auth = Auth::default();
     let mut limits = Limits::default();
     for pair in view.scan(Space::Auth, Bound::Unbounded, Bound::Unbounded) {

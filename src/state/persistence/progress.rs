@@ -2,20 +2,20 @@
 
 use bytes::Bytes;
 
-use crate::state::error::StateError;
-use crate::storage::engine::{Batch, Space, View};
+use crate::error::StateError;
+use etcd_storage::engine::{Batch, Space, View};
 
 /// How far the Raft log is applied. Written atomically with every batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::state) struct Progress {
+pub(crate) struct Progress {
     /// Index of the newest applied entry.
-    pub(in crate::state) applied: u64,
+    pub(crate) applied: u64,
     /// The MVCC revision after the newest applied entry.
-    pub(in crate::state) revision: i64,
+    pub(crate) revision: i64,
     /// Total bytes of all MVCC records ever written, including those compacted since.
-    pub(in crate::state) written: u64,
+    pub(crate) written: u64,
     /// Log ID of the newest applied entry, as consensus encodes it.
-    pub(in crate::state) log_id: Bytes,
+    pub(crate) log_id: Bytes,
 }
 
 impl Default for Progress {
@@ -27,11 +27,11 @@ impl Default for Progress {
 
 /// The scheduled and the finished compaction revision; both are -1 before the first compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state) struct Compactions {
+pub(crate) struct Compactions {
     /// The newest accepted compaction. Reads below it fail.
-    pub(in crate::state) scheduled: i64,
+    pub(crate) scheduled: i64,
     /// The newest compaction whose records are all deleted.
-    pub(in crate::state) finished: i64,
+    pub(crate) finished: i64,
 }
 
 impl Default for Compactions {
@@ -43,12 +43,12 @@ impl Default for Compactions {
 /// How far the v2 API's history is trimmed. Up to there its keys are compacted, and revisions may
 /// have no records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::state) struct V2Trim {
+pub(crate) struct V2Trim {
     /// The revision up to which the v2 API's history is compacted; zero if it never was.
-    pub(in crate::state) revision: i64,
+    pub(crate) revision: i64,
     /// The revision up to which compacted v2 history has been physically deleted. Not stored: the
     /// v2 keys are few, so every start compacts them again.
-    pub(in crate::state) finished: i64,
+    pub(crate) finished: i64,
 }
 
 const V2_TRIMMED: &[u8] = b"v2_trimmed";
@@ -62,7 +62,7 @@ const RECEIVED: &[u8] = b"received";
 
 impl Progress {
     /// Loads how far the Raft log is applied; `None` if no entry was ever applied.
-    pub(in crate::state) fn load(view: &View) -> Result<Option<Self>, StateError> {
+    pub(crate) fn load(view: &View) -> Result<Option<Self>, StateError> {
         let Some(bytes) = view.get(Space::Meta, PROGRESS)? else { return Ok(None) };
         match Self::decode(&bytes) {
             Some(progress) => Ok(Some(progress)),
@@ -70,7 +70,7 @@ impl Progress {
         }
     }
 
-    pub(in crate::state) fn store(&self, batch: &mut Batch) {
+    pub(crate) fn store(&self, batch: &mut Batch) {
         let mut bytes = Vec::with_capacity(24 + self.log_id.len());
         bytes.extend_from_slice(&self.applied.to_be_bytes());
         bytes.extend_from_slice(&self.revision.to_be_bytes());
@@ -79,7 +79,7 @@ impl Progress {
         batch.put(Space::Meta, PROGRESS, &bytes);
     }
 
-    pub(in crate::state) fn decode(bytes: &Bytes) -> Option<Self> {
+    pub(crate) fn decode(bytes: &Bytes) -> Option<Self> {
         let (applied, rest) = bytes.split_first_chunk::<8>()?;
         let (revision, rest) = rest.split_first_chunk::<8>()?;
         let (written, log_id) = rest.split_first_chunk::<8>()?;
@@ -93,22 +93,22 @@ impl Progress {
 }
 
 impl Compactions {
-    pub(in crate::state) fn load(view: &View) -> Result<Self, StateError> {
+    pub(crate) fn load(view: &View) -> Result<Self, StateError> {
         let Some(bytes) = view.get(Space::Meta, COMPACTIONS)? else {
             return Ok(Self::default());
         };
         Self::decode(&bytes).ok_or_else(|| damaged("the compaction record", &bytes))
     }
 
-    pub(in crate::state) fn store(self, batch: &mut Batch) {
+    pub(crate) fn store(self, batch: &mut Batch) {
         batch.put(Space::Meta, COMPACTIONS, &self.encode());
     }
 
-    pub(in crate::state) fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         [self.scheduled, self.finished].map(i64::to_be_bytes).concat()
     }
 
-    pub(in crate::state) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (scheduled, rest) = bytes.split_first_chunk::<8>()?;
         let finished = <[u8; 8]>::try_from(rest).ok()?;
         let [scheduled, finished] = [*scheduled, finished].map(i64::from_be_bytes);
@@ -117,7 +117,7 @@ impl Compactions {
 }
 
 impl V2Trim {
-    pub(in crate::state) fn load(view: &View) -> Result<Self, StateError> {
+    pub(crate) fn load(view: &View) -> Result<Self, StateError> {
         let Some(bytes) = view.get(Space::Meta, V2_TRIMMED)? else { return Ok(Self::default()) };
         let revision = <[u8; 8]>::try_from(&*bytes).map(i64::from_be_bytes);
         let revision =
@@ -125,31 +125,31 @@ impl V2Trim {
         Ok(Self { revision, finished: 0 })
     }
 
-    pub(in crate::state) fn store(self, batch: &mut Batch) {
+    pub(crate) fn store(self, batch: &mut Batch) {
         if self.revision > 0 {
             batch.put(Space::Meta, V2_TRIMMED, &self.revision.to_be_bytes());
         }
     }
 
-    pub(in crate::state) fn is_unfinished(self) -> bool {
+    pub(crate) fn is_unfinished(self) -> bool {
         self.finished < self.revision
     }
 }
 
 /// Bytes of all records that compactions have deleted.
-pub(in crate::state) fn freed(view: &View) -> Result<u64, StateError> {
+pub(crate) fn freed(view: &View) -> Result<u64, StateError> {
     let Some(bytes) = view.get(Space::Meta, FREED)? else { return Ok(0) };
     let number = <[u8; 8]>::try_from(&*bytes).map(u64::from_be_bytes);
     number.map_err(|_| damaged("what compactions have freed", &bytes))
 }
 
-pub(in crate::state) fn store_freed(freed: u64, batch: &mut Batch) {
+pub(crate) fn store_freed(freed: u64, batch: &mut Batch) {
     batch.put(Space::Meta, FREED, &freed.to_be_bytes());
 }
 
 /// The revision above which no compaction has deleted a record. It stays below `scheduled` until
 /// the first deletion for that compaction, which changes [`freed`] in earlier releases too.
-pub(in crate::state) fn deleted_up_to(view: &View, scheduled: i64) -> Result<i64, StateError> {
+pub(crate) fn deleted_up_to(view: &View, scheduled: i64) -> Result<i64, StateError> {
     let (revision, freed_then) = match view.get(Space::Meta, SWEPT)? {
         None => (-1, 0),
         Some(bytes) => decode_swept(&bytes).ok_or_else(|| damaged("the last sweep", &bytes))?,
@@ -158,7 +158,7 @@ pub(in crate::state) fn deleted_up_to(view: &View, scheduled: i64) -> Result<i64
 }
 
 /// Records that the compaction at `revision` has ended with [`freed`] at `freed`.
-pub(in crate::state) fn store_swept(revision: i64, freed: u64, batch: &mut Batch) {
+pub(crate) fn store_swept(revision: i64, freed: u64, batch: &mut Batch) {
     batch.put(Space::Meta, SWEPT, &[revision.to_be_bytes(), freed.to_be_bytes()].concat());
 }
 
@@ -169,34 +169,34 @@ fn decode_swept(bytes: &[u8]) -> Option<(i64, u64)> {
 }
 
 /// Loads the membership, as consensus encoded it.
-pub(in crate::state) fn membership(view: &View) -> Result<Option<Bytes>, StateError> {
+pub(crate) fn membership(view: &View) -> Result<Option<Bytes>, StateError> {
     Ok(view.get(Space::Meta, MEMBERSHIP)?)
 }
 
-pub(in crate::state) fn store_membership(membership: &[u8], batch: &mut Batch) {
+pub(crate) fn store_membership(membership: &[u8], batch: &mut Batch) {
     batch.put(Space::Meta, MEMBERSHIP, membership);
 }
 
 /// Loads the terms of the applied entries, as consensus encoded them.
-pub(in crate::state) fn trail(view: &View) -> Result<Option<Bytes>, StateError> {
+pub(crate) fn trail(view: &View) -> Result<Option<Bytes>, StateError> {
     Ok(view.get(Space::Meta, TRAIL)?)
 }
 
-pub(in crate::state) fn store_trail(trail: &[u8], batch: &mut Batch) {
+pub(crate) fn store_trail(trail: &[u8], batch: &mut Batch) {
     batch.put(Space::Meta, TRAIL, trail);
 }
 
 /// Loads the log ID of the last snapshot installed from another member, if any.
-pub(in crate::state) fn received(view: &View) -> Result<Option<Bytes>, StateError> {
+pub(crate) fn received(view: &View) -> Result<Option<Bytes>, StateError> {
     Ok(view.get(Space::Meta, RECEIVED)?)
 }
 
 /// Records the log ID at which this state was received as a snapshot.
-pub(in crate::state) fn store_received(log_id: &[u8], batch: &mut Batch) {
+pub(crate) fn store_received(log_id: &[u8], batch: &mut Batch) {
     batch.put(Space::Meta, RECEIVED, log_id);
 }
 
-pub(in crate::state) fn damaged(what: &str, bytes: &[u8]) -> StateError {
+pub(crate) fn damaged(what: &str, bytes: &[u8]) -> StateError {
     StateError::Damaged {
         what: what.into(),
         why: format!("{} bytes are not a valid encoding", bytes.len()),

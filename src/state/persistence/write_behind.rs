@@ -12,16 +12,16 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedRwLockWriteGuard, oneshot};
 
-use crate::failpoint::{self, Point};
-use crate::state::error::StateError;
-use crate::state::metrics::DiskMetrics;
-use crate::state::mvcc::batched_reads;
-use crate::state::mvcc::record::Records;
-use crate::state::persistence::background_thread::spawn_or_warn;
-use crate::state::persistence::progress;
-use crate::storage::engine::{Batch, Staged};
-use crate::tasks::Supervisor;
-use crate::types::revision::Revision;
+use crate::error::StateError;
+use crate::metrics::DiskMetrics;
+use crate::mvcc::batched_reads;
+use crate::mvcc::record::Records;
+use crate::persistence::background_thread::spawn_or_warn;
+use crate::persistence::progress;
+use etcd_base::failpoint::{self, Point};
+use etcd_base::tasks::Supervisor;
+use etcd_base::types::revision::Revision;
+use etcd_storage::engine::{Batch, Staged};
 
 /// How long applied changes accumulate before they are committed to fjall together.
 const COMMIT_DELAY: Duration = Duration::from_millis(50);
@@ -34,10 +34,10 @@ const RELEASE_DELAY: Duration = Duration::from_secs(3);
 const SIZE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Records to delete, ascending, and whether each is a tombstone.
-pub(in crate::state) type PendingDeletes = Vec<(Revision, bool)>;
+pub(crate) type PendingDeletes = Vec<(Revision, bool)>;
 
 /// The lock that compaction holds while it deletes MVCC records.
-pub(in crate::state) type DeletionLock = OwnedRwLockWriteGuard<()>;
+pub(crate) type DeletionLock = OwnedRwLockWriteGuard<()>;
 
 enum Job {
     /// Applied changes have begun to wait for their commit to fjall.
@@ -65,7 +65,7 @@ struct Deletion {
 }
 
 /// Queues applied changes and deletions for fjall.
-pub(in crate::state) struct WriteBehind {
+pub(crate) struct WriteBehind {
     committer: Committer,
     /// The write-behind thread. With `None`, writes happen inline.
     thread: Option<Thread>,
@@ -81,7 +81,7 @@ struct Thread {
 
 impl WriteBehind {
     /// Creates the writer for the database of `records`; without a supervisor it writes inline.
-    pub(in crate::state) fn new(
+    pub(crate) fn new(
         records: &Arc<Records>,
         disk: &DiskMetrics,
         supervisor: Option<&Supervisor>,
@@ -93,7 +93,7 @@ impl WriteBehind {
     }
 
     /// Makes a batch of applied changes visible to reads and schedules its commit to fjall.
-    pub(in crate::state) fn submit(&mut self, batch: Batch) -> Result<(), StateError> {
+    pub(crate) fn submit(&mut self, batch: Batch) -> Result<(), StateError> {
         batch.stage()?;
         let Some(thread) = &mut self.thread else { return self.committer.commit() };
         let staged = self.committer.records.engine.staged();
@@ -111,7 +111,7 @@ impl WriteBehind {
 
     /// Takes the lock for deleting records. Returns `None` during defragmentation or a snapshot
     /// export.
-    pub(in crate::state) fn may_delete(&self) -> Option<DeletionLock> {
+    pub(crate) fn may_delete(&self) -> Option<DeletionLock> {
         let records = &self.committer.records;
         let is_merging = records.engine.is_merging();
         (!is_merging).then(|| Arc::clone(&records.deletion_lock).try_write_owned().ok()).flatten()
@@ -119,7 +119,7 @@ impl WriteBehind {
 
     /// Schedules the deletion of records and returns a receiver for the bytes freed. `freed` is the
     /// total from earlier deletions.
-    pub(in crate::state) fn delete(
+    pub(crate) fn delete(
         &mut self,
         to_delete: PendingDeletes,
         freed: u64,

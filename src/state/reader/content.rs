@@ -1,9 +1,9 @@
 //! What a member needs of its state in order to compare it with that of another member.
 
 use super::Reader;
-use crate::lifecycle::{Baseline, Content};
-use crate::state::error::StateError;
-use crate::state::hash::baseline::BaselineSource;
+use crate::error::StateError;
+use crate::hash::baseline::BaselineSource;
+use etcd_lifecycle::{Baseline, Content};
 
 impl Reader {
     /// The member's content, with its running hash after the entry `index`. It reads no file.

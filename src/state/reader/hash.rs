@@ -6,21 +6,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::state::error::{ReadError, StateError};
-use crate::state::hash::reported::Hash;
-use crate::state::mvcc::index::{Index, Root};
-use crate::state::mvcc::{rebuild_index, record};
-use crate::state::shared::Shared;
-use crate::storage::engine::{Space, View};
-use crate::types::range::{KeyRange, V2_PREFIX};
-use crate::types::revision::{REVISION_BYTES, Revision};
+use crate::error::{ReadError, StateError};
+use crate::hash::reported::Hash;
+use crate::mvcc::index::{Index, Root};
+use crate::mvcc::{rebuild_index, record};
+use crate::shared::Shared;
+use etcd_base::types::range::{KeyRange, V2_PREFIX};
+use etcd_base::types::revision::{REVISION_BYTES, Revision};
+use etcd_storage::engine::{Space, View};
 
 /// etcd hashes the name of its bbolt bucket before the records.
 const PREFIX: &[u8] = b"key";
 
 /// Hashes all records up to `requested`, zero for the current revision. As in etcd, a negative
 /// revision hashes no records and is not an error.
-pub(in crate::state) fn hash_kv(shared: &Shared, requested: i64) -> Result<Hash, ReadError> {
+pub(crate) fn hash_kv(shared: &Shared, requested: i64) -> Result<Hash, ReadError> {
     loop {
         let before = shared.published.load_full();
         let current = before.revision;
@@ -58,7 +58,7 @@ pub(in crate::state) fn hash_kv(shared: &Shared, requested: i64) -> Result<Hash,
 
 /// Whether the Go etcd's `HashKV` at `revision` depends only on the history and the compacted
 /// revision. Without keys to keep, it hashes every record that a compaction has not deleted yet.
-pub(in crate::state) fn is_stable(shared: &Shared, revision: i64) -> Result<bool, ReadError> {
+pub(crate) fn is_stable(shared: &Shared, revision: i64) -> Result<bool, ReadError> {
     let state = shared.published.load_full();
     if revision > state.revision {
         return Err(ReadError::FutureRevision);

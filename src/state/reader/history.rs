@@ -6,15 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-use crate::proto::mvccpb::Event;
-use crate::proto::mvccpb::event::EventType;
-use crate::state::error::{ReadError, StateError};
-use crate::state::mvcc::recent_events::RevisionEvents;
-use crate::state::mvcc::record;
-use crate::state::shared::Shared;
-use crate::storage::engine::Space;
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use crate::error::{ReadError, StateError};
+use crate::mvcc::recent_events::RevisionEvents;
+use crate::mvcc::record;
+use crate::shared::Shared;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
+use etcd_proto::mvccpb::Event;
+use etcd_proto::mvccpb::event::EventType;
+use etcd_storage::engine::Space;
 
 /// Records below this size are copied, because a slice would keep their whole block in memory.
 const COPIED_BYTES: usize = 8 << 10;
@@ -118,7 +118,7 @@ pub(super) fn within(range: &KeyRange, limits: Limits) -> impl FnMut(Candidate<'
     }
 }
 
-/// See [`crate::state::Reader::scan_history`].
+/// See [`crate::Reader::scan_history`].
 pub(super) fn scan(
     shared: &Shared,
     from: Revision,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Reader;
-use crate::proto::load::{Limit, LimitStatus};
-use crate::state::limits::{Exceeded, Limits};
+use crate::limits::{Exceeded, Limits};
+use etcd_proto::load::{Limit, LimitStatus};
 
 impl Reader {
     /// The current limits. The pointer stays the same until they change.

@@ -6,11 +6,11 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::Reader;
-use crate::proto::load::{ListEntry, ListRequest, ListResponse};
-use crate::state::error::ReadError;
-use crate::state::mvcc::read::header;
-use crate::state::usage::Separator;
-use crate::types::range::{KeyRange, next_key, prefix_end};
+use crate::error::ReadError;
+use crate::mvcc::read::header;
+use crate::usage::Separator;
+use etcd_base::types::range::{KeyRange, next_key, prefix_end};
+use etcd_proto::load::{ListEntry, ListRequest, ListResponse};
 
 /// Max entries in a response, and their number if the request names no limit.
 const MAX_ENTRIES: usize = 10_000;

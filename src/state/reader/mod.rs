@@ -35,15 +35,16 @@ use super::published::Published;
 use super::response::Response;
 use super::shared::Shared;
 use super::{apply, quota};
-use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
-use crate::proto::internal::request::Op;
-use crate::proto::mvccpb::KeyValue;
-use crate::storage::damage::DamageRecord;
-use crate::storage::encryption::Cipher;
-use crate::storage::engine::{Engine, Space};
-use crate::types::ids::LeaseId;
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::opaque::Opaque;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
+use etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
+use etcd_proto::internal::request::Op;
+use etcd_proto::mvccpb::KeyValue;
+use etcd_storage::damage::DamageRecord;
+use etcd_storage::encryption::Cipher;
+use etcd_storage::engine::{Engine, Space};
 
 pub use super::hash::reported::Hash;
 pub use super::mvcc::read::{EncodedKvs, RangeResult};
@@ -74,13 +75,13 @@ impl Sizes {
 /// The readers' side of the state machine. Clones share it; no call makes apply wait.
 #[derive(Clone)]
 pub struct Reader {
-    shared: Arc<Shared>,
+    shared: Opaque<Shared>,
     counts: Arc<PageCounts>,
 }
 
 impl Reader {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, counts: Arc::default() }
+        Self { shared: shared.into(), counts: Arc::default() }
     }
 
     /// The current record store, and the metrics that time how long it is held.
@@ -191,7 +192,7 @@ impl Reader {
         chunk_bytes: usize,
     ) -> Result<RangeStream, ReadError> {
         self.shared.metrics.read(OpCounts { ranges: 1, ..OpCounts::default() });
-        RangeStream::new(Arc::clone(&self.shared), request, chunk_bytes)
+        RangeStream::new(self.shared.clone(), request, chunk_bytes)
     }
 
     /// Runs a transaction that contains only ranges, within `limit` bytes of memory. The outer
@@ -438,8 +439,8 @@ impl Reader {
     }
 
     /// The simple auth tokens, which are updated as Raft entries are applied.
-    #[cfg(test)]
-    pub(crate) fn tokens(&self) -> Arc<crate::tokens::SimpleTokens> {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn tokens(&self) -> Arc<crate::logins::SimpleTokens> {
         Arc::clone(&self.shared.tokens)
     }
 

@@ -1,8 +1,8 @@
 //! How much of the quota is in use, and how much of that is history.
 
 use super::Reader;
-use crate::state::mvcc::index::Reclaimable;
-use crate::state::quota;
+use crate::mvcc::index::Reclaimable;
+use crate::quota;
 
 /// The use of the quota at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

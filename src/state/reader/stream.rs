@@ -1,18 +1,18 @@
 //! RangeStream: a range returned in chunks, all read at one revision.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::proto::etcdserverpb::{RangeRequest, RangeResponse};
-use crate::proto::mvccpb::KeyValue;
-use crate::state::error::{ReadError, StateError};
-use crate::state::mvcc::read::{self, View};
-use crate::state::mvcc::record::{Fetch, Records};
-use crate::state::shared::Shared;
-use crate::types::range::{KeyRange, next_key};
-use crate::types::revision::Revision;
+use crate::error::{ReadError, StateError};
+use crate::mvcc::read::{self, View};
+use crate::mvcc::record::{Fetch, Records};
+use crate::shared::Shared;
+use etcd_base::types::opaque::Opaque;
+use etcd_base::types::range::{KeyRange, next_key};
+use etcd_base::types::revision::Revision;
+use etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use etcd_proto::mvccpb::KeyValue;
 
 /// Keys in a RangeStream's first chunk. Later chunks adapt their key count to the target size.
 const FIRST_KEYS: usize = 10;
@@ -22,7 +22,7 @@ const FIRST_KEYS: usize = 10;
 /// No snapshot is held between chunks, so a compaction past the stream's revision ends it with an
 /// error.
 pub struct RangeStream {
-    shared: Arc<Shared>,
+    shared: Opaque<Shared>,
     request: RangeRequest,
     /// The revision at which the keys are read. The response header reports `header` instead.
     rev: i64,
@@ -36,8 +36,8 @@ pub struct RangeStream {
 }
 
 impl RangeStream {
-    pub(in crate::state) fn new(
-        shared: Arc<Shared>,
+    pub(crate) fn new(
+        shared: Opaque<Shared>,
         request: RangeRequest,
         wanted_bytes: usize,
     ) -> Result<Self, ReadError> {

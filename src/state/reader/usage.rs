@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 
 use super::Reader;
-use crate::proto::load::{UsageRequest, UsageResponse};
-use crate::state::mvcc::read::header;
-use crate::state::usage::Aggregator;
-use crate::types::range::{KeyRange, prefix_end};
+use crate::mvcc::read::header;
+use crate::usage::Aggregator;
+use etcd_base::types::range::{KeyRange, prefix_end};
+use etcd_proto::load::{UsageRequest, UsageResponse};
 
 /// Keys between two checks whether the call is cancelled.
 const CHECK_INTERVAL: u64 = 4096;

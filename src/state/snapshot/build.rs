@@ -5,27 +5,27 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
-use crate::proto::authpb::{Role, User};
-use crate::proto::etcdserverpb::AlarmType;
-use crate::proto::load::Limit;
-use crate::state::alarm::Alarms;
-use crate::state::auth::Auth;
-use crate::state::error::StateError;
-use crate::state::hash::rolling::RollingHash;
-use crate::state::lease::{Lease, Leases};
-use crate::state::limits::Limits;
-use crate::state::membership::Members;
-use crate::state::mvcc::{rebuild_index, record};
-use crate::state::persistence::changes::Changes;
-use crate::state::persistence::progress::{self, Compactions, Progress, V2Trim};
-use crate::storage::StorageError;
-use crate::storage::engine::{Batch, Engine, Space};
-use crate::types::ids::{LeaseId, MemberId};
-use crate::types::revision::Revision;
+use crate::alarm::Alarms;
+use crate::auth::Auth;
+use crate::error::StateError;
+use crate::hash::rolling::RollingHash;
+use crate::lease::{Lease, Leases};
+use crate::limits::Limits;
+use crate::membership::Members;
+use crate::mvcc::{rebuild_index, record};
+use crate::persistence::changes::Changes;
+use crate::persistence::progress::{self, Compactions, Progress, V2Trim};
+use etcd_base::types::ids::{LeaseId, MemberId};
+use etcd_base::types::revision::Revision;
+use etcd_proto::authpb::{Role, User};
+use etcd_proto::etcdserverpb::AlarmType;
+use etcd_proto::load::Limit;
+use etcd_storage::StorageError;
+use etcd_storage::engine::{Batch, Engine, Space};
 
 /// TTL of a lease that is recreated because keys refer to it: the maximum, since the Go etcd keeps
 /// such keys for ever.
-pub(super) const LOST_LEASE_TTL: i64 = crate::state::lease::MAX_TTL;
+pub(super) const LOST_LEASE_TTL: i64 = crate::lease::MAX_TTL;
 
 /// Everything in an imported state other than its MVCC records.
 #[derive(Clone, Debug, Default)]

@@ -12,11 +12,11 @@ use super::chunk;
 use super::chunk::{Builder, Totals};
 use super::contents::CompactionGuard;
 use super::source::Source;
-use crate::state::error::StateError;
-use crate::state::machine::Machine;
-use crate::state::metrics::DiskMetrics;
-use crate::state::mvcc::record::Records;
-use crate::storage::engine::{Engine, Space};
+use crate::error::StateError;
+use crate::machine::Machine;
+use crate::metrics::DiskMetrics;
+use crate::mvcc::record::Records;
+use etcd_storage::engine::{Engine, Space};
 
 /// The whole replicated state between two apply batches. Clones share it.
 ///

@@ -15,7 +15,7 @@
 use bytes::{Buf, Bytes};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::storage::engine::Space;
+use etcd_storage::engine::Space;
 
 /// Target size of a snapshot chunk in bytes. A larger pair gets a chunk of its own.
 pub(crate) const TARGET: usize = 1 << 20;

@@ -11,18 +11,18 @@ use std::time::Instant;
 use bytes::Bytes;
 use tokio::sync::OwnedRwLockReadGuard;
 
-use crate::state::alarm::Alarms;
-use crate::state::auth::Auth;
-use crate::state::error::StateError;
-use crate::state::limits::Limits;
-use crate::state::membership::Members;
-use crate::state::metrics::DiskMetrics;
-use crate::state::mvcc::record::Records;
-use crate::state::persistence::load;
-use crate::state::persistence::progress::{self, Compactions, Progress, V2Trim};
-use crate::state::reader::Reader;
-use crate::storage::engine::{Scan, Space, View};
-use crate::types::revision::{REVISION_BYTES, Revision};
+use crate::alarm::Alarms;
+use crate::auth::Auth;
+use crate::error::StateError;
+use crate::limits::Limits;
+use crate::membership::Members;
+use crate::metrics::DiskMetrics;
+use crate::mvcc::record::Records;
+use crate::persistence::load;
+use crate::persistence::progress::{self, Compactions, Progress, V2Trim};
+use crate::reader::Reader;
+use etcd_base::types::revision::{REVISION_BYTES, Revision};
+use etcd_storage::engine::{Scan, Space, View};
 
 /// Bytes of MVCC records that a snapshot export reads at once.
 const CHUNK_BYTES: usize = 1 << 20;

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::build::{LOST_LEASE_TTL, StateMetadata, stage_metadata};
-use crate::proto::authpb::Role;
-use crate::state::error::StateError;
-use crate::state::hash::rolling::RollingHash;
-use crate::state::lease::Lease;
-use crate::state::machine::Machine;
-use crate::state::persistence::changes::Changes;
-use crate::types::ids::LeaseId;
+use crate::error::StateError;
+use crate::hash::rolling::RollingHash;
+use crate::lease::Lease;
+use crate::machine::Machine;
+use crate::persistence::changes::Changes;
+use etcd_base::types::ids::LeaseId;
+use etcd_proto::authpb::Role;
 
 impl Machine {
     /// Stores a role as the Go etcd has changed it. Readers see it after the next entry.

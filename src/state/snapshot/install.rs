@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::receive::Received;
-use crate::failpoint::{self, Point};
-use crate::state::error::StateError;
-use crate::state::lease::LeaseEvent;
-use crate::state::machine::Machine;
-use crate::state::persistence::write_behind::WriteBehind;
+use crate::error::StateError;
+use crate::lease::LeaseEvent;
+use crate::machine::Machine;
+use crate::persistence::write_behind::WriteBehind;
+use etcd_base::failpoint::{self, Point};
 
 impl Machine {
     /// Atomically replaces the state with a received snapshot: after a crash either the old or the

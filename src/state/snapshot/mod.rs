@@ -1,7 +1,7 @@
 //! Snapshots of the state: sending, receiving and installing them, and importing and exporting
 //! whole states.
 
-pub(crate) mod build;
+pub mod build;
 pub(crate) mod capture;
 pub(crate) mod chunk;
 pub(crate) mod contents;

@@ -7,15 +7,15 @@ use bytes::Bytes;
 use super::chunk;
 use super::chunk::{Body, Chunk, ChunkError, Totals};
 use super::received_index::ReceivedIndex;
-use crate::failpoint::{self, Point};
-use crate::state::error::StateError;
-use crate::state::persistence::load::Loaded;
-use crate::state::persistence::progress;
-use crate::storage::StorageError;
-use crate::storage::bulk_load::BulkLoad;
-use crate::storage::disk_space::{FreeSpace, Space as DiskSpace};
-use crate::storage::engine::{self, Engine, Space};
-use crate::storage::generations::{Fresh, Generations};
+use crate::error::StateError;
+use crate::persistence::load::Loaded;
+use crate::persistence::progress;
+use etcd_base::failpoint::{self, Point};
+use etcd_storage::StorageError;
+use etcd_storage::bulk_load::BulkLoad;
+use etcd_storage::disk_space::{FreeSpace, Space as DiskSpace};
+use etcd_storage::engine::{self, Engine, Space};
+use etcd_storage::generations::{Fresh, Generations};
 
 /// The directories and fjall options for receiving snapshots. Clones share them.
 #[derive(Clone, Debug)]
@@ -227,10 +227,10 @@ impl Receiver {
 }
 
 /// A complete, synced snapshot, ready for
-/// [`Machine::install_snapshot`](crate::state::Machine::install_snapshot). Dropping it removes its
+/// [`Machine::install_snapshot`](crate::Machine::install_snapshot). Dropping it removes its
 /// files, which may block; see [`Self::hold`].
 pub struct Received {
-    pub(in crate::state) loaded: Loaded,
+    pub(crate) loaded: Loaded,
     // Fields drop in order: the database must close before `fresh` removes its directory.
     pub(crate) engine: Engine,
     pub(crate) fresh: Fresh,

@@ -4,12 +4,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::state::error::StateError;
-use crate::state::mvcc::index::Index;
-use crate::state::mvcc::rebuild_index;
-use crate::state::persistence::load::Loaded;
-use crate::state::persistence::progress::{Compactions, Progress, V2Trim};
-use crate::storage::engine::Engine;
+use crate::error::StateError;
+use crate::mvcc::index::Index;
+use crate::mvcc::rebuild_index;
+use crate::persistence::load::Loaded;
+use crate::persistence::progress::{Compactions, Progress, V2Trim};
+use etcd_storage::engine::Engine;
 
 pub(super) struct ReceivedIndex {
     index: Index,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::state::persistence::background_thread::spawn_or_warn;
-use crate::storage::engine::Engine;
-use crate::tasks::Supervisor;
+use crate::persistence::background_thread::spawn_or_warn;
+use etcd_base::tasks::Supervisor;
+use etcd_storage::engine::Engine;
 
 /// Interval for checking whether a replaced database still has readers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

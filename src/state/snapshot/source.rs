@@ -5,10 +5,10 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::contents::CompactionGuard;
-use crate::state::error::StateError;
-use crate::state::persistence::progress::Progress;
-use crate::storage::StorageError;
-use crate::storage::engine::{Space, View};
+use crate::error::StateError;
+use crate::persistence::progress::Progress;
+use etcd_storage::StorageError;
+use etcd_storage::engine::{Space, View};
 
 type Pair = (Bytes, Bytes);
 type Pairs<'a> = Box<dyn Iterator<Item = Result<Pair, StorageError>> + 'a>;

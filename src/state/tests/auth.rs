@@ -7,20 +7,20 @@ use bytes::Bytes;
 
 use super::support::{Store, delete, entry, op_put, op_txn, put, then};
 use super::transfer::receive;
-use crate::proto::authpb::permission::Type;
-use crate::proto::authpb::{Permission, UserAddOptions};
-use crate::proto::etcdserverpb::{
+use crate::auth::Caller;
+use crate::membership::auth_revision_attributes;
+use crate::{ApplyError, Demand, Entry, Payload, Response};
+use etcd_base::types::ids::LeaseId;
+use etcd_proto::authpb::permission::Type;
+use etcd_proto::authpb::{Permission, UserAddOptions};
+use etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest,
     AuthRoleGrantPermissionRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
     AuthUserDeleteRequest, AuthUserGrantRoleRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
 };
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{Authenticate, MemberAttributes, ProposalBatch, Request};
-use crate::state::auth::Caller;
-use crate::state::membership::auth_revision_attributes;
-use crate::state::{ApplyError, Demand, Entry, Payload, Response};
-use crate::storage::engine::Space;
-use crate::types::ids::LeaseId;
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{Authenticate, MemberAttributes, ProposalBatch, Request};
+use etcd_storage::engine::Space;
 
 fn add_user(name: &str) -> Op {
     let hashed_password = STANDARD.encode(format!("hash of {name}"));

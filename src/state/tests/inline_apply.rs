@@ -2,13 +2,13 @@
 
 use super::auth::store_with_auth;
 use super::support::{Store, delete, get, op_delete, op_put, op_range, op_txn, put, then};
-use crate::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::{
+use crate::auth::Caller;
+use etcd_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use etcd_proto::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, PutRequest, TxnRequest,
 };
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ProposalBatch, Request};
-use crate::state::auth::Caller;
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ProposalBatch, Request};
 
 fn batch(ops: Vec<Op>) -> ProposalBatch {
     let requests = ops.into_iter().map(|op| Request { op: Some(op), ..Request::default() });

@@ -1,13 +1,13 @@
 //! Leases: grant, attach, revoke, checkpoint.
 
 use super::support::{Store, delete, keys, op_put, put, then};
-use crate::proto::etcdserverpb::{
+use crate::lease::{Lease, LeaseEvent, MAX_TTL};
+use crate::{ApplyError, Response};
+use etcd_base::types::ids::LeaseId;
+use etcd_proto::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse, PutRequest,
 };
-use crate::proto::internal::request::Op;
-use crate::state::lease::{Lease, LeaseEvent, MAX_TTL};
-use crate::state::{ApplyError, Response};
-use crate::types::ids::LeaseId;
+use etcd_proto::internal::request::Op;
 
 fn leased(key: &str, lease: i64) -> PutRequest {
     PutRequest { lease, ..put(key, "v") }

@@ -1,10 +1,10 @@
 //! Adding and removing members.
 
 use super::support::Store;
-use crate::proto::internal::MemberAttributes;
-use crate::proto::internal::request::Op;
-use crate::storage::engine::Space;
-use crate::types::ids::MemberId;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::internal::MemberAttributes;
+use etcd_proto::internal::request::Op;
+use etcd_storage::engine::Space;
 
 fn publish(store: &mut Store, id: u64) {
     let attributes =

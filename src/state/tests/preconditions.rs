@@ -1,15 +1,15 @@
 //! Checks that precede applying a request: alarms and the quota.
 
 use super::support::{Store, delete, get, keys, op_put, op_txn, put, then};
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::etcdserverpb::{
+use crate::{ApplyError, Options, Response};
+use etcd_base::types::ids::MemberId;
+use etcd_proto::etcdserverpb::alarm_request::AlarmAction;
+use etcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest,
     TxnRequest,
 };
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ClusterVersion, MemberAttributes};
-use crate::state::{ApplyError, Options, Response};
-use crate::types::ids::MemberId;
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ClusterVersion, MemberAttributes};
 
 fn alarm(store: &mut Store, action: AlarmAction, member: u64, kind: AlarmType) -> Vec<AlarmMember> {
     let request = AlarmRequest { action: action as i32, member_id: member, alarm: kind as i32 };

@@ -7,28 +7,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use crate::proto::etcdserverpb::request_op::Request as OpRequest;
-use crate::proto::etcdserverpb::response_op::Response as OpResponse;
-use crate::proto::etcdserverpb::{
+use crate::{
+    ApplyError, Entry, Machine, Maintenance, Options, Outcome, Payload, Reader, Response,
+    SnapshotInbox, StateError,
+};
+use etcd_base::tasks::Supervisor;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::etcdserverpb::request_op::Request as OpRequest;
+use etcd_proto::etcdserverpb::response_op::Response as OpResponse;
+use etcd_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest,
     LeaseRevokeRequest, PutRequest, PutResponse, RangeRequest, RequestOp, ResponseOp, TxnRequest,
     TxnResponse,
 };
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ProposalBatch, Request};
-use crate::proto::load::subject::Kind;
-use crate::proto::load::{Limit, Subject};
-use crate::proto::mvccpb::KeyValue;
-use crate::state::{
-    ApplyError, Entry, Machine, Maintenance, Options, Outcome, Payload, Reader, Response,
-    SnapshotInbox, StateError,
-};
-use crate::storage::datadir::DataDir;
-use crate::storage::engine::tests::copy_tree;
-use crate::storage::engine::{self, Engine};
-use crate::tasks::Supervisor;
-use crate::telemetry::metrics::Registry;
-use crate::types::ids::MemberId;
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ProposalBatch, Request};
+use etcd_proto::load::subject::Kind;
+use etcd_proto::load::{Limit, Subject};
+use etcd_proto::mvccpb::KeyValue;
+use etcd_storage::datadir::DataDir;
+use etcd_storage::engine::{self, Engine};
+use etcd_test_support::copy_tree;
 
 pub(super) struct Store {
     pub(super) machine: Machine,

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use futures::FutureExt;
 
 use super::support::{Store, delete, op_delete, op_put, put, then};
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::etcdserverpb::{
+use crate::{CompactionGuard, Image, ReceiveError, Received, Receiver};
+use etcd_proto::etcdserverpb::alarm_request::AlarmAction;
+use etcd_proto::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseCheckpoint, LeaseCheckpointRequest, PutRequest,
 };
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ClusterVersion, MemberAttributes};
-use crate::state::{CompactionGuard, Image, ReceiveError, Received, Receiver};
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ClusterVersion, MemberAttributes};
 
 /// A text dump of everything that can differ between two states.
 pub(super) fn dump(store: &Store) -> Vec<String> {

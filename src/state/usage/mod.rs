@@ -8,7 +8,7 @@ mod tree;
 
 use std::cmp::Reverse;
 
-use crate::proto::load::{Space, UsageRequest, UsageResponse};
+use etcd_proto::load::{Space, UsageRequest, UsageResponse};
 use top_keys::TopKeys;
 use tree::Tree;
 

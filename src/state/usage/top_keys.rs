@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{ENTRY_BYTES, MAX_BYTES, Rank};
-use crate::proto::load::{KeyUsage, Space};
+use etcd_proto::load::{KeyUsage, Space};
 
 /// Holds at most `limit` keys, and more than one only within [`MAX_BYTES`].
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{ENTRY_BYTES, MAX_BYTES, Rank, Separator, total_bytes};
-use crate::proto::load::{PrefixUsage, Space};
+use etcd_proto::load::{PrefixUsage, Space};
 
 #[derive(Debug)]
 pub(super) struct Tree {

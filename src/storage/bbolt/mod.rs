@@ -2,7 +2,7 @@
 
 pub mod page;
 pub mod read;
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) mod sample;
 #[cfg(test)]
 mod tests;

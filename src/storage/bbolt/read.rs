@@ -11,7 +11,7 @@ use super::page::{
     Bucket, ELEMENT_BYTES, HEADER_BYTES, Header, Kind, LeafElement, Meta, MetaError, NESTED_BUCKET,
 };
 use super::tree::{Page, PageError, Tree};
-use crate::storage::read_at::ReadAt;
+use crate::read_at::ReadAt;
 
 /// Accepted page sizes. bbolt uses the page size of the machine that created the file: 4 to 64 KiB.
 const PAGES: std::ops::RangeInclusive<u32> = 512..=1 << 20;

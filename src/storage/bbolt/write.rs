@@ -19,7 +19,7 @@ const ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 const UNUSED_SHARE: usize = 32;
 
 /// The longest key that bbolt accepts.
-pub(crate) const MAX_KEY_BYTES: usize = 32 << 10;
+pub const MAX_KEY_BYTES: usize = 32 << 10;
 
 pub type Pair = (Bytes, Bytes);
 

@@ -7,12 +7,12 @@ use std::path::Path;
 use super::layout::{Layout, is_within};
 use super::reversion::REVERTED;
 use super::{SET_ASIDE, StorageError, headers, list, log_owner};
-use crate::lifecycle::{Damage, Exclusion, HistoryRecord};
-use crate::storage::damage::is_marked;
-use crate::storage::disk_space::{FreeSpace, Space};
-use crate::storage::generations::valid_number;
-use crate::storage::history_file::HistoryFile;
-use crate::types::history::History;
+use crate::damage::is_marked;
+use crate::disk_space::{FreeSpace, Space};
+use crate::generations::valid_number;
+use crate::history_file::HistoryFile;
+use etcd_base::types::history::History;
+use etcd_lifecycle::{Damage, Exclusion, HistoryRecord};
 
 /// Verifies the files of a store that only a start reads. Each is replaced atomically, so this works
 /// while the member runs.

@@ -6,9 +6,9 @@ use std::path::Path;
 use super::headers::{self, headless};
 use super::layout::{Layout, is_within};
 use super::{StorageError, claim_wal, clear_log, holds_files, is_ignored, list};
-use crate::storage::file_ops::remove;
-use crate::storage::format::{self, Phase};
-use crate::storage::wal;
+use crate::file_ops::remove;
+use crate::format::{self, Phase};
+use crate::wal;
 
 /// Deletes state and WAL from a locked data directory in which [`headers::find`] found no member.
 pub(super) fn clear(layout: &Layout) -> Result<(), StorageError> {
@@ -21,7 +21,7 @@ pub(super) fn clear(layout: &Layout) -> Result<(), StorageError> {
 
 /// Removes every trace of a first start that will not be retried. The data directory must be
 /// locked.
-pub(in crate::storage) fn discard(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
+pub(crate) fn discard(root: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
     let layout = Layout::new(root, wal_dir);
     let files = [layout.header(), layout.outer_header()];
     let is_starting = |path: &Path| matches!(format::read(path), Ok(Some(header)) if header.phase == Phase::Starting);

@@ -14,14 +14,12 @@ use super::layout::{Layout, is_same, resolve};
 use super::log_owner::{STORE, STORE_UNFINISHED};
 use super::set_aside::{target, unused_number};
 use super::{FORMAT, LOCK, Lock, MEMBER, StorageError, claim, headers, holds_files, list};
-use crate::failpoint::{self, Point};
-use crate::files;
-use crate::storage::encryption::MasterKeys;
-use crate::storage::file_ops::{
-    create_durably, remove, remove_durably, rename_durably, same_name_in,
-};
-use crate::storage::new_data_dir::NewDataDir;
-use crate::storage::{format, go_etcd_data};
+use crate::encryption::MasterKeys;
+use crate::file_ops::{create_durably, remove, remove_durably, rename_durably, same_name_in};
+use crate::new_data_dir::NewDataDir;
+use crate::{format, go_etcd_data};
+use etcd_base::failpoint::{self, Point};
+use etcd_base::files;
 
 /// The data directory that is built inside the Go etcd's, and its name while it is incomplete.
 const BUILT: [&str; 2] = [".go-conversion", ".go-conversion.unfinished"];

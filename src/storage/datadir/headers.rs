@@ -10,12 +10,12 @@ use tracing::warn;
 
 use super::layout::Layout;
 use super::{StorageError, holds_files, log_owner};
-use crate::storage::format::{self, Header, Phase};
-use crate::storage::go_etcd_data;
+use crate::format::{self, Header, Phase};
+use crate::go_etcd_data;
 
 /// Reads the member's header without changing anything; `None` if no first start was completed.
 /// Fails on a member without a header, and on a Go etcd's data.
-pub(in crate::storage) fn find(layout: &Layout) -> Result<Option<Header>, StorageError> {
+pub(crate) fn find(layout: &Layout) -> Result<Option<Header>, StorageError> {
     super::reversion::refuse_pending(layout)?;
     let inner = format::read(&layout.header())?;
     let outer = match format::read(&layout.outer_header()) {

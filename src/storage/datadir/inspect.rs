@@ -4,12 +4,12 @@ use std::path::Path;
 
 use super::layout::Layout;
 use super::{StorageError, damaged, first_start, go_data_dir, headers, list};
-use crate::lifecycle::{Contents, HistoryRecord, MemberDir, Remains, Store};
-use crate::storage::damage::is_marked;
-use crate::storage::history_file::HistoryFile;
-use crate::storage::{new_data_dir, proxy_dir, wal};
-use crate::types::history::History;
-use crate::types::identity::Identity;
+use crate::damage::is_marked;
+use crate::history_file::HistoryFile;
+use crate::{new_data_dir, proxy_dir, wal};
+use etcd_base::types::history::History;
+use etcd_base::types::identity::Identity;
+use etcd_lifecycle::{Contents, HistoryRecord, MemberDir, Remains, Store};
 
 /// Only reads, and needs neither the lock nor the encryption key.
 ///
@@ -103,8 +103,8 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::storage::datadir::DataDir;
-    use crate::types::ids::{ClusterId, MemberId};
+    use crate::datadir::DataDir;
+    use etcd_base::types::ids::{ClusterId, MemberId};
 
     const IDENTITY: Identity = Identity { member: MemberId(1), cluster: ClusterId(2) };
 

@@ -15,11 +15,11 @@ use std::path::Path;
 
 use super::keys::{Key, cipher};
 use super::{DataDir, StorageError, headers};
-use crate::storage::encryption::{Cipher, DataKey, Keyring, Previous};
-use crate::storage::engine::{Engine, Options, Space};
-use crate::storage::format;
-use crate::storage::generations::{Generations, valid_number};
-use crate::storage::wal::{self, WalError};
+use crate::encryption::{Cipher, DataKey, Keyring, Previous};
+use crate::engine::{Engine, Options, Space};
+use crate::format;
+use crate::generations::{Generations, valid_number};
+use crate::wal::{self, WalError};
 
 /// Keys per batch when the small keyspaces are copied.
 const BATCH_KEYS: usize = 4096;

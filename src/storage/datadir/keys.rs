@@ -2,8 +2,8 @@
 
 use super::StorageError;
 use super::layout::Layout;
-use crate::storage::encryption::{Cipher, DataKey, Keyring, MasterKeys};
-use crate::storage::generations::valid_number;
+use crate::encryption::{Cipher, DataKey, Keyring, MasterKeys};
+use crate::generations::valid_number;
 
 /// A data key, or `None` for plaintext.
 pub(super) type Key = Option<DataKey>;

@@ -4,18 +4,18 @@ use std::fs;
 use std::path::{Component, Path, PathBuf, absolute};
 
 use super::{FORMAT, LOCK, MEMBER, StorageError};
-use crate::storage::generations::CURRENT;
+use crate::generations::CURRENT;
 
 /// The paths of a member's files, which need not exist.
 #[derive(Clone, Debug)]
-pub(in crate::storage) struct Layout {
-    pub(in crate::storage) root: PathBuf,
-    pub(in crate::storage) member: PathBuf,
-    pub(in crate::storage) wal: PathBuf,
+pub(crate) struct Layout {
+    pub(crate) root: PathBuf,
+    pub(crate) member: PathBuf,
+    pub(crate) wal: PathBuf,
 }
 
 impl Layout {
-    pub(in crate::storage) fn new(root: &Path, wal_dir: Option<&Path>) -> Self {
+    pub(crate) fn new(root: &Path, wal_dir: Option<&Path>) -> Self {
         Self::with_member(root, root.join(MEMBER), wal_dir)
     }
 
@@ -25,12 +25,12 @@ impl Layout {
         Self { root: root.to_path_buf(), member, wal }
     }
 
-    pub(in crate::storage) fn header(&self) -> PathBuf {
+    pub(crate) fn header(&self) -> PathBuf {
         self.member.join(FORMAT)
     }
 
     /// Path of the top-level `format` file, the only format header that earlier releases read.
-    pub(in crate::storage) fn outer_header(&self) -> PathBuf {
+    pub(crate) fn outer_header(&self) -> PathBuf {
         self.root.join(FORMAT)
     }
 
@@ -48,7 +48,7 @@ impl Layout {
     }
 
     /// Refuses a `--wal-dir` at or below the lock, `format` or `CURRENT` file or a state database.
-    pub(in crate::storage) fn check_wal_dir(&self) -> Result<(), StorageError> {
+    pub(crate) fn check_wal_dir(&self) -> Result<(), StorageError> {
         let wal = resolve(&self.wal);
         let states = self.states();
         let in_states = wal.strip_prefix(resolve(&states)).ok().and_then(|path| path.iter().next());
@@ -65,17 +65,17 @@ impl Layout {
 }
 
 /// Whether `path` is `folder` or lies in it, however the two are spelled. Neither needs to exist.
-pub(crate) fn is_within(path: &Path, folder: &Path) -> bool {
+pub fn is_within(path: &Path, folder: &Path) -> bool {
     resolve(path).starts_with(resolve(folder))
 }
 
 /// Whether two paths resolve to the same location.
-pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
+pub fn is_same(one: &Path, other: &Path) -> bool {
     resolve(one) == resolve(other)
 }
 
 /// Makes a path absolute, removes `..`, and resolves symlinks in the part that exists.
-pub(in crate::storage) fn resolve(path: &Path) -> PathBuf {
+pub(crate) fn resolve(path: &Path) -> PathBuf {
     let mut resolved = PathBuf::new();
     for part in absolute(path).unwrap_or_else(|_| path.to_path_buf()).components() {
         if part == Component::ParentDir {

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use super::StorageError;
 use super::layout::{Layout, is_same};
-use crate::files;
-use crate::storage::format::{self, Header, Phase};
-use crate::storage::generations::{current_text, read_current};
-use crate::storage::wal::segments;
+use crate::format::{self, Header, Phase};
+use crate::generations::{current_text, read_current};
+use crate::wal::segments;
+use etcd_base::files;
 
 /// The file beside the WAL segments that holds the random ID of the store they belong to.
 pub(super) const STORE: &str = "STORE";
@@ -56,7 +56,7 @@ pub(super) fn write(layout: &Layout, header: &Header) -> Result<(), StorageError
 }
 
 /// Whether a store has had its WAL in this directory.
-pub(in crate::storage) fn has_log_owner(wal: &Path) -> bool {
+pub(crate) fn has_log_owner(wal: &Path) -> bool {
     wal.join(STORE).exists()
 }
 

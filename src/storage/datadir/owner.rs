@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::{MEMBER, OWN, StorageError};
-use crate::files::{self, AsOwner, Reading};
-use crate::storage::new_data_dir::staging_dirs;
+use crate::new_data_dir::staging_dirs;
+use etcd_base::files::{self, AsOwner, Reading};
 
 /// Refuses links out of a store, and takes the IDs of its owner against those that appear later.
 /// Call it before the first write, and before any thread starts that writes.

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf, absolute};
 use super::keys::{Key, Keys};
 use super::layout::Layout;
 use super::{LOCK, Lock, MEMBER, StorageError, headers, lock_file, log_owner, no_member};
-use crate::files;
-use crate::storage::encryption::{Cipher, Keyring, MasterKeys};
-use crate::storage::format;
-use crate::storage::generations::{CURRENT, has_copy_under_other_key, valid_state};
-use crate::storage::wal::segments;
+use crate::encryption::{Cipher, Keyring, MasterKeys};
+use crate::format;
+use crate::generations::{CURRENT, has_copy_under_other_key, valid_state};
+use crate::wal::segments;
+use etcd_base::files;
 
 /// The files of a member that may be running.
 #[derive(Clone, Debug)]

@@ -10,14 +10,14 @@ use super::layout::Layout;
 use super::restored_log::awaits_move;
 use super::set_aside::{copy_defaults_3_3, lock_if_used, move_store, set_aside_as, unused_number};
 use super::{Lock, MEMBER, RECOVERING, StorageError, as_owner, claim, create_private, inspect};
-use crate::failpoint::{self, Point};
-use crate::files::{self, AsOwner, Reading};
-use crate::lifecycle::HistoryRecord;
-use crate::storage::file_ops::{create_durably, remove, rename};
-use crate::storage::format;
-use crate::storage::history_file::HistoryFile;
-use crate::storage::new_data_dir::STAGING;
-use crate::types::history::{History, HistoryId};
+use crate::file_ops::{create_durably, remove, rename};
+use crate::format;
+use crate::history_file::HistoryFile;
+use crate::new_data_dir::STAGING;
+use etcd_base::failpoint::{self, Point};
+use etcd_base::files::{self, AsOwner, Reading};
+use etcd_base::types::history::{History, HistoryId};
+use etcd_lifecycle::HistoryRecord;
 
 /// Empty until a store is built, and then its history and its source.
 const REQUEST: &str = "request";

@@ -10,14 +10,14 @@ use tracing::info;
 
 use super::layout::{Layout, is_same, resolve};
 use super::{DataDir, StorageError, clear_log, log_owner, segments};
-use crate::files;
-use crate::storage::file_ops::{remove_durably, same_name_in};
-use crate::storage::format::{self, Header};
-use crate::storage::generations::UNSTARTED;
+use crate::file_ops::{remove_durably, same_name_in};
+use crate::format::{self, Header};
+use crate::generations::UNSTARTED;
+use etcd_base::files;
 
 impl DataDir {
     /// Lets the next start move the WAL. For a tool that has just made this directory.
-    pub(in crate::storage) fn mark_log_movable(&self) -> Result<(), StorageError> {
+    pub(crate) fn mark_log_movable(&self) -> Result<(), StorageError> {
         format::write_atomically(&mark(&self.layout), b"")
     }
 }

@@ -13,10 +13,10 @@ use super::layout::{Layout, is_same, is_within, resolve};
 use super::log_owner::STORE;
 use super::set_aside::{lock_if_used, target, unused_number};
 use super::{GoDataDir, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, create_private, list};
-use crate::failpoint::{self, Point};
-use crate::files;
-use crate::storage::file_ops::{copy_owner, remove, rename_durably, same_name_in};
-use crate::storage::{format, go_etcd_data, wal};
+use crate::file_ops::{copy_owner, remove, rename_durably, same_name_in};
+use crate::{format, go_etcd_data, wal};
+use etcd_base::failpoint::{self, Point};
+use etcd_base::files;
 
 /// The names of the Go etcd's WAL segment while it is written, while the files move, and at the end.
 const STAGED: &str = "reverting.tmp";

@@ -10,10 +10,10 @@ use super::{
     DEFAULTS_3_3, FORMAT, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private,
     list, lock_file,
 };
-use crate::files::{self, Resolved, parent};
-use crate::storage::file_ops::{copy_owner, create_durably, remove, rename_durably, same_name_in};
-use crate::storage::{format, wal};
-use crate::types::clock::unix_time;
+use crate::file_ops::{copy_owner, create_durably, remove, rename_durably, same_name_in};
+use crate::{format, wal};
+use etcd_base::files::{self, Resolved, parent};
+use etcd_base::types::clock::unix_time;
 
 /// Moves the store into `set-aside/<n>`, which is a data directory itself, and a separate WAL into
 /// `set-aside/<n>` of its own directory. Returns the first of these that was needed. Fails while a
@@ -173,8 +173,8 @@ fn move_into(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::datadir::DataDir;
-    use crate::storage::wal::{Wal, WalOptions};
+    use crate::datadir::DataDir;
+    use crate::wal::{Wal, WalOptions};
 
     #[test]
     fn the_defaults_of_etcd_3_3_outlast_a_store() {

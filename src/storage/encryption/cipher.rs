@@ -177,7 +177,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::types::hex::{hex, unhex};
+    use etcd_base::types::hex::{hex, unhex};
 
     fn cipher(byte: u8) -> Cipher {
         Cipher::new(&[byte; KEY_BYTES]).unwrap()

@@ -5,8 +5,8 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 use super::{Cipher, KeyError, MasterKey, MasterKeys, WrappedKey};
-use crate::storage::StorageError;
-use crate::types::hex::{hex, unhex};
+use crate::StorageError;
+use etcd_base::types::hex::{hex, unhex};
 
 /// Limit for a wrapped key with its master key's ID, so that two of them fit into a format header.
 const MAX_WRAPPED_BYTES: usize = 7 << 10;

@@ -5,10 +5,10 @@ use std::path::Path;
 use fjall::{AbstractTree, CompressionType, Keyspace};
 
 use super::{Options, StorageError};
-use crate::open_file_limit;
-use crate::storage::fjall_workarounds::journal::Cut;
-use crate::storage::keyspace::Space;
-use crate::telemetry::engine_errors::EngineErrors;
+use crate::fjall_workarounds::journal::Cut;
+use crate::keyspace::Space;
+use etcd_base::open_file_limit;
+use etcd_base::telemetry::engine_errors::EngineErrors;
 
 /// The block cache takes this share of the records' tables, because compactions fill it with deleted
 /// records whatever its size, and it never shrinks.
@@ -17,8 +17,8 @@ const MIN_CACHE_BYTES: u64 = 8 << 20;
 
 /// The open fjall database. Every reader and writer holds an `Arc` of it, so it closes only when
 /// unused.
-pub(in crate::storage) struct Database {
-    pub(in crate::storage) db: fjall::Database,
+pub(crate) struct Database {
+    pub(crate) db: fjall::Database,
     pub(super) spaces: [Keyspace; 6],
     /// fjall's error counters at the time this database was opened.
     pub(super) errors_before: EngineErrors,
@@ -48,7 +48,7 @@ impl Database {
         Ok(Self { db, spaces, errors_before })
     }
 
-    pub(in crate::storage) fn space(&self, space: Space) -> &Keyspace {
+    pub(crate) fn space(&self, space: Space) -> &Keyspace {
         let [records, leases, meta, members, alarms, auth] = &self.spaces;
         match space {
             Space::Records => records,
@@ -74,7 +74,7 @@ impl Database {
 impl Options {
     /// The part of [`Self::cache_bytes`] that the database in `dir` is too small for, if it is opened
     /// now.
-    pub(crate) fn unused_cache_bytes(&self, dir: &Path) -> u64 {
+    pub fn unused_cache_bytes(&self, dir: &Path) -> u64 {
         let tables = dir.join("keyspaces/1/tables").read_dir().into_iter().flatten().flatten();
         let stored: u64 = tables.filter_map(|table| Some(table.metadata().ok()?.len())).sum();
         self.cache_bytes.saturating_sub(MIN_CACHE_BYTES.max(stored / STORED_PER_CACHED))

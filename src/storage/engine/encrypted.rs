@@ -9,9 +9,9 @@ use std::borrow::Cow;
 use bytes::{Buf, Bytes};
 
 use super::{Engine, Space, StorageError};
-use crate::storage::encryption::{Cipher, CipherError};
-use crate::storage::fjall_workarounds::pending_writes::Changes;
-use crate::types::hex::hex;
+use crate::encryption::{Cipher, CipherError};
+use crate::fjall_workarounds::pending_writes::Changes;
+use etcd_base::types::hex::hex;
 
 type Pair = (Bytes, Bytes);
 
@@ -109,7 +109,7 @@ mod tests {
     use std::ops::Bound::{Excluded, Included, Unbounded};
 
     use super::*;
-    use crate::storage::engine::Options;
+    use crate::engine::Options;
 
     fn open(dir: &std::path::Path, key: u8) -> Engine {
         let cipher = Some(Cipher::new(&[key; 32]).unwrap());

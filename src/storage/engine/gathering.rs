@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use super::{Engine, Space};
-use crate::failpoint::scaled;
-use crate::storage::fjall_workarounds::pending_writes::{MAX_GATHERED_BYTES, Staged};
+use crate::fjall_workarounds::pending_writes::{MAX_GATHERED_BYTES, Staged};
+use etcd_base::failpoint::scaled;
 
 /// Bytes of other changes with which a commit waits no longer, because staging copies their map
 /// whenever a view holds it.

@@ -12,9 +12,9 @@ use fjall::AbstractTree;
 
 use super::runs::undo_key;
 use super::{Database, Engine, Space, StorageError};
-use crate::failpoint::{self, Point, scaled};
-use crate::storage::fjall_workarounds::pending_writes::Changes;
-use crate::storage::fjall_workarounds::write_stall;
+use crate::fjall_workarounds::pending_writes::Changes;
+use crate::fjall_workarounds::write_stall;
+use etcd_base::failpoint::{self, Point, scaled};
 
 /// Fewer bytes go through the journal: a table costs a dozen syncs and an open file.
 const MIN_BYTES: u64 = 4 << 20;

@@ -13,10 +13,10 @@ use parking_lot::RwLockWriteGuard;
 
 use super::database::{Database, check_cut};
 use super::{Engine, Inner, StorageError};
-use crate::storage::disk_space::FreeSpace;
-use crate::storage::fjall_workarounds::{journal, write_stall};
-use crate::storage::keyspace::Space;
-use crate::telemetry::engine_errors::EngineErrors;
+use crate::disk_space::FreeSpace;
+use crate::fjall_workarounds::{journal, write_stall};
+use crate::keyspace::Space;
+use etcd_base::telemetry::engine_errors::EngineErrors;
 
 /// Pause between attempts to reopen fjall after a full disk, during which readers proceed.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -15,9 +15,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{Batch, DELETE_CHUNK, Engine, Space, StorageError};
-use crate::failpoint::{self, Point, scaled};
-use crate::storage::fjall_workarounds::pending_writes::Changes;
-use crate::types::range::{next_key, prefix_end};
+use crate::fjall_workarounds::pending_writes::Changes;
+use etcd_base::failpoint::{self, Point, scaled};
+use etcd_base::types::range::{next_key, prefix_end};
 
 /// Prefix of undo records in [`Space::Meta`]. The run's first key follows; its last is the value.
 const UNDO: &[u8] = b"undo/";
@@ -243,7 +243,7 @@ impl Engine {
     }
 
     /// Writes the next chunk of the oldest run; `false` if no run waits.
-    fn write_chunk(&self) -> Result<bool, StorageError> {
+    pub(super) fn write_chunk(&self) -> Result<bool, StorageError> {
         let Some((oldest, position)) = self.inner.runs.oldest() else { return Ok(false) };
         let mut changes = Changes::default();
         if position == 0 {

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use super::{Database, Engine};
-use crate::storage::damage::{DamageRecord, is_unreadable};
-use crate::storage::error::StorageError;
-use crate::storage::fjall_workarounds::verify::{self, is_damage};
+use crate::damage::{DamageRecord, is_unreadable};
+use crate::error::StorageError;
+use crate::fjall_workarounds::verify::{self, is_damage};
 
 /// A table that the database has had. It keeps neither the file nor the database open.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Engine {
     }
 
     /// Converts fjall's error from a read, and names the table if one is damaged.
-    pub(in crate::storage) fn read_error(
+    pub(crate) fn read_error(
         &self,
         database: &Database,
         what: &'static str,

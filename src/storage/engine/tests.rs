@@ -3,23 +3,16 @@
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use etcd_test_support::copy_tree;
 use fastrand::Rng;
 use fjall::AbstractTree;
 
 use super::{Engine, MAX_STAGED_BYTES, Options, Space, StorageError, View};
-use crate::storage::fjall_workarounds::journal;
-use crate::storage::fjall_workarounds::pending_writes::MAX_GATHERED_BYTES;
-
-impl Engine {
-    /// Pretends from now on that a merge of the database's tables is running.
-    pub(crate) fn seem_to_merge(&self) {
-        self.inner.merges.store(true, Ordering::Release);
-    }
-}
+use crate::fjall_workarounds::journal;
+use crate::fjall_workarounds::pending_writes::MAX_GATHERED_BYTES;
 
 fn open(dir: &Path) -> Engine {
     Engine::open(dir, &Options::default()).unwrap()
@@ -219,19 +212,6 @@ fn a_killed_database_is_whole_and_writable() {
     assert_eq!(engine.get(Space::Meta, b"round").unwrap().unwrap(), &49_u32.to_be_bytes()[..]);
     assert_eq!(keys(&engine, Bound::Unbounded, Bound::Unbounded).len(), 10_000);
     fill(&engine, &["more"]);
-}
-
-pub(crate) fn copy_tree(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let target = to.join(entry.file_name());
-        if entry.path().is_dir() {
-            copy_tree(&entry.path(), &target);
-        } else {
-            std::fs::copy(entry.path(), target).unwrap();
-        }
-    }
 }
 
 fn random_key(rng: &mut Rng) -> [u8; 1] {

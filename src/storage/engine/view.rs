@@ -10,9 +10,9 @@ use fjall::{Readable, Snapshot};
 
 use super::runs::{RunScan, UnwrittenRuns};
 use super::{Database, Engine};
-use crate::storage::error::StorageError;
-use crate::storage::fjall_workarounds::pending_writes::Layers;
-use crate::storage::keyspace::Space;
+use crate::error::StorageError;
+use crate::fjall_workarounds::pending_writes::Layers;
+use crate::keyspace::Space;
 
 /// The snapshot must be dropped first: fjall is reopened as soon as the last `Arc<Database>` is
 /// gone.

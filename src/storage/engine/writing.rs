@@ -11,11 +11,11 @@ use std::time::Instant;
 use fjall::{AbstractTree, PersistMode};
 
 use super::{Database, Engine, StorageError};
-use crate::failpoint::{self, Point};
-use crate::storage::disk_space::FreeSpace;
-use crate::storage::fjall_workarounds::pending_writes::{Changes, size_of};
-use crate::storage::fjall_workarounds::write_stall;
-use crate::storage::keyspace::Space;
+use crate::disk_space::FreeSpace;
+use crate::fjall_workarounds::pending_writes::{Changes, size_of};
+use crate::fjall_workarounds::write_stall;
+use crate::keyspace::Space;
+use etcd_base::failpoint::{self, Point};
 
 /// With more journals than this, idle keyspaces are flushed too, so that fjall can remove old
 /// journals.

@@ -27,8 +27,8 @@ use std::path::{Path, PathBuf};
 use tracing::warn;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::storage::datadir;
-use crate::storage::error::StorageError;
+use crate::datadir;
+use crate::error::StorageError;
 
 /// The file that fjall writes last when it creates a database.
 const MARKER: &str = "version";
@@ -132,7 +132,7 @@ fn unfinished_among(
 }
 
 /// Cuts off the torn end of the newest journal, if any.
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) fn repair(dir: &Path) -> Result<Option<Cut>, StorageError> {
     let cut = unfinished(dir)?;
     cut.as_ref().map_or(Ok(()), Cut::truncate)?;

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::journal::{self, Cut};
-use crate::storage::error::StorageError;
-use crate::storage::format::{sync_dir, write_atomically};
+use crate::error::StorageError;
+use crate::format::{sync_dir, write_atomically};
 
 /// Marker file created after a failed write or fsync. Linux marks the affected pages clean, so
 /// another fsync would not write them; the next start rewrites the journals instead.
@@ -92,8 +92,8 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use crate::storage::engine::{Engine, Options};
-    use crate::storage::keyspace::Space;
+    use crate::engine::{Engine, Options};
+    use crate::keyspace::Space;
 
     fn database(dir: &Path) {
         let engine = Engine::open(dir, &Options::default()).unwrap();

@@ -12,8 +12,8 @@ use std::time::Duration;
 use fjall::{AbstractTree, Keyspace};
 use parking_lot::Mutex;
 
-use crate::storage::keyspace::Space;
-use crate::tasks::Backoff;
+use crate::keyspace::Space;
+use etcd_base::tasks::Backoff;
 
 /// First interval for polling whether fjall has dropped a memtable. The interval doubles, because a
 /// reader can keep a memtable alive for long.

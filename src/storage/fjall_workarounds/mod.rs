@@ -19,7 +19,7 @@
 //!    from a full disk in `engine/reopen.rs`, the writes to a memtable in `engine/journal_bypass.rs`,
 //!    and the names of tables and journals that `backup/live_copy.rs` and `engine/database.rs` use.
 //! 3. Check the log messages that `telemetry/engine_errors.rs` matches.
-//! 4. Run `cargo test --lib storage::`, `cargo test --test it durability::` (which opens the stores
+//! 4. Run `cargo test -p etcd-storage`, `cargo test --test it durability::` (which opens the stores
 //!    of released versions), `.ci/run faults`, and the long crash and decay runs of
 //!    `docs/testing.md`.
 //! 5. If fjall's format has changed, earlier releases cannot read the new files: raise

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::failpoint::scaled;
-use crate::storage::keyspace::Space;
+use crate::keyspace::Space;
+use etcd_base::failpoint::scaled;
 
 /// Estimated memory per changed key besides key and value: the map node and two `Bytes` headers.
 const OVERHEAD: usize = 128;
@@ -38,10 +38,10 @@ pub(crate) fn size_of(keys: &Keys) -> u64 {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Staged {
     /// Those of large records.
-    pub(in crate::storage) large: u64,
-    pub(in crate::storage) other: u64,
+    pub(crate) large: u64,
+    pub(crate) other: u64,
     /// Whether members, users or alarms are among them.
-    pub(in crate::storage) has_settings: bool,
+    pub(crate) has_settings: bool,
 }
 
 impl Staged {

@@ -20,7 +20,7 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::storage::error::StorageError;
+use crate::error::StorageError;
 
 const TRAILER: u64 = 38;
 const TRAILER_START: &[u8] = b"SFA!\x01\0";
@@ -130,7 +130,7 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::storage::engine::{Engine, Options, Space};
+    use crate::engine::{Engine, Options, Space};
 
     fn database(dir: &Path) -> PathBuf {
         let engine = Engine::open(dir, &Options::default()).unwrap();

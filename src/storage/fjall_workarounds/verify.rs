@@ -14,8 +14,8 @@ use rustix::fs::{Advice, fadvise};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::table_archive;
-use crate::storage::datadir::list;
-use crate::storage::error::StorageError;
+use crate::datadir::list;
+use crate::error::StorageError;
 
 const KEYSPACES: &str = "keyspaces";
 const TABLES: &str = "tables";

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 
-use crate::storage::error::StorageError;
-use crate::storage::keyspace::Space;
+use crate::error::StorageError;
+use crate::keyspace::Space;
 
 /// Limits for sealed memtables and level-0 runs, below fjall's own of 4 and 30.
 const SEALED_LIMIT: usize = 3;

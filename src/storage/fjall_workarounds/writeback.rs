@@ -29,7 +29,7 @@ use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 use tracing::debug;
 
-use crate::storage::{format, gradual_removal};
+use crate::{format, gradual_removal};
 
 /// Unwritten bytes that trigger writeback: a few milliseconds of disk time.
 const STEP: u64 = 1 << 20;

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
-use crate::storage::gradual_removal::is_removed;
+use crate::gradual_removal::is_removed;
 
 /// The file system operations that the WAL needs.
-pub(crate) trait Disk: Send + Sync {
+pub trait Disk: Send + Sync {
     /// Creates or truncates a file, and opens it for reading and writing.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
@@ -24,7 +24,7 @@ pub(crate) trait Disk: Send + Sync {
 }
 
 /// The file operations that the WAL needs. Offsets are absolute, so threads share no cursor.
-pub(crate) trait DiskFile: Send + Sync {
+pub trait DiskFile: Send + Sync {
     fn size(&self) -> io::Result<u64>;
     /// Fills the buffer from `offset` on; an error if the file ends before.
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;

@@ -16,7 +16,7 @@ use super::recover::{self, Opened};
 use super::segment_pool;
 use super::types::{PosRef, WalOptions};
 use super::window::Window;
-use crate::storage::encryption::{Cipher, CipherError};
+use crate::encryption::{Cipher, CipherError};
 
 fn context(pos: PosRef<'_>) -> Vec<u8> {
     [b"wal/", &pos.index.to_le_bytes()[..], pos.id].concat()
@@ -52,7 +52,7 @@ pub(super) fn check_keys(opened: &Opened, ciphers: &[Option<&Cipher>]) -> Result
 
 /// Recovers the closed WAL in `dir`, and puts its segments that are under `from` under `to`. Each
 /// is replaced atomically, so this may be interrupted and repeated.
-pub(in crate::storage) fn change_key(
+pub(crate) fn change_key(
     dir: &Path,
     from: Option<&Cipher>,
     to: Option<&Cipher>,

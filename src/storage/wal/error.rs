@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::storage::REPAIR;
-use crate::storage::damage::is_unreadable;
-use crate::storage::datadir::has_log_owner;
+use crate::REPAIR;
+use crate::damage::is_unreadable;
+use crate::datadir::has_log_owner;
 
 /// An error of the WAL. All of them are fatal for the process.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub enum WalError {
 impl WalError {
     /// Whether a segment is damaged or missing. A folder that has never had this store's log is a
     /// wrong `--wal-dir` instead, or a disk that is not mounted.
-    pub(crate) fn is_damage(&self) -> bool {
+    pub fn is_damage(&self) -> bool {
         match self {
             Self::Damaged { .. } => true,
             Self::Missing { dir, .. } => has_log_owner(dir),

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use super::frame::{HEAD, Head, Kind, is_zero};
 use super::header::{BLOCK, Header, Marks};
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION};
-use crate::files;
-use crate::storage::StorageError;
-use crate::storage::datadir::list;
+use crate::StorageError;
+use crate::datadir::list;
+use etcd_base::files;
 
 /// The segments in a directory; none if it does not exist.
 pub fn segments(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
@@ -19,7 +19,7 @@ pub fn segments(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
 }
 
 /// Whether a vote or an entry was ever written to the log in a directory.
-pub(in crate::storage) fn is_used(folder: &Path) -> Result<bool, StorageError> {
+pub(crate) fn is_used(folder: &Path) -> Result<bool, StorageError> {
     for path in segments(folder)? {
         if is_segment_used(&path).map_err(StorageError::io("read", &path))? {
             return Ok(true);
@@ -51,7 +51,7 @@ fn is_segment_used(path: &Path) -> io::Result<bool> {
 }
 
 /// Removes the log in a directory.
-pub(in crate::storage) fn remove(folder: &Path) -> Result<(), StorageError> {
+pub(crate) fn remove(folder: &Path) -> Result<(), StorageError> {
     let unfinished = [UNDER_CONSTRUCTION, SPARE_UNDER_CONSTRUCTION].map(|name| folder.join(name));
     for path in segments(folder)?.iter().chain(unfinished.iter().filter(|path| path.exists())) {
         fs::remove_file(path).map_err(StorageError::io("remove", path))?;

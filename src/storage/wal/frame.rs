@@ -15,7 +15,7 @@
 //! Padding is nonzero, so the last part is never blank.
 
 use super::types::MAX_PAYLOAD;
-use crate::storage::encryption::Cipher;
+use crate::encryption::Cipher;
 
 /// Size of a frame's head, which precedes its body.
 pub(crate) const HEAD: usize = 48;
@@ -155,7 +155,7 @@ impl Head {
 
 /// Recomputes a frame's checksums, so that fuzzed input gets past them. Returns the frame's size,
 /// or `None` if the bytes cannot be a frame.
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) fn seal(bytes: &mut [u8]) -> Option<u64> {
     let body = (u32_at(bytes, 0)? == MAGIC).then_some(u32_at(bytes, 8)?)?;
     let sum = crc32c::crc32c(bytes.get(HEAD..HEAD + body as usize)?);

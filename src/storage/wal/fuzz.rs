@@ -7,11 +7,11 @@ use super::frame::{self, Content, Head, Kind, Stamp};
 use super::header::{BLOCK, Header, Marks};
 use super::types::{Frame, MIN_SEGMENT};
 use super::{Wal, WalOptions, recover};
-use crate::types::fuzz::{Seed, in_temp_dir};
+use etcd_base::types::fuzz::{Seed, in_temp_dir};
 
 /// Fuzzes the segment header, with and without a corrected checksum. Whatever decodes must survive
 /// a round trip.
-pub(crate) fn header(bytes: &[u8]) {
+pub fn header(bytes: &[u8]) {
     let block = bytes.get(..BLOCK).unwrap_or(bytes);
     let mut sealed = block.to_vec();
     Header::seal(&mut sealed);
@@ -27,7 +27,7 @@ pub(crate) fn header(bytes: &[u8]) {
 }
 
 /// Fuzzes the frame decoder, with and without corrected checksums.
-pub(crate) fn frame(bytes: &[u8]) {
+pub fn frame(bytes: &[u8]) {
     let mut sealed = bytes.to_vec();
     frame::seal(&mut sealed);
     for bytes in [bytes, &sealed] {
@@ -38,7 +38,7 @@ pub(crate) fn frame(bytes: &[u8]) {
 }
 
 /// Fuzzes recovery of a one-segment WAL, with and without corrected checksums.
-pub(crate) fn segment(bytes: &[u8]) {
+pub fn segment(bytes: &[u8]) {
     open(bytes);
     let mut sealed = bytes.to_vec();
     let (block, mut frames) = sealed.split_at_mut(bytes.len().min(BLOCK));
@@ -74,7 +74,7 @@ fn open(bytes: &[u8]) {
 }
 
 /// Seed inputs: a header, frames, and a segment made of both.
-pub(crate) fn seeds() -> Vec<Seed> {
+pub fn seeds() -> Vec<Seed> {
     let extent = Extent::default();
     let vote = Some(Bytes::from_static(&[7; 17]));
     let marks = Marks { extent, vote, committed: None };

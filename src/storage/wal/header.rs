@@ -124,7 +124,7 @@ impl Header {
     }
 
     /// Recomputes a header's checksum, so that fuzzed input gets past it.
-    #[cfg(any(test, fuzzing))]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn seal(block: &mut [u8]) {
         if let Some((covered, [a, b, c, d])) = block.split_at_mut_checked(CHECKED) {
             [*a, *b, *c, *d] = crc32c::crc32c(covered).to_le_bytes();

@@ -16,8 +16,8 @@ use super::scan::Replay;
 use super::types::{Frame, Torn, WalOptions};
 use super::window::Window;
 use super::{encrypted, read, recover};
-use crate::files;
-use crate::storage::encryption::Cipher;
+use crate::encryption::Cipher;
+use etcd_base::files;
 
 /// The result of scanning a WAL. It holds 8 bytes per entry; the entries stay on disk.
 #[derive(Default)]

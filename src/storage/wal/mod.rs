@@ -26,8 +26,8 @@ mod error;
 mod extent;
 mod folder;
 mod frame;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod header;
 mod inspect;
 mod log;
@@ -38,8 +38,8 @@ mod recover;
 mod scan;
 mod segment_pool;
 mod shared;
-#[cfg(test)]
-pub(crate) mod stepped;
+#[cfg(any(test, feature = "testing"))]
+pub mod stepped;
 mod types;
 mod window;
 mod writer;
@@ -300,7 +300,7 @@ impl Wal {
     }
 
     /// The index and log ID of an entry, if the WAL holds it.
-    pub(crate) fn position(&self, index: u64) -> Result<Option<LogPos>, WalError> {
+    pub fn position(&self, index: u64) -> Result<Option<LogPos>, WalError> {
         let frame = self.read(index..index.saturating_add(1))?.pop();
         Ok(frame.map(|frame| LogPos { index: frame.index, id: frame.id }))
     }

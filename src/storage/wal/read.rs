@@ -11,7 +11,7 @@ use super::error::WalError;
 use super::frame::{Head, Kind};
 use super::map::{Location, Map, Segment};
 use super::types::{Frame, PosRef};
-use crate::storage::encryption::Cipher;
+use crate::encryption::Cipher;
 
 /// Size limit of one `pread`, unless a single entry is larger.
 const RUN_BYTES: u64 = 1 << 20;

@@ -17,8 +17,8 @@ use super::scan::{End, Replay, classify_tail, newest_durable};
 use super::segment_pool;
 use super::types::{Torn, WalOptions};
 use super::window::Window;
-use crate::failpoint::{self, Point};
-use crate::storage::encryption::Cipher;
+use crate::encryption::Cipher;
+use etcd_base::failpoint::{self, Point};
 
 /// A recovered WAL, ready for appending.
 pub(crate) struct Opened {

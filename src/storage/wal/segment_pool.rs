@@ -20,15 +20,15 @@ use super::map::Segment;
 use super::prefill::{chunk_bytes, write_zeros};
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION, segment_name};
 use super::shared::Failure;
-use crate::failpoint::{self, Point};
-use crate::storage::disk_space::is_full;
+use crate::disk_space::is_full;
+use etcd_base::failpoint::{self, Point};
 
 /// Bytes of zeros written to a new WAL segment between two syncs.
 const STEP: u64 = 1 << 20;
 /// Pause between the steps of zero-filling a segment; leaves the disk idle about half the time.
 const PAUSE: Duration = Duration::from_millis(8);
 /// Bytes of a removed segment truncated per step, about 2 ms of disk time; see
-/// [`gradual_removal`](crate::storage::gradual_removal).
+/// [`gradual_removal`](crate::gradual_removal).
 const CUT: u64 = 2 << 20;
 /// The interval between attempts to get space for the WAL on a full disk.
 const RETRY: Duration = Duration::from_millis(100);
@@ -242,7 +242,7 @@ impl SegmentPool {
     }
 
     /// Does the helper thread's pending work on the calling thread.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn catch_up(&self) {
         let mut state = self.state.lock();
         loop {

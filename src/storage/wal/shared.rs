@@ -74,7 +74,7 @@ pub(crate) struct Shared {
     pub(crate) state: Mutex<State>,
     wake: Condvar,
     /// Signals queued operations instead of `wake` when a test drives the WAL without threads.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(super) queued: tokio::sync::Notify,
     latency: Mutex<SyncLatency>,
 }
@@ -116,7 +116,7 @@ impl Shared {
         Self {
             state,
             wake: Condvar::new(),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             queued: tokio::sync::Notify::new(),
             latency: Mutex::default(),
         }
@@ -181,7 +181,7 @@ impl Shared {
         state.calls.push((call, done));
         drop(state);
         self.wake.notify_one();
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         self.queued.notify_one();
     }
 
@@ -277,7 +277,7 @@ impl Shared {
     }
 
     /// Takes all queued WAL operations, for the caller to write.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(super) fn take(&self) -> Option<Batch> {
         self.state.lock().take()
     }

@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) use super::disk::{Disk, DiskFile};
+pub use super::disk::{Disk, DiskFile};
 use super::segment_pool::SegmentPool;
 use super::shared::{Batch, Shared, Task};
 use super::writer::Writer;
 use super::{Recovered, Wal, WalError, WalOptions};
 
 /// Performs a stepped WAL's writes on demand. Nothing on the same thread may block on the WAL.
-pub(crate) struct Stepper {
+pub struct Stepper {
     writer: Writer,
     shared: Arc<Shared>,
     spares: Arc<SegmentPool>,
@@ -20,7 +20,7 @@ pub(crate) struct Stepper {
 impl Wal {
     /// Like [`Self::open`], but on the given disk, and written only through the returned
     /// [`Stepper`].
-    pub(crate) fn open_stepped(
+    pub fn open_stepped(
         disk: Arc<dyn Disk>,
         dir: &Path,
         options: WalOptions,
@@ -32,14 +32,14 @@ impl Wal {
     }
 
     /// Waits until a WAL operation may have been queued since the last wait.
-    pub(crate) async fn queued(&self) {
+    pub async fn queued(&self) {
         self.inner.shared.queued.notified().await;
     }
 }
 
 impl Stepper {
     /// Takes all queued WAL operations as the next batch. Returns whether there is a batch.
-    pub(crate) fn begin(&mut self) -> bool {
+    pub fn begin(&mut self) -> bool {
         if self.taken.is_none() {
             self.taken = self.shared.take();
         }
@@ -47,12 +47,12 @@ impl Stepper {
     }
 
     /// Whether a batch of WAL operations was taken from the queue and is not yet written.
-    pub(crate) fn is_writing(&self) -> bool {
+    pub fn is_writing(&self) -> bool {
         self.taken.is_some()
     }
 
     /// Writes and syncs the batch taken from the WAL's queue, and runs its callbacks.
-    pub(crate) fn complete(&mut self) {
+    pub fn complete(&mut self) {
         if let Some(batch) = self.taken.take() {
             self.writer.run_task(Task::Write(batch));
             self.spares.catch_up();
@@ -61,13 +61,13 @@ impl Stepper {
 
     /// Acknowledges a WAL batch before it is written: a deliberate bug, which the simulation's
     /// checks must detect.
-    pub(crate) fn acknowledge_early(&mut self) {
+    pub fn acknowledge_early(&mut self) {
         let done = self.taken.as_mut().map(|batch| std::mem::take(&mut batch.done));
         done.into_iter().flatten().for_each(|done| done(Ok(())));
     }
 
     /// Writes the marker frame that an idle WAL writes.
-    pub(crate) fn confirm(&mut self) {
+    pub fn confirm(&mut self) {
         self.writer.run_task(Task::Idle);
     }
 }

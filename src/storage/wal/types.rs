@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::storage::damage::DamageRecord;
-use crate::storage::encryption::Cipher;
+use crate::damage::DamageRecord;
+use crate::encryption::Cipher;
 
 /// An entry's index with its encoded log ID, which is opaque to the WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,8 +17,8 @@ use super::recover::Opened;
 use super::segment_pool::{SegmentPool, named, wanted};
 use super::shared::{Batch, Call, Failure, Shared, Task};
 use super::types::{Observer, PosRef, Synced, WalOptions};
-use crate::failpoint::{self, Point};
-use crate::storage::encryption::Cipher;
+use crate::encryption::Cipher;
+use etcd_base::failpoint::{self, Point};
 
 /// The capacity that the write buffer keeps after use.
 const KEEP_BUFFER: usize = 1 << 20;

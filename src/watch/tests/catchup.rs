@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use super::{bench, event, events, next, on};
-use crate::proto::etcdserverpb::WatchCreateRequest;
-use crate::watch::limits::REPLAYED_BYTES;
+use crate::limits::REPLAYED_BYTES;
+use etcd_proto::etcdserverpb::WatchCreateRequest;
 
 #[tokio::test]
 async fn many_watchers_of_a_stream_that_nobody_reads_hold_up_no_other() {

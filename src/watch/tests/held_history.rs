@@ -2,10 +2,10 @@
 
 use super::install_snapshot::{Member, follow};
 use super::*;
-use crate::proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
-use crate::proto::internal::request::Op;
-use crate::state::Maintenance;
-use crate::watch::limits::MISSED_REVISIONS;
+use crate::limits::MISSED_REVISIONS;
+use etcd_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use etcd_proto::internal::request::Op;
+use etcd_state::Maintenance;
 
 impl Member {
     fn put(&mut self, key: String, bytes: usize) {

@@ -4,17 +4,15 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::{event, events, next, on, revision};
-use crate::proto::etcdserverpb::{CompactionRequest, PutRequest, WatchResponse};
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ProposalBatch, Request};
-use crate::state::{
-    Entry, Machine, Maintenance, Options, Payload, Reader, Receiver, SnapshotInbox,
-};
-use crate::storage::datadir::DataDir;
-use crate::storage::engine::{self, Engine};
-use crate::tasks::Supervisor;
-use crate::telemetry::metrics::Registry;
-use crate::watch::{Hub, StreamOptions, WatchStream};
+use crate::{Hub, StreamOptions, WatchStream};
+use etcd_base::tasks::Supervisor;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_proto::etcdserverpb::{CompactionRequest, PutRequest, WatchResponse};
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ProposalBatch, Request};
+use etcd_state::{Entry, Machine, Maintenance, Options, Payload, Reader, Receiver, SnapshotInbox};
+use etcd_storage::datadir::DataDir;
+use etcd_storage::engine::{self, Engine};
 
 /// A state machine and watch hub without Raft; the test applies entries directly.
 pub(super) struct Member {

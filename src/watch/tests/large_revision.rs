@@ -3,8 +3,8 @@
 use std::future::poll_fn;
 
 use super::*;
-use crate::watch::limits::{LARGE_REVISION_BYTES, MAX_GROUP_WATCHERS, PAGE_BYTES, PAGE_EVENTS};
-use crate::watch::{Failure, Output};
+use crate::limits::{LARGE_REVISION_BYTES, MAX_GROUP_WATCHERS, PAGE_BYTES, PAGE_EVENTS};
+use crate::{Failure, Output};
 
 /// The keys of the large revision: several pages under each of two prefixes.
 const KEYS: usize = 3 * PAGE_EVENTS;
@@ -70,9 +70,8 @@ async fn a_large_revision_is_cut_into_the_same_fragments_as_in_memory() {
     let bench = large_bench();
     let request = WatchCreateRequest { fragment: true, ..on("a", "c", 3) };
     let mut stream = watching(&bench, &request).await;
-    let whole =
-        WatchResponse { events: stored(&bench, 3), ..crate::watch::response::progress(4, 0) };
-    for expected in crate::watch::response::split(whole, 2 << 20) {
+    let whole = WatchResponse { events: stored(&bench, 3), ..crate::response::progress(4, 0) };
+    for expected in crate::response::split(whole, 2 << 20) {
         assert!(next(&mut stream).await == expected);
     }
     assert_eq!(events(&next(&mut stream).await), [event("a", 4), event("b", 4)]);

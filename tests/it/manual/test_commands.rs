@@ -61,7 +61,13 @@ fn fault(line: &str, code: &str) -> Option<String> {
         ["cargo", "test", "--test", "it", "NAME", ..] | ["cargo", "test"] => None,
         ["cargo", "test", "--test", "it", arguments @ ..] => selected(arguments).err(),
         // The unit tests are another program, so their names are looked up in the code.
-        ["cargo", "test", "--lib", filter, ..] => {
+        ["cargo", "test", "-p", package, ..]
+            if !read("Cargo.toml").contains(&format!("\n{package} = ")) =>
+        {
+            Some(format!("there is no crate {package}"))
+        }
+        ["cargo", "test", "-p", _] => None,
+        ["cargo", "test", "--lib", filter, ..] | ["cargo", "test", "-p", _, filter, ..] => {
             let exists =
                 |part| ["mod", "fn"].iter().any(|kind| code.contains(&format!("{kind} {part}")));
             filter.split("::").find(|part| !exists(*part)).map(|part| format!("there is no {part}"))
@@ -99,6 +105,8 @@ fn a_test_command_that_runs_nothing_is_detected() {
         "cargo test --test it undo_works_on_real_etcd",
         "cargo test --test it advisories -- --ignored",
         "cargo test --lib no_such_test",
+        "cargo test -p etcd-none",
+        "cargo test -p etcd-state no_such_test",
         "NO_SUCH_VARIABLE=1 cargo test",
         "cargo build --features none",
         ".ci/run none",

@@ -12,17 +12,17 @@ use tonic::{Code, Status};
 
 use super::framing::body::Encoded;
 use super::identity::CallCredentials;
-use crate::api::{Backend, errors};
-use crate::audit::{AuditLog, Entry, Key, Kind, OK, Pending, Receipt};
-use crate::proto::etcdserverpb::ResponseHeader;
-use crate::transport::Identity;
-use crate::types::ids::LeaseId;
-use crate::types::method::{self, Method};
-use crate::types::range::KeyRange;
+use crate::{Backend, errors};
+use etcd_audit::{AuditLog, Entry, Key, Kind, OK, Pending, Receipt};
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::method::{self, Method};
+use etcd_base::types::range::KeyRange;
+use etcd_net::transport::Identity;
+use etcd_proto::etcdserverpb::ResponseHeader;
 
 /// The extension by which the JSON gateway names the API that a call came through.
 #[derive(Clone, Copy)]
-pub(in crate::api) struct Via(pub(in crate::api) &'static str);
+pub(crate) struct Via(pub(crate) &'static str);
 
 /// Who calls which method; makes the entries of a call's requests.
 #[derive(Clone)]
@@ -119,7 +119,7 @@ impl Auditor {
 }
 
 /// A request whose result is not recorded yet. Dropped, it is recorded as cancelled.
-pub(in crate::api) struct AuditedCall {
+pub(crate) struct AuditedCall {
     pending: Pending,
     method: Option<Method>,
     backend: Arc<Backend>,
@@ -185,12 +185,12 @@ impl AuditedCall {
     }
 
     /// Records an error that reveals nothing stored, so its response need not wait for the line.
-    pub(in crate::api) fn refuse(&mut self, status: &Status) {
+    pub(crate) fn refuse(&mut self, status: &Status) {
         let _unheeded = self.end(Some(status));
     }
 
     /// Records nothing: the request has another entry from here on.
-    pub(in crate::api) fn discard(mut self) {
+    pub(crate) fn discard(mut self) {
         self.pending.discard();
     }
 

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 
-use crate::api::check;
-use crate::api::grpc::services::read_only_txn::is_read_only;
-use crate::audit::{Access, Entry, Key, Kind};
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{self as pb, TxnRequest};
-use crate::proto::load::{self, subject};
-use crate::proto::members::ReplaceRequest;
-use crate::proto::{v3electionpb as election, v3lockpb as lock};
-use crate::types::ids::MemberId;
-use crate::types::method::Method;
-use crate::types::range::KeyRange;
+use crate::check;
+use crate::grpc::services::read_only_txn::is_read_only;
+use etcd_audit::{Access, Entry, Key, Kind};
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::method::Method;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::alarm_request::AlarmAction;
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::{self as pb, TxnRequest};
+use etcd_proto::load::{self, subject};
+use etcd_proto::members::ReplaceRequest;
+use etcd_proto::{v3electionpb as election, v3lockpb as lock};
 
 /// The keys of a larger transaction are listed only if it is valid: one with too many operations is
 /// refused anyway, and its lines could fill the queue.
@@ -26,7 +26,7 @@ const SMALL_TXN_BYTES: usize = 1024;
 const MAX_BRANCH_DEPTH: usize = 3;
 
 /// The kind of a method's requests; `None` for health checks, which are never recorded.
-pub(in crate::api) const fn kind(method: Method) -> Option<Kind> {
+pub(crate) const fn kind(method: Method) -> Option<Kind> {
     use Method as M;
     Some(match method {
         M::HealthCheck | M::HealthWatch => return None,

@@ -12,8 +12,8 @@ use tonic::Status;
 
 use super::frame;
 use super::outbound::Outbound;
-use crate::api::errors;
-use crate::transport::{Charge, Reservation, charged};
+use crate::errors;
+use etcd_net::transport::{Charge, Reservation, charged};
 
 /// The largest chunk handed to h2 at once, so that streams interleave and little is buffered for a
 /// client that does not read.
@@ -74,7 +74,7 @@ impl Encoded {
 
     /// Builds the body, which takes over the call's memory charge. Fails if the connection's memory
     /// limit leaves no room for the response.
-    pub(crate) fn into_body(self, charge: Charge) -> Result<Body, Status> {
+    pub fn into_body(self, charge: Charge) -> Result<Body, Status> {
         match self {
             Self::Small(bytes) => Small::charged(bytes, charge).map(Body::Message),
             Self::Applied(bytes, revision) => Small::charged(bytes, charge)
@@ -178,7 +178,7 @@ fn success() -> HeaderMap {
     trailers
 }
 
-pub(crate) fn trailers(status: &Status) -> HeaderMap {
+pub fn trailers(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(2);
     // `add_header` fails only on a message that is no valid header value; a code must be sent
     // anyway.
@@ -188,14 +188,14 @@ pub(crate) fn trailers(status: &Status) -> HeaderMap {
     trailers
 }
 
-pub(crate) fn respond(body: Body) -> Response<Body> {
+pub fn respond(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     response
 }
 
 /// A Trailers-Only response that carries an error.
-pub(crate) fn refuse(status: &Status) -> Response<Body> {
+pub fn refuse(status: &Status) -> Response<Body> {
     let mut response = respond(Body::Empty);
     response.headers_mut().extend(trailers(status));
     response

@@ -6,9 +6,9 @@
 use prost::encoding::{WireType, decode_key, decode_varint};
 use tonic::Status;
 
-use crate::api::check::CheckError;
-use crate::proto::etcdserverpb::{Compare, RequestOp};
-use crate::types::method::{Decoded, Method};
+use crate::check::CheckError;
+use etcd_base::types::method::{Decoded, Method};
+use etcd_proto::etcdserverpb::{Compare, RequestOp};
 
 /// A `Vec` grows by doubling, so up to half of its capacity is unused.
 const GROWTH: usize = 2;
@@ -93,8 +93,8 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::proto::etcdserverpb::TxnRequest;
-    use crate::proto::etcdserverpb::request_op::Request;
+    use etcd_proto::etcdserverpb::TxnRequest;
+    use etcd_proto::etcdserverpb::request_op::Request;
 
     fn nested(depth: usize, width: usize) -> TxnRequest {
         let inner = (depth > 0).then(|| Request::RequestTxn(nested(depth - 1, width)));

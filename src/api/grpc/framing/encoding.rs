@@ -6,7 +6,7 @@ use flate2::bufread::MultiGzDecoder;
 use http::{HeaderMap, HeaderName};
 use tonic::Status;
 
-use crate::api::errors;
+use crate::errors;
 
 static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
@@ -18,14 +18,14 @@ pub(crate) const MAX_RATIO: usize = 1032;
 
 /// The compression of those request messages that have the compressed flag set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub enum Encoding {
     Identity,
     Gzip,
 }
 
 impl Encoding {
     /// Parses `grpc-encoding`. Like etcd, it supports only gzip.
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, Status> {
+    pub fn of(headers: &HeaderMap) -> Result<Self, Status> {
         match headers.get(&ENCODING).map(http::HeaderValue::as_bytes) {
             None | Some(b"" | b"identity") => Ok(Self::Identity),
             Some(b"gzip") => Ok(Self::Gzip),

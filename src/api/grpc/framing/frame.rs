@@ -14,10 +14,10 @@ use tonic::Status;
 
 use super::decoded_size::decoded_size;
 use super::encoding::{Encoding, MAX_RATIO, STEP, gunzip};
-use crate::api::errors;
-use crate::api::stall::StallTimer;
-use crate::transport::{Account, Full, Purpose, Reservation, Reserver};
-use crate::types::method::Method;
+use crate::errors;
+use crate::stall::StallTimer;
+use etcd_base::types::method::Method;
+use etcd_net::transport::{Account, Full, Purpose, Reservation, Reserver};
 
 /// Messages up to this size are covered by the memory charge of their call.
 const COVERED: usize = 1024;
@@ -29,7 +29,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads messages from a request body. After a message's prefix it reads no further until there is
 /// memory for the message, so that flow control makes the client wait.
-pub(crate) struct Frames<B> {
+pub struct Frames<B> {
     body: B,
     /// The unconsumed part of the body's last chunk.
     chunk: Bytes,
@@ -56,7 +56,7 @@ pub(crate) struct Frames<B> {
 }
 
 impl<B> Frames<B> {
-    pub(crate) fn new(body: B, limit: usize, account: Account) -> Self {
+    pub fn new(body: B, limit: usize, account: Account) -> Self {
         Self {
             body,
             chunk: Bytes::new(),
@@ -78,7 +78,7 @@ impl<B> Frames<B> {
     }
 
     /// Accepts compressed messages. The size limit then also applies after decompression.
-    pub(crate) fn with_encoding(self, encoding: Encoding) -> Self {
+    pub fn with_encoding(self, encoding: Encoding) -> Self {
         Self { encoding, ..self }
     }
 
@@ -93,7 +93,7 @@ impl<B> Frames<B> {
     }
 
     /// Waits for the memory that the current message takes when decoded.
-    pub(crate) async fn reserve_decoded(
+    pub async fn reserve_decoded(
         &mut self,
         method: Method,
         message: &[u8],
@@ -183,10 +183,7 @@ where
 {
     /// The next message, or `None` at the end of the body. It is copied out of the connection's
     /// buffer, so that a retained key does not keep that buffer alive.
-    pub(crate) fn poll_next(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Bytes, Status>>> {
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         if let Some(message) = self.decompressed.take() {
             return Poll::Ready(Some(message));
         }
@@ -236,7 +233,7 @@ where
         self.body.size_hint().exact() == Some(0) && !self.body.is_end_stream()
     }
 
-    #[cfg(any(test, fuzzing))]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         std::future::poll_fn(|context| self.poll_next(context)).await
     }
@@ -244,7 +241,7 @@ where
     /// The message of a single-message request. It also waits for END_STREAM: an earlier response
     /// would reset the stream, and h2 counts a client's frames on reset streams as errors, of which
     /// it tolerates only so many per connection.
-    pub(crate) fn poll_only(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+    pub fn poll_only(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         loop {
             let Poll::Ready(next) = self.poll_next(context)? else {
                 if self.memory.is_waiting() {
@@ -259,7 +256,7 @@ where
         }
     }
 
-    pub(crate) async fn only(&mut self) -> Result<Bytes, Status> {
+    pub async fn only(&mut self) -> Result<Bytes, Status> {
         std::future::poll_fn(|context| self.poll_only(context)).await
     }
 }
@@ -307,8 +304,8 @@ mod tests {
     use hyper::body::Frame;
 
     use super::*;
-    use crate::proto::etcdserverpb::PutRequest;
-    use crate::transport::Memory;
+    use etcd_net::transport::Memory;
+    use etcd_proto::etcdserverpb::PutRequest;
 
     fn account() -> Account {
         Memory::default().account()

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::body::CHUNK_BYTES;
-use crate::transport::{Reservation, charged};
+use etcd_net::transport::{Reservation, charged};
 
 /// Length-prefixed gRPC messages in one or more buffers, as an iterator over their chunks.
 pub struct Outbound {
@@ -63,7 +63,7 @@ impl Iterator for Outbound {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::{Memory, Purpose};
+    use etcd_net::transport::{Memory, Purpose};
 
     #[test]
     fn each_buffer_stays_reserved_until_its_last_chunk_is_written() {

@@ -14,10 +14,10 @@ use tonic::Status;
 use super::body::trailers;
 use super::frame;
 use super::outbound::Outbound;
-use crate::api::errors;
-use crate::api::grpc::meter::Meter;
-use crate::api::grpc::rate_limit::StreamPace;
-use crate::transport::{Account, Charge, Purpose, Reservation, Reserver};
+use crate::errors;
+use crate::grpc::meter::Meter;
+use crate::grpc::rate_limit::StreamPace;
+use etcd_net::transport::{Account, Charge, Purpose, Reservation, Reserver};
 
 /// Messages that are ready together are coalesced into chunks of up to this size.
 const GATHERED: usize = 32 << 10;

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use futures::{Stream, stream};
 use tonic::Status;
 
-use crate::api::activity::{ClientNames, Grouping, MAX_VIEWERS, Viewer, cut};
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::{CallCredentials, LongLivedCaller};
-use crate::api::{Backend, errors, header};
-use crate::proto::load::{ActivityRequest, ActivityResponse, SlowWatcher};
-use crate::state::Demand;
-use crate::state::lock_queue::bounds;
-use crate::watch::LaggingWatcher;
+use crate::activity::{ClientNames, Grouping, MAX_VIEWERS, Viewer, cut};
+use crate::grpc::Shared;
+use crate::grpc::identity::{CallCredentials, LongLivedCaller};
+use crate::{Backend, errors, header};
+use etcd_proto::load::{ActivityRequest, ActivityResponse, SlowWatcher};
+use etcd_state::Demand;
+use etcd_state::lock_queue::bounds;
+use etcd_watch::LaggingWatcher;
 
 const MAX_SEPARATOR_BYTES: usize = 16;
 /// With the other lists at their max, a response stays below the 4 MiB that gRPC clients accept.

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use tonic::Status;
 
 use super::kv::wait_until_current;
-use crate::api::backend::Backend;
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::propose::{decide, mismatch};
-use crate::api::{errors, header};
-use crate::consensus::epoch_of;
-use crate::proto::etcdserverpb::{
+use crate::backend::Backend;
+use crate::grpc::Shared;
+use crate::grpc::identity::CallCredentials;
+use crate::grpc::propose::{decide, mismatch};
+use crate::{errors, header};
+use etcd_consensus::epoch_of;
+use etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
     AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,
     AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleGrantPermissionRequest,
@@ -23,13 +23,13 @@ use crate::proto::etcdserverpb::{
     AuthUserListRequest, AuthUserListResponse, AuthUserRevokeRoleRequest,
     AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse, ResponseHeader,
 };
-use crate::proto::internal::Authenticate;
-use crate::proto::internal::request::Op;
-use crate::state::auth::{Auth, Caller, has_no_password};
-use crate::state::membership::AUTH_LEVEL;
-use crate::state::{Demand, Response};
-use crate::storage::bbolt::write::MAX_KEY_BYTES;
-use crate::tokens::{Provider, prefix};
+use etcd_proto::internal::Authenticate;
+use etcd_proto::internal::request::Op;
+use etcd_state::auth::{Auth, Caller, has_no_password};
+use etcd_state::logins::{Provider, prefix};
+use etcd_state::membership::AUTH_LEVEL;
+use etcd_state::{Demand, Response};
+use etcd_storage::bbolt::write::MAX_KEY_BYTES;
 
 /// Proposes a change of users or roles, provided that every member's release can apply it.
 async fn change(

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use tonic::Status;
 
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::{errors, header};
-use crate::consensus::Change;
-use crate::proto::etcdserverpb::{
+use crate::grpc::Shared;
+use crate::grpc::identity::CallCredentials;
+use crate::{errors, header};
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::url::Url;
+use etcd_consensus::Change;
+use etcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
     MemberUpdateRequest, MemberUpdateResponse,
 };
-use crate::proto::members::{ReplaceRequest, ReplaceResponse};
-use crate::state::Demand;
-use crate::types::ids::MemberId;
-use crate::types::url::Url;
+use etcd_proto::members::{ReplaceRequest, ReplaceResponse};
+use etcd_state::Demand;
 
 pub(crate) async fn list(
     shared: Arc<Shared>,

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use tonic::Status;
 
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::{downgrade as rules, errors, header};
-use crate::proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
-use crate::proto::internal::ClusterVersion;
-use crate::proto::internal::request::Op;
-use crate::types::version::Level;
+use crate::grpc::Shared;
+use crate::grpc::identity::CallCredentials;
+use crate::{downgrade as rules, errors, header};
+use etcd_base::types::version::Level;
+use etcd_proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
+use etcd_proto::internal::ClusterVersion;
+use etcd_proto::internal::request::Op;
 
 pub(crate) async fn downgrade(
     shared: Arc<Shared>,

@@ -6,13 +6,13 @@ use futures::{Stream, stream};
 use tokio::sync::watch as channel;
 use tonic::Status;
 
-use crate::api::backend::Health;
-use crate::api::errors;
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::CallCredentials;
-use crate::proto::health::health_check_response::ServingStatus;
-use crate::proto::health::{HealthCheckRequest, HealthCheckResponse};
-use crate::storage::damage::DamageRecord;
+use crate::backend::Health;
+use crate::errors;
+use crate::grpc::Shared;
+use crate::grpc::identity::CallCredentials;
+use etcd_proto::health::health_check_response::ServingStatus;
+use etcd_proto::health::{HealthCheckRequest, HealthCheckResponse};
+use etcd_storage::damage::DamageRecord;
 
 fn response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status as i32 }

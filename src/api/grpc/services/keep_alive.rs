@@ -13,18 +13,18 @@ use prost::Message;
 use tonic::Status;
 
 use super::lease::at_leader;
-use crate::api::backend::Backend;
-use crate::api::grpc::audit::Auditor;
-use crate::api::grpc::call::{Call, Reply};
-use crate::api::grpc::framing::frame::Frames;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::{CallBody, Shared};
-use crate::api::{errors, header};
-use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
-use crate::state::Demand;
-use crate::transport::{Account, Charge};
-use crate::types::ids::LeaseId;
-use crate::types::method::Method;
+use crate::backend::Backend;
+use crate::grpc::audit::Auditor;
+use crate::grpc::call::{Call, Reply};
+use crate::grpc::framing::frame::Frames;
+use crate::grpc::identity::CallCredentials;
+use crate::grpc::{CallBody, Shared};
+use crate::{errors, header};
+use etcd_base::types::ids::LeaseId;
+use etcd_base::types::method::Method;
+use etcd_net::transport::{Account, Charge};
+use etcd_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
+use etcd_state::Demand;
 
 /// The most renewals in one batch. Further requests wait under HTTP/2 flow control.
 const MAX_BATCH: usize = 8192;

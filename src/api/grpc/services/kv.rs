@@ -10,28 +10,28 @@ use prost::Message;
 use tonic::Status;
 
 use super::read_only_txn::{is_read_only, is_serializable};
-use crate::api::backend::Backend;
-use crate::api::grpc::Shared;
-use crate::api::grpc::call::WaitingCaller;
-use crate::api::grpc::framing::body::Encoded;
-use crate::api::grpc::framing::frame;
-use crate::api::grpc::framing::stream::Yield;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::large_responses;
-use crate::api::grpc::large_responses::{WithHeader, run_within_budget};
-use crate::api::grpc::propose::{mismatch, propose};
-use crate::api::metrics::Read;
-use crate::api::{check, errors, header};
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::{
+use crate::backend::Backend;
+use crate::grpc::Shared;
+use crate::grpc::call::WaitingCaller;
+use crate::grpc::framing::body::Encoded;
+use crate::grpc::framing::frame;
+use crate::grpc::framing::stream::Yield;
+use crate::grpc::identity::CallCredentials;
+use crate::grpc::large_responses;
+use crate::grpc::large_responses::{WithHeader, run_within_budget};
+use crate::grpc::propose::{mismatch, propose};
+use crate::metrics::Read;
+use crate::{check, errors, header};
+use etcd_base::tasks::FairShare;
+use etcd_net::transport::{Account, Reservation};
+use etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest,
     RangeResponse, RangeStreamResponse, TxnRequest,
 };
-use crate::proto::internal::request::Op;
-use crate::state::reader::RangeStream;
-use crate::state::{Demand, Outcome, ReadError, Reader, Response, has_filters};
-use crate::tasks::FairShare;
-use crate::transport::{Account, Reservation};
+use etcd_proto::internal::request::Op;
+use etcd_state::reader::RangeStream;
+use etcd_state::{Demand, Outcome, ReadError, Reader, Response, has_filters};
 
 /// The size limit of a `RangeStream` that must be sorted in memory.
 const MAX_SORTED_BYTES: usize = 16 << 20;

@@ -7,21 +7,21 @@ use futures::FutureExt;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::api::backend::Backend;
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::propose::{decide, mismatch};
-use crate::api::{errors, header};
-use crate::consensus::ReadError;
-use crate::lessor::{LessorError, min_lease_ttl};
-use crate::proto::etcdserverpb::{
+use crate::backend::Backend;
+use crate::grpc::Shared;
+use crate::grpc::identity::CallCredentials;
+use crate::grpc::propose::{decide, mismatch};
+use crate::{errors, header};
+use etcd_base::types::ids::LeaseId;
+use etcd_consensus::ReadError;
+use etcd_consensus::lessor::{LessorError, min_lease_ttl};
+use etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseLeasesResponse,
     LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
-use crate::proto::internal::request::Op;
-use crate::state::{Demand, Response};
-use crate::types::ids::LeaseId;
+use etcd_proto::internal::request::Op;
+use etcd_state::{Demand, Response};
 
 pub(crate) async fn grant(
     shared: Arc<Shared>,

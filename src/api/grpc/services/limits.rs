@@ -5,18 +5,18 @@ use std::sync::Arc;
 use tonic::Status;
 
 use super::kv::wait_until_current;
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::propose::{decide, mismatch};
-use crate::api::{Backend, errors, header};
-use crate::proto::internal::request::Op;
-use crate::proto::load::subject::Kind;
-use crate::proto::load::{
+use crate::grpc::Shared;
+use crate::grpc::identity::CallCredentials;
+use crate::grpc::propose::{decide, mismatch};
+use crate::{Backend, errors, header};
+use etcd_proto::internal::request::Op;
+use etcd_proto::load::subject::Kind;
+use etcd_proto::load::{
     LimitDeleteRequest, LimitDeleteResponse, LimitListRequest, LimitListResponse, LimitSetRequest,
     LimitSetResponse,
 };
-use crate::state::membership::LIMITS_LEVEL;
-use crate::state::{Response, limits};
+use etcd_state::membership::LIMITS_LEVEL;
+use etcd_state::{Response, limits};
 
 pub(crate) async fn set(
     shared: Arc<Shared>,

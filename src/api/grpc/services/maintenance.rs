@@ -4,28 +4,28 @@ use std::sync::Arc;
 
 use tonic::Status;
 
-use crate::api::backend::Backend;
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::propose::{decide, mismatch};
-use crate::api::{errors, header};
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::etcdserverpb::{
+use crate::backend::Backend;
+use crate::grpc::Shared;
+use crate::grpc::identity::CallCredentials;
+use crate::grpc::propose::{decide, mismatch};
+use crate::{errors, header};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::version::is_downgrading;
+use etcd_proto::etcdserverpb::alarm_request::AlarmAction;
+use etcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
     DowngradeInfo, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
     MoveLeaderResponse, StatusRequest, StatusResponse,
 };
-use crate::proto::internal::request::Op;
-use crate::proto::members::{
+use etcd_proto::internal::request::Op;
+use etcd_proto::members::{
     EncryptionRequest, EncryptionResponse, RecordBackupRequest, RecordBackupResponse,
 };
-use crate::state::membership::{LastBackup, backup_attributes};
-use crate::state::quota::reported_size;
-use crate::state::{Demand, Reader, Response};
-use crate::storage::disk_space::FreeSpace;
-use crate::types::clock::unix_time;
-use crate::types::ids::MemberId;
-use crate::types::version::is_downgrading;
+use etcd_state::membership::{LastBackup, backup_attributes};
+use etcd_state::quota::reported_size;
+use etcd_state::{Demand, Reader, Response};
+use etcd_storage::disk_space::FreeSpace;
 
 /// The most alarms that can be active. Clients choose the member ID of an alarm, so the number
 /// needs a limit.

@@ -9,15 +9,15 @@ use futures::stream;
 use tonic::Status;
 
 use super::kv::wait_until_current;
-use crate::api::grpc::audit::{AuditedCall, Auditor};
-use crate::api::grpc::call::{Call, Reply};
-use crate::api::grpc::framing::frame::Frames;
-use crate::api::grpc::identity::LongLivedCaller;
-use crate::api::grpc::{CallBody, Shared};
-use crate::api::header;
-use crate::proto::load::ProgressResponse;
-use crate::state::Demand;
-use crate::types::method::Method;
+use crate::grpc::audit::{AuditedCall, Auditor};
+use crate::grpc::call::{Call, Reply};
+use crate::grpc::framing::frame::Frames;
+use crate::grpc::identity::LongLivedCaller;
+use crate::grpc::{CallBody, Shared};
+use crate::header;
+use etcd_base::types::method::Method;
+use etcd_proto::load::ProgressResponse;
+use etcd_state::Demand;
 
 pub(crate) fn progress(call: Call) -> Reply {
     let Call { frames, context } = call;

@@ -1,7 +1,7 @@
 //! Classifies transactions: a read-only one is served without a Raft entry.
 
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{RangeRequest, TxnRequest};
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::{RangeRequest, TxnRequest};
 
 fn ranges(request: &TxnRequest) -> impl Iterator<Item = Option<&RangeRequest>> {
     request.success.iter().chain(&request.failure).map(|op| match &op.request {
@@ -23,7 +23,7 @@ pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::etcdserverpb::{PutRequest, RequestOp};
+    use etcd_proto::etcdserverpb::{PutRequest, RequestOp};
 
     fn op(request: Request) -> RequestOp {
         RequestOp { request: Some(request) }

@@ -15,14 +15,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::api::errors;
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::CallCredentials;
-use crate::export::{Blob, Export, ExportError};
-use crate::failpoint::scaled;
-use crate::proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
-use crate::state::CompactionGuard;
-use crate::types::byte_size::byte_size;
+use crate::errors;
+use crate::grpc::Shared;
+use crate::grpc::identity::CallCredentials;
+use etcd_base::failpoint::scaled;
+use etcd_base::types::byte_size::byte_size;
+use etcd_cluster::go_snapshot::{Blob, Export, ExportError};
+use etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use etcd_state::CompactionGuard;
 
 /// Messages that change threads together: 512 KiB.
 const BATCH: usize = 16;

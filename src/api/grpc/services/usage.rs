@@ -9,14 +9,14 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::kv::wait_until_current;
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::{errors, header};
-use crate::proto::load::{ListRequest, ListResponse, UsageRequest, UsageResponse};
-use crate::state::usage::{MAX_DEPTH, MAX_LIMIT, MAX_SEPARATOR_BYTES};
-use crate::state::{Demand, Reader};
-use crate::tasks::FairQueue;
-use crate::types::range::KeyRange;
+use crate::grpc::Shared;
+use crate::grpc::identity::CallCredentials;
+use crate::{errors, header};
+use etcd_base::tasks::FairQueue;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::load::{ListRequest, ListResponse, UsageRequest, UsageResponse};
+use etcd_state::usage::{MAX_DEPTH, MAX_LIMIT, MAX_SEPARATOR_BYTES};
+use etcd_state::{Demand, Reader};
 
 /// Max concurrent walks of each method. Each occupies a blocking thread.
 const MAX_WALKS: usize = 2;

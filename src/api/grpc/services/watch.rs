@@ -12,23 +12,23 @@ use prost::Message;
 use tokio::task::coop::poll_proceed;
 use tonic::Status;
 
-use crate::api::grpc::audit::{AuditedCall, Auditor};
-use crate::api::grpc::call::{Call, Reply};
-use crate::api::grpc::framing::frame::{self, Frames};
-use crate::api::grpc::framing::stream::{Outgoing, Yield, prefix};
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::{CallBody, Shared, rate_limit, refused};
-use crate::api::{errors, header};
-use crate::audit::Access;
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
-use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use crate::state::Demand;
-use crate::state::auth::Caller;
-use crate::transport::{Charge, Refusal, Reservation};
-use crate::types::method::Method;
-use crate::types::range::UNBOUNDED;
-use crate::watch::limits::MAX_MESSAGE_BYTES;
-use crate::watch::{Failure, Output, WatchStream};
+use crate::grpc::audit::{AuditedCall, Auditor};
+use crate::grpc::call::{Call, Reply};
+use crate::grpc::framing::frame::{self, Frames};
+use crate::grpc::framing::stream::{Outgoing, Yield, prefix};
+use crate::grpc::identity::CallCredentials;
+use crate::grpc::{CallBody, Shared, rate_limit, refused};
+use crate::{errors, header};
+use etcd_audit::Access;
+use etcd_base::types::method::Method;
+use etcd_base::types::range::UNBOUNDED;
+use etcd_net::transport::{Charge, Refusal, Reservation};
+use etcd_proto::etcdserverpb::watch_request::RequestUnion;
+use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use etcd_state::Demand;
+use etcd_state::auth::Caller;
+use etcd_watch::limits::MAX_MESSAGE_BYTES;
+use etcd_watch::{Failure, Output, WatchStream};
 
 pub(crate) fn watch(call: Call) -> Reply {
     let Call { frames, context: call_context } = call;
@@ -210,7 +210,7 @@ impl WatchCall {
 }
 
 impl Stream for WatchCall {
-    type Item = Result<Output, Status>;
+    type Item = Result<Part, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
@@ -232,12 +232,15 @@ impl Stream for WatchCall {
                 response.header = header::complete(&this.shared.backend, response.header.take());
                 this.shared.metrics.watch_send.observe(response, events, began.elapsed());
             }
-            Some(Ok(output))
+            Some(Ok(Part(output)))
         })
     }
 }
 
-impl Yield for Output {
+/// A watch response, or a part of a large one.
+pub(crate) struct Part(Output);
+
+impl Yield for Part {
     type Message = Self;
 
     fn into_parts(self) -> (Self, Option<Reservation>) {
@@ -245,19 +248,19 @@ impl Yield for Output {
     }
 }
 
-impl Outgoing for Output {
+impl Outgoing for Part {
     fn bytes(&self) -> usize {
-        match self {
-            Self::Response(response) => response.encoded_len(),
-            Self::Encoded { response, events, .. } => response.encoded_len() + events.len(),
-            Self::More(events) => events.len(),
+        match &self.0 {
+            Output::Response(response) => response.encoded_len(),
+            Output::Encoded { response, events, .. } => response.encoded_len() + events.len(),
+            Output::More(events) => events.len(),
         }
     }
 
     fn write(&self, out: &mut BytesMut) -> Result<(), Status> {
-        match self {
-            Self::Response(response) => frame::write(response, out)?,
-            Self::Encoded { response, events, rest } => {
+        match &self.0 {
+            Output::Response(response) => frame::write(response, out)?,
+            Output::Encoded { response, events, rest } => {
                 let bytes = self.bytes();
                 let prefix = prefix(self.bytes() + rest)?;
                 out.reserve(prefix.len() + bytes);
@@ -265,12 +268,12 @@ impl Outgoing for Output {
                 frame::append(response, out)?;
                 out.extend_from_slice(events);
             }
-            Self::More(events) => out.extend_from_slice(events),
+            Output::More(events) => out.extend_from_slice(events),
         }
         Ok(())
     }
 
     fn is_continuation(&self) -> bool {
-        matches!(self, Self::More(_))
+        matches!(self.0, Output::More(_))
     }
 }

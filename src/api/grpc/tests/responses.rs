@@ -7,15 +7,15 @@ use http::HeaderMap;
 use prost::Message;
 
 use super::*;
-use crate::api::grpc::framing::frame;
-use crate::api::grpc::identity::CallCredentials;
-use crate::proto::etcdserverpb::{
+use crate::grpc::framing::frame;
+use crate::grpc::identity::CallCredentials;
+use etcd_net::transport::{Account, Memory, MemoryLimits, Purpose};
+use etcd_proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
 };
-use crate::proto::internal::Authenticate;
-use crate::proto::internal::request::Op;
-use crate::state::{Demand, Response};
-use crate::transport::{Account, Memory, MemoryLimits, Purpose};
+use etcd_proto::internal::Authenticate;
+use etcd_proto::internal::request::Op;
+use etcd_state::{Demand, Response};
 
 /// Calls a KV method as if on a connection whose memory use is charged to `account`.
 async fn call(

@@ -10,10 +10,10 @@ use axum::{RequestExt, Router};
 use futures::TryStreamExt;
 
 use super::path::Path;
-use crate::api::Backend;
-use crate::api::activity::{ClientNames, Limited, Operation};
-use crate::proto::load::Traffic;
-use crate::transport::ClientIdentity;
+use crate::Backend;
+use crate::activity::{ClientNames, Limited, Operation};
+use etcd_net::transport::ClientIdentity;
+use etcd_proto::load::Traffic;
 
 /// Counts the requests of all routes of `router`.
 pub fn counted(router: Router, backend: &Arc<Backend>) -> Router {

@@ -7,13 +7,13 @@ use axum::response::Response;
 
 use super::path::Path;
 use super::read::numbering;
-use crate::api::Backend;
-use crate::audit::{Access, Entry, Key};
-use crate::types::go_formats::syntax::boolean;
-use crate::types::range::KeyRange;
+use crate::Backend;
+use etcd_audit::{Access, Entry, Key};
+use etcd_base::types::go_formats::syntax::boolean;
+use etcd_base::types::range::KeyRange;
 
 /// Adds the v3 key of the node that a request of `/v2/keys` names.
-pub(in crate::api::http) async fn describe_request(entry: &mut Entry, request: &mut Request) {
+pub(in crate::http) async fn describe_request(entry: &mut Entry, request: &mut Request) {
     let target = request.uri().path();
     if !target.starts_with("/v2/keys") {
         // The paths of the discovery service have no common prefix, and their tokens are secret.
@@ -47,7 +47,7 @@ pub(in crate::api::http) async fn describe_request(entry: &mut Entry, request: &
 }
 
 /// The revision that a successful request wrote or read.
-pub(in crate::api::http) fn revision_of(backend: &Backend, response: &Response) -> Option<i64> {
+pub(in crate::http) fn revision_of(backend: &Backend, response: &Response) -> Option<i64> {
     let index =
         response.headers().get("x-etcd-index").filter(|_| response.status().is_success())?;
     numbering(&backend.reader).revision(index.to_str().ok()?.parse().ok()?)

@@ -10,10 +10,10 @@ use axum::response::Response;
 use futures::{StreamExt, stream};
 use serde_json::json;
 
-use crate::api::http::respond;
-use crate::api::rate_limit::{MAX_WAIT, Pacer};
-use crate::api::{Backend, activity};
-use crate::transport::ClientIdentity;
+use crate::http::respond;
+use crate::rate_limit::{MAX_WAIT, Pacer};
+use crate::{Backend, activity};
+use etcd_net::transport::ClientIdentity;
 
 /// Runs `execute` for a request of `bytes` once it is within the client's rates, or refuses it.
 pub(super) async fn limit(

@@ -11,9 +11,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::members::{add, remove, update};
-use crate::api::backend::Backend;
-use crate::api::http::respond;
-use crate::proto::etcdserverpb::Member;
+use crate::backend::Backend;
+use crate::http::respond;
+use etcd_proto::etcdserverpb::Member;
 
 type Node = State<Arc<Backend>>;
 

@@ -19,9 +19,9 @@ use super::path::{Path, is_hidden};
 use super::rate_limit::{ENTRY, RateLimiter, TOKEN};
 use super::store::Store;
 use super::{refused, respond, serve, write};
-use crate::transport::{Identity, random};
-use crate::types::clock::unix_time;
-use crate::types::hex::hex;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::hex::hex;
+use etcd_net::transport::{Identity, random};
 
 const DEFAULT_SIZE: usize = 3;
 const MAX_MEMBERS: usize = 1_000;

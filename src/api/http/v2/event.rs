@@ -8,10 +8,10 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::path::Path;
-use crate::proto::mvccpb::KeyValue;
-use crate::state::v2::Numbering;
-pub(super) use crate::state::v2::Record;
-use crate::types::clock::unix_time;
+use etcd_base::types::clock::unix_time;
+use etcd_proto::mvccpb::KeyValue;
+use etcd_state::v2::Numbering;
+pub(super) use etcd_state::v2::Record;
 
 /// The action of a directory created implicitly as a parent. Watchers get no event for it.
 pub(super) const IMPLIED: &str = "";

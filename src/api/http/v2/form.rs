@@ -4,7 +4,7 @@ use axum::extract::{Form as Body, FromRequest, Query, Request};
 use axum::http::Method;
 
 use super::error::{Code, V2Error};
-use crate::types::go_formats::syntax::boolean;
+use etcd_base::types::go_formats::syntax::boolean;
 
 type Pairs = Vec<(String, String)>;
 

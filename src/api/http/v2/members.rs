@@ -11,14 +11,14 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::cluster::V2Member;
-use crate::api::backend::Backend;
-use crate::api::errors;
-use crate::api::http::respond;
-use crate::consensus::{Change, ChangeError};
-use crate::proto::etcdserverpb::Member;
-use crate::transport::Identity;
-use crate::types::ids::MemberId;
-use crate::types::url::Url;
+use crate::backend::Backend;
+use crate::errors;
+use crate::http::respond;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::url::Url;
+use etcd_consensus::{Change, ChangeError};
+use etcd_net::transport::Identity;
+use etcd_proto::etcdserverpb::Member;
 
 /// An error of `/v2/members`: its HTTP status and message.
 pub(super) struct Refusal(StatusCode, String);

@@ -1,6 +1,6 @@
 //! The metrics of etcd's v2 store. Monitoring templates such as Zabbix's expect them on every member.
 
-use crate::telemetry::metrics::{IntCounter, IntCounterVec, IntGauge, Registry};
+use etcd_base::telemetry::metrics::{IntCounter, IntCounterVec, IntGauge, Registry};
 
 const READS: [&str; 2] = ["get", "getRecursive"];
 const WRITES: [&str; 6] =

@@ -41,8 +41,8 @@ use self::form::Form;
 use self::path::Path;
 use self::store::Store;
 use super::respond;
-use crate::api::backend::Backend;
-use crate::transport::{ClientIdentity, Departure};
+use crate::backend::Backend;
+use etcd_net::transport::{ClientIdentity, Departure};
 
 const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::api::rate_limit::Bucket;
+use crate::rate_limit::Bucket;
 
 /// The cost of creating a discovery token; a member's entry costs one.
 pub(super) const TOKEN: usize = 100;

@@ -8,9 +8,9 @@ use super::event::{Event, Node, Stored};
 use super::form::Form;
 use super::path::{Path, is_hidden};
 use super::store::Store;
-use crate::proto::etcdserverpb::RangeRequest;
-use crate::state::Reader;
-use crate::state::v2::{NUMBERING_KEY, Numbering};
+use etcd_proto::etcdserverpb::RangeRequest;
+use etcd_state::Reader;
+use etcd_state::v2::{NUMBERING_KEY, Numbering};
 
 pub(super) fn numbering(reader: &Reader) -> Numbering {
     let request = RangeRequest { key: NUMBERING_KEY.into(), ..RangeRequest::default() };

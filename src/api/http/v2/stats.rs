@@ -15,11 +15,11 @@ use super::event::moment;
 use super::form::Form;
 use super::metrics::Metrics;
 use super::store::Store;
-use crate::api::http::respond;
-use crate::consensus::PeerStatistics;
-use crate::telemetry::metrics::Registry;
-use crate::types::clock::unix_time;
-use crate::types::go_formats;
+use crate::http::respond;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::go_formats;
+use etcd_consensus::PeerStatistics;
 
 /// The name prefixes of the counters in `/v2/stats/store`.
 const OPERATIONS: [&str; 7] =

@@ -13,17 +13,17 @@ use super::history::RecentChanges;
 use super::number;
 use super::path::Path;
 use super::stats::Stats;
-use crate::api::backend::Backend;
-use crate::api::errors;
-use crate::api::grpc::{check_prefix_quotas, check_write};
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::{
+use crate::backend::Backend;
+use crate::errors;
+use crate::grpc::{check_prefix_quotas, check_write};
+use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd_proto::etcdserverpb::{
     Compare, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use crate::proto::internal::TrimV2;
-use crate::proto::internal::request::Op;
-use crate::state::membership::TRIM_V2_LEVEL;
-use crate::state::{Response, quota};
+use etcd_proto::internal::TrimV2;
+use etcd_proto::internal::request::Op;
+use etcd_state::membership::TRIM_V2_LEVEL;
+use etcd_state::{Response, quota};
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Poll interval of a v2 write that waits for old v2 history to be deleted to free quota.

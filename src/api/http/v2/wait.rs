@@ -14,14 +14,14 @@ use super::form::Form;
 use super::metrics::CountedWatcher;
 use super::path::{Path, is_hidden};
 use super::store::Store;
-use crate::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use crate::proto::mvccpb;
-use crate::proto::mvccpb::event::EventType;
-use crate::state::Reader;
-use crate::state::v2::Numbering;
-use crate::transport::{ClientIdentity, Departure, DisconnectGuard};
-use crate::types::clock::unix_time;
-use crate::watch::WatchStream;
+use etcd_base::types::clock::unix_time;
+use etcd_net::transport::{ClientIdentity, Departure, DisconnectGuard};
+use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use etcd_proto::mvccpb;
+use etcd_proto::mvccpb::event::EventType;
+use etcd_state::Reader;
+use etcd_state::v2::Numbering;
+use etcd_watch::WatchStream;
 
 struct Watched {
     path: Path,

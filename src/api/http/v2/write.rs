@@ -12,9 +12,9 @@ use super::event::{Event, IMPLIED, Node, REFRESH, Record, Stored};
 use super::form::Form;
 use super::path::Path;
 use super::store::{Lookup, Store, unchanged};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp};
-use crate::types::clock::unix_time;
+use etcd_base::types::clock::unix_time;
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp};
 
 /// Max attempts of a v2 write that conflicts with concurrent writes.
 const TRIES: usize = 64;

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::transport::{Account, Charge, Full, Refusal, forward_writes};
+use etcd_net::transport::{Account, Charge, Full, Refusal, forward_writes};
 
 /// The smallest header of a masked client frame (RFC 6455, section 5.2).
 const FRAME_BYTES: usize = 6;
@@ -72,7 +72,7 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
-    use crate::transport::{Memory, MemoryLimits};
+    use etcd_net::transport::{Memory, MemoryLimits};
 
     #[tokio::test]
     async fn a_message_that_never_ends_is_charged_until_there_is_no_room() {

@@ -21,8 +21,8 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message, Utf8Bytes};
 
 use super::charged_stream::{ChargedStream, Held};
-use crate::tasks::Stop;
-use crate::transport::{Account, Duplex, Refusal};
+use etcd_base::tasks::Stop;
+use etcd_net::transport::{Account, Duplex, Refusal};
 
 /// How long a WebSocket may stay open without a first request: as long as an idle HTTP connection.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
@@ -176,7 +176,7 @@ async fn close(mut sink: SplitSink<Socket, Message>, source: SplitStream<Socket>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::Memory;
+    use etcd_net::transport::Memory;
 
     #[tokio::test]
     async fn an_idle_websocket_is_closed() {

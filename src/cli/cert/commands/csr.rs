@@ -3,24 +3,24 @@
 
 use std::path::Path;
 
-use crate::args::flags;
-use crate::certs::{
+use crate::cert::command::{Args, FORCE, KEY_TYPE, SAN, TTL, command, perform};
+use crate::cert::context::{self, Context, dir_flag, timestamp};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use etcd_base::args::flags;
+use etcd_base::types::hex::hex;
+use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_pki::certs::{
     Action, Key, Leaf, Lifetimes, New, Owner, Pki, Present, Purpose, Request, Step, Validity,
     Wanted, check_name, is_reserved, own_names, read, sibling, verdict, write_all,
 };
-use crate::cli::cert::command::{Args, FORCE, KEY_TYPE, SAN, TTL, command, perform};
-use crate::cli::cert::context::{self, Context, dir_flag, timestamp};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::types::hex::hex;
-use crate::types::shell::{shell_path, shell_word};
 
 flags! { CSR_FLAGS + [SAN, KEY_TYPE];
     OUT: String = "out", "Write into this directory.", placeholder("DIR");
     FORCE_REQUEST: bool = "force", "Replace an existing request. The key is never replaced.";
 }
 
-pub(in crate::cli) static CSR: Command = Command {
+pub(crate) static CSR: Command = Command {
     description:
         "\
 Use this to keep a private key on the machine that uses it. The CSR is signed on the machine with the
@@ -43,7 +43,7 @@ flags! { SIGN_FLAGS + [TTL, FORCE];
     OUT_FILE: String = "out", "Write the certificate to this file.", placeholder("FILE");
 }
 
-pub(in crate::cli) static SIGN: Command = Command {
+pub(crate) static SIGN: Command = Command {
     description: "\
 The first argument sets the certificate's purpose, whatever the CSR requests. The SANs are those of
 the CSR, and are printed; --san gives others instead. The certificate is written beside the CSR.",
@@ -57,10 +57,7 @@ the CSR, and are printed; --san gives others instead. The certificate is written
     )
 };
 
-pub(in crate::cli::cert) fn request(
-    args: &Args,
-    context: &Context,
-) -> Result<Report, CommandError> {
+pub(crate) fn request(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [kind, name] = args.rest.as_slice() else {
         let hint = "give the certificate's kind and name: etcd cert csr server|peer|client NAME";
         return Err(CommandError::Usage(hint.to_owned()));
@@ -172,7 +169,7 @@ fn write_request(
     Ok(steps)
 }
 
-pub(in crate::cli::cert) fn sign(args: &Args, context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [kind, file] = args.rest.as_slice() else {
         let hint = "give the certificate's kind and the CSR file: etcd cert sign \
             server|peer|client FILE.csr";

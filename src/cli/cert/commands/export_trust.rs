@@ -1,17 +1,17 @@
 //! `etcd cert export-trust`: prints the root certificate and its fingerprints.
 
-use crate::args::flags;
-use crate::certs::{Action, New, Owner, Step, read, write_all};
-use crate::cli::cert::command::{Args, FORCE, command, perform};
-use crate::cli::cert::context::{self, Context, fingerprint, timestamp};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
+use crate::cert::command::{Args, FORCE, command, perform};
+use crate::cert::context::{self, Context, fingerprint, timestamp};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use etcd_base::args::flags;
+use etcd_pki::certs::{Action, New, Owner, Step, read, write_all};
 
 flags! { FLAGS + [FORCE];
     OUT: String = "out", "Write into this file.", placeholder("FILE");
 }
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 The certificate, which is all a client needs to trust servers, goes to standard output, or to the
 file --out names; its fingerprints go to standard error.",
@@ -21,7 +21,7 @@ file --out names; its fingerprints go to standard error.",
     ..command("cert export-trust", "[flags]", "Prints the root certificate and its fingerprints")
 };
 
-pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
     if let Some(word) = args.rest.first() {
         return Err(CommandError::Usage(format!("unexpected argument {word:?}")));
     }

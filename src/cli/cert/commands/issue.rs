@@ -1,16 +1,18 @@
 //! `etcd cert issue`: issues a certificate for another machine or a client.
 
-use crate::args::flags;
-use crate::certs::{Action, Files, Layout, Leaf, Owner, Pki, Purpose, Step, check_name, write_all};
-use crate::cli::cert::command::{Args, FORCE, KEY_TYPE, SAN, TTL, command, perform};
-use crate::cli::cert::context::{self, Context, dir_flag};
-use crate::cli::cert::machine::settings::client_urls;
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::files::parent;
-use crate::issuer::IssuerAddress;
-use crate::types::hex::hex;
-use crate::types::shell::{shell_path, shell_word};
+use crate::cert::command::{Args, FORCE, KEY_TYPE, SAN, TTL, command, perform};
+use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use crate::machine::settings::client_urls;
+use etcd_base::args::flags;
+use etcd_base::files::parent;
+use etcd_base::types::hex::hex;
+use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_pki::certs::{
+    Action, Files, Layout, Leaf, Owner, Pki, Purpose, Step, check_name, write_all,
+};
+use etcd_pki::issuer::IssuerAddress;
 
 flags! { FLAGS + [SAN, TTL, KEY_TYPE, FORCE];
     OUT: String = "out", "Write into this directory. A client's files belong to its owner.", placeholder("DIR");
@@ -23,7 +25,7 @@ flags! { FLAGS + [SAN, TTL, KEY_TYPE, FORCE];
              name, and `etcd grpc-proxy` must have none.";
 }
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 A client certificate is written to clients/NAME.crt and .key. NAME is its common name, which etcd takes
 as the user name. Server and peer certificates are written to nodes/NAME, with the CAs' certificates
@@ -42,7 +44,7 @@ cert issue client backup --ttl 30d",
     )
 };
 
-pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [kind, name] = args.rest.as_slice() else {
         let hint = "give the certificate's kind and name: etcd cert issue server|peer|client NAME";
         return Err(CommandError::Usage(hint.to_owned()));
@@ -171,7 +173,7 @@ fn destination(
 }
 
 /// The SANs of a certificate: the loopback names, `name` and `more`, or only `more` for a client.
-pub(in crate::cli::cert) fn hosts(purpose: Purpose, name: &str, more: Vec<String>) -> Vec<String> {
+pub(crate) fn hosts(purpose: Purpose, name: &str, more: Vec<String>) -> Vec<String> {
     if purpose == Purpose::Client {
         return more;
     }

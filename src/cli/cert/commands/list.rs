@@ -4,16 +4,16 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::json;
 
-use crate::certs::{
+use crate::cert::command::{Args, command, perform};
+use crate::cert::context::{self, Context, timestamp};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use etcd_base::types::hex::hex;
+use etcd_pki::certs::{
     CertError, CertificateInfo, Pki, Purpose, is_reserved, issuer_mark, member_mark,
 };
-use crate::cli::cert::command::{Args, command, perform};
-use crate::cli::cert::context::{self, Context, timestamp};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::types::hex::hex;
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 Lists every certificate that members accept, or those that revoking NAME would cover. Run it on a machine
 that can issue; it first fetches the records of the other issuers. A certificate that was renewed stays
@@ -100,7 +100,7 @@ const fn role(purpose: Purpose) -> &'static str {
 
 /// The names of the machines, by their marks and those of their issuers.
 fn holders(pki: &Pki, issued: &[CertificateInfo]) -> Result<HashMap<String, String>, CertError> {
-    let peers = issued.iter().filter(|info| info.stated_purpose() == Purpose::Peer);
+    let peers = issued.iter().filter(|info| Purpose::stated_in(info) == Purpose::Peer);
     let own = pki.machine_name()?.map(|name| (member_mark(&name), name));
     let all = peers.map(|peer| (peer.holder(), peer.name().to_owned())).chain(own);
     Ok(all.flat_map(|(mark, name)| [(issuer_mark(&mark), name.clone()), (mark, name)]).collect())

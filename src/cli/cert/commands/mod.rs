@@ -1,28 +1,25 @@
 //! The subcommands of `etcd cert`. Each file has a command's flags, help and code.
 
-pub(in crate::cli) mod csr;
-pub(in crate::cli) mod export_trust;
-pub(in crate::cli) mod init;
-pub(in crate::cli) mod issue;
-pub(in crate::cli) mod join;
-pub(in crate::cli) mod leave;
-pub(in crate::cli) mod list;
-pub(in crate::cli) mod names;
-pub(in crate::cli) mod recover;
-pub(in crate::cli) mod rejoin;
-pub(in crate::cli) mod renew;
-pub(in crate::cli) mod revoke;
-pub(in crate::cli) mod rotate_ca;
-pub(in crate::cli) mod serve;
-pub(in crate::cli) mod setup;
-pub(in crate::cli) mod status;
-pub(in crate::cli) mod token;
-pub(in crate::cli) mod verify;
+pub(crate) mod csr;
+pub(crate) mod export_trust;
+pub(crate) mod init;
+pub(crate) mod issue;
+pub(crate) mod list;
+pub(crate) mod names;
+pub(crate) mod recover;
+pub(crate) mod renew;
+pub(crate) mod revoke;
+pub(crate) mod rotate_ca;
+pub(crate) mod serve;
+pub(crate) mod setup;
+pub mod status;
+pub(crate) mod token;
+pub(crate) mod verify;
 
 use std::fmt::Write as _;
 
-use crate::cli::command::Command;
-use crate::cli::daemon::ETCD;
+use crate::command::Command;
+use crate::daemon::ETCD;
 
 pub static GROUP: Command = Command {
     description: "\

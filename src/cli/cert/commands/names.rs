@@ -1,12 +1,12 @@
 //! `etcd cert names`: the names that every member's server certificate has.
 
-use crate::certs::{Pki, Purpose, Wanted};
-use crate::cli::cert::command::{Args, command, perform};
-use crate::cli::cert::context::{self, Context, dir_flag};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
+use crate::cert::command::{Args, command, perform};
+use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use etcd_pki::certs::{Pki, Purpose, Wanted};
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 Run this once, on any machine that can issue, for the host name or address of a load balancer. Running
 members renew their server certificates within seconds; later members and new CAs get the names too.

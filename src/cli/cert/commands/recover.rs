@@ -1,26 +1,26 @@
 //! `etcd cert recover`: makes this machine an issuer from the saved root key.
 
-use crate::args::flags;
-use crate::bootstrap::awaited_recovery_file;
-use crate::certs::{
+use crate::cert::command::{Args, command, perform};
+use crate::cert::commands::{renew, setup};
+use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use crate::machine::Machine;
+use crate::machine::systemctl;
+use etcd_base::args::flags;
+use etcd_base::types::history::HistoryId;
+use etcd_base::types::origin::Origin;
+use etcd_cluster::renewal::TrustUpdater;
+use etcd_cluster::startup::awaited_recovery_file;
+use etcd_config::MemberFile;
+use etcd_pki::certs::{
     CertError, CertificateInfo, Key, Layout, New, Pki, Purpose, RevocationList, Side, Step,
     certificates_in, read, rename, set_cas_aside, write_all,
 };
-use crate::cli::cert::command::{Args, command, perform};
-use crate::cli::cert::commands::{renew, setup};
-use crate::cli::cert::context::{self, Context, dir_flag};
-use crate::cli::cert::machine::Machine;
-use crate::cli::cert::machine::systemctl;
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::config::MemberFile;
-use crate::issuer::{IssuerAddress, PORT};
-use crate::renewal::TrustUpdater;
-use crate::storage::StorageError;
-use crate::storage::datadir::StoppedMember;
-use crate::storage::history_file::HistoryFile;
-use crate::types::history::HistoryId;
-use crate::types::origin::Origin;
+use etcd_pki::issuer::{IssuerAddress, PORT};
+use etcd_storage::StorageError;
+use etcd_storage::datadir::StoppedMember;
+use etcd_storage::history_file::HistoryFile;
 
 flags! { FLAGS;
     TRUST: Vec<String> = "trust",
@@ -31,7 +31,7 @@ flags! { FLAGS;
         "URLs at which this machine's server reaches the new issuer. Default: this machine.", placeholder("URL,…");
 }
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 Use this when every machine with the CA keys is lost. It makes new issuing CAs below the same root, and
 starts the packaged issuer. The old CAs stay trusted, so clients keep their certificates and ca.crt, and the

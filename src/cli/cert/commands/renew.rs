@@ -2,18 +2,18 @@
 
 use serde_json::json;
 
-use crate::args::flags;
-use crate::certs::{
+use crate::cert::command::{Args, KEY_TYPE, command, perform};
+use crate::cert::context::{self, Context, short_duration};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use crate::machine::applications::{self, APPLICATIONS_DIR};
+use etcd_base::args::flags;
+use etcd_cluster::renewal::{Outcome, Poll, Renewal, Signer, TrustUpdater};
+use etcd_pki::certs::{
     Action, Cas, CertError, CertificateInfo, Files, Layout, Pki, Reason, ServerNames, Step,
     TrustState, Verdict, Wanted, certificates_in,
 };
-use crate::cli::cert::command::{Args, KEY_TYPE, command, perform};
-use crate::cli::cert::context::{self, Context, short_duration};
-use crate::cli::cert::machine::applications::{self, APPLICATIONS_DIR};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::issuer::{IssuerAddress, IssuerError, parse_issuers};
-use crate::renewal::{Outcome, Poll, Renewal, Signer, TrustUpdater};
+use etcd_pki::issuer::{IssuerAddress, IssuerError, parse_issuers};
 
 flags! { FLAGS + [APPLICATIONS_DIR, KEY_TYPE];
     APPLICATIONS: bool = "applications",
@@ -29,7 +29,7 @@ flags! { FLAGS + [APPLICATIONS_DIR, KEY_TYPE];
         "Use these issuers from now on, because those in issuer.json are gone.", placeholder("URL,…");
 }
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 Keeps the names, purpose, key type and length of validity, and makes a new key. With --key-type,
 a certificate whose key is of the other type is renewed now. Without a name all certificates
@@ -48,7 +48,7 @@ cert renew admin --key-type rsa",
     ..command("cert renew", "[NAME…|--all] [flags]", "Renews certificates that have passed two thirds of their validity")
 };
 
-pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&APPLICATIONS) {
         args.warn_of(&[*SAN, *TTL, *KEY_TYPE, *IF_NEEDED], "with --applications");
         return applications::renew_all(args, args.on(&FORCE), &args.list(&ISSUER));
@@ -134,7 +134,7 @@ fn locally(
 
 /// Renews the expired certificates, which an issuer would refuse. That is safe beside the CA keys,
 /// since whoever has those could make any certificate. Revoked ones stay as they are.
-pub(in crate::cli::cert) fn renew_expired(pki: &Pki, report: &mut Report) -> Vec<Step> {
+pub(crate) fn renew_expired(pki: &Pki, report: &mut Report) -> Vec<Step> {
     let mut steps = Vec::new();
     for (_, files) in pki.layout().leaves() {
         let done = pki.judge(&files, &[]).and_then(|verdict| match verdict {
@@ -338,9 +338,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::certs::{Leaf, Lifetimes, Purpose};
-    use crate::cli::cert::command::parse;
-    use crate::cli::cert::report::Output;
+    use crate::cert::command::parse;
+    use crate::cert::report::Output;
+    use etcd_pki::certs::{Leaf, Lifetimes, Purpose};
 
     const NOW: Duration = Duration::from_secs(1_800_000_000);
     const DAY: Duration = Duration::from_secs(86_400);

@@ -4,17 +4,17 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::certs::{Action, CertificateInfo, Layout, Pki, Purpose, RevokedName, Side, Step};
-use crate::cli::cert::command::{Args, command, perform};
-use crate::cli::cert::commands::setup;
-use crate::cli::cert::context::{self, Context, timestamp};
-use crate::cli::cert::machine::Machine;
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::issuer::Target;
-use crate::types::hex::hex;
+use crate::cert::command::{Args, command, perform};
+use crate::cert::commands::setup;
+use crate::cert::context::{self, Context, timestamp};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use crate::machine::Machine;
+use etcd_base::types::hex::hex;
+use etcd_pki::certs::{Action, CertificateInfo, Layout, Pki, Purpose, RevokedName, Side, Step};
+use etcd_pki::issuer::Target;
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 Puts one certificate, or all of a name, on the revocation list of their CA, or of its successor:
 client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server that uses the list rereads it
@@ -28,10 +28,10 @@ cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     ..command("cert revoke", "SERIAL|NAME|FILE [flags]", "Revokes certificates")
 };
 
-pub(super) const PROXY_ADVICE: &str = "`etcd grpc-proxy` gets no CRL from the members: copy client.crl \
+pub(crate) const PROXY_ADVICE: &str = "`etcd grpc-proxy` gets no CRL from the members: copy client.crl \
                                        to the --client-crl-file of each proxy";
 
-pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [which] = args.rest.as_slice() else {
         let hint = "name the certificate: etcd cert revoke SERIAL|NAME|FILE";
         return Err(CommandError::Usage(hint.to_owned()));
@@ -68,7 +68,7 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
 }
 
 /// Reports revoked certificates. `purpose` is `None` for one whose CA has been replaced.
-pub(super) fn show(
+pub(crate) fn show(
     revoked: &[CertificateInfo],
     purpose: impl Fn(&CertificateInfo) -> Option<Purpose>,
     report: &mut Report,
@@ -141,7 +141,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::certs::{Layout, Leaf, Lifetimes};
+    use etcd_pki::certs::{Layout, Leaf, Lifetimes};
 
     #[test]
     fn certificates_of_a_replaced_ca_are_found_by_name_and_serial() {

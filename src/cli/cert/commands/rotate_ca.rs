@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::args::flags;
-use crate::certs::{
+use crate::cert::command::{Args, ENDPOINTS, command, perform};
+use crate::cert::context::{self, Context, dir_flag, root_key_advice, timestamp};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use etcd_base::args::flags;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::hash::sha256;
+use etcd_base::types::hex::hex;
+use etcd_pki::certs::{
     Action, CertError, CertificateInfo, Layout, Lifetimes, Phase, Pki, Reason, Side, Step, Trusted,
     Verdict, read, write_all,
 };
-use crate::cli::cert::command::{Args, ENDPOINTS, command, perform};
-use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice, timestamp};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::issuer::{Addresses, Cluster, IssuerAddress, OtherIssuers, ensure_own};
-use crate::types::clock::unix_time;
-use crate::types::hash::sha256;
-use crate::types::hex::hex;
+use etcd_pki::issuer::{Addresses, Cluster, IssuerAddress, OtherIssuers, ensure_own};
 use progress::{MEMBER_PREFIX, View};
 
 flags! { FLAGS + [ENDPOINTS];
@@ -30,7 +30,7 @@ flags! { FLAGS + [ENDPOINTS];
     FORCE: bool = "force", "After --timeout, continue even if members or certificates are not ready.";
 }
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 `start` makes new CAs and has members trust them with the old. Once every member has reported that it
 trusts both, the new CAs sign, and every certificate is reissued: members do that by themselves,
@@ -56,7 +56,7 @@ cert rotate-ca finish",
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [verb] = args.rest.as_slice() else {
         return Err(CommandError::Usage(
             "give a subcommand: start, status, finish or abort".to_owned(),

@@ -3,21 +3,21 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::args::{Flag, flags};
-use crate::audit::AuditLog;
-use crate::certs::Layout;
-use crate::cli::cert::command::{Args, ENDPOINTS, command, perform};
-use crate::cli::cert::context::{self, Context, dir_flag};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::config::{Audit, AuditMode, AuditOutput};
-use crate::issuer::{Addresses, Issuer, IssuerAddress, IssuerOptions, PORT};
-use crate::renewal::TrustUpdater;
-use crate::systemd::Notifier;
-use crate::tasks::{Signal, Signals, Supervisor};
-use crate::telemetry::logging;
-use crate::telemetry::metrics::Registry;
-use crate::types::url::Url;
+use crate::cert::command::{Args, ENDPOINTS, command, perform};
+use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use etcd_audit::AuditLog;
+use etcd_base::args::{Flag, flags};
+use etcd_base::systemd::Notifier;
+use etcd_base::tasks::{Signal, Signals, Supervisor};
+use etcd_base::telemetry::logging;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::url::Url;
+use etcd_cluster::renewal::TrustUpdater;
+use etcd_config::{Audit, AuditMode, AuditOutput};
+use etcd_pki::certs::Layout;
+use etcd_pki::issuer::{Addresses, Issuer, IssuerAddress, IssuerOptions, PORT};
 
 flags! { FLAGS + [ENDPOINTS];
     LISTEN: String = "listen",
@@ -33,7 +33,7 @@ flags! { FLAGS + [ENDPOINTS];
         "What to do while the audit log cannot be written: drop (the default) or refuse.", placeholder("MODE");
 }
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 Runs until it is stopped, on the machine with the CA keys and as the owner of their directory. It signs
 certificates for holders of a token (`etcd cert token create`), adds new members to the cluster as
@@ -53,7 +53,7 @@ const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
 const STANDING_BY: &str = "another issuer of these CAs is serving certificates on this port, such as \
                            etcd-issuer.service; this one and its flags take over when that stops";
 
-pub(in crate::cli::cert) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
     if let Some(word) = args.rest.first() {
         return Err(CommandError::Usage(format!("unexpected argument {word:?}")));
     }

@@ -1,16 +1,16 @@
 //! `etcd cert setup`: the work on certificates that needs root, before each start of the service.
 
-use crate::certs::{CertError, Layout, Pki, Side, separate_cas};
-use crate::cli::cert::command::{Args, command, parse, perform};
-use crate::cli::cert::commands::{init, renew};
-use crate::cli::cert::context::{self, Context};
-use crate::cli::cert::machine;
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::config::Config;
-use crate::issuer::Addresses;
+use crate::cert::command::{Args, command, parse, perform};
+use crate::cert::commands::{init, renew};
+use crate::cert::context::{self, Context};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use crate::machine;
+use etcd_config::Config;
+use etcd_pki::certs::{CertError, Layout, Pki, Side, separate_cas};
+use etcd_pki::issuer::Addresses;
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 etcd-pki.service runs this as root before each start of etcd.service, whose settings it reads. It
 moves the CA keys from DIR/ca to DIR-issuer/ca, where the server cannot read them; makes the CAs and
@@ -73,7 +73,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
 }
 
 /// Merges the CRLs that this machine's member enforces, including those from other members.
-pub(super) fn merge_revocations(pki: &Pki, config: Option<&Config>) -> Result<(), CertError> {
+pub(crate) fn merge_revocations(pki: &Pki, config: Option<&Config>) -> Result<(), CertError> {
     let passed = config
         .iter()
         .flat_map(|config| Side::ALL.map(|side| config.passed_crl_file(side.as_str())));

@@ -5,24 +5,24 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::args::flags;
-use crate::certs::{CertError, CertificateInfo, Files, Layout, Pki, RevocationList, Side, read};
-use crate::cli::cert::command::{Args, TIMEOUT, command, perform};
-use crate::cli::cert::context::{self, Context, short_duration, timestamp};
-use crate::cli::cert::handshake::{self, Probe, Prober, load_pair};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::issuer::{IssuerAddress, IssuerError};
-use crate::renewal::TrustUpdater;
-use crate::transport::{ChainError, TlsError, verify_chain};
-use crate::types::hex::hex;
+use crate::cert::command::{Args, TIMEOUT, command, perform};
+use crate::cert::context::{self, Context, short_duration, timestamp};
+use crate::cert::handshake::{self, Probe, Prober, load_pair};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use etcd_base::args::flags;
+use etcd_base::types::hex::hex;
+use etcd_cluster::renewal::TrustUpdater;
+use etcd_net::transport::{ChainError, TlsError, verify_chain};
+use etcd_pki::certs::{CertError, CertificateInfo, Files, Layout, Pki, RevocationList, Side, read};
+use etcd_pki::issuer::{IssuerAddress, IssuerError};
 
 flags! { FLAGS + [TIMEOUT];
     ENDPOINTS: Vec<String> = "endpoints",
         "Check these servers instead of files.", placeholder("URL,…");
 }
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 Lists every certificate and revocation list of the directory; or the files named; or, with
 --endpoints, the certificates that servers present, for which no client certificate is needed.
@@ -68,7 +68,7 @@ impl Row {
     }
 }
 
-pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let endpoints = args.list(&ENDPOINTS);
     if endpoints.is_empty() {
         args.warn_of(&[*TIMEOUT], "without --endpoints");

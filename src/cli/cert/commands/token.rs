@@ -5,18 +5,18 @@ use std::time::Duration;
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use crate::args::{Flag, flags};
-use crate::certs::{Layout, Pki, Side, check_name, full_name, host_name};
-use crate::cli::cert::command::{Args, command, perform};
-use crate::cli::cert::context::{self, Context, dir_flag, short_duration, timestamp};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::issuer::{Addresses, PORT, Record, Role, Token, Tokens};
-use crate::transport::{TlsError, random};
-use crate::types::go_formats;
-use crate::types::hash::sha256;
-use crate::types::hex::hex;
-use crate::types::shell::shell_word;
+use crate::cert::command::{Args, command, perform};
+use crate::cert::context::{self, Context, dir_flag, short_duration, timestamp};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use etcd_base::args::{Flag, flags};
+use etcd_base::types::go_formats;
+use etcd_base::types::hash::sha256;
+use etcd_base::types::hex::hex;
+use etcd_base::types::shell::shell_word;
+use etcd_net::transport::{TlsError, random};
+use etcd_pki::certs::{Layout, Pki, Side, check_name, full_name, host_name};
+use etcd_pki::issuer::{Addresses, PORT, Record, Role, Token, Tokens};
 
 flags! { FLAGS;
     ROLE: String = "role", "Whether the machine joins as a member or as a client.", placeholder("member|client");
@@ -34,7 +34,7 @@ flags! { FLAGS;
     STANDBY: bool = "standby", "The member receives all data and never votes, as a copy in a second site.";
 }
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 A token allows one machine (or --uses clients) to have its key certified by the issuer for NAME. The
 token holds the issuer's address, the pin of the root CA, and a secret, of which the issuer keeps only
@@ -58,7 +58,7 @@ impl From<TlsError> for CommandError {
     }
 }
 
-pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     match args.rest.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["create"] => create(args, context),
         ["list"] => {

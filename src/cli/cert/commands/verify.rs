@@ -3,19 +3,19 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::args::flags;
-use crate::certs::{CertificateInfo, Layout, Purpose, RevocationList, Side, read};
-use crate::cli::cert::checks::render;
-use crate::cli::cert::command::{Args, CACERT, TIMEOUT, command, perform};
-use crate::cli::cert::context::{self, Context, dir_flag, short_duration, timestamp};
-use crate::cli::cert::handshake::{self, Probe, Prober, load_pair};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::checklist::Checklist;
-use crate::cli::command::Command;
-use crate::transport::{ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain};
-use crate::types::hex::hex;
-use crate::types::shell::{shell_path, shell_word};
-use crate::types::url::Url;
+use crate::cert::checks::render;
+use crate::cert::command::{Args, CACERT, TIMEOUT, command, perform};
+use crate::cert::context::{self, Context, dir_flag, short_duration, timestamp};
+use crate::cert::handshake::{self, Probe, Prober, load_pair};
+use crate::cert::report::{CommandError, Report};
+use crate::checklist::Checklist;
+use crate::command::Command;
+use etcd_base::args::flags;
+use etcd_base::types::hex::hex;
+use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_base::types::url::Url;
+use etcd_net::transport::{ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain};
+use etcd_pki::certs::{CertificateInfo, Layout, Purpose, RevocationList, Side, read};
 
 flags! { FLAGS + [CACERT, TIMEOUT];
     PAIR: bool = "pair", "Check a certificate and a key instead of a server.";
@@ -26,7 +26,7 @@ flags! { FLAGS + [CACERT, TIMEOUT];
         "The name for SNI and verification, if not the one in the URL.", placeholder("NAME");
 }
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 With a URL: connects, makes a handshake, and reports for each step whether it passed and how to fix it:
 whether the server is reachable, speaks TLS, presents a chain that leads to --cacert, is within its
@@ -40,7 +40,7 @@ cert verify --pair /etc/etcd/pki/server.crt /etc/etcd/pki/server.key",
     ..command("cert verify", "URL | --pair CERT KEY [flags]", "Checks a TLS connection step by step and explains what fails")
 };
 
-pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     match (args.on(&PAIR), args.rest.as_slice()) {
         (true, [certificate, key]) => {
             args.warn_of(&[*CERT, *KEY, *SERVER_NAME, *TIMEOUT], "with --pair");

@@ -5,13 +5,13 @@ use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 
 use super::{WRITE_OUT, command};
-use crate::args::{Parsed, flags};
-use crate::audit::{Report, Siblings, Verifier, in_order, open_log, siblings};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::types::hash::Sha256;
-use crate::types::hex::{hex, unhex};
+use crate::command::failure::{ExitKind, Failure};
+use crate::command::output::show;
+use crate::command::{Arguments, Command};
+use etcd_audit::{Report, Siblings, Verifier, in_order, open_log, siblings};
+use etcd_base::args::{Parsed, flags};
+use etcd_base::types::hash::Sha256;
+use etcd_base::types::hex::{hex, unhex};
 
 flags! { FLAGS;
     ANCHOR: Vec<String> = "anchor",

@@ -7,17 +7,17 @@ use bytes::Bytes;
 
 use super::command;
 use super::snapshot::open;
-use crate::args::Parsed;
-use crate::backup::usage::usage;
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::print::Format;
-use crate::cli::print::usage::Style;
-use crate::cli::usage_flags::{self, DEPTH, LIMIT, SEPARATOR};
-use crate::cli::utl::encryption::IDENTITY;
-use crate::cli::utl::global_flags::WRITE_OUT;
-use crate::cli::utl::offline::backup_failure;
+use crate::command::Command;
+use crate::command::failure::Failure;
+use crate::command::output::show;
+use crate::print::Format;
+use crate::print::usage::Style;
+use crate::usage_flags::{self, DEPTH, LIMIT, SEPARATOR};
+use crate::utl::encryption::IDENTITY;
+use crate::utl::global_flags::WRITE_OUT;
+use crate::utl::offline::backup_failure;
+use etcd_backup::usage::usage;
+use etcd_base::args::Parsed;
 
 pub(super) static COMMAND: Command = Command {
     flags: &[DEPTH.spec, IDENTITY.spec, LIMIT.spec, SEPARATOR.spec],

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use super::{WRITE_OUT, command};
-use crate::args::Parsed;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed};
-use crate::cli::utl::encryption::{KEY, master_keys};
-use crate::key_sources::create_key_file;
-use crate::storage::datadir::{OWN, StoreFiles, is_within, list, set_aside_under_other_keys};
-use crate::types::go_formats::io_error;
+use crate::command::failure::{ExitKind, Failure};
+use crate::command::output::show;
+use crate::command::{Arguments, Command};
+use crate::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed};
+use crate::utl::encryption::{KEY, master_keys};
+use etcd_base::args::Parsed;
+use etcd_base::types::go_formats::io_error;
+use etcd_config::key_sources::create_key_file;
+use etcd_storage::datadir::{OWN, StoreFiles, is_within, list, set_aside_under_other_keys};
 
 const UNFINISHED: &str = "a key change is unfinished, so files may be encrypted with either key \
     or be in plaintext: the next start with the old and new keys completes it";

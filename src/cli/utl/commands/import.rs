@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::args::{Flag, Parsed, flags};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::{Arguments, Command};
-use crate::cli::utl::commands::command;
-use crate::cli::utl::data_dir::{failed, path};
-use crate::cli::utl::encryption::{KEY, master_keys};
-use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried, with_private_umask};
-use crate::files::Reading;
-use crate::migration::go::directory::rank;
-use crate::migration::import::{self, Imported, Old};
-use crate::storage::datadir::as_owner;
-use crate::storage::new_data_dir::NewDataDir;
-use crate::types::ids::MemberId;
+use crate::command::failure::{ExitKind, Failure};
+use crate::command::{Arguments, Command};
+use crate::utl::commands::command;
+use crate::utl::data_dir::{failed, path};
+use crate::utl::encryption::{KEY, master_keys};
+use crate::utl::offline::{backup_failure, interrupt_flag, print_carried, with_private_umask};
+use etcd_backup::migration::go::directory::rank;
+use etcd_backup::migration::import::{self, Imported, Old};
+use etcd_base::args::{Flag, Parsed, flags};
+use etcd_base::files::Reading;
+use etcd_base::types::ids::MemberId;
+use etcd_storage::datadir::as_owner;
+use etcd_storage::new_data_dir::NewDataDir;
 
 flags! { FLAGS + [KEY];
     DATA_DIR: String = "data-dir", "new data directory (required)";
@@ -30,7 +30,7 @@ flags! { FLAGS + [KEY];
     WAL_DIR: String = "wal-dir", "new WAL directory (DATA-DIR/member/wal if not given)";
 }
 
-pub(in crate::cli::utl) static COMMAND: Command = Command {
+pub(in crate::utl) static COMMAND: Command = Command {
     flags: FLAGS,
     required: &[DATA_DIR.spec, FROM.spec],
     arguments: Arguments::None,

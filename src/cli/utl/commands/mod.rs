@@ -11,10 +11,10 @@ mod wal;
 
 use super::ETCDUTL;
 use super::global_flags::{WRITE_OUT, level};
-use crate::cli::command::completion::{Shell, script};
-use crate::cli::command::dispatch::explain;
-use crate::cli::command::output::show_help;
-use crate::cli::command::{Arguments, Command};
+use crate::command::completion::{Shell, script};
+use crate::command::dispatch::explain;
+use crate::command::output::show_help;
+use crate::command::{Arguments, Command};
 
 /// The commands of `etcdutl` in alphabetical order, which is how the help lists them.
 pub(super) static COMMANDS: &[&Command] = &[

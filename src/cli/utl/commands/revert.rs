@@ -3,22 +3,22 @@
 mod revocations;
 
 use self::revocations::{CLIENT_CRL_FILE, PEER_CRL_FILE};
-use crate::args::{Flag, Parsed};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::{Arguments, Command};
-use crate::cli::utl::commands::command;
-use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory};
-use crate::cli::utl::encryption::{KEY, OLD_KEYS, master_keys};
-use crate::cli::utl::offline::{backup_failure, interrupt_flag, with_private_umask};
-use crate::migration::revert::{self, RevertError};
-use crate::storage::StorageError;
+use crate::command::failure::{ExitKind, Failure};
+use crate::command::{Arguments, Command};
+use crate::utl::commands::command;
+use crate::utl::data_dir::{DATA_DIR, WAL_DIR, directory};
+use crate::utl::encryption::{KEY, OLD_KEYS, master_keys};
+use crate::utl::offline::{backup_failure, interrupt_flag, with_private_umask};
+use etcd_backup::migration::revert::{self, RevertError};
+use etcd_base::args::{Flag, Parsed};
+use etcd_storage::StorageError;
 
 const DROP_V2: Flag<bool> =
     Flag::new("drop-v2", "omit keys of API version 2, as etcd 3.6 and later require");
 const KEEP_V2: Flag<bool> =
     Flag::new("keep-v2", "keep keys of API version 2, even if they were not imported");
 
-pub(in crate::cli::utl) static COMMAND: Command = Command {
+pub(in crate::utl) static COMMAND: Command = Command {
     flags: &[
         DATA_DIR.spec,
         WAL_DIR.spec,

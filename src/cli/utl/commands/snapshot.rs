@@ -7,33 +7,33 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
 use super::command;
-use crate::args::{Flag, Parsed, Spec, flags};
-use crate::backup::BackupError;
-use crate::backup::contents::Contents;
-use crate::backup::own_data::snapshot;
-use crate::backup::restore::{self, Snapshot};
-use crate::backup::snapshot_file;
-use crate::backup::status::{self, Status};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::{show, show_help};
-use crate::cli::command::runtime::block_on;
-use crate::cli::command::{Arguments, Command};
-use crate::cli::print::fields::field;
-use crate::cli::print::{Format, table};
-use crate::cli::utl::data_dir::{WAL_DIR, failed, path};
-use crate::cli::utl::encryption::{
+use crate::command::failure::{ExitKind, Failure};
+use crate::command::output::{show, show_help};
+use crate::command::runtime::block_on;
+use crate::command::{Arguments, Command};
+use crate::print::fields::field;
+use crate::print::{Format, table};
+use crate::utl::data_dir::{WAL_DIR, failed, path};
+use crate::utl::encryption::{
     ENCRYPT_TO, IDENTITY, KEY, OLD_KEYS, identities, master_keys, recipients,
 };
-use crate::cli::utl::global_flags::{TIMEOUT, WRITE_OUT, level};
-use crate::cli::utl::new_cluster::{
+use crate::utl::global_flags::{TIMEOUT, WRITE_OUT, level};
+use crate::utl::new_cluster::{
     ADVERTISE, BUMP_REVISION, INITIAL_CLUSTER, MARK_COMPACTED, NAME, NEW_WAL_DIR, OUTPUT_DIR,
     TOKEN, added, as_output_owner, begin_output_dir, bump, new_cluster,
 };
-use crate::cli::utl::offline::{backup_failure, interrupt_flag, with_private_umask};
-use crate::files;
-use crate::storage::datadir::{StoppedMember, flock_with_timeout};
-use crate::types::byte_size::byte_size as size;
-use crate::types::version::Level;
+use crate::utl::offline::{backup_failure, interrupt_flag, with_private_umask};
+use etcd_backup::BackupError;
+use etcd_backup::contents::Contents;
+use etcd_backup::own_data::snapshot;
+use etcd_backup::restore::{self, Snapshot};
+use etcd_backup::snapshot_file;
+use etcd_backup::status::{self, Status};
+use etcd_base::args::{Flag, Parsed, Spec, flags};
+use etcd_base::files;
+use etcd_base::types::byte_size::byte_size as size;
+use etcd_base::types::version::Level;
+use etcd_storage::datadir::{StoppedMember, flock_with_timeout};
 
 pub(super) static GROUP: Command = command("snapshot", "[command]", "Manages snapshots");
 

@@ -7,17 +7,17 @@ use std::ops::Range;
 use serde_json::json;
 
 use super::{WRITE_OUT, command};
-use crate::args::{Parsed, flags};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::cli::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed};
-use crate::cli::utl::encryption::{KEY, OLD_KEYS, master_keys};
-use crate::consensus::{decode_frame, term_of};
-use crate::state::Entry;
-use crate::storage::StorageError;
-use crate::storage::datadir::StoppedMember;
-use crate::storage::wal::{Inspection, Torn, WalError};
+use crate::command::failure::{ExitKind, Failure};
+use crate::command::output::show;
+use crate::command::{Arguments, Command};
+use crate::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed};
+use crate::utl::encryption::{KEY, OLD_KEYS, master_keys};
+use etcd_base::args::{Parsed, flags};
+use etcd_consensus::{decode_frame, term_of};
+use etcd_state::Entry;
+use etcd_storage::StorageError;
+use etcd_storage::datadir::StoppedMember;
+use etcd_storage::wal::{Inspection, Torn, WalError};
 
 mod describe;
 

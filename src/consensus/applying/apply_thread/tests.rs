@@ -7,18 +7,18 @@ use openraft::EntryPayload;
 use tempfile::TempDir;
 
 use super::*;
-use crate::consensus::metrics::Metrics;
-use crate::consensus::peers::Removal;
-use crate::consensus::propose::proposer::{ProposeLimits, Shared};
-use crate::consensus::raft::types::{LogId, Proposal};
-use crate::consensus::tests::put;
-use crate::proto::internal::request::Op;
-use crate::proto::internal::{ProposalBatch, Request};
-use crate::state::{Machine, Options, Reader};
-use crate::storage::applied_mark::AppliedMark;
-use crate::storage::engine::{self, Engine};
-use crate::telemetry::metrics::Registry;
-use crate::types::ids::MemberId;
+use crate::metrics::Metrics;
+use crate::peers::Removal;
+use crate::propose::proposer::{ProposeLimits, Shared};
+use crate::raft::types::{LogId, Proposal};
+use crate::testing::put;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::ids::MemberId;
+use etcd_proto::internal::request::Op;
+use etcd_proto::internal::{ProposalBatch, Request};
+use etcd_state::{Machine, Options, Reader};
+use etcd_storage::applied_mark::AppliedMark;
+use etcd_storage::engine::{self, Engine};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Enough puts in one Raft entry that it goes to the apply thread instead of being applied inline.

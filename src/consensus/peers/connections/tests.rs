@@ -7,11 +7,11 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::proto::peer::ProbeQuestion;
-use crate::proto::peer::raft_client::RaftClient;
-use crate::tasks::Stage;
-use crate::telemetry::metrics::Registry;
-use crate::types::ids::ClusterId;
+use etcd_base::tasks::Stage;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::ids::ClusterId;
+use etcd_proto::peer::ProbeQuestion;
+use etcd_proto::peer::raft_client::RaftClient;
 
 fn links(initial_peers: Vec<(MemberId, Vec<String>)>, supervisor: &Supervisor) -> Links {
     let identity = PeerIdentity::new(ClusterId(7), MemberId(1), None, Duration::from_secs(60));

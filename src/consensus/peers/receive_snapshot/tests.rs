@@ -8,19 +8,19 @@ use tempfile::TempDir;
 use tonic::Request;
 
 use super::*;
-use crate::consensus::peers::admission;
-use crate::consensus::{Bootstrap, Node, Parts, PeerIdentity, Settings};
-use crate::proto::peer::raft_client::RaftClient;
-use crate::proto::peer::snapshot_answer::Answer;
-use crate::proto::peer::snapshot_piece::Part;
-use crate::state::{Machine, Options};
-use crate::storage::applied_mark::AppliedMark;
-use crate::storage::datadir::DataDir;
-use crate::storage::engine::{self, Engine};
-use crate::storage::wal::{Wal, WalOptions};
-use crate::tasks::Supervisor;
-use crate::telemetry::metrics::Registry;
-use crate::types::ids::ClusterId;
+use crate::peers::admission;
+use crate::{Bootstrap, Node, Parts, PeerIdentity, Settings};
+use etcd_base::tasks::Supervisor;
+use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::ids::ClusterId;
+use etcd_proto::peer::raft_client::RaftClient;
+use etcd_proto::peer::snapshot_answer::Answer;
+use etcd_proto::peer::snapshot_piece::Part;
+use etcd_state::{Machine, Options};
+use etcd_storage::applied_mark::AppliedMark;
+use etcd_storage::datadir::DataDir;
+use etcd_storage::engine::{self, Engine};
+use etcd_storage::wal::{Wal, WalOptions};
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -56,7 +56,7 @@ async fn start(
         applied: AppliedMark::of(data.root()),
         identity: PeerIdentity::new(ClusterId(7), MemberId(1), None, LONG),
         bootstrap: Bootstrap::Join,
-        history: crate::storage::history_file::HistoryFile::of(data.root()),
+        history: etcd_storage::history_file::HistoryFile::of(data.root()),
         wal,
         recovered,
         machine,

@@ -2,10 +2,10 @@ use futures::FutureExt;
 use tokio::sync::oneshot::Receiver;
 
 use super::*;
-use crate::consensus::propose::flood_window::MIN_WINDOW;
-use crate::consensus::propose::waiters::{Budget, ProposeResult};
-use crate::proto::etcdserverpb::LeaseRevokeRequest;
-use crate::proto::internal::request::Op;
+use crate::propose::flood_window::MIN_WINDOW;
+use crate::propose::waiters::{Budget, ProposeResult};
+use etcd_proto::etcdserverpb::LeaseRevokeRequest;
+use etcd_proto::internal::request::Op;
 
 const HOUR: Duration = Duration::from_secs(3600);
 

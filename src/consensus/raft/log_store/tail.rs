@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use openraft::EntryPayload;
 
-use crate::consensus::raft::types::LogEntry;
+use crate::raft::types::LogEntry;
 
 /// Maximum bytes of cached entries: twice what can wait between append and apply.
 const TAIL_BYTES: usize = 16 * 1024 * 1024;
@@ -94,7 +94,7 @@ pub(super) fn size(entry: &LogEntry) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::raft::types::LogId;
+    use crate::raft::types::LogId;
 
     fn blank(index: u64) -> LogEntry {
         LogEntry { log_id: LogId::new_term_index(1, index), payload: EntryPayload::Blank }

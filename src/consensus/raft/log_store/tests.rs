@@ -6,8 +6,8 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, RaftSnapshotBuilder, StorageError};
 
 use super::*;
-use crate::consensus::raft::types::{Membership, StoredMembership};
-use crate::storage::wal::WalOptions;
+use crate::raft::types::{Membership, StoredMembership};
+use etcd_storage::wal::WalOptions;
 use futures::{Stream, TryStreamExt};
 
 type Meta = SnapshotMetaOf<TypeConfig>;

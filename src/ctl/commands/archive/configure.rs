@@ -6,18 +6,18 @@ use super::flags::{
 use crate::archive::ArchiveError;
 use crate::archive::names::Heartbeat;
 use crate::archive::settings::{Keep, Settings};
-use crate::args::{Parsed, flags};
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::ctl::commands::command;
+use crate::commands::command;
+use etcd_base::args::{Parsed, flags};
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::command::{Arguments, Command};
 
 flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS];
     CLUSTER_ID: String = "cluster-id", "hexadecimal ID of the cluster that the archive belongs to from now on";
     NO_ENCRYPTION: bool = "no-encryption", "let agents without --encrypt-to write to an encrypted archive";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, configure(parsed))),

@@ -8,16 +8,16 @@ use super::flags::{
 use super::report::reporter;
 use crate::archive::export;
 use crate::archive::moment::display;
-use crate::args::{Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::utl::offline::interrupt_flag;
-use crate::ctl::commands::command;
+use crate::commands::command;
+use etcd_base::args::{Parsed, flags};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::utl::offline::interrupt_flag;
 
 flags! { FLAGS + [ARCHIVE, TO_REVISION, TO_TIME, TIMELINE, IDENTITY, SCRATCH_DIR]; }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| offline(environment, run(parsed))),
     description: "Writes a new snapshot file with the history up to --to-revision or --to-time, or else up to the\n\

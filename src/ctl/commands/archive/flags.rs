@@ -10,32 +10,29 @@ use crate::archive::names::Time;
 use crate::archive::settings::Keep;
 use crate::archive::store::Store;
 use crate::archive::{ArchiveError, moment};
-use crate::args::{Flag, Values};
-use crate::backup::BackupError;
-use crate::cli::command::failure::{ExitKind, Failure};
-pub(in crate::ctl) use crate::cli::utl::encryption::{
-    ENCRYPT_TO, IDENTITY, identities, recipients,
-};
-use crate::cli::utl::offline::backup_failure;
-use crate::ctl::session::settings::warn_of_unknown_variables;
-use crate::ctl::session::{Environment, block_on};
-use crate::types::duration;
+use crate::session::settings::warn_of_unknown_variables;
+use crate::session::{Environment, block_on};
+use etcd_backup::BackupError;
+use etcd_base::args::{Flag, Values};
+use etcd_base::types::duration;
+use etcd_cli::command::failure::{ExitKind, Failure};
+pub(crate) use etcd_cli::utl::encryption::{ENCRYPT_TO, IDENTITY, identities, recipients};
+use etcd_cli::utl::offline::backup_failure;
 
-pub(in crate::ctl) const ARCHIVE: Flag<String> =
+pub(crate) const ARCHIVE: Flag<String> =
     Flag::new("archive", "the archive: a directory, or s3://BUCKET/PREFIX");
-pub(in crate::ctl) const SCRATCH_DIR: Flag<String> =
+pub(crate) const SCRATCH_DIR: Flag<String> =
     Flag::new("scratch-dir", "directory with room for a snapshot; $TMPDIR or /var/tmp if empty");
-pub(in crate::ctl) const TO_REVISION: Flag<i64> =
-    Flag::new("to-revision", "the revision to go back to");
-pub(in crate::ctl) const TO_TIME: Flag<String> =
+pub(crate) const TO_REVISION: Flag<i64> = Flag::new("to-revision", "the revision to go back to");
+pub(crate) const TO_TIME: Flag<String> =
     Flag::new("to-time", "the time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'");
-pub(in crate::ctl) const TIMELINE: Flag<String> =
+pub(crate) const TIMELINE: Flag<String> =
     Flag::new("timeline", "the timeline to read, by its name or a prefix of it");
-pub(in crate::ctl) const KEEP_FOR: Flag<String> = Flag::new(
+pub(crate) const KEEP_FOR: Flag<String> = Flag::new(
     "keep-for",
     "how long every moment stays restorable, such as 36h; defaults to the archive's setting, initially 7d",
 );
-pub(in crate::ctl) const KEEP_SNAPSHOTS: Flag<u64> = Flag::new(
+pub(crate) const KEEP_SNAPSHOTS: Flag<u64> = Flag::new(
     "keep-snapshots",
     "number of newest snapshots to keep at any age; defaults to the archive's setting, initially 2",
 );
@@ -51,7 +48,7 @@ pub(super) fn offline(
 
 /// Opens `--archive`. From then on the process creates files for their owner only, since archives
 /// and data directories hold all keys.
-pub(in crate::ctl) fn store(values: &Values) -> Result<Store, Failure> {
+pub(crate) fn store(values: &Values) -> Result<Store, Failure> {
     let location = values.non_empty(&ARCHIVE).ok_or_else(|| {
         Failure::bad_args("give --archive or ETCDCTL_ARCHIVE: a directory, or s3://BUCKET/PREFIX")
     })?;
@@ -60,7 +57,7 @@ pub(in crate::ctl) fn store(values: &Values) -> Result<Store, Failure> {
 }
 
 /// Reads `--archive`, `--identity`, `--timeline` and `--scratch-dir`.
-pub(in crate::ctl) fn source(values: &Values) -> Result<Source, Failure> {
+pub(crate) fn source(values: &Values) -> Result<Source, Failure> {
     Ok(Source {
         store: store(values)?,
         identities: identities(values)?,
@@ -69,7 +66,7 @@ pub(in crate::ctl) fn source(values: &Values) -> Result<Source, Failure> {
     })
 }
 
-pub(in crate::ctl) fn target(values: &Values) -> Result<Target, Failure> {
+pub(crate) fn target(values: &Values) -> Result<Target, Failure> {
     match (values.is_given(&TO_REVISION), values.given(&TO_TIME)) {
         (true, Some(_)) => Err(Failure::bad_args("give --to-revision or --to-time, not both")),
         (true, None) => match values.get(&TO_REVISION) {
@@ -83,7 +80,7 @@ pub(in crate::ctl) fn target(values: &Values) -> Result<Target, Failure> {
     }
 }
 
-pub(in crate::ctl) fn keep(values: &Values) -> Result<Keep, Failure> {
+pub(crate) fn keep(values: &Values) -> Result<Keep, Failure> {
     let age = values.given(&KEEP_FOR).map(duration::parse).transpose();
     let age = age.map_err(|why| Failure::bad_args(format!("--keep-for: {why}")))?;
     match values.is_given(&KEEP_SNAPSHOTS).then(|| values.get(&KEEP_SNAPSHOTS)) {
@@ -93,14 +90,14 @@ pub(in crate::ctl) fn keep(values: &Values) -> Result<Keep, Failure> {
 }
 
 /// Prefers `/var/tmp` to `/tmp`, which is often in memory.
-pub(in crate::ctl) fn scratch_dir(values: &Values) -> PathBuf {
+pub(crate) fn scratch_dir(values: &Values) -> PathBuf {
     let chosen = values.non_empty(&SCRATCH_DIR).map(PathBuf::from);
     let from_variable = std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty());
     let fallback = || if Path::new("/var/tmp").is_dir() { "/var/tmp" } else { "/tmp" };
     chosen.or(from_variable.map(PathBuf::from)).unwrap_or_else(|| fallback().into())
 }
 
-pub(in crate::ctl) fn failed(error: ArchiveError) -> Failure {
+pub(crate) fn failed(error: ArchiveError) -> Failure {
     match error {
         ArchiveError::Interrupted | ArchiveError::Backup(BackupError::Interrupted) => {
             Failure::new(ExitKind::Interrupted, error.to_string())
@@ -120,7 +117,7 @@ mod tests {
     fn values(line: &str) -> Values {
         let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
         let flags = [*ARCHIVE, *ENCRYPT_TO, *TO_REVISION, *TO_TIME, *KEEP_FOR, *KEEP_SNAPSHOTS];
-        crate::args::parse(&words, &flags).unwrap().values
+        etcd_base::args::parse(&words, &flags).unwrap().values
     }
 
     #[test]

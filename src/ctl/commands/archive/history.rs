@@ -16,20 +16,20 @@ use crate::archive::history::Source;
 use crate::archive::key_history::{self, Change, Query, Searched};
 use crate::archive::moment::{self, display};
 use crate::archive::names::Time;
-use crate::args::{Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::print::Format;
-use crate::cli::utl::encryption::identities;
-use crate::cli::utl::offline::interrupt_flag;
-use crate::ctl::commands::command;
-use crate::ctl::global_flags::WRITE_OUT;
-use crate::ctl::session::settings::Settings;
-use crate::ctl::session::{Environment, block_on};
-use crate::proto::mvccpb::event::EventType;
-use crate::types::go_formats::{hex_id, quote};
-use crate::types::range::KeyRange;
+use crate::commands::command;
+use crate::global_flags::WRITE_OUT;
+use crate::session::settings::Settings;
+use crate::session::{Environment, block_on};
+use etcd_base::args::{Parsed, flags};
+use etcd_base::types::go_formats::{hex_id, quote};
+use etcd_base::types::range::KeyRange;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_cli::print::Format;
+use etcd_cli::utl::encryption::identities;
+use etcd_cli::utl::offline::interrupt_flag;
+use etcd_proto::mvccpb::event::EventType;
 
 flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE];
     DELETIONS: bool = "deletions", "list only deletions";
@@ -37,7 +37,7 @@ flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE];
     SINCE: String = "since", "search only from this time on: '2026-12-26 14:05', RFC 3339 or '10m ago'";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(history(parsed, environment))),
     description: "Prints each put and deletion of a key with its revision and time, oldest first, also those that the\n\

@@ -3,21 +3,21 @@
 use std::io;
 use std::path::Path;
 
-use crate::args::{Parsed, flags};
-use crate::backup::encryption;
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::ctl::commands::command;
-use crate::files::create_private;
-use crate::types::go_formats::io_error;
+use crate::commands::command;
+use etcd_backup::encryption;
+use etcd_base::args::{Parsed, flags};
+use etcd_base::files::create_private;
+use etcd_base::types::go_formats::io_error;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
 
 flags! { FLAGS;
     POST_QUANTUM: bool = "post-quantum",
         "make an ML-KEM-768 hybrid key; its public key has 2,000 characters";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, _| keygen(parsed)),
     description: "Writes a private key in the age format to a new file, and prints its public key for --encrypt-to.\n\

@@ -9,21 +9,21 @@ use crate::archive::catalog::{Catalog, Position, Timeline};
 use crate::archive::moment::{display, display_length};
 use crate::archive::names::{Heartbeat, Time};
 use crate::archive::settings;
-use crate::args::{Parsed, flags};
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::cli::print::{Format, table};
-use crate::ctl::commands::command;
-use crate::ctl::global_flags::{WRITE_OUT, level};
-use crate::ctl::session::settings::Settings;
-use crate::ctl::session::{Environment, block_on};
-use crate::types::byte_size::byte_size as size;
-use crate::types::version::Level;
+use crate::commands::command;
+use crate::global_flags::{WRITE_OUT, level};
+use crate::session::settings::Settings;
+use crate::session::{Environment, block_on};
+use etcd_base::args::{Parsed, flags};
+use etcd_base::types::byte_size::byte_size as size;
+use etcd_base::types::version::Level;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::command::{Arguments, Command};
+use etcd_cli::print::{Format, table};
 
 flags! { FLAGS + [ARCHIVE]; }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| block_on(list(parsed, environment))),

@@ -13,9 +13,9 @@ pub(super) mod run;
 pub(super) mod snapshot;
 pub(super) mod verify;
 
-use crate::args::Spec;
-use crate::cli::command::Command;
-use crate::ctl::commands::command;
+use crate::commands::command;
+use etcd_base::args::Spec;
+use etcd_cli::command::Command;
 
 pub(super) static GROUP: Command = command(
     "archive",
@@ -25,7 +25,7 @@ pub(super) static GROUP: Command = command(
 
 /// The flags that describe an archive and its agent. Their variables apply to every command that has
 /// the flag, and no other command warns of them.
-pub(in crate::ctl) fn settings() -> impl Iterator<Item = &'static Spec> {
+pub(crate) fn settings() -> impl Iterator<Item = &'static Spec> {
     static IDENTITY: Spec = flags::IDENTITY.spec;
     run::COMMAND.flags.iter().chain([&IDENTITY])
 }

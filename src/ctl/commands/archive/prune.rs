@@ -4,19 +4,19 @@ use super::flags::{ARCHIVE, KEEP_FOR, KEEP_SNAPSHOTS, failed, keep, offline, sto
 use crate::archive::names::Time;
 use crate::archive::retention::{self, Pruned};
 use crate::archive::settings::Settings;
-use crate::args::{Parsed, flags};
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::ctl::commands::command;
-use crate::types::byte_size::byte_size as size;
+use crate::commands::command;
+use etcd_base::args::{Parsed, flags};
+use etcd_base::types::byte_size::byte_size as size;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::command::{Arguments, Command};
 
 flags! { FLAGS + [ARCHIVE, KEEP_FOR, KEEP_SNAPSHOTS];
     DRY_RUN: bool = "dry-run", "count what would be deleted, and delete nothing";
     TIMELINE: String = "timeline", "also delete this whole timeline, given by its name or a prefix of it";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, prune(parsed))),

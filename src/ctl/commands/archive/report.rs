@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 
 use crate::archive::job::Step;
 use crate::archive::moment::display;
-use crate::ctl::progress::Progress;
-use crate::types::byte_size::byte_size as size;
+use crate::progress::Progress;
+use etcd_base::types::byte_size::byte_size as size;
 
 /// Prints results and warnings as lines, and everything else as progress on a terminal.
 pub(super) fn reporter() -> impl Fn(Step) + Send + Sync + 'static {

@@ -7,24 +7,24 @@ use super::report::reporter;
 use crate::archive::history::Target;
 use crate::archive::moment::display;
 use crate::archive::restore::{self, NewMember, Restored};
-use crate::args::{Parsed, flags};
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::cli::utl::encryption::{KEY, master_keys};
-use crate::cli::utl::new_cluster::{
+use crate::commands::command;
+use etcd_base::args::{Parsed, flags};
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::command::{Arguments, Command};
+use etcd_cli::utl::encryption::{KEY, master_keys};
+use etcd_cli::utl::new_cluster::{
     ADVERTISE, BUMP_REVISION, INITIAL_CLUSTER, MARK_COMPACTED, NAME, NEW_WAL_DIR, OUTPUT_DIR,
     TOKEN, added, as_output_owner, begin_output_dir, bump, new_cluster,
 };
-use crate::cli::utl::offline::interrupt_flag;
-use crate::ctl::commands::command;
+use etcd_cli::utl::offline::interrupt_flag;
 
 flags! { FLAGS + [
     ARCHIVE, TO_REVISION, TO_TIME, TIMELINE, IDENTITY, SCRATCH_DIR, OUTPUT_DIR, NEW_WAL_DIR, NAME,
     INITIAL_CLUSTER, ADVERTISE, TOKEN, BUMP_REVISION, MARK_COMPACTED, KEY,
 ];}
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, restore(parsed))),

@@ -16,17 +16,17 @@ use super::flags::{
     scratch_dir, store,
 };
 use crate::archive::agent::{Agent, Event, Monitor, Settings};
-use crate::args::{Flag, Parsed, Values, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::ctl::commands::command;
-use crate::ctl::progress::Progress;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::tasks::{Signals, Stage, Stop, Supervisor};
-use crate::telemetry::metrics::{self, Registry};
-use crate::transport::{self, BindOptions, ConnectionPool, Limits, Memory, Serving};
-use crate::types::byte_size::byte_size as size;
-use crate::types::url::Url;
+use crate::commands::command;
+use crate::progress::Progress;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Flag, Parsed, Values, flags};
+use etcd_base::tasks::{Signals, Stage, Stop, Supervisor};
+use etcd_base::telemetry::metrics::{self, Registry};
+use etcd_base::types::byte_size::byte_size as size;
+use etcd_base::types::url::Url;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_net::transport::{self, BindOptions, ConnectionPool, Limits, Memory, Serving};
 
 flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR];
     AGENT_NAME: String = "agent-name", "name that other agents and `archive list` show; the host name if empty";
@@ -40,7 +40,7 @@ flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR];
         "how long the active agent may be silent before another takes over", default("10s");
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
     description: "Keeps an archive of a cluster of this etcd or of the Go etcd: a snapshot from time to time, and\n\

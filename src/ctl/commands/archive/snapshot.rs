@@ -5,18 +5,18 @@ use std::time::Duration;
 use super::flags::{ARCHIVE, failed, offline, store};
 use crate::archive::moment::display;
 use crate::archive::request;
-use crate::args::{Parsed, flags};
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::ctl::commands::command;
+use crate::commands::command;
+use etcd_base::args::{Parsed, flags};
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::command::{Arguments, Command};
 
 flags! { FLAGS + [ARCHIVE];
     AGENT_TIMEOUT: Duration = "agent-timeout",
         "how long the agent may be silent before the command fails", default("30s");
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, snapshot(parsed))),

@@ -7,13 +7,13 @@ use super::report::reporter;
 use crate::archive::moment::{self, display, display_length};
 use crate::archive::names::Time;
 use crate::archive::verify::{self, Verified};
-use crate::args::{Parsed, flags};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::cli::utl::offline::interrupt_flag;
-use crate::ctl::commands::command;
-use crate::types::duration;
+use crate::commands::command;
+use etcd_base::args::{Parsed, flags};
+use etcd_base::types::duration;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_cli::command::{Arguments, Command};
+use etcd_cli::utl::offline::interrupt_flag;
 
 flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR];
     MAX_AGE: String = "max-age", "fail if the newest moment that can be restored is older than this, such as 1h";
@@ -23,7 +23,7 @@ flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR];
 /// An archive that ends further in the future than this has no known age.
 const MAX_SKEW: Duration = Duration::from_secs(60);
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, verify(parsed))),

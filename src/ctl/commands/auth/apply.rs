@@ -9,26 +9,26 @@ use futures::{StreamExt, stream};
 use super::file::{self, AuthFile, MARK, keys};
 use super::passwords::{self, Passwords};
 use super::{ROOT, enable_with_root, first_root};
-use crate::args::{Flag, Parsed};
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::ctl::commands::command;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::authpb::{Permission, UserAddOptions};
-use crate::proto::etcdserverpb::{
+use crate::commands::command;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Flag, Parsed};
+use etcd_base::types::go_formats::io_error;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_proto::authpb::{Permission, UserAddOptions};
+use etcd_proto::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest, AuthRoleListRequest,
     AuthRoleRevokePermissionRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserDeleteRequest,
     AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
-use crate::types::go_formats::io_error;
 
 const PASSWORD_DIR: Flag<String> = Flag::new(
     "password-dir",
     "directory with passwords, in files that are named after their users",
 );
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: &[PASSWORD_DIR.spec],
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
     description: "The file is YAML or JSON, such as\n\

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::ROOT;
-use crate::config::yaml::{self, Content, Node, YamlError};
-use crate::proto::authpb::Permission;
-use crate::proto::authpb::permission::Type;
-use crate::types::range::{UNBOUNDED, prefix_end};
+use etcd_base::types::range::{UNBOUNDED, prefix_end};
+use etcd_config::yaml::{self, Content, Node, YamlError};
+use etcd_proto::authpb::Permission;
+use etcd_proto::authpb::permission::Type;
 
 /// The role that marks the users which a file has named. It has no permissions.
 pub(super) const MARK: &str = "etcd:applied";

@@ -2,16 +2,16 @@
 //! root. Nobody learns that user's password, so the certificate must be proven to work.
 
 use super::{ROOT, enable_with_root};
-use crate::certs::CertificateInfo;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::client::{Client, Options};
-use crate::ctl::session::{Session, client_failure};
-use crate::files;
-use crate::proto::etcdserverpb::{
+use crate::session::{Session, client_failure};
+use etcd_base::files;
+use etcd_base::types::hex::hex;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_net::client::{Client, Options};
+use etcd_net::transport::random;
+use etcd_pki::certs::CertificateInfo;
+use etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthUserAddRequest, AuthUserDeleteRequest, AuthUserListRequest,
 };
-use crate::transport::random;
-use crate::types::hex::hex;
 
 const REMEDY: &str = "add root with a password first: etcdctl user add root";
 

@@ -8,14 +8,14 @@ mod passwords;
 use prost::Message;
 use tonic::Status;
 
-use crate::args::Parsed;
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::print::auth as print;
-use crate::ctl::commands::command;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::{
+use crate::commands::command;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::Parsed;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::print::auth as print;
+use etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
     AuthUserGrantRoleRequest, ResponseHeader,
 };

@@ -8,10 +8,10 @@ use super::ROOT;
 use super::apply::{add_user, delete_user, report, set_roles};
 use super::file::AuthFile;
 use super::first_root::common_name;
-use crate::cli::command::failure::Failure;
-use crate::ctl::session::Session;
-use crate::proto::etcdserverpb::{AuthUserChangePasswordRequest, AuthenticateRequest};
-use crate::types::go_formats::io_error;
+use crate::session::Session;
+use etcd_base::types::go_formats::io_error;
+use etcd_cli::command::failure::Failure;
+use etcd_proto::etcdserverpb::{AuthUserChangePasswordRequest, AuthenticateRequest};
 
 const WRONG: &str = "invalid user ID or password";
 const HAS_NONE: &str = "password was given for no password user";

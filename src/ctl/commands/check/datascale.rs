@@ -1,24 +1,24 @@
 //! The `etcdctl check datascale` command.
 
-use crate::args::{Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::print::endpoints::size;
-use crate::ctl::commands::check::workload::Workload;
-use crate::ctl::commands::check::{
+use crate::commands::check::workload::Workload;
+use crate::commands::check::{
     AUTO_COMPACT, AUTO_DEFRAG, LOAD, clean_up, interruptible, load, require_empty_prefix,
     server_memory,
 };
-use crate::ctl::commands::command;
-use crate::ctl::session::{Environment, Session, block_on};
+use crate::commands::command;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Parsed, flags};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_cli::print::endpoints::size;
 
 flags! { FLAGS + [AUTO_COMPACT, AUTO_DEFRAG, LOAD];
     PREFIX: String = "prefix",
         "prefix of the keys that the test writes", default("/etcdctl-check-datascale/");
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(datascale(parsed, environment))),
     description: "Writes many keys, removes them again and reports by how much the server's memory grew:\n\

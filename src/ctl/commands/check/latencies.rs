@@ -3,27 +3,27 @@
 use std::time::Duration;
 
 #[derive(Debug, Default)]
-pub(in crate::ctl) struct Latencies(Vec<Duration>);
+pub(crate) struct Latencies(Vec<Duration>);
 
 impl Latencies {
-    pub(in crate::ctl) fn record(&mut self, took: Duration) {
+    pub(crate) fn record(&mut self, took: Duration) {
         self.0.push(took);
     }
 
-    pub(in crate::ctl) fn merge(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         self.0.extend(other.0);
     }
 
-    pub(in crate::ctl) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.0.len()
     }
 
-    pub(in crate::ctl) fn slowest(&self) -> Duration {
+    pub(crate) fn slowest(&self) -> Duration {
         self.0.iter().max().copied().unwrap_or_default()
     }
 
     /// The standard deviation in seconds.
-    pub(in crate::ctl) fn deviation(&self) -> f64 {
+    pub(crate) fn deviation(&self) -> f64 {
         let seconds: Vec<f64> = self.0.iter().map(Duration::as_secs_f64).collect();
         let count = seconds.len().max(1) as f64;
         let mean = seconds.iter().sum::<f64>() / count;
@@ -31,14 +31,14 @@ impl Latencies {
     }
 
     /// The latency that `per_mille` of 1,000 requests did not exceed.
-    pub(in crate::ctl) fn quantile(&self, per_mille: usize) -> Duration {
+    pub(crate) fn quantile(&self, per_mille: usize) -> Duration {
         let mut sorted = self.0.clone();
         sorted.sort_unstable();
         let rank = (sorted.len() * per_mille).div_ceil(1_000).max(1);
         sorted.get(rank - 1).copied().unwrap_or_default()
     }
 
-    pub(in crate::ctl) fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let part = |(name, per_mille): (&str, usize)| {
             format!("{name} {:.1}ms", self.quantile(per_mille).as_secs_f64() * 1_000.0)
         };

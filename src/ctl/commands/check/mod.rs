@@ -11,20 +11,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use tonic::Status;
 
-use crate::args::{Flag, Values};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::client::retry::is_transient;
-use crate::ctl::commands::command;
-use crate::ctl::commands::kv::key_range::open_range;
-use crate::ctl::global_flags::COMMAND_TIMEOUT;
-use crate::ctl::session::Session;
-use crate::proto::etcdserverpb::{
+use crate::commands::command;
+use crate::commands::kv::key_range::open_range;
+use crate::global_flags::COMMAND_TIMEOUT;
+use crate::session::Session;
+use etcd_base::args::{Flag, Values};
+use etcd_base::tasks::Signals;
+use etcd_base::types::go_formats;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_net::client::retry::is_transient;
+use etcd_proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, DeleteRangeResponse, RangeRequest,
 };
-use crate::tasks::Signals;
-use crate::types::go_formats;
 
 const LOAD: Flag<String> =
     Flag::new("load", "workload: s (small), m (medium), l (large) or xl (xLarge)").default("s");
@@ -37,13 +37,13 @@ const AUTO_DEFRAG: Flag<bool> = Flag::new("auto-defrag", "defragment the members
 /// timeout of each retry of its cleanup.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(in crate::ctl) static GROUP: Command =
+pub(crate) static GROUP: Command =
     command("check", "<subcommand> [flags]", "Checks how a cluster performs");
 
 /// The values of `--load`, each with its short and long name.
 const LOADS: [[&str; 2]; 4] = [["s", "small"], ["m", "medium"], ["l", "large"], ["xl", "xLarge"]];
 
-pub(in crate::ctl) fn load<T: Copy>(values: &Values, loads: [T; 4]) -> Result<T, Failure> {
+pub(crate) fn load<T: Copy>(values: &Values, loads: [T; 4]) -> Result<T, Failure> {
     let wanted = values.text(&LOAD);
     let found = LOADS.iter().zip(loads).find(|(names, _)| names.contains(&wanted));
     found
@@ -53,7 +53,7 @@ pub(in crate::ctl) fn load<T: Copy>(values: &Values, loads: [T; 4]) -> Result<T,
 
 /// Fails if there are keys under `prefix`, because the cleanup would delete them. etcd quotes the
 /// suggested command in `check perf` but not in `check datascale`, hence `quote`.
-pub(in crate::ctl) async fn require_empty_prefix(
+pub(crate) async fn require_empty_prefix(
     session: &Session,
     prefix: &str,
     quote: &str,
@@ -77,7 +77,7 @@ fn range(prefix: &str) -> (Bytes, Bytes) {
 /// Runs `check`, which writes under `prefix` and cleans up, also after a signal. Its calls wait for
 /// an unreachable cluster without end, so it is abandoned some time after the first signal, or at
 /// the third: [`workload::Workload::write`] acts on the first two.
-pub(in crate::ctl) async fn interruptible<T>(
+pub(crate) async fn interruptible<T>(
     values: &Values,
     prefix: &str,
     check: impl Future<Output = Result<T, Failure>>,
@@ -119,7 +119,7 @@ fn listen_to_stops() -> Result<Signals, Failure> {
 }
 
 /// Deletes the written keys, then compacts and defragments if the flags say so.
-pub(in crate::ctl) async fn clean_up(
+pub(crate) async fn clean_up(
     session: &Session,
     values: &Values,
     prefix: &str,

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use crate::args::{Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::ctl::commands::check::workload::{Outcome, Workload};
-use crate::ctl::commands::check::{
+use crate::commands::check::workload::{Outcome, Workload};
+use crate::commands::check::{
     AUTO_COMPACT, AUTO_DEFRAG, LOAD, clean_up, interruptible, load, require_empty_prefix,
 };
-use crate::ctl::commands::command;
-use crate::ctl::session::{Environment, Session, block_on};
+use crate::commands::command;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Parsed, flags};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
 
 flags! { FLAGS + [AUTO_COMPACT, AUTO_DEFRAG, LOAD];
     DURATION: Duration = "duration", "how long to write", default("1m0s");
@@ -19,7 +19,7 @@ flags! { FLAGS + [AUTO_COMPACT, AUTO_DEFRAG, LOAD];
         "prefix of the keys that the test writes", default("/etcdctl-check-perf/");
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(perf(parsed, environment))),
     description: "Writes at a fixed rate for a minute, removes what was written and reports whether the\n\
@@ -137,7 +137,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::ctl::commands::check::latencies::Latencies;
+    use crate::commands::check::latencies::Latencies;
 
     #[test]
     fn a_slow_cluster_fails_and_a_fast_one_does_not() {
@@ -160,10 +160,10 @@ mod tests {
 
     #[test]
     fn load_accepts_short_and_long_names() {
-        let flags = crate::ctl::ETCDCTL.find("check perf").unwrap().all_flags();
+        let flags = crate::ETCDCTL.find("check perf").unwrap().all_flags();
         for (word, expected) in [("m", 1_000), ("medium", 1_000), ("xLarge", 15_000)] {
             let line = [std::ffi::OsString::from(format!("--load={word}"))];
-            let parsed = crate::args::parse(&line, &flags).unwrap();
+            let parsed = etcd_base::args::parse(&line, &flags).unwrap();
             assert_eq!(load(&parsed.values, PERF).unwrap().0, expected);
         }
     }

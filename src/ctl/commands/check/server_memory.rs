@@ -1,11 +1,11 @@
 //! Reads the resident memory of the first endpoint's server from its `/metrics`.
 
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::client::Client;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_net::client::Client;
 
 const NAME: &str = "process_resident_memory_bytes ";
 
-pub(in crate::ctl) async fn memory(client: &Client) -> Result<u64, Failure> {
+pub(crate) async fn memory(client: &Client) -> Result<u64, Failure> {
     let endpoint = client.endpoints().first().map_or("", |endpoint| endpoint.text.as_str());
     let to_failure = |why: String| {
         let text = format!("cannot read the memory of {endpoint} from its /metrics: {why}");

@@ -8,41 +8,41 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::client::Client;
-use crate::ctl::commands::check::latencies::Latencies;
-use crate::ctl::commands::check::listen_to_stops;
-use crate::ctl::progress::Progress;
-use crate::ctl::session::Session;
-use crate::proto::etcdserverpb::PutRequest;
-use crate::tasks::Signal;
+use crate::commands::check::latencies::Latencies;
+use crate::commands::check::listen_to_stops;
+use crate::progress::Progress;
+use crate::session::Session;
+use etcd_base::tasks::Signal;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_net::client::Client;
+use etcd_proto::etcdserverpb::PutRequest;
 
 /// Interval between updates of the progress line.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(in crate::ctl) struct Workload {
-    pub(in crate::ctl) prefix: String,
-    pub(in crate::ctl) key: usize,
-    pub(in crate::ctl) value: usize,
-    pub(in crate::ctl) clients: usize,
-    pub(in crate::ctl) pairs: u64,
+pub(crate) struct Workload {
+    pub(crate) prefix: String,
+    pub(crate) key: usize,
+    pub(crate) value: usize,
+    pub(crate) clients: usize,
+    pub(crate) pairs: u64,
     /// Writes per second; `None` for as fast as possible.
-    pub(in crate::ctl) rate: Option<u64>,
+    pub(crate) rate: Option<u64>,
 }
 
 #[derive(Default)]
-pub(in crate::ctl) struct Outcome {
-    pub(in crate::ctl) latencies: Latencies,
-    pub(in crate::ctl) errors: BTreeMap<String, u64>,
-    pub(in crate::ctl) took: Duration,
+pub(crate) struct Outcome {
+    pub(crate) latencies: Latencies,
+    pub(crate) errors: BTreeMap<String, u64>,
+    pub(crate) took: Duration,
     /// The signal that stopped the run early, if any.
-    pub(in crate::ctl) stopped: Option<Signal>,
+    pub(crate) stopped: Option<Signal>,
 }
 
 impl Workload {
     /// Runs the workload with one connection per client. A first signal stops it once the puts in
     /// flight have finished; a second signal stops it at once.
-    pub(in crate::ctl) async fn write(&self, session: &Session) -> Result<Outcome, Failure> {
+    pub(crate) async fn write(&self, session: &Session) -> Result<Outcome, Failure> {
         let failed = |text: String| Failure::new(ExitKind::Error, text);
         let mut signals = listen_to_stops()?;
         let begun = Instant::now();

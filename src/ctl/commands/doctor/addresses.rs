@@ -5,9 +5,9 @@ use super::probe::MOVED;
 use super::quorum::host;
 use super::report::Report;
 use super::survey::{Probe, Survey, name_of};
-use crate::cli::checklist::{Finding, Severity};
-use crate::proto::etcdserverpb::Member;
-use crate::types::url::Url;
+use etcd_base::types::url::Url;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_proto::etcdserverpb::Member;
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     if survey.members.len() > 1 {

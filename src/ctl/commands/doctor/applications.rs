@@ -4,13 +4,13 @@
 use std::path::Path;
 
 use super::report::Report;
-use crate::args::Values;
-use crate::certs::{Layout, Present, Reason, TrustState, Verdict, Wanted, verdict};
-use crate::cli::application::{self, Application};
-use crate::cli::checklist::{Finding, Severity};
-use crate::cli::user_certificate::Login;
-use crate::ctl::global_flags::{CACERT, CERT, DISCOVERY_SRV, ENDPOINTS, KEY};
-use crate::types::pki_files;
+use crate::global_flags::{CACERT, CERT, DISCOVERY_SRV, ENDPOINTS, KEY};
+use etcd_base::args::Values;
+use etcd_base::types::pki_files;
+use etcd_cli::application::{self, Application};
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_cli::user_certificate::Login;
+use etcd_pki::certs::{Layout, Present, Reason, TrustState, Verdict, Wanted, verdict};
 
 fn registered(dir: &Path) -> Vec<Result<Application, String>> {
     let paths = match application::files_in(dir) {
@@ -35,7 +35,7 @@ pub(super) fn connect_as_client(values: &mut Values) {
     {
         let Some(login) = Login::read(&layout) else { continue };
         let files = login.files(&layout);
-        if crate::files::open(&files.key).is_ok()
+        if etcd_base::files::open(&files.key).is_ok()
             && values.set(&ENDPOINTS, &login.endpoints.join(",")).is_ok()
         {
             for (flag, path) in
@@ -54,7 +54,7 @@ pub(super) type Certificates = Vec<Result<(String, Present), String>>;
 pub(super) fn read() -> Certificates {
     let read = |application: Result<Application, String>| {
         let files = application?.files();
-        crate::certs::read(&files.certificate).map_err(|error| error.to_string())?;
+        etcd_pki::certs::read(&files.certificate).map_err(|error| error.to_string())?;
         Ok((files.certificate.display().to_string(), Present::read(&files)))
     };
     registered(Path::new(application::DEFAULT_DIR)).into_iter().map(read).collect()
@@ -95,7 +95,7 @@ pub(super) fn check(certificates: &Certificates, now: i64, report: &mut Report) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::certs::CertificateInfo;
+    use etcd_pki::certs::CertificateInfo;
 
     #[test]
     fn a_directory_that_cannot_be_listed_is_not_taken_for_an_empty_one() {

@@ -18,16 +18,16 @@ use crate::archive::catalog::Catalog;
 use crate::archive::moment::display_length;
 use crate::archive::names::{Time, UNCHECKED};
 use crate::archive::store::Store;
-use crate::backup::BackupError;
-use crate::backup::contents::Contents;
-use crate::cli::checklist::{Finding, Severity};
-use crate::cli::command::failure::Failure;
-use crate::config::{Launch, Service};
-use crate::ctl::commands::archive::flags::failed;
-use crate::ctl::session::Environment;
-use crate::files;
-use crate::types::go_formats::{io_error, parse_bool};
-use crate::types::shell::shell_word;
+use crate::commands::archive::flags::failed;
+use crate::session::Environment;
+use etcd_backup::BackupError;
+use etcd_backup::contents::Contents;
+use etcd_base::files;
+use etcd_base::types::go_formats::{io_error, parse_bool};
+use etcd_base::types::shell::shell_word;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_cli::command::failure::Failure;
+use etcd_config::{Launch, Service};
 
 /// As in the alert `EtcdArchiveStalled`.
 const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);

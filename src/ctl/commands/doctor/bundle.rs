@@ -8,9 +8,9 @@ use super::metrics::Sample;
 use super::report::Report;
 use super::service::LocalService;
 use super::survey::{Probe, Survey};
-use crate::config::Provenance;
-use crate::types::clock::{rfc3339, unix_time};
-use crate::types::version::{OURS, commit};
+use etcd_base::types::clock::{rfc3339, unix_time};
+use etcd_base::types::version::{OURS, commit};
+use etcd_config::Provenance;
 
 /// A series with any other label is left out: it may name a prefix of keys, or a user.
 const LABELS: &str = "From Local Remote To action cluster_version code commit file grpc_code \

@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use super::blocking;
 use super::report::Report;
 use super::survey::Survey;
-use crate::certs::{CertError, Layout, Phase, Pki};
-use crate::cli::checklist::{Finding, Severity};
-use crate::types::clock::unix_time;
-use crate::types::url::Url;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::url::Url;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_pki::certs::{CertError, Layout, Phase, Pki};
 
 /// What a machine that can issue holds.
 pub(super) struct CaKeys {

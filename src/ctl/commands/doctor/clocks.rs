@@ -6,7 +6,7 @@ use super::judgement::checked_on;
 use super::report::Report;
 use super::survey::Survey;
 use crate::archive::moment::display_length;
-use crate::cli::checklist::{Finding, Severity};
+use etcd_cli::checklist::{Finding, Severity};
 
 /// Clocks agree if they are fewer seconds apart.
 const TOLERANCE: u64 = 60;

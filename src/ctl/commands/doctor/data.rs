@@ -4,9 +4,9 @@ use super::members::replace;
 use super::metrics::Metrics;
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
-use crate::cli::checklist::{Finding, Severity};
-use crate::proto::etcdserverpb::StatusResponse;
-use crate::types::shell::shell_word;
+use etcd_base::types::shell::shell_word;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_proto::etcdserverpb::StatusResponse;
 
 /// The Raft index and the revision of a member that has rested there during both samples. One
 /// status alone does not read the two at the same moment.

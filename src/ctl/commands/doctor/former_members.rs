@@ -6,14 +6,14 @@ use tokio::time::Instant;
 
 use super::blocking;
 use super::report::Report;
-use crate::certs::{Layout, Pki};
-use crate::cli::Holdings;
-use crate::cli::checklist::{Finding, Severity};
-use crate::ctl::session::Session;
-use crate::proto::etcdserverpb::Member;
-use crate::types::clock::unix_time;
-use crate::types::hex::hex;
-use crate::types::shell::shell_word;
+use crate::session::Session;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::hex::hex;
+use etcd_base::types::shell::shell_word;
+use etcd_cli::Holdings;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_pki::certs::{Layout, Pki};
+use etcd_proto::etcdserverpb::Member;
 
 const SUBJECT: &str = "certificates of former members";
 

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::MAX_HASHED_BYTES;
 use super::probe::call;
 use super::survey::{Seen, Survey};
-use crate::client::Client;
-use crate::proto::etcdserverpb::HashKvRequest;
+use etcd_net::client::Client;
+use etcd_proto::etcdserverpb::HashKvRequest;
 
 /// The share of `--command-timeout` that [`MAX_HASHED_BYTES`] need.
 const HASHING_SECONDS: u64 = 5;

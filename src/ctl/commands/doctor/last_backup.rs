@@ -7,7 +7,7 @@ use super::clocks::common_lead;
 use super::report::Report;
 use super::survey::Survey;
 use crate::archive::moment::display_length;
-use crate::cli::checklist::{Finding, Severity};
+use etcd_cli::checklist::{Finding, Severity};
 
 pub(super) struct LastBackup {
     age: Duration,
@@ -81,8 +81,8 @@ impl LastBackup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ctl::commands::doctor::metrics::Metrics;
-    use crate::ctl::commands::doctor::survey::Probe;
+    use crate::commands::doctor::metrics::Metrics;
+    use crate::commands::doctor::survey::Probe;
 
     #[test]
     fn a_record_is_stale_after_26_hours_by_the_clock_that_dated_it() {

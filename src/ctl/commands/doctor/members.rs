@@ -8,10 +8,10 @@ use super::probe::Port;
 use super::quorum::{self, Presence, Tolerance, host, no_quorum, presence};
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
-use crate::cli::checklist::{Finding, Severity};
-use crate::proto::etcdserverpb::Member;
-use crate::types::shell::shell_word;
-use crate::types::url::Url;
+use etcd_base::types::shell::shell_word;
+use etcd_base::types::url::Url;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_proto::etcdserverpb::Member;
 
 pub(super) const RESTART: &str = "systemctl restart etcd";
 

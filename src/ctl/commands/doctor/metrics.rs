@@ -1,6 +1,6 @@
 //! The samples of a `/metrics` page, in Prometheus' text format.
 
-use crate::types::go_formats::scan_quoted;
+use etcd_base::types::go_formats::scan_quoted;
 
 #[derive(Debug)]
 pub(super) struct Sample {

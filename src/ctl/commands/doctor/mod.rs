@@ -33,17 +33,17 @@ use futures::join;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::archive::flags::ARCHIVE;
-use crate::args::{Flag, Parsed, Values, flags};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::cli::print::Format;
-use crate::ctl::commands::command;
-use crate::ctl::global_flags::{COMMAND_TIMEOUT, ENDPOINTS, WRITE_OUT};
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::types::clock::unix_time;
-use crate::types::go_formats::io_error;
-use crate::types::url::mask_logins;
+use crate::commands::command;
+use crate::global_flags::{COMMAND_TIMEOUT, ENDPOINTS, WRITE_OUT};
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Flag, Parsed, Values, flags};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::go_formats::io_error;
+use etcd_base::types::url::mask_logins;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_cli::command::{Arguments, Command};
+use etcd_cli::print::Format;
 use judgement::{Facts, judge};
 use service::LocalService;
 use survey::Survey;
@@ -57,7 +57,7 @@ flags! { FLAGS + [ARCHIVE];
     BUNDLE: String = "bundle", "also write what a bug report needs to this new file";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     min_prefix: 3,
@@ -165,7 +165,7 @@ fn absolute(values: &Values, flag: &Flag<String>) -> Result<Option<PathBuf>, Fai
 }
 
 fn save(path: &Path, contents: &str) -> Result<(), Failure> {
-    crate::files::create_private(path, mask_logins(contents).as_bytes()).map_err(|error| {
+    etcd_base::files::create_private(path, mask_logins(contents).as_bytes()).map_err(|error| {
         let path = path.display();
         let why = io_error(&error);
         Failure::bad_args(format!("cannot create {path}: {why}; give --bundle a new file"))

@@ -2,8 +2,8 @@
 
 use super::report::Report;
 use super::survey::{Seen, Survey};
-use crate::cli::checklist::{Finding, Severity};
-use crate::types::url::Url;
+use etcd_base::types::url::Url;
+use etcd_cli::checklist::{Finding, Severity};
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     let mut evidence = Vec::new();

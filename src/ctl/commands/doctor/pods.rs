@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use super::judgement::checked_on;
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey};
-use crate::cli::checklist::{Finding, Severity};
-use crate::ctl::session::Environment;
-use crate::proto::etcdserverpb::Member;
-use crate::types::shell::shell_word;
-use crate::types::url::Url;
+use crate::session::Environment;
+use etcd_base::types::shell::shell_word;
+use etcd_base::types::url::Url;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_proto::etcdserverpb::Member;
 
 /// How many pods are tried before any has listed the members.
 const GUESSED_PODS: u32 = 5;

@@ -13,17 +13,17 @@ use super::Deadlines;
 use super::hashes::Hashes;
 use super::metrics::Metrics;
 use super::service::LocalService;
-use crate::certs::CertificateInfo;
-use crate::cli::command::failure::describe;
-use crate::client::Client;
-use crate::ctl::commands::endpoint::certificate_expiry;
-use crate::ctl::session::{Session, connection_hints};
-use crate::proto::etcdserverpb::{
+use crate::commands::endpoint::certificate_expiry;
+use crate::session::{Session, connection_hints};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::url::Url;
+use etcd_cli::command::failure::describe;
+use etcd_net::client::Client;
+use etcd_net::transport::HandshakeFailure;
+use etcd_pki::certs::CertificateInfo;
+use etcd_proto::etcdserverpb::{
     AuthStatusRequest, Member, MemberListRequest, StatusRequest, StatusResponse,
 };
-use crate::transport::HandshakeFailure;
-use crate::types::clock::unix_time;
-use crate::types::url::Url;
 
 /// The time between the samples, over which counters are compared.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

@@ -7,9 +7,9 @@ use super::members::RESTART;
 use super::probe::is_connected;
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
-use crate::cli::checklist::{Finding, Severity};
-use crate::proto::etcdserverpb::Member;
-use crate::types::url::Url;
+use etcd_base::types::url::Url;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_proto::etcdserverpb::Member;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use crate::cli::checklist::{Check, Checklist, Finding, Severity};
+use etcd_cli::checklist::{Check, Checklist, Finding, Severity};
 
 #[derive(Default)]
 pub(super) struct Report {

@@ -7,9 +7,9 @@ use super::metrics::Sample;
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
 use crate::archive::moment::display_length;
-use crate::cli::checklist::{Finding, Severity};
-use crate::types::schedule::MAX_NOTICE;
-use crate::types::url::Url;
+use etcd_base::types::schedule::MAX_NOTICE;
+use etcd_base::types::url::Url;
+use etcd_cli::checklist::{Finding, Severity};
 
 const DAY: f64 = 86_400.0;
 const CLIENT_NOTICE: f64 = 7.0 * DAY;

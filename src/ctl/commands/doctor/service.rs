@@ -12,16 +12,16 @@ use tokio::time::{Instant, timeout_at};
 
 use super::blocking;
 use super::survey::{Probe, Survey};
-use crate::certs::Layout;
-use crate::cli::preflight::start_refusals;
-use crate::cli::rejoin::{
+use crate::session::Environment;
+use etcd_base::types::pki_files::JOINING;
+use etcd_base::types::url::Url;
+use etcd_cli::preflight::start_refusals;
+use etcd_cli::rejoin::{
     self, Contents, Inquiry, Obstacle, RejoinError, Standing, Step, peer_credentials,
 };
-use crate::config::{Config, Launch, Loaded, Service};
-use crate::ctl::session::Environment;
-use crate::storage::datadir::{RecoveryDir, inspect};
-use crate::types::pki_files::JOINING;
-use crate::types::url::Url;
+use etcd_config::{Config, Launch, Loaded, Service};
+use etcd_pki::certs::Layout;
+use etcd_storage::datadir::{RecoveryDir, inspect};
 
 /// The longest wait for one round of calls to the peer ports.
 const MAX_PEER_TIMEOUT: Duration = Duration::from_secs(4);

@@ -7,7 +7,7 @@ use super::quorum::silent_voters;
 use super::report::Report;
 use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
-use crate::cli::checklist::{Finding, Severity};
+use etcd_cli::checklist::{Finding, Severity};
 
 const UNSET_FORCE: &str = "sed -i '/^ETCD_FORCE_NEW_CLUSTER=/d' /etc/etcd/etcd.conf";
 /// How the warnings about a misspelt variable and a misspelt key begin.

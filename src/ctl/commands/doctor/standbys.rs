@@ -2,8 +2,8 @@
 
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey};
-use crate::cli::checklist::{Finding, Severity};
-use crate::proto::etcdserverpb::StatusResponse;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_proto::etcdserverpb::StatusResponse;
 
 fn revision(status: Option<&StatusResponse>) -> Option<i64> {
     Some(status?.header.as_ref()?.revision)

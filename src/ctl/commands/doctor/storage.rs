@@ -8,8 +8,8 @@ use super::judgement::checked_on;
 use super::members::{RESTART, replace};
 use super::report::Report;
 use super::survey::{Seen, Survey, name_of};
-use crate::cli::checklist::{Finding, Severity};
-use crate::types::byte_size::byte_size;
+use etcd_base::types::byte_size::byte_size;
+use etcd_cli::checklist::{Finding, Severity};
 
 const QUOTA_WARNING: f64 = 0.85;
 const QUOTA_CRITICAL: f64 = 0.95;

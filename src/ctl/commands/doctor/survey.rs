@@ -12,11 +12,11 @@ use super::probe::LATE;
 pub(super) use super::probe::Probe;
 use super::service::LocalService;
 use super::{Deadlines, hashes};
-use crate::cli::command::failure::describe;
-use crate::cli::rejoin::Standing;
-use crate::ctl::session::{Environment, Session};
-use crate::proto::etcdserverpb::Member;
-use crate::types::url::Url;
+use crate::session::{Environment, Session};
+use etcd_base::types::url::Url;
+use etcd_cli::command::failure::describe;
+use etcd_cli::rejoin::Standing;
+use etcd_proto::etcdserverpb::Member;
 
 #[derive(Default)]
 pub(super) struct Survey {

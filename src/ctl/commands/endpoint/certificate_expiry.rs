@@ -5,11 +5,11 @@ use std::time::Duration;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 
-use crate::certs::CertificateInfo;
-use crate::client::Client;
-use crate::transport::probe;
-use crate::types::clock::unix_time;
-use crate::types::url::Url;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::url::Url;
+use etcd_net::client::Client;
+use etcd_net::transport::probe;
+use etcd_pki::certs::CertificateInfo;
 
 /// Timeout for connecting, and for the TLS handshake; then the certificate's expiry is "unknown".
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,7 +17,7 @@ const DAY: i64 = 86_400;
 
 /// When the certificate of the client's first endpoint expires, such as "in 29 days". `None` unless
 /// the endpoint uses TLS over TCP.
-pub(in crate::ctl) async fn describe(client: &Client) -> Option<String> {
+pub(crate) async fn describe(client: &Client) -> Option<String> {
     tls_url(client)?;
     Some(served(client).await.map_or_else(|| "unknown".to_owned(), |it| in_words(it.not_after)))
 }
@@ -30,7 +30,7 @@ fn tls_url(client: &Client) -> Option<&Url> {
 /// The certificate of the client's first endpoint. It is not verified here: the status request's
 /// connection was, and only dates are read. Our client certificate is sent if the server requires
 /// one.
-pub(in crate::ctl) async fn served(client: &Client) -> Option<CertificateInfo> {
+pub(crate) async fn served(client: &Client) -> Option<CertificateInfo> {
     let url = tls_url(client)?;
     let host = url.host();
     let address = url.authority.as_str();

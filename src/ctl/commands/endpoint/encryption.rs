@@ -3,22 +3,22 @@
 use serde_json::json;
 use tonic::{Code, Response};
 
-use crate::args::Parsed;
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::print::{Format, table};
-use crate::client::Client;
-use crate::ctl::commands::command;
-use crate::ctl::commands::endpoint::target_endpoints;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::members::EncryptionRequest;
-use crate::types::ids::MemberId;
+use crate::commands::command;
+use crate::commands::endpoint::target_endpoints;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::Parsed;
+use etcd_base::types::ids::MemberId;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::print::{Format, table};
+use etcd_net::client::Client;
+use etcd_proto::members::EncryptionRequest;
 
 /// The start of the member's line in `/metrics`, up to the key's ID.
 const METRIC: &str = "etcd_rs_encryption_at_rest{master_key_id=\"";
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(encryption(parsed, environment))),
     description: "Prints for each endpoint whether its store is encrypted, and the ID of the master key.\n\
                   A member rewrites its store before it serves, so no data in it is encrypted with an old key.\n\

@@ -1,18 +1,18 @@
 //! `endpoint hashkv`.
 
-use crate::args::{Flag, Parsed};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::print::endpoints::hashes;
-use crate::ctl::commands::command;
-use crate::ctl::commands::endpoint::target_endpoints;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::HashKvRequest;
+use crate::commands::command;
+use crate::commands::endpoint::target_endpoints;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Flag, Parsed};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::print::endpoints::hashes;
+use etcd_proto::etcdserverpb::HashKvRequest;
 
 const REV: Flag<i64> = Flag::new("rev", "maximum revision to hash; 0 is the newest");
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: &[REV.spec],
     run: Some(|_, parsed, environment| block_on(hash(parsed, environment))),
     description: "Members that hold the same data print the same hash for the same revision.",

@@ -6,21 +6,21 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-use crate::args::Parsed;
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::print::{Format, Health, render_health};
-use crate::client::Client;
-use crate::ctl::commands::command;
-use crate::ctl::commands::endpoint::target_endpoints;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
-use crate::proto::health::HealthCheckRequest;
-use crate::proto::health::health_check_response::ServingStatus;
-use crate::types::go_formats;
+use crate::commands::command;
+use crate::commands::endpoint::target_endpoints;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::Parsed;
+use etcd_base::types::go_formats;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::print::{Format, Health, render_health};
+use etcd_net::client::Client;
+use etcd_proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
+use etcd_proto::health::HealthCheckRequest;
+use etcd_proto::health::health_check_response::ServingStatus;
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(health(parsed, environment))),
     description: "Reads a key through each endpoint. The exit code is 1 if one of them is unhealthy.",
     example: "endpoint health --cluster",

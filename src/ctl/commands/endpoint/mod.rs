@@ -6,23 +6,23 @@ pub(super) mod hashkv;
 pub(super) mod health;
 pub(super) mod status;
 
-use crate::args::{Flag, Parsed};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::ctl::commands::command;
-use crate::ctl::session::Session;
-use crate::proto::etcdserverpb::MemberListRequest;
+use crate::commands::command;
+use crate::session::Session;
+use etcd_base::args::{Flag, Parsed};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_proto::etcdserverpb::MemberListRequest;
 
 pub(super) const CLUSTER: Flag<bool> =
     Flag::new("cluster", "use all endpoints from the member list of the cluster");
 
-pub(in crate::ctl) static GROUP: Command = Command {
+pub(crate) static GROUP: Command = Command {
     inherited: &[CLUSTER.spec],
     ..command("endpoint", "<subcommand> [flags]", "Health, status and hashes of endpoints")
 };
 
 /// The endpoints to query: `--endpoints`, or with `--cluster` the client URLs of all members.
-pub(in crate::ctl) async fn target_endpoints(
+pub(crate) async fn target_endpoints(
     session: &Session,
     parsed: &Parsed,
 ) -> Result<Vec<String>, Failure> {

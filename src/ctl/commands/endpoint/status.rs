@@ -1,18 +1,18 @@
 //! `endpoint status`.
 
-use crate::args::Parsed;
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::print::Format;
-use crate::cli::print::endpoints::{ServerStatus, statuses};
-use crate::ctl::commands::command;
-use crate::ctl::commands::endpoint::{certificate_expiry, target_endpoints};
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::StatusRequest;
-use crate::types::version::Level;
+use crate::commands::command;
+use crate::commands::endpoint::{certificate_expiry, target_endpoints};
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::Parsed;
+use etcd_base::types::version::Level;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::print::Format;
+use etcd_cli::print::endpoints::{ServerStatus, statuses};
+use etcd_proto::etcdserverpb::StatusRequest;
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(status(parsed, environment))),
     description: "Prints for each endpoint: endpoint, ID, version, db size, is leader, is learner, raft\n\
                   term, raft index, raft applied index, errors. The table also shows when the\n\

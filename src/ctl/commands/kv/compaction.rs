@@ -1,18 +1,18 @@
 //! `etcdctl compaction`: discards the key history before a revision.
 
-use crate::args::{Flag, Parsed};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::ctl::commands::command;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::CompactionRequest;
-use crate::types::go_formats;
+use crate::commands::command;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Flag, Parsed};
+use etcd_base::types::go_formats;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_proto::etcdserverpb::CompactionRequest;
 
 const PHYSICAL: Flag<bool> =
     Flag::new("physical", "wait until the old revisions are physically removed");
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: &[PHYSICAL.spec],
     run: Some(|_, parsed, environment| block_on(compaction(parsed, environment))),
     example: "compaction 1000",

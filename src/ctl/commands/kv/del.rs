@@ -3,24 +3,24 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use crate::args::{Parsed, Values, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::print::KvResponse;
-use crate::ctl::commands::command;
-use crate::ctl::commands::kv::key_range::{FROM_KEY, PREFIX, check_one_range, range};
-use crate::ctl::global_flags::level;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::DeleteRangeRequest;
-use crate::types::go_formats;
-use crate::types::version::Level;
+use crate::commands::command;
+use crate::commands::kv::key_range::{FROM_KEY, PREFIX, check_one_range, range};
+use crate::global_flags::level;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Parsed, Values, flags};
+use etcd_base::types::go_formats;
+use etcd_base::types::version::Level;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::print::KvResponse;
+use etcd_proto::etcdserverpb::DeleteRangeRequest;
 
 flags! { FLAGS + [FROM_KEY, PREFIX];
     PREV_KV: bool = "prev-kv", "print the deleted key-value pairs";
     RANGE: bool = "range", "delete the range of keys [key, range_end)";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(del(parsed, environment))),
     example: "del /config/ --prefix --prev-kv",
@@ -40,7 +40,7 @@ async fn del(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     session.print(&KvResponse::Del(&response))
 }
 
-pub(in crate::ctl) fn del_request(
+pub(crate) fn del_request(
     level: Level,
     values: &Values,
     arguments: &[OsString],

@@ -4,19 +4,19 @@ use std::ffi::OsString;
 
 use tonic::Response;
 
-use crate::args::{Flag, Parsed, Values, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::print::{Format, KvResponse, Output, render};
-use crate::ctl::commands::command;
-use crate::ctl::commands::kv::key_range::{FROM_KEY, PREFIX, check_one_range, range};
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::{RangeRequest, RangeResponse};
-use crate::state::v2::SERVED_HEADER;
-use crate::types::go_formats;
-use crate::types::range::V2_PREFIX;
+use crate::commands::command;
+use crate::commands::kv::key_range::{FROM_KEY, PREFIX, check_one_range, range};
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Flag, Parsed, Values, flags};
+use etcd_base::types::go_formats;
+use etcd_base::types::range::V2_PREFIX;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_cli::print::{Format, KvResponse, Output, render};
+use etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use etcd_state::v2::SERVED_HEADER;
 
 flags! { FLAGS + [CONSISTENCY, FROM_KEY, PREFIX, STREAM];
     COUNT_ONLY: bool = "count-only", "get only the count";
@@ -32,13 +32,13 @@ flags! { FLAGS + [CONSISTENCY, FROM_KEY, PREFIX, STREAM];
     SORT_BY: String = "sort-by", "sort target: CREATE, KEY, MODIFY, VALUE or VERSION";
 }
 
-pub(in crate::ctl) const CONSISTENCY: Flag<String> =
+pub(crate) const CONSISTENCY: Flag<String> =
     Flag::new("consistency", "linearizable (l) or serializable (s)").default("l");
 /// The `--stream` flag of `get`, which is not accepted inside a transaction.
-pub(in crate::ctl) const STREAM: Flag<bool> =
+pub(crate) const STREAM: Flag<bool> =
     Flag::new("stream", "receive the keys in chunks (etcd 3.7 and this project's servers)");
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(get(parsed, environment))),
     example: "get /config/ --prefix --limit=10",
@@ -120,7 +120,7 @@ async fn stream(
     session.request(chunks).await?
 }
 
-pub(in crate::ctl) fn get_request(
+pub(crate) fn get_request(
     values: &Values,
     arguments: &[OsString],
 ) -> Result<RangeRequest, Failure> {
@@ -153,7 +153,7 @@ pub(in crate::ctl) fn get_request(
     })
 }
 
-pub(in crate::ctl) fn is_serializable(values: &Values) -> Result<bool, Failure> {
+pub(crate) fn is_serializable(values: &Values) -> Result<bool, Failure> {
     match values.text(&CONSISTENCY) {
         "l" => Ok(false),
         "s" => Ok(true),
@@ -201,9 +201,9 @@ fn sorting(values: &Values) -> Result<(SortOrder, SortTarget), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::parse;
-    use crate::ctl::ETCDCTL;
-    use crate::ctl::commands::kv::put::put_request;
+    use crate::ETCDCTL;
+    use crate::commands::kv::put::put_request;
+    use etcd_base::args::parse;
 
     fn parsed(command: &str, line: &str) -> Parsed {
         let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();

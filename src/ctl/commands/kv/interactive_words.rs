@@ -3,12 +3,12 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::types::go_formats;
+use etcd_base::types::go_formats;
+use etcd_cli::command::failure::{ExitKind, Failure};
 
 /// Splits a line at whitespace. Double-quoted words take Go's escapes, and single-quoted words are
 /// literal. An unclosed quote is skipped, as by `argify` in etcd's `util.go`.
-pub(in crate::ctl) fn words(line: &[u8]) -> Result<Vec<OsString>, Failure> {
+pub(crate) fn words(line: &[u8]) -> Result<Vec<OsString>, Failure> {
     let mut words = Vec::new();
     let mut rest = line;
     while let Some((first, after)) = rest.split_first() {

@@ -5,19 +5,19 @@ use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
 
-use crate::args::{Flag, Values};
-use crate::cli::command::failure::Failure;
-use crate::types::range::{UNBOUNDED, prefix_end};
+use etcd_base::args::{Flag, Values};
+use etcd_base::types::range::{UNBOUNDED, prefix_end};
+use etcd_cli::command::failure::Failure;
 
-pub(in crate::ctl) const FROM_KEY: Flag<bool> =
+pub(crate) const FROM_KEY: Flag<bool> =
     Flag::new("from-key", "keys greater than or equal to the given key, by byte order");
-pub(in crate::ctl) const PREFIX: Flag<bool> = Flag::new("prefix", "keys with matching prefix");
+pub(crate) const PREFIX: Flag<bool> = Flag::new("prefix", "keys with matching prefix");
 
-pub(in crate::ctl) fn bytes(argument: &OsString) -> Bytes {
+pub(crate) fn bytes(argument: &OsString) -> Bytes {
     Bytes::copy_from_slice(argument.as_bytes())
 }
 
-pub(in crate::ctl) fn check_one_range(values: &Values) -> Result<(), Failure> {
+pub(crate) fn check_one_range(values: &Values) -> Result<(), Failure> {
     if values.get(&PREFIX) && values.get(&FROM_KEY) {
         let text = "`--prefix` and `--from-key` cannot be set at the same time, choose one";
         return Err(Failure::bad_args(text));
@@ -26,7 +26,7 @@ pub(in crate::ctl) fn check_one_range(values: &Values) -> Result<(), Failure> {
 }
 
 /// The key and `range_end` of a request, from the arguments, `--prefix` and `--from-key`.
-pub(in crate::ctl) fn range(
+pub(crate) fn range(
     values: &Values,
     key: &OsString,
     end: Option<&OsString>,
@@ -43,7 +43,7 @@ pub(in crate::ctl) fn range(
     }
 }
 
-pub(in crate::ctl) fn open_range(key: Bytes, prefix: bool, from: bool) -> (Bytes, Bytes) {
+pub(crate) fn open_range(key: Bytes, prefix: bool, from: bool) -> (Bytes, Bytes) {
     let everything = Bytes::from_static(UNBOUNDED);
     if !prefix && !from {
         return (key, Bytes::new());

@@ -3,7 +3,7 @@
 pub(super) mod compaction;
 pub(super) mod del;
 pub(super) mod get;
-pub(in crate::ctl) mod interactive_words;
+pub(crate) mod interactive_words;
 pub(super) mod key_range;
 pub(super) mod put;
-pub(in crate::ctl) mod txn;
+pub(crate) mod txn;

@@ -5,15 +5,15 @@ use std::io::Read;
 
 use bytes::Bytes;
 
-use crate::args::{Parsed, Values, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::print::KvResponse;
-use crate::ctl::commands::command;
-use crate::ctl::commands::kv::key_range::bytes;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::PutRequest;
-use crate::types::go_formats;
+use crate::commands::command;
+use crate::commands::kv::key_range::bytes;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Parsed, Values, flags};
+use etcd_base::types::go_formats;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::print::KvResponse;
+use etcd_proto::etcdserverpb::PutRequest;
 
 flags! { pub(super) FLAGS;
     IGNORE_LEASE: bool = "ignore-lease", "update the key with its current lease";
@@ -22,7 +22,7 @@ flags! { pub(super) FLAGS;
     PREV_KV: bool = "prev-kv", "print the previous key-value pair";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(put(parsed, environment))),
     example: "put /config/colour green",
@@ -36,7 +36,7 @@ pub(in crate::ctl) static COMMAND: Command = Command {
     )
 };
 
-pub(in crate::ctl) const PUT_ARGUMENTS: &str =
+pub(crate) const PUT_ARGUMENTS: &str =
     "put command needs 1 argument and input from stdin or 2 arguments";
 
 async fn put(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
@@ -47,10 +47,7 @@ async fn put(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     session.print(&KvResponse::Put(&response))
 }
 
-pub(in crate::ctl) fn put_request(
-    values: &Values,
-    arguments: &[OsString],
-) -> Result<PutRequest, Failure> {
+pub(crate) fn put_request(values: &Values, arguments: &[OsString]) -> Result<PutRequest, Failure> {
     let Some(key) = arguments.first() else { return Err(Failure::bad_args(PUT_ARGUMENTS)) };
     let ignore_value = values.get(&IGNORE_VALUE);
     let value = match arguments.get(1) {

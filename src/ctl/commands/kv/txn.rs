@@ -3,30 +3,30 @@
 use std::ffi::OsString;
 use std::io::BufRead;
 
-use crate::args;
-use crate::args::{Parsed, Spec, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::print::KvResponse;
-use crate::ctl::ETCDCTL;
-use crate::ctl::commands::command;
-use crate::ctl::commands::kv::del::del_request;
-use crate::ctl::commands::kv::get::{STREAM, get_request};
-use crate::ctl::commands::kv::interactive_words;
-use crate::ctl::commands::kv::put::{IGNORE_VALUE, PUT_ARGUMENTS, put_request};
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
-use crate::types::go_formats;
-use crate::types::version::Level;
+use crate::ETCDCTL;
+use crate::commands::command;
+use crate::commands::kv::del::del_request;
+use crate::commands::kv::get::{STREAM, get_request};
+use crate::commands::kv::interactive_words;
+use crate::commands::kv::put::{IGNORE_VALUE, PUT_ARGUMENTS, put_request};
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args;
+use etcd_base::args::{Parsed, Spec, flags};
+use etcd_base::types::go_formats;
+use etcd_base::types::version::Level;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_cli::print::KvResponse;
+use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
 flags! { FLAGS;
     INTERACTIVE: bool = "interactive", "interactive mode: prompts for each part", short('i');
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(txn(parsed, environment))),
     example: "txn < changes",
@@ -52,7 +52,7 @@ async fn txn(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     session.print(&KvResponse::Txn(&response))
 }
 
-pub(in crate::ctl) fn read(
+pub(crate) fn read(
     input: &mut impl BufRead,
     level: Level,
     interactive: bool,

@@ -7,26 +7,26 @@ use std::time::{Duration, Instant};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-use crate::args::{Parsed, Values, flags};
-use crate::backup::BackupError;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::cli::utl::encryption::{KEY, master_keys};
-use crate::cli::utl::new_cluster::{
+use crate::commands::command;
+use crate::progress::Progress;
+use crate::session::{Environment, Session, block_on};
+use etcd_backup::BackupError;
+use etcd_backup::migration::live;
+use etcd_backup::migration::live::{FollowError, Followed, Step, V2Options};
+use etcd_base::args::{Parsed, Values, flags};
+use etcd_base::files::Reading;
+use etcd_base::types::byte_size::byte_size as size;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_cli::command::{Arguments, Command};
+use etcd_cli::utl::encryption::{KEY, master_keys};
+use etcd_cli::utl::new_cluster::{
     ADVERTISE, INITIAL_CLUSTER, NAME, NEW_WAL_DIR, TOKEN, added, new_cluster,
 };
-use crate::cli::utl::offline::{backup_failure, interrupt_flag, print_carried};
-use crate::ctl::commands::command;
-use crate::ctl::progress::Progress;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::files::Reading;
-use crate::migration::live;
-use crate::migration::live::{FollowError, Followed, Step, V2Options};
-use crate::storage::StorageError;
-use crate::storage::datadir::as_owner;
-use crate::storage::new_data_dir::NewDataDir;
-use crate::types::byte_size::byte_size as size;
+use etcd_cli::utl::offline::{backup_failure, interrupt_flag, print_carried};
+use etcd_storage::StorageError;
+use etcd_storage::datadir::as_owner;
+use etcd_storage::new_data_dir::NewDataDir;
 
 flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR, KEY];
     DATA_DIR: String = "data-dir", "new data directory (required)";
@@ -39,7 +39,7 @@ flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR, KEY];
     V2_USER: String = "v2-user", "root:PASSWORD of API version 2, if its authentication is enabled";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| block_on(follow(parsed, environment))),

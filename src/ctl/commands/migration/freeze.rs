@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use super::follow::failed;
-use crate::args::{Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::ctl::commands::command;
-use crate::ctl::global_flags::COMMAND_TIMEOUT;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::migration::live::{self, ANNOUNCEMENT_TTL, Followers, RollCall};
+use crate::commands::command;
+use crate::global_flags::COMMAND_TIMEOUT;
+use crate::session::{Environment, Session, block_on};
+use etcd_backup::migration::live::{self, ANNOUNCEMENT_TTL, Followers, RollCall};
+use etcd_base::args::{Parsed, flags};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
 
 flags! { FLAGS;
     FORCE: bool = "force", "do not check that the followers are ready";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(freeze(parsed, environment))),
     description: "Makes a cluster refuse all writes until `etcdctl alarm disarm`. Reads and watches continue, and no\n\

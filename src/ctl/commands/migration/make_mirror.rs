@@ -9,28 +9,28 @@ use futures::StreamExt;
 use prost::Message;
 use tonic::{Code, Status};
 
-use crate::args::{Parsed, Values, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::client::watch::Watch;
-use crate::client::{Client, Options};
-use crate::config::Tls;
-use crate::ctl::commands::command;
-use crate::ctl::commands::kv::key_range::open_range;
-use crate::ctl::progress::Progress;
-use crate::ctl::session::resume::{is_retryable, resume_elsewhere};
-use crate::ctl::session::{
+use crate::commands::command;
+use crate::commands::kv::key_range::open_range;
+use crate::progress::Progress;
+use crate::session::resume::{is_retryable, resume_elsewhere};
+use crate::session::{
     Environment, Session, block_on, client_failure, credentials, log_failed_call, log_in,
 };
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{
+use etcd_base::args::{Parsed, Values, flags};
+use etcd_base::types::range::next_key;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_config::Tls;
+use etcd_net::client::watch::Watch;
+use etcd_net::client::{Client, Options};
+use etcd_proto::etcdserverpb::request_op::Request;
+use etcd_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
     WatchResponse,
 };
-use crate::proto::mvccpb::event::EventType;
-use crate::proto::mvccpb::{Event, KeyValue};
-use crate::types::range::next_key;
+use etcd_proto::mvccpb::event::EventType;
+use etcd_proto::mvccpb::{Event, KeyValue};
 
 /// Maximum number of pending watch responses that are copied together.
 const MAX_RESPONSES: usize = 1024;
@@ -57,7 +57,7 @@ flags! { FLAGS;
     REV: i64 = "rev", "revision to start from, instead of a copy of all keys";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(make_mirror(parsed, environment))),
     description: "Copies all keys and then every change, until it is stopped. Prints how many keys it\n\

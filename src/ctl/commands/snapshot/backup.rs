@@ -14,18 +14,18 @@ use super::backup_service::{apply_variables, note_directory};
 use super::retention::{Disk, plan};
 use super::save::{remove_abandoned, save_until_signal};
 use crate::archive::names::Time;
-use crate::args::{Flag, Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::utl::encryption::{ENCRYPT_TO, recipients};
-use crate::ctl::commands::command;
-use crate::ctl::global_flags::COMMAND_TIMEOUT;
-use crate::ctl::session::client_log::log;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::files::{self, Resolved};
-use crate::proto::members::{EncryptionRequest, RecordBackupRequest};
-use crate::types::go_formats::io_error;
+use crate::commands::command;
+use crate::global_flags::COMMAND_TIMEOUT;
+use crate::session::client_log::log;
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Flag, Parsed, flags};
+use etcd_base::files::{self, Resolved};
+use etcd_base::types::go_formats::io_error;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::utl::encryption::{ENCRYPT_TO, recipients};
+use etcd_proto::members::{EncryptionRequest, RecordBackupRequest};
 
 /// The free space is measured again after this many bytes, since others write to the disk too.
 const CHECK_BYTES: u64 = 4 << 20;
@@ -45,7 +45,7 @@ flags! { FLAGS + [KEEP, MAX_DISK_PERCENT, ENCRYPT_TO, PLAINTEXT];
     FORGET: bool = "forget", "save nothing, and delete the cluster's record of its newest backup";
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
     description: "Saves a snapshot of the first endpoint as etcd-TIME.db, removes the oldest files of such names, and\n\

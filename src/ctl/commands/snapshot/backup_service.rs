@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::backup::{KEEP, MAX_DISK_PERCENT, PLAINTEXT, SETTINGS};
-use crate::args::Values;
-use crate::cli::command::failure::Failure;
-use crate::cli::utl::encryption::ENCRYPT_TO;
-use crate::ctl::session::Environment;
+use crate::session::Environment;
+use etcd_base::args::Values;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::utl::encryption::ENCRYPT_TO;
 
 /// Sets the flags from the service's variables, and returns `BACKUP_DIR` if that is set.
 pub(super) fn apply_variables<'a>(

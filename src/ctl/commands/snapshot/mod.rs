@@ -7,16 +7,16 @@ pub(super) mod save;
 
 use std::path::Path;
 
-use crate::args::{Parsed, Spec};
-use crate::cli::command::Command;
-use crate::cli::command::failure::Failure;
-use crate::cli::utl;
-use crate::cli::utl::encryption::IDENTITY;
-use crate::cli::utl::offline::with_private_umask;
-use crate::ctl::commands::command;
-use crate::ctl::global_flags::level;
-use crate::ctl::session::Environment;
-use crate::ctl::session::settings::Settings;
+use crate::commands::command;
+use crate::global_flags::level;
+use crate::session::Environment;
+use crate::session::settings::Settings;
+use etcd_base::args::{Parsed, Spec};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::utl;
+use etcd_cli::utl::encryption::IDENTITY;
+use etcd_cli::utl::offline::with_private_umask;
 
 pub(super) static GROUP: Command =
     command("snapshot", "<subcommand> [flags]", "Snapshots of a member");

@@ -1,6 +1,6 @@
 //! Which backups stay, so that they take a bounded share of a disk that a member may use too.
 
-use crate::types::byte_size::byte_size;
+use etcd_base::types::byte_size::byte_size;
 
 /// More than a member needs to accept writes. On a small disk it is a fifth.
 const RESERVED_BYTES: u64 = 1 << 30;

@@ -10,32 +10,32 @@ use rustix::io::{Errno, retry_on_intr};
 use tokio::fs::File;
 use tonic::Status;
 
-use crate::args::Parsed;
-use crate::backup::at_rest::is_encrypted_at_rest;
-use crate::backup::download::{DownloadError, download};
-use crate::backup::encryption::Recipients;
-use crate::cli::command::Command;
-use crate::cli::command::failure::as_go_prints;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::print::endpoints::size;
-use crate::cli::utl::encryption::{ENCRYPT_TO, recipients};
-use crate::ctl::commands::command;
-use crate::ctl::global_flags::level;
-use crate::ctl::progress::Progress;
-use crate::ctl::session::client_log::log;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::files::{self, Resolved};
-use crate::proto::etcdserverpb::SnapshotRequest;
-use crate::tasks::Signals;
-use crate::types::go_formats::io_error;
-use crate::types::version::Level;
+use crate::commands::command;
+use crate::global_flags::level;
+use crate::progress::Progress;
+use crate::session::client_log::log;
+use crate::session::{Environment, Session, block_on};
+use etcd_backup::at_rest::is_encrypted_at_rest;
+use etcd_backup::download::{DownloadError, download};
+use etcd_backup::encryption::Recipients;
+use etcd_base::args::Parsed;
+use etcd_base::files::{self, Resolved};
+use etcd_base::tasks::Signals;
+use etcd_base::types::go_formats::io_error;
+use etcd_base::types::version::Level;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::as_go_prints;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_cli::print::endpoints::size;
+use etcd_cli::utl::encryption::{ENCRYPT_TO, recipients};
+use etcd_proto::etcdserverpb::SnapshotRequest;
 
 const PLAINTEXT: &str = "the member encrypts its data at rest, but this snapshot is in plaintext: \
                          give --encrypt-to, or for etcd-backup.timer set BACKUP_ENCRYPT_TO in \
                          /etc/etcd/backup.conf";
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: &[ENCRYPT_TO.spec],
     run: Some(|_, parsed, environment| block_on(snapshot_save(parsed, environment))),
     description: "Saves all data of one member in a file that only its owner can read. Until the file is\n\

@@ -1,8 +1,8 @@
 //! The command that caps the busiest client.
 
 use super::summary::{BYTES_PER_REQUEST, MemberRow, Order, Rates, Summary};
-use crate::proto::load::{ActivityResponse, Client};
-use crate::types::shell::shell_word;
+use etcd_base::types::shell::shell_word;
+use etcd_proto::load::{ActivityResponse, Client};
 
 /// A sentence, and the command that it introduces; either may be empty.
 pub(super) fn cap_busiest(summary: &Summary, order: Order) -> (&'static str, String) {

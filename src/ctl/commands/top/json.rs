@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::probe::State;
 use super::summary::{Entry, List, MemberRow, Order, Rates, Summary};
-use crate::proto::load::SlowWatcher;
-use crate::types::go_formats::escape;
+use etcd_base::types::go_formats::escape;
+use etcd_proto::load::SlowWatcher;
 
 /// One line, with at most `limit` entries in each list. Keys are in base64, as in all JSON output.
 pub(super) fn render(summary: &Summary, limit: usize) -> String {

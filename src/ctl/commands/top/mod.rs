@@ -16,15 +16,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::args::{Flag, Parsed, Values, flags};
-use crate::cli::command::failure::Failure;
-use crate::cli::command::output::show;
-use crate::cli::command::{Arguments, Command};
-use crate::cli::print::Format;
-use crate::ctl::commands::command;
-use crate::ctl::global_flags::{COMMAND_TIMEOUT, WRITE_OUT};
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::load::ActivityRequest;
+use crate::commands::command;
+use crate::global_flags::{COMMAND_TIMEOUT, WRITE_OUT};
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::{Flag, Parsed, Values, flags};
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::output::show;
+use etcd_cli::command::{Arguments, Command};
+use etcd_cli::print::Format;
+use etcd_proto::load::ActivityRequest;
 use sources::Sources;
 
 // What a member accepts.
@@ -46,7 +46,7 @@ flags! { FLAGS;
     SEPARATOR: String = "separator", "text that ends a level in a key", default("/");
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     min_prefix: 2,

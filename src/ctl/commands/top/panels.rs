@@ -4,10 +4,10 @@ use super::advice::cap_busiest;
 use super::probe::State;
 use super::summary::{Entry, List, MemberRow, Order, Rates, Summary};
 use super::table::{GAP, Kind, Table, Tone};
-use crate::proto::load::SlowWatcher;
-use crate::types::byte_size::byte_size;
-use crate::types::go_formats::escape;
-use crate::types::range::prefix_end;
+use etcd_base::types::byte_size::byte_size;
+use etcd_base::types::go_formats::escape;
+use etcd_base::types::range::prefix_end;
+use etcd_proto::load::SlowWatcher;
 
 /// Longer printed lines have their names shortened.
 const PRINTED_WIDTH: usize = 160;

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use tonic::{Code, Response, Status, Streaming};
 
-use crate::cli::command::failure::describe;
-use crate::client::{Client, Failed};
-use crate::proto::etcdserverpb::{Member, MemberListRequest, StatusRequest};
-use crate::proto::load::{ActivityRequest, ActivityResponse};
-use crate::transport::HandshakeFailure;
+use etcd_cli::command::failure::describe;
+use etcd_net::client::{Client, Failed};
+use etcd_net::transport::HandshakeFailure;
+use etcd_proto::etcdserverpb::{Member, MemberListRequest, StatusRequest};
+use etcd_proto::load::{ActivityRequest, ActivityResponse};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const MEMBER_LIST_INTERVAL: Duration = Duration::from_secs(5);

@@ -12,13 +12,13 @@ use tonic::Status;
 
 use super::probe::{Observed, Position, Probe, State, interval};
 use super::summary::{MemberRow, Summary};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::client::Client;
-use crate::ctl::session::Session;
-use crate::ctl::session::connection_hints::print_hints;
-use crate::proto::etcdserverpb::Member;
-use crate::proto::load::ActivityRequest;
-use crate::types::go_formats::escape;
+use crate::session::Session;
+use crate::session::connection_hints::print_hints;
+use etcd_base::types::go_formats::escape;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_net::client::Client;
+use etcd_proto::etcdserverpb::Member;
+use etcd_proto::load::ActivityRequest;
 
 /// A member that is silent for two intervals and this long is shown as not responding.
 const GRACE: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::probe::{Position, State};
-use crate::proto::load::{ActivityResponse, NamedTraffic, SlowWatcher, Traffic};
+use etcd_proto::load::{ActivityResponse, NamedTraffic, SlowWatcher, Traffic};
 
 /// So many bytes weigh as much as a request, as in the order of a member's lists.
 pub(super) const BYTES_PER_REQUEST: f64 = 4096.0;

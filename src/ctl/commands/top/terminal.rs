@@ -15,8 +15,8 @@ use tokio::time::MissedTickBehavior;
 use super::screen::{View, draw};
 use super::sources::Sources;
 use super::summary::Summary;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::tasks::Signals;
+use etcd_base::tasks::Signals;
+use etcd_cli::command::failure::{ExitKind, Failure};
 
 /// Columns and rows of a terminal that does not know its size, such as a serial line.
 const DEFAULT_SIZE: (u16, u16) = (80, 24);

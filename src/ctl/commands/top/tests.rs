@@ -11,7 +11,7 @@ use super::probe::{Position, State};
 use super::screen::{View, draw};
 use super::summary::{MemberRow, Order, Summary};
 use super::table::{shorten, width};
-use crate::proto::load::{
+use etcd_proto::load::{
     ActivityResponse, Client, ClientTraffic, NamedTraffic, SlowWatcher, Traffic,
 };
 

@@ -7,22 +7,22 @@ use std::io::{IsTerminal, stdin, stdout};
 use bytes::Bytes;
 
 use self::print::{Style, keys};
-use crate::args::{Parsed, flags};
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::command::output::show;
-use crate::cli::print::Format;
-use crate::ctl::commands::archive::flags::{
+use crate::commands::archive::flags::{
     ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, source, target,
 };
-use crate::ctl::commands::command;
-use crate::ctl::commands::kv::key_range::bytes;
-use crate::ctl::global_flags::{COMMAND_TIMEOUT, WRITE_OUT};
-use crate::ctl::progress::Progress;
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::RangeRequest;
-use crate::types::range::{KeyRange, UNBOUNDED};
+use crate::commands::command;
+use crate::commands::kv::key_range::bytes;
+use crate::global_flags::{COMMAND_TIMEOUT, WRITE_OUT};
+use crate::progress::Progress;
+use crate::session::{Environment, Session, block_on};
 use crate::undo::{self, Applied, Plan, Reason, Undo, UndoError};
+use etcd_base::args::{Parsed, flags};
+use etcd_base::types::range::{KeyRange, UNBOUNDED};
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::command::output::show;
+use etcd_cli::print::Format;
+use etcd_proto::etcdserverpb::RangeRequest;
 
 flags! { FLAGS + [TO_REVISION, TO_TIME, ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR];
     ALL_KEYS: bool = "all-keys", "all keys of the cluster, instead of a prefix";
@@ -33,7 +33,7 @@ flags! { FLAGS + [TO_REVISION, TO_TIME, ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR
     YES: bool = "yes", "do not prompt for confirmation", short('y');
 }
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     min_prefix: 2,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),

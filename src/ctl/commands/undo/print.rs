@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use crate::archive::moment;
-use crate::types::go_formats::quote;
 use crate::undo::{Action, Applied, Change, Origin, Plan, Reason};
+use etcd_base::types::go_formats::quote;
 
 /// Keys in each list on a terminal.
 const MAX_LISTED: usize = 20;

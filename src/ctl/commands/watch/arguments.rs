@@ -4,14 +4,14 @@ use std::ffi::OsString;
 
 use bytes::Bytes;
 
-use crate::args;
-use crate::args::{Parsed, Values, flags};
-use crate::cli::command::failure::Failure;
-use crate::ctl::commands::kv::key_range::{PREFIX, bytes, open_range};
-use crate::ctl::session::Environment;
-use crate::proto::etcdserverpb::WatchCreateRequest;
+use crate::commands::kv::key_range::{PREFIX, bytes, open_range};
+use crate::session::Environment;
+use etcd_base::args;
+use etcd_base::args::{Parsed, Values, flags};
+use etcd_cli::command::failure::Failure;
+use etcd_proto::etcdserverpb::WatchCreateRequest;
 
-flags! { pub(in crate::ctl) FLAGS + [PREFIX];
+flags! { pub(crate) FLAGS + [PREFIX];
     INTERACTIVE: bool = "interactive",
         "interactive mode: reads watch commands from standard input", short('i');
     PREV_KV: bool = "prev-kv", "also print the key-value pair before each event";
@@ -21,15 +21,15 @@ flags! { pub(in crate::ctl) FLAGS + [PREFIX];
 }
 
 #[derive(Clone, Debug, Default)]
-pub(in crate::ctl) struct WatchSpec {
-    pub(in crate::ctl) request: WatchCreateRequest,
+pub(crate) struct WatchSpec {
+    pub(crate) request: WatchCreateRequest,
     /// The command to run for each event; empty for none.
-    pub(in crate::ctl) command: Vec<OsString>,
+    pub(crate) command: Vec<OsString>,
 }
 
 /// The key and range end from `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`.
 #[derive(Clone, Debug, Default)]
-pub(in crate::ctl) struct Preset {
+pub(crate) struct Preset {
     key: String,
     end: String,
 }
@@ -37,27 +37,27 @@ pub(in crate::ctl) struct Preset {
 const BAD_ARGUMENTS: &str = "bad number of arguments";
 
 impl Preset {
-    pub(in crate::ctl) const VARIABLES: [&'static str; 2] =
+    pub(crate) const VARIABLES: [&'static str; 2] =
         ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
-    pub(in crate::ctl) fn read(environment: &Environment) -> Result<Self, Failure> {
+    pub(crate) fn read(environment: &Environment) -> Result<Self, Failure> {
         let get = |name: &str| environment.get(name).cloned().unwrap_or_default();
         let preset = Self { key: get("ETCDCTL_WATCH_KEY"), end: get("ETCDCTL_WATCH_RANGE_END") };
         if preset.key.is_empty() && !preset.end.is_empty() {
-            let end = crate::types::go_formats::quote(preset.end.as_bytes());
+            let end = etcd_base::types::go_formats::quote(preset.end.as_bytes());
             let text = format!("ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={end}");
             return Err(Failure::bad_args(text));
         }
         Ok(preset)
     }
 
-    pub(in crate::ctl) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.key.is_empty()
     }
 }
 
 /// Builds a watch from the arguments of the command line or of an interactive line.
-pub(in crate::ctl) fn parse_watch(parsed: &Parsed, preset: &Preset) -> Result<WatchSpec, Failure> {
+pub(crate) fn parse_watch(parsed: &Parsed, preset: &Preset) -> Result<WatchSpec, Failure> {
     let all = &parsed.arguments;
     let (keys, command) = match parsed.before_dashes {
         Some(index) if index == all.len() => {
@@ -105,14 +105,14 @@ fn request(values: &Values, key: Bytes, end: Option<Bytes>) -> Result<WatchCreat
 }
 
 /// Parses an interactive line whose first word is `watch`.
-pub(in crate::ctl) fn parse_line(words: &[OsString]) -> Result<Parsed, Failure> {
+pub(crate) fn parse_line(words: &[OsString]) -> Result<Parsed, Failure> {
     args::parse(words.get(1..).unwrap_or_default(), FLAGS).map_err(Failure::bad_args)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ctl::commands::kv::interactive_words;
+    use crate::commands::kv::interactive_words;
 
     fn want(line: &str, preset: &Preset) -> Result<WatchSpec, String> {
         let parsed = interactive_words::words(format!("watch {line}").as_bytes())

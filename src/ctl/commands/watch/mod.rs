@@ -10,25 +10,25 @@ use tokio::sync::{broadcast, mpsc};
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use crate::args::Parsed;
-use crate::cli::command::Command;
-use crate::cli::command::failure::{ExitKind, Failure, describe};
-use crate::cli::command::output::show;
-use crate::cli::print::{KvResponse, Output, render};
-use crate::client::Client;
-use crate::client::watch::Watch;
-use crate::ctl::commands::kv::interactive_words;
-use crate::ctl::commands::watch::arguments::{
+use crate::commands::kv::interactive_words;
+use crate::commands::watch::arguments::{
     FLAGS, INTERACTIVE, Preset, WatchSpec, parse_line, parse_watch,
 };
-use crate::ctl::commands::{command, exec_command};
-use crate::ctl::session::resume::{is_retryable, resume_elsewhere};
-use crate::ctl::session::{Environment, Session, block_on};
-use crate::proto::etcdserverpb::WatchResponse;
-use crate::proto::mvccpb::Event;
-use crate::types::go_formats;
+use crate::commands::{command, exec_command};
+use crate::session::resume::{is_retryable, resume_elsewhere};
+use crate::session::{Environment, Session, block_on};
+use etcd_base::args::Parsed;
+use etcd_base::types::go_formats;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_cli::command::output::show;
+use etcd_cli::print::{KvResponse, Output, render};
+use etcd_net::client::Client;
+use etcd_net::client::watch::Watch;
+use etcd_proto::etcdserverpb::WatchResponse;
+use etcd_proto::mvccpb::Event;
 
-pub(in crate::ctl) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(watch(parsed, environment))),
     example: "watch /config/ --prefix -- sh -c 'echo $ETCD_WATCH_KEY'",

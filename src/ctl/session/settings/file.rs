@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 
-use crate::args::Kind;
-use crate::args::suggest::nearest;
-use crate::cli::command::Environment;
-use crate::cli::user_certificate::config_dir;
-use crate::config::stack::{Entry, Origin};
-use crate::config::yaml;
-use crate::config::yaml::{Content, Node};
-use crate::ctl::global_flags::{CACERT, CERT, GLOBAL, KEY};
-use crate::types::go_formats::io_error;
+use crate::global_flags::{CACERT, CERT, GLOBAL, KEY};
+use etcd_base::args::Kind;
+use etcd_base::args::suggest::nearest;
+use etcd_base::types::go_formats::io_error;
+use etcd_cli::command::Environment;
+use etcd_cli::user_certificate::config_dir;
+use etcd_config::stack::{Entry, Origin};
+use etcd_config::yaml;
+use etcd_config::yaml::{Content, Node};
 
 /// The system-wide settings file of `etcdctl`, relative to the root directory.
 const MACHINE: &str = "etc/etcd/etcdctl.yml";
@@ -27,10 +27,7 @@ const PATHS: [&str; 3] = [CACERT.spec.name, CERT.spec.name, KEY.spec.name];
 
 /// Reads the system-wide settings file, then the user's; missing files are skipped. Returns the
 /// valid settings, and all errors with their file and line.
-pub(in crate::ctl) fn read_all(
-    environment: &Environment,
-    root: &Path,
-) -> (Vec<Entry>, Vec<String>) {
+pub(crate) fn read_all(environment: &Environment, root: &Path) -> (Vec<Entry>, Vec<String>) {
     let mut settings = Vec::new();
     let mut errors = Vec::new();
     let paths = [Some(root.join(MACHINE)), user_file(environment)];
@@ -72,12 +69,7 @@ fn read(path: &Path) -> Result<String, ErrorKind> {
     std::fs::read_to_string(path).map_err(|error| error.kind())
 }
 
-pub(in crate::ctl) fn parse(
-    path: &Path,
-    text: &str,
-    settings: &mut Vec<Entry>,
-    errors: &mut Vec<String>,
-) {
+pub(crate) fn parse(path: &Path, text: &str, settings: &mut Vec<Entry>, errors: &mut Vec<String>) {
     let mut report = |line: usize, text: &str| {
         errors.push(format!("{}:{line}: {text}", path.display()));
     };

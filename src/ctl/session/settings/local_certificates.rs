@@ -3,14 +3,14 @@
 
 use std::path::Path;
 
-use crate::certs::{Files, Layout};
-use crate::cli::command::Environment;
-use crate::cli::user_certificate::{self, Login};
-use crate::config;
-use crate::config::stack::{Entry, Origin};
-use crate::ctl::global_flags::{CACERT, CERT, ENDPOINTS, KEY};
-use crate::ctl::session::client_log::log;
-use crate::files;
+use crate::global_flags::{CACERT, CERT, ENDPOINTS, KEY};
+use crate::session::client_log::log;
+use etcd_base::files;
+use etcd_cli::command::Environment;
+use etcd_cli::user_certificate::{self, Login};
+use etcd_config as config;
+use etcd_config::stack::{Entry, Origin};
+use etcd_pki::certs::{Files, Layout};
 
 /// The default `--pki-dir` of `etcd cert`, relative to the root directory.
 const DIRECTORY: &str = "etc/etcd/pki";
@@ -24,7 +24,7 @@ fn user_login(environment: &Environment) -> Option<(Login, Layout)> {
 
 /// Default `etcdctl` settings for the user's own certificate, or else for the administrator's of
 /// this machine. Empty if a file is missing or unreadable.
-pub(in crate::ctl) fn find(environment: &Environment, root: &Path) -> Vec<Entry> {
+pub(crate) fn find(environment: &Environment, root: &Path) -> Vec<Entry> {
     let own = user_login(environment).and_then(|(login, layout)| {
         entries(&layout, &login.files(&layout), || login.endpoints.join(","))
     });
@@ -52,7 +52,7 @@ fn entries(layout: &Layout, pair: &Files, endpoints: impl Fn() -> String) -> Opt
 
 /// Renews the user's own certificate if it is `certificate` and is due. A failure is a warning,
 /// since the old one may still be valid.
-pub(in crate::ctl) async fn renew_own(certificate: &str, environment: &Environment) {
+pub(crate) async fn renew_own(certificate: &str, environment: &Environment) {
     if let Some((login, layout)) = user_login(environment)
         && login.files(&layout).certificate == Path::new(certificate)
         && let Err(error) = login.renew_if_due(&layout).await

@@ -10,19 +10,19 @@ mod local_certificates;
 
 use std::path::Path;
 
-pub(in crate::ctl) use local_certificates::renew_own;
+pub(crate) use local_certificates::renew_own;
 
-use crate::args::{Spec, Values, secret};
-use crate::cli::command::failure::Failure;
-use crate::cli::command::{Command, Environment, variables};
-use crate::config::stack::{Entry, Layer, Origin, Stack};
-use crate::ctl::commands::archive;
-use crate::ctl::global_flags::{
+use crate::commands::archive;
+use crate::global_flags::{
     AUTH_JWT_TOKEN, CACERT, CERT, DISCOVERY_SRV, DISCOVERY_SRV_NAME, EMULATED_VERSION, ENDPOINTS,
     GLOBAL, INSECURE_SKIP_TLS_VERIFY, INSECURE_TRANSPORT, KEY, PASSWORD, USER,
 };
-use crate::ctl::session::client_log::log;
-use crate::types::version::Level;
+use crate::session::client_log::log;
+use etcd_base::args::{Spec, Values, secret};
+use etcd_base::types::version::Level;
+use etcd_cli::command::failure::Failure;
+use etcd_cli::command::{Command, Environment, variables};
+use etcd_config::stack::{Entry, Layer, Origin, Stack};
 
 /// If any of these flags is set, `etcdctl` does not use this machine's certificates by default.
 const CONNECTION: [&str; 8] = [
@@ -40,12 +40,12 @@ const CONNECTION: [&str; 8] = [
 const SECRET_WORDS: [&str; 8] = ["CERT", "IDEN", "KEY", "PAS", "PWD", "SECR", "TOK", "USER"];
 
 /// The merged settings. Values are validated text, in the canonical form of [`Spec::check`].
-pub(in crate::ctl) struct Settings(Stack);
+pub(crate) struct Settings(Stack);
 
 impl Settings {
     /// Merges all sources of `etcdctl` settings into `values`, where files only change defaults.
     /// `root` is `/` outside of tests. Fails with every error of the files.
-    pub(in crate::ctl) fn resolve(
+    pub(crate) fn resolve(
         values: &mut Values,
         environment: &Environment,
         root: &Path,
@@ -81,7 +81,7 @@ impl Settings {
 
     /// The lines of `--debug`: each setting as a variable assignment, with its origin in a comment.
     /// Unlike etcd's, they hide passwords and tokens.
-    pub(in crate::ctl) fn show(&self, values: &Values) -> Vec<String> {
+    pub(crate) fn show(&self, values: &Values) -> Vec<String> {
         let line = |flag: &Spec| {
             let is_secret = [AUTH_JWT_TOKEN.name, PASSWORD.name].contains(&flag.name);
             let value = match values.text(flag) {
@@ -102,7 +102,7 @@ impl Settings {
 
 /// Resolves `--emulated-version` on its own, because it also shapes the help and the errors of a
 /// command line that does not parse. Errors in other settings are left to [`Settings::resolve`].
-pub(in crate::ctl) fn emulated_version(
+pub(crate) fn emulated_version(
     flag: Option<String>,
     environment: &Environment,
     root: &Path,
@@ -125,7 +125,7 @@ pub(in crate::ctl) fn emulated_version(
 
 /// Sets the flags that are not global from their variables: all of a command of our own, and the
 /// keys and [`archive::settings`] of any other. Returns the remaining variables.
-pub(in crate::ctl) fn apply_command_variables(
+pub(crate) fn apply_command_variables(
     command: &Command,
     values: &mut Values,
     environment: &Environment,
@@ -145,7 +145,7 @@ fn variable(flag: &str) -> String {
 }
 
 /// For a command that resolves no [`Settings`], so that a mistyped variable is not passed over.
-pub(in crate::ctl) fn warn_of_unknown_variables(environment: &Environment) {
+pub(crate) fn warn_of_unknown_variables(environment: &Environment) {
     variables(environment);
 }
 
@@ -182,8 +182,8 @@ fn variables(environment: &Environment) -> Vec<Entry> {
 }
 
 /// Parses a settings file and discards the result, for fuzzing.
-#[cfg(any(test, fuzzing))]
-pub(in crate::ctl) fn parse_file(path: &Path, text: &str) {
+#[cfg(any(test, feature = "testing"))]
+pub(crate) fn parse_file(path: &Path, text: &str) {
     file::parse(path, text, &mut Vec::new(), &mut Vec::new());
 }
 

@@ -6,9 +6,9 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use super::*;
-use crate::args::parse;
-use crate::certs::{Layout, Purpose};
-use crate::ctl::global_flags::{COMMAND_TIMEOUT, HEX, WRITE_OUT};
+use crate::global_flags::{COMMAND_TIMEOUT, HEX, WRITE_OUT};
+use etcd_base::args::parse;
+use etcd_pki::certs::{Layout, Purpose};
 
 fn root(files: &[(&str, &str)]) -> TempDir {
     let root = tempfile::tempdir().unwrap();
@@ -170,7 +170,7 @@ fn without_all_of_the_certificates_none_is_used() {
 #[test]
 fn variables_describe_an_archive_but_not_what_to_restore() {
     let applied = |path: &str, line: &str, variables: &[(&str, &str)]| {
-        let command = crate::ctl::ETCDCTL.find(path).unwrap();
+        let command = crate::ETCDCTL.find(path).unwrap();
         let flags = command.all_flags();
         let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
         let mut values = parse(&words, &flags).unwrap().values;

@@ -17,14 +17,14 @@ use std::path::{Path, PathBuf};
 
 use super::codec::{Entry, put_entry};
 use super::root::{Root, Totals};
-use crate::failpoint::{self, Point};
-use crate::files;
-use crate::state::error::CheckpointError;
-use crate::storage::disk_space::is_full;
-use crate::storage::encryption::Cipher;
-use crate::storage::gradual_removal;
+use crate::error::CheckpointError;
+use etcd_base::failpoint::{self, Point};
+use etcd_base::files;
+use etcd_storage::disk_space::is_full;
+use etcd_storage::encryption::Cipher;
+use etcd_storage::gradual_removal;
 
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) use read::read_unchecked;
 pub use read::{Chain, load, load_chain};
 

@@ -5,7 +5,7 @@ use super::KeyMeta;
 use super::key_entry::{Slot, Write};
 use super::key_history::Record;
 use super::keys::shared;
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
 
 pub(super) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {

@@ -8,7 +8,7 @@ use super::compacted_records::Dropped;
 use super::keys::Keys;
 use super::node::{Child, Inner, Leaf, Limits, Node};
 use super::shared_leaf::SharedLeaf;
-use crate::types::range::KeyRange;
+use etcd_base::types::range::KeyRange;
 
 #[derive(Debug)]
 pub(super) struct Sweep {

@@ -1,7 +1,7 @@
 //! The records that a compaction dropped from the index, yielded in chunks.
 
 use super::key_history::{History, Record};
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
 
 /// Max compacted revisions of one key that are copied out of the key index. Longer histories are
 /// shared until deleted, so that a key with millions of versions does not need its memory twice.
@@ -37,7 +37,7 @@ impl Dropped {
         self.records.len()
     }
 
-    pub(in crate::state) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.records.len() + self.long.iter().map(History::len).sum::<usize>()
     }
 }
@@ -65,7 +65,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::state::mvcc::index::key_history::HistoryChunk;
+    use crate::mvcc::index::key_history::HistoryChunk;
 
     #[test]
     fn a_long_history_is_dropped_in_chunks_oldest_first() {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::live::Live;
 use super::node::{Inner, Node};
 use super::shared_leaf::SharedLeaf;
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
 
 /// The keys to delete below one node.
 #[derive(Clone, Copy, Debug)]

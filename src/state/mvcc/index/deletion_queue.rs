@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
 use super::codec::{Reader, put_number};
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
 
 /// Records in a sorted run. Sorting them delays applying by less than a millisecond.
 const RUN: usize = if cfg!(test) { 100 } else { 16 * 1024 };

@@ -6,8 +6,8 @@ use super::KeyMeta;
 use super::compacted_records::Dropped;
 use super::key_history::{History, HistoryChunk, Overflow, Record};
 use super::live::Live;
-use crate::proto::load::Space;
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
+use etcd_proto::load::Space;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Write {

@@ -26,7 +26,7 @@ mod writer;
 
 use bytes::Bytes;
 
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
 
 pub use compacted_records::Dropped;
 pub use deletion_queue::DeletionQueue;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::KeyMeta;
-use crate::proto::load::Space;
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
+use etcd_proto::load::Space;
 
 #[derive(Clone, Debug, Default)]
 struct Entry {

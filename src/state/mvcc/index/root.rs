@@ -11,9 +11,9 @@ use super::key_entry::Slot;
 use super::live::Live;
 use super::node::{Leaf, Node};
 use super::shared_leaf::SharedLeaf;
-use crate::proto::load::Space;
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
+use etcd_proto::load::Space;
 
 /// Key and record counts of the whole key index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use super::key_entry::{Slot, Write};
 use super::keys::Keys;
 use super::live::Live;
 use super::node::{Effect, Leaf, Limits};
-use crate::types::revision::Revision;
+use etcd_base::types::revision::Revision;
 
 /// Max keys in a leaf: a deletion marks each with one bit.
 pub(super) const MAX_KEYS: usize = u64::BITS as usize;

@@ -11,10 +11,10 @@ use proptest::sample::Index as Fraction;
 use super::bulk::BulkLoader;
 use super::node::{Limits, Node};
 use super::{Index, KeyMeta, Root, model};
-use crate::proto::load::Space;
-use crate::state::proptest_config;
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
+use etcd_proto::load::Space;
+use etcd_test_support::proptest_config;
 
 /// Generates keys: realistic paths, short keys that collide, extend each other and end in 0x00 or
 /// 0xff, and now and then a very long key.

@@ -7,8 +7,8 @@ use super::key_entry::Write;
 use super::node::{Child, Inner, Limits, Node};
 use super::root::{Root, Totals, bounds};
 use super::{KeyMeta, Step, compact};
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
 
 /// A compaction step ends after dropping this many records, even if it has swept only a few leaves.
 const MAX_DROPPED_PER_STEP: usize = 16 * 1024;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::encoding::encoded_len_varint;
 
-use crate::state::mvcc::index::KeyMeta;
+use crate::mvcc::index::KeyMeta;
 
 /// The size of the buffers. The allocator reuses these, whereas it returns one buffer for a whole
 /// response to the kernel, and the next response would fault every page in again.
@@ -109,9 +109,9 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::proto::etcdserverpb::RangeResponse;
-    use crate::proto::mvccpb::KeyValue;
-    use crate::types::revision::Revision;
+    use etcd_base::types::revision::Revision;
+    use etcd_proto::etcdserverpb::RangeResponse;
+    use etcd_proto::mvccpb::KeyValue;
 
     #[test]
     fn keys_and_records_of_any_size_are_encoded_as_prost_does() {

@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::state::mvcc::index::Root;
-use crate::types::range::KeyRange;
+use crate::mvcc::index::Root;
+use etcd_base::types::range::KeyRange;
 
 /// Lists that can be in progress together before one of them must walk its range again.
 const MAX_PAGES: usize = 64;
@@ -22,7 +22,7 @@ const MAX_BOUND_BYTES: usize = 4 << 10;
 /// Counts of key ranges at fixed revisions, oldest first. They never become stale, because the past
 /// does not change.
 #[derive(Debug, Default)]
-pub(in crate::state) struct PageCounts {
+pub(crate) struct PageCounts {
     pages: Mutex<VecDeque<Page>>,
 }
 

@@ -1,8 +1,8 @@
 //! Tests of `HashKV`. The expected hashes were computed by etcd 3.5.16 for the same requests.
 
-use crate::proto::etcdserverpb::PutRequest;
-use crate::state::ReadError;
-use crate::state::tests::support::{Store, delete, op_delete, op_put, put, then};
+use crate::ReadError;
+use crate::tests::support::{Store, delete, op_delete, op_put, put, then};
+use etcd_proto::etcdserverpb::PutRequest;
 
 fn filled() -> Store {
     let mut store = Store::new();

@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 
-use crate::proto::etcdserverpb::{
+use crate::tests::support::{Store, delete, entry, op_delete, op_put, put, then};
+use crate::tests::transfer::receive;
+use crate::{AppliedHash, Entry, Payload};
+use etcd_base::types::ids::MemberId;
+use etcd_proto::etcdserverpb::{
     AlarmRequest, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
-use crate::proto::internal::request::Op;
-use crate::state::tests::support::{Store, delete, entry, op_delete, op_put, put, then};
-use crate::state::tests::transfer::receive;
-use crate::state::{AppliedHash, Entry, Payload};
-use crate::storage::engine::Space;
-use crate::types::ids::MemberId;
+use etcd_proto::internal::request::Op;
+use etcd_storage::engine::Space;
 
 /// A log with every kind of entry.
 fn log() -> Vec<Entry> {

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::proto::etcdserverpb::{CompactionRequest, RangeRequest};
-use crate::proto::internal::request::Op;
-use crate::state::tests::support::{Store, all, get, keys, pairs, put};
-use crate::state::{ApplyError, CompactionThrottle, Maintenance, Options, ReadError, Response};
+use crate::tests::support::{Store, all, get, keys, pairs, put};
+use crate::{ApplyError, CompactionThrottle, Maintenance, Options, ReadError, Response};
+use etcd_proto::etcdserverpb::{CompactionRequest, RangeRequest};
+use etcd_proto::internal::request::Op;
 
 const HOUR: Duration = Duration::from_secs(3600);
 

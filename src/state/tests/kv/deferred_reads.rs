@@ -1,13 +1,13 @@
 //! Responses that are too large to be read during apply.
 
-use crate::proto::etcdserverpb::response_op::Response as OpResponse;
-use crate::proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
-use crate::proto::internal::request::Op;
-use crate::state::apply::deferred_reads::INLINE_READ_BYTES;
-use crate::state::tests::support::{
+use crate::apply::deferred_reads::INLINE_READ_BYTES;
+use crate::tests::support::{
     Store, all, delete, keys, op_delete, op_put, op_range, op_txn, put, then,
 };
-use crate::state::{ReadError, Response};
+use crate::{ReadError, Response};
+use etcd_proto::etcdserverpb::response_op::Response as OpResponse;
+use etcd_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use etcd_proto::internal::request::Op;
 
 fn stocked() -> Store {
     let mut store = Store::new();

@@ -1,11 +1,11 @@
 //! Tests of reading past events from the MVCC store, from which watchers catch up.
 
-use crate::proto::mvccpb::Event;
-use crate::proto::mvccpb::event::EventType;
-use crate::state::ReadError;
-use crate::state::reader::{Limits, Page};
-use crate::state::tests::support::{Store, delete, op_delete, op_put, put, then};
-use crate::types::range::KeyRange;
+use crate::ReadError;
+use crate::reader::{Limits, Page};
+use crate::tests::support::{Store, delete, op_delete, op_put, put, then};
+use etcd_base::types::range::KeyRange;
+use etcd_proto::mvccpb::Event;
+use etcd_proto::mvccpb::event::EventType;
 
 fn everything() -> KeyRange {
     KeyRange::From("\0".into())
@@ -17,7 +17,7 @@ fn changes_of(page: &Page) -> Vec<String> {
         let sign = if event.r#type == EventType::Delete as i32 { "-" } else { "+" };
         format!("{sign}{}", String::from_utf8_lossy(&event.kv.as_ref().unwrap().key))
     };
-    let line = |one: &std::sync::Arc<crate::state::mvcc::recent_events::RevisionEvents>| {
+    let line = |one: &std::sync::Arc<crate::mvcc::recent_events::RevisionEvents>| {
         let changes: Vec<_> = one.events.iter().map(change).collect();
         format!("{} {}", one.revision, changes.join(" "))
     };

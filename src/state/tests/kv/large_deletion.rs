@@ -5,19 +5,18 @@ use std::time::Duration;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::proto::etcdserverpb::{
+use crate::apply::deferred_reads::INLINE_READ_BYTES;
+use crate::reader::Limits;
+use crate::tests::support::{Store, all, delete, op_delete, op_put, op_range, put, then, updates};
+use crate::tests::transfer::{check_counters, dump, receive};
+use crate::{Maintenance, Options, Response};
+use etcd_base::tasks::Supervisor;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
-use crate::proto::internal::request::Op;
-use crate::state::apply::deferred_reads::INLINE_READ_BYTES;
-use crate::state::reader::Limits;
-use crate::state::tests::support::{
-    Store, all, delete, op_delete, op_put, op_range, put, then, updates,
-};
-use crate::state::tests::transfer::{check_counters, dump, receive};
-use crate::state::{Maintenance, Options, Response, proptest_config};
-use crate::tasks::Supervisor;
-use crate::types::range::KeyRange;
+use etcd_proto::internal::request::Op;
+use etcd_test_support::proptest_config;
 
 /// Generates the requests of one Raft entry, on enough keys to fill several leaves of the index.
 fn requests() -> impl Strategy<Value = Vec<Op>> {

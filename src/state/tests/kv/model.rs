@@ -6,14 +6,15 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use crate::proto::etcdserverpb::range_request::SortOrder;
-use crate::proto::etcdserverpb::{PutRequest, RangeRequest};
-use crate::proto::mvccpb::KeyValue;
-use crate::state::reader::Limits;
-use crate::state::tests::support::{Store, all, delete, op_delete, op_put, put, then};
-use crate::state::tests::transfer::check_counters;
-use crate::state::{Options, ReadError, proptest_config};
-use crate::types::range::KeyRange;
+use crate::reader::Limits;
+use crate::tests::support::{Store, all, delete, op_delete, op_put, put, then};
+use crate::tests::transfer::check_counters;
+use crate::{Options, ReadError};
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::range_request::SortOrder;
+use etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
+use etcd_proto::mvccpb::KeyValue;
+use etcd_test_support::proptest_config;
 
 #[derive(Clone, Debug)]
 enum Write {

@@ -1,9 +1,9 @@
 //! Put and delete: revisions, versions, previous values and errors.
 
-use crate::proto::etcdserverpb::PutRequest;
-use crate::proto::internal::request::Op;
-use crate::state::tests::support::{Store, all, delete, keys, put};
-use crate::state::{ApplyError, Payload};
+use crate::tests::support::{Store, all, delete, keys, put};
+use crate::{ApplyError, Payload};
+use etcd_proto::etcdserverpb::PutRequest;
+use etcd_proto::internal::request::Op;
 
 #[test]
 fn a_put_advances_revision_and_version_even_when_nothing_changes() {
@@ -78,12 +78,12 @@ fn a_deletion_of_many_keys_is_one_revision() {
     for key in ["a", "b", "c", "d"] {
         store.put(key, key);
     }
-    let outcome = store.run(Op::DeleteRange(crate::proto::etcdserverpb::DeleteRangeRequest {
+    let outcome = store.run(Op::DeleteRange(etcd_proto::etcdserverpb::DeleteRangeRequest {
         prev_kv: true,
         ..delete("b", "d")
     }));
     assert_eq!(outcome.revision, 6);
-    let crate::state::Response::DeleteRange(response) = outcome.result.unwrap() else { panic!() };
+    let crate::Response::DeleteRange(response) = outcome.result.unwrap() else { panic!() };
     assert_eq!((response.deleted, keys(&response.prev_kvs)), (2, "b c".into()));
     assert_eq!(keys(&store.contents()), "a d");
     let events = store.reader.events().since(6).unwrap();
@@ -131,9 +131,7 @@ fn requests_of_one_batch_see_each_other_and_have_revisions_of_their_own() {
     let revisions: Vec<_> = outcomes.iter().map(|outcome| outcome.revision).collect();
     assert_eq!(revisions, [2, 3, 3, 4, 5]);
     assert_eq!(outcomes[2].result, Err(ApplyError::LeaseNotFound));
-    let crate::state::Response::Put(second) = outcomes[1].result.as_ref().unwrap() else {
-        panic!()
-    };
+    let crate::Response::Put(second) = outcomes[1].result.as_ref().unwrap() else { panic!() };
     assert_eq!(second.prev_kv.as_ref().unwrap().value, "1");
     let events = store.reader.events().since(2).unwrap();
     assert_eq!(events.iter().map(|one| one.revision).collect::<Vec<_>>(), [2, 3, 4, 5]);
@@ -145,8 +143,8 @@ fn blank_and_membership_entries_move_no_revision() {
     let mut store = Store::new();
     store.put("k", "v");
     let entries = vec![
-        crate::state::Entry { log_id: "x".into(), index: 2, payload: Payload::Blank },
-        crate::state::Entry {
+        crate::Entry { log_id: "x".into(), index: 2, payload: Payload::Blank },
+        crate::Entry {
             log_id: "y".into(),
             index: 3,
             payload: Payload::Membership { record: "members".into(), members: vec![] },
@@ -162,9 +160,9 @@ fn blank_and_membership_entries_move_no_revision() {
 #[test]
 fn an_entry_without_an_operation_is_refused() {
     let mut store = Store::new();
-    let mut entry = crate::state::tests::support::entry(1, vec![]);
-    let batch = crate::proto::internal::ProposalBatch {
-        requests: vec![crate::proto::internal::Request::default()],
+    let mut entry = crate::tests::support::entry(1, vec![]);
+    let batch = etcd_proto::internal::ProposalBatch {
+        requests: vec![etcd_proto::internal::Request::default()],
         ..Default::default()
     };
     entry.payload = Payload::Batch(std::sync::Arc::new(batch));

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::{RangeRequest, RangeResponse};
-use crate::state::ReadError;
-use crate::state::reader::{Candidate, Change, Choice, RangeResult};
-use crate::state::tests::support::{Store, all, get, keys, pairs, range, updates};
-use crate::types::revision::Revision;
+use crate::ReadError;
+use crate::reader::{Candidate, Change, Choice, RangeResult};
+use crate::tests::support::{Store, all, get, keys, pairs, range, updates};
+use etcd_base::types::revision::Revision;
+use etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 /// Five keys whose orders by version, creation, change and value all differ.
 fn store() -> Store {
@@ -147,14 +147,14 @@ fn filters_are_inclusive_and_come_before_the_limit() {
 fn keys_only_leaves_out_the_value_and_nothing_else() {
     let mut store = Store::new();
     store.grant(7);
-    let leased = crate::state::tests::support::put("k", "secret");
-    store.try_put(crate::proto::etcdserverpb::PutRequest { lease: 7, ..leased }).unwrap();
+    let leased = crate::tests::support::put("k", "secret");
+    store.try_put(etcd_proto::etcdserverpb::PutRequest { lease: 7, ..leased }).unwrap();
     let full = store.get("k").unwrap();
     store.put("k", "other");
     store.put("j", "a");
     let only = |revision| RangeRequest { keys_only: true, revision, ..all() };
     let old = store.reader.range(&only(2)).unwrap().kvs.pop().unwrap();
-    assert_eq!(old, crate::proto::mvccpb::KeyValue { value: "".into(), ..full });
+    assert_eq!(old, etcd_proto::mvccpb::KeyValue { value: "".into(), ..full });
     let by_value = RangeRequest { sort_target: SortTarget::Value as i32, ..only(0) };
     let found = store.reader.range(&by_value).unwrap().kvs;
     assert_eq!(pairs(&found), [("j".into(), "".into()), ("k".into(), "".into())]);

@@ -1,18 +1,18 @@
 //! Transactions: comparisons, order of operations, headers, errors and nesting.
 
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::request_op::Request as OpRequest;
-use crate::proto::etcdserverpb::response_op::Response as OpResponse;
-use crate::proto::etcdserverpb::{
+use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd_proto::etcdserverpb::request_op::Request as OpRequest;
+use etcd_proto::etcdserverpb::response_op::Response as OpResponse;
+use etcd_proto::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest,
 };
 
-use crate::state::tests::support::{
+use crate::tests::support::{
     Store, all, delete, get, inner_revision, keys, op_delete, op_put, op_range, op_txn, put, range,
     then,
 };
-use crate::state::{ApplyError, ReadError};
-use crate::types::range::KeyRange;
+use crate::{ApplyError, ReadError};
+use etcd_base::types::range::KeyRange;
 
 fn compare(key: &str, result: CompareResult, target: CompareTarget, with: TargetUnion) -> Compare {
     Compare {

@@ -10,19 +10,20 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use prost::Message;
 
-use crate::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
-use crate::proto::internal::TrimV2;
-use crate::proto::internal::request::Op;
-use crate::proto::load::{
+use crate::ReadError;
+use crate::mvcc::record;
+use crate::tests::support::{Store, all, put, updates};
+use crate::tests::transfer::{keep, receive};
+use crate::usage::Aggregator;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
+use etcd_proto::internal::TrimV2;
+use etcd_proto::internal::request::Op;
+use etcd_proto::load::{
     KeyUsage, ListEntry, ListRequest, PrefixUsage, Space, UsageRequest, UsageResponse,
 };
-use crate::proto::mvccpb::KeyValue;
-use crate::state::mvcc::record;
-use crate::state::tests::support::{Store, all, put, updates};
-use crate::state::tests::transfer::{keep, receive};
-use crate::state::usage::Aggregator;
-use crate::state::{ReadError, proptest_config};
-use crate::types::range::KeyRange;
+use etcd_proto::mvccpb::KeyValue;
+use etcd_test_support::proptest_config;
 
 static EVERYTHING: [KeyRange; 1] = [KeyRange::From(Bytes::new())];
 

@@ -1,10 +1,10 @@
 //! Tests of trims, which compact only the history of the v2 API's keys.
 
-use crate::proto::etcdserverpb::RangeRequest;
-use crate::proto::internal::TrimV2;
-use crate::proto::internal::request::Op;
-use crate::state::Maintenance;
-use crate::state::tests::support::{Store, all, pairs, put};
+use crate::Maintenance;
+use crate::tests::support::{Store, all, pairs, put};
+use etcd_proto::etcdserverpb::RangeRequest;
+use etcd_proto::internal::TrimV2;
+use etcd_proto::internal::request::Op;
 
 /// v3 keys that sort immediately before and after the v2 prefix.
 const NEIGHBOURS: [&str; 2] = ["/_etcd/v2", "/_etcd/v20"];

@@ -5,18 +5,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use fastrand::Rng;
 
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::request_op::Request as OpRequest;
-use crate::proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
-use crate::proto::internal::request::Op;
-use crate::proto::load::Limit;
-use crate::state::ApplyError;
-use crate::state::limits::Exceeded;
-use crate::state::tests::support::{
-    Store, delete, op_delete, op_put, op_txn, prefix_subject, put, quota,
-};
-use crate::state::tests::transfer::receive;
-use crate::types::range::KeyRange;
+use crate::ApplyError;
+use crate::limits::Exceeded;
+use crate::tests::support::{Store, delete, op_delete, op_put, op_txn, prefix_subject, put, quota};
+use crate::tests::transfer::receive;
+use etcd_base::types::range::KeyRange;
+use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd_proto::etcdserverpb::request_op::Request as OpRequest;
+use etcd_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use etcd_proto::internal::request::Op;
+use etcd_proto::load::Limit;
 
 const STEPS: usize = 3000;
 

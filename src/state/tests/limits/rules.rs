@@ -1,19 +1,19 @@
 //! Who may set limits, which are valid, whom quotas spare, and how limits are stored.
 
-use crate::proto::etcdserverpb::{AlarmType, AuthUserGrantRoleRequest};
-use crate::proto::internal::MemberAttributes;
-use crate::proto::internal::request::Op;
-use crate::proto::load::subject::Kind;
-use crate::proto::load::{Limit, Subject};
-use crate::state::auth::{Auth, Caller};
-use crate::state::limits::{LimitError, MAX_LIMITS};
-use crate::state::membership::LIMITS_LEVEL;
-use crate::state::tests::auth::{store_with_auth, user};
-use crate::state::tests::support::{Store, prefix_subject, put, quota};
-use crate::state::tests::transfer::receive;
-use crate::state::{ApplyError, Response};
-use crate::storage::engine::Space;
-use crate::types::ids::MemberId;
+use crate::auth::{Auth, Caller};
+use crate::limits::{LimitError, MAX_LIMITS};
+use crate::membership::LIMITS_LEVEL;
+use crate::tests::auth::{store_with_auth, user};
+use crate::tests::support::{Store, prefix_subject, put, quota};
+use crate::tests::transfer::receive;
+use crate::{ApplyError, Response};
+use etcd_base::types::ids::MemberId;
+use etcd_proto::etcdserverpb::{AlarmType, AuthUserGrantRoleRequest};
+use etcd_proto::internal::MemberAttributes;
+use etcd_proto::internal::request::Op;
+use etcd_proto::load::subject::Kind;
+use etcd_proto::load::{Limit, Subject};
+use etcd_storage::engine::Space;
 
 fn rate(kind: Kind) -> Limit {
     let subject = Some(Subject { kind: Some(kind) });

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::proto::internal::TrimV2;
-use crate::proto::internal::request::Op;
-use crate::proto::mvccpb::KeyValue;
-use crate::state::mvcc::rebuild_index::Origin;
-use crate::state::persistence::load::Loaded;
-use crate::state::tests::support::{Store, op_put, put, then, updates};
-use crate::state::{CompactionThrottle, Options};
-use crate::tasks::Supervisor;
+use crate::mvcc::rebuild_index::Origin;
+use crate::persistence::load::Loaded;
+use crate::tests::support::{Store, op_put, put, then, updates};
+use crate::{CompactionThrottle, Options};
+use etcd_base::tasks::Supervisor;
+use etcd_proto::internal::TrimV2;
+use etcd_proto::internal::request::Op;
+use etcd_proto::mvccpb::KeyValue;
 
 const INTERVAL: u64 = 10;
 

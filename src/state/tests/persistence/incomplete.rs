@@ -2,10 +2,10 @@
 
 use std::ops::Bound;
 
-use crate::proto::etcdserverpb::PutRequest;
-use crate::state::tests::support::{Store, put};
-use crate::storage::engine::{Engine, Space};
-use crate::types::revision::Revision;
+use crate::tests::support::{Store, put};
+use etcd_base::types::revision::Revision;
+use etcd_proto::etcdserverpb::PutRequest;
+use etcd_storage::engine::{Engine, Space};
 
 fn store() -> Store {
     let mut store = Store::new();

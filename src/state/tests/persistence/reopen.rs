@@ -1,10 +1,10 @@
 //! Restarts: the state after is the state before, from records alone or with an index checkpoint.
 
-use crate::proto::etcdserverpb::PutRequest;
-use crate::proto::internal::request::Op;
-use crate::proto::mvccpb::KeyValue;
-use crate::state::tests::support::{Store, delete, entry, log_id, op_delete, op_put, put, then};
-use crate::state::{Maintenance, Options, StateError};
+use crate::tests::support::{Store, delete, entry, log_id, op_delete, op_put, put, then};
+use crate::{Maintenance, Options, StateError};
+use etcd_proto::etcdserverpb::PutRequest;
+use etcd_proto::internal::request::Op;
+use etcd_proto::mvccpb::KeyValue;
 
 /// Everything observable about a store, for comparing it before and after a restart.
 fn dump(store: &Store) -> (i64, i64, Vec<KeyValue>, (u64, u64), u32, u64) {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::proto::etcdserverpb::CompactionRequest;
-use crate::proto::internal::request::Op;
-use crate::state::tests::support::{Store, all, put, updates};
-use crate::state::{Maintenance, Options};
-use crate::tasks::Supervisor;
+use crate::tests::support::{Store, all, put, updates};
+use crate::{Maintenance, Options};
+use etcd_base::tasks::Supervisor;
+use etcd_proto::etcdserverpb::CompactionRequest;
+use etcd_proto::internal::request::Op;
 
 const LONG: Duration = Duration::from_secs(60);
 

@@ -1,12 +1,12 @@
 //! Installing a snapshot from another member while readers continue.
 
-use crate::proto::etcdserverpb::{CompactionRequest, RangeRequest};
-use crate::proto::internal::request::Op;
-use crate::state::lease::LeaseEvent;
-use crate::state::tests::support::{Store, all, entry, keys, log_id, put};
-use crate::state::tests::transfer::{chunks, dump, fill, receive};
-use crate::state::{Maintenance, ReadError};
-use crate::types::ids::LeaseId;
+use crate::lease::LeaseEvent;
+use crate::tests::support::{Store, all, entry, keys, log_id, put};
+use crate::tests::transfer::{chunks, dump, fill, receive};
+use crate::{Maintenance, ReadError};
+use etcd_base::types::ids::LeaseId;
+use etcd_proto::etcdserverpb::{CompactionRequest, RangeRequest};
+use etcd_proto::internal::request::Op;
 
 /// Builds two stores from the same Raft log: one that lags, and one that is ahead of it.
 fn behind_and_ahead() -> (Store, Store) {

@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 
-use crate::state::snapshot::chunk;
-use crate::state::snapshot::chunk::{Builder, TARGET, Totals};
-use crate::state::tests::support::{Store, log_id};
-use crate::state::tests::transfer::{
+use crate::snapshot::chunk;
+use crate::snapshot::chunk::{Builder, TARGET, Totals};
+use crate::tests::support::{Store, log_id};
+use crate::tests::transfer::{
     LARGE, check_counters, chunks, dump, fill, keep, receive, receiver, try_receive,
 };
-use crate::state::{ChunkOutcome, ReceiveError};
-use crate::storage::engine::Space;
-use crate::types::revision::Revision;
+use crate::{ChunkOutcome, ReceiveError};
+use etcd_base::types::revision::Revision;
+use etcd_storage::engine::Space;
 
 fn filled() -> Store {
     let mut store = Store::new();

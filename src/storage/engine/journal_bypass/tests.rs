@@ -3,8 +3,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::*;
-use crate::storage::engine::{Batch, Options, View};
-use crate::storage::fjall_workarounds::journal;
+use crate::engine::{Batch, Options, View};
+use crate::fjall_workarounds::journal;
 
 /// With four such records a batch is large enough for a small store.
 const RECORD_BYTES: usize = 1 << 20;

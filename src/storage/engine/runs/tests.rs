@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::storage::engine::{Options, View};
+use crate::engine::{Options, View};
 
 /// The keys `[first]` to `[first + count - 1]`, each its own value, in chunks of three.
 struct Numbers {
@@ -20,13 +20,6 @@ impl Run for Numbers {
 
     fn chunk(&self, positions: Range<u64>) -> Vec<Pair> {
         positions.take(3).map(|position| (self.key(position), self.key(position))).collect()
-    }
-}
-
-impl Engine {
-    /// Runs `work` while nothing is committed. Its argument writes the next chunk of a run.
-    pub(crate) fn without_commits<T>(&self, work: impl FnOnce(&dyn Fn()) -> T) -> T {
-        self.inner.pending.exclusively(|| work(&|| assert!(self.write_chunk().unwrap())))
     }
 }
 

@@ -3,8 +3,8 @@
 use std::fs;
 
 use super::*;
-use crate::storage::engine::{Engine, Options};
-use crate::storage::keyspace::Space;
+use crate::engine::{Engine, Options};
+use crate::keyspace::Space;
 
 /// Writes 20 batches of two keys each. Returns the journal's path and the offset at which its
 /// batches end.

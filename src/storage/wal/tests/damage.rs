@@ -11,11 +11,11 @@ use fastrand::Rng;
 
 use super::disk::{Plan, TestDisk};
 use super::{Image, append, entry, open, open_with, pos, purge, small, take, truncate, vote};
-use crate::storage::wal::frame;
-use crate::storage::wal::frame::Head;
-use crate::storage::wal::header::{BLOCK, Header};
-use crate::storage::wal::recover::{Opened, recover};
-use crate::storage::wal::{Frame, LogPos, WalError, WalOptions, read};
+use crate::wal::frame;
+use crate::wal::frame::Head;
+use crate::wal::header::{BLOCK, Header};
+use crate::wal::recover::{Opened, recover};
+use crate::wal::{Frame, LogPos, WalError, WalOptions, read};
 
 fn put(image: &Image, dir: &Path) {
     let present = take(dir);

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::disk::{Plan, Step, TestDisk};
 use super::{append, entry, open, pos, purge, small, vote};
-use crate::storage::wal::{Wal, WalError, WalOptions};
+use crate::wal::{Wal, WalError, WalOptions};
 
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;

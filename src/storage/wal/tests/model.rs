@@ -10,7 +10,7 @@ use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
 
 use super::{append, append_here, entry, open, pos, purge, take, truncate, vote};
-use crate::storage::wal::{Frame, Inspection, LogPos, Wal};
+use crate::wal::{Frame, Inspection, LogPos, Wal};
 
 /// One WAL call. Indexes are relative to the log range, so they stay valid when proptest shrinks.
 #[derive(Clone, Debug)]
@@ -149,7 +149,7 @@ fn config() -> ProptestConfig {
 proptest! {
     #![proptest_config(config())]
 
-    /// After changing the WAL, run more cases: `WAL_MODEL_SEEDS=400 cargo test --lib the_log_agrees`.
+    /// After changing the WAL, run more cases: `WAL_MODEL_SEEDS=400 cargo test -p etcd-storage the_log_agrees`.
     #[test]
     fn the_log_agrees_with_a_map(steps in vec(step(), 1..340)) {
         run(steps);

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use super::{entry, id, small};
-use crate::storage::wal::disk::{Disk, DiskFile, RealDisk};
-use crate::storage::wal::stepped::Stepper;
-use crate::storage::wal::{Frame, Wal};
+use crate::wal::disk::{Disk, DiskFile, RealDisk};
+use crate::wal::stepped::Stepper;
+use crate::wal::{Frame, Wal};
 
 /// A file's synced contents, and the writes since.
 struct Content {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::disk::{Plan, TestDisk};
 use super::{append, done, entry, open, open_with, pos, purge, small, take, truncate, vote};
-use crate::storage::wal::{Frame, Wal, WalError, WalOptions};
+use crate::wal::{Frame, Wal, WalError, WalOptions};
 
 fn entries(range: std::ops::Range<u64>) -> Vec<Frame> {
     range.map(|index| entry(index, 1, 300)).collect()
@@ -305,7 +305,7 @@ fn copied_and_uncopied_payloads_of_one_write_read_back() {
     let dir = tempfile::tempdir().unwrap();
     let options = || WalOptions { segment_bytes: 256 << 10, ..small() };
     let (wal, _) = open_with(dir.path(), options()).unwrap();
-    let limit = crate::storage::wal::writer::UNCOPIED_PAYLOAD;
+    let limit = crate::wal::writer::UNCOPIED_PAYLOAD;
     let sizes = [limit, 0, limit - 1, limit + 1, limit + 2, 7, 3 * limit, limit];
     let frames: Vec<Frame> = (0..).zip(sizes).map(|(index, size)| entry(index, 1, size)).collect();
     append(&wal, frames.clone()).unwrap();

@@ -9,7 +9,7 @@ use fastrand::Rng;
 use tonic::{Response, Status};
 
 use super::operation::{Action, Operation, Outcome};
-use super::recording::{History, LastRead, Reply, choose, delete, get, put, swap};
+use super::recording::{History, LastRead, Reply, choose, delete, get, swap, write};
 use super::workload::{KEYS, Shared};
 use crate::support::cluster::retrying::RetryingClient;
 use crate::support::random::RngExt;
@@ -77,7 +77,7 @@ impl Worker {
         Ok(match action {
             Action::Get => Reply::of_get(kv.range(get(&name)).await?.get_ref(), seen),
             Action::Put(value) => {
-                let response = kv.put(put(&name, value)).await?.into_inner();
+                let response = kv.put(write(&name, value)).await?.into_inner();
                 Reply::of_put(value, response.header.unwrap().revision)
             }
             Action::Delete => {

@@ -1,16 +1,13 @@
 //! Runs concurrent clients on all members and checks that their history is linearizable.
 
-mod checker;
 mod client;
-mod operation;
-mod recording;
 mod report;
 mod watcher;
 mod workload;
 
 pub(super) use workload::{PACE, Workload};
 
-use etcd::proto::etcdserverpb;
+use etcd_test_support::linearizability::{checker, operation, recording};
 
 use crate::support::cluster::{Cluster, Plan};
 

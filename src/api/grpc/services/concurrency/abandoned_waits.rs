@@ -12,10 +12,10 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
-use crate::consensus::{ProposeError, Proposer};
-use crate::proto::internal::request::Op;
-use crate::state::lock_queue::{Attempt, Claim};
-use crate::tasks::{Stage, Supervisor};
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_consensus::{ProposeError, Proposer};
+use etcd_proto::internal::request::Op;
+use etcd_state::lock_queue::{Attempt, Claim};
 
 const MAX_CONCURRENT: usize = 256;
 /// The pause before a failed deletion is proposed again.

@@ -8,15 +8,15 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::api::backend::Backend;
-use crate::api::errors;
-use crate::api::grpc::Shared;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::propose::{mismatch, propose};
-use crate::consensus::ProposeError;
-use crate::proto::internal::request::Op;
-use crate::state::Outcome;
-use crate::state::lock_queue::{Attempt, Revisions};
+use crate::backend::Backend;
+use crate::errors;
+use crate::grpc::Shared;
+use crate::grpc::identity::CallCredentials;
+use crate::grpc::propose::{mismatch, propose};
+use etcd_consensus::ProposeError;
+use etcd_proto::internal::request::Op;
+use etcd_state::Outcome;
+use etcd_state::lock_queue::{Attempt, Revisions};
 
 /// When a lock or election call arrived, and its key's revisions on this member at that time.
 pub(crate) struct Arrival {
@@ -41,7 +41,7 @@ impl Arrival {
     }
 }
 
-/// Proposes a transaction of [`crate::state::lock_queue`]. Returns the revision of the response and the result.
+/// Proposes a transaction of [`etcd_state::lock_queue`]. Returns the revision of the response and the result.
 pub(crate) async fn attempt(
     shared: Arc<Shared>,
     credentials: CallCredentials,

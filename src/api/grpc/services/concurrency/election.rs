@@ -7,16 +7,16 @@ use tonic::Status;
 use super::conditional_write::change;
 use super::observe_leader::oldest;
 use super::queue::{Waiter, lease_or_new};
-use crate::api::grpc::Shared;
-use crate::api::grpc::call::WaitingCaller;
-use crate::api::grpc::identity::{CallCredentials, LongLivedCaller};
-use crate::api::{errors, header};
-use crate::proto::etcdserverpb::PutRequest;
-use crate::proto::v3electionpb::{
+use crate::grpc::Shared;
+use crate::grpc::call::WaitingCaller;
+use crate::grpc::identity::{CallCredentials, LongLivedCaller};
+use crate::{errors, header};
+use etcd_proto::etcdserverpb::PutRequest;
+use etcd_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
-use crate::state::lock_queue::{self, Claim, keys_of};
+use etcd_state::lock_queue::{self, Claim, keys_of};
 
 pub(crate) async fn campaign(
     caller: WaitingCaller,

@@ -6,15 +6,15 @@ use tonic::{Code, Status};
 
 use super::conditional_write::change;
 use super::queue::Waiter;
-use crate::api::grpc::Shared;
-use crate::api::grpc::call::WaitingCaller;
-use crate::api::grpc::identity::CallCredentials;
-use crate::api::grpc::propose::decide;
-use crate::api::{errors, header};
-use crate::proto::etcdserverpb::DeleteRangeRequest;
-use crate::proto::internal::request::Op;
-use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use crate::state::lock_queue;
+use crate::grpc::Shared;
+use crate::grpc::call::WaitingCaller;
+use crate::grpc::identity::CallCredentials;
+use crate::grpc::propose::decide;
+use crate::{errors, header};
+use etcd_proto::etcdserverpb::DeleteRangeRequest;
+use etcd_proto::internal::request::Op;
+use etcd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use etcd_state::lock_queue;
 
 pub(crate) async fn lock(
     caller: WaitingCaller,

@@ -10,21 +10,21 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::queue::{MAX_INLINE_KEYS, WAITER_BYTES, reading};
-use crate::api::grpc::Shared;
-use crate::api::grpc::call::WaitingCaller;
-use crate::api::grpc::identity::LongLivedCaller;
-use crate::api::{errors, header};
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::watch_create_request::FilterType;
-use crate::proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
-use crate::proto::mvccpb::event::EventType;
-use crate::proto::mvccpb::{Event, KeyValue};
-use crate::proto::v3electionpb::{LeaderRequest, LeaderResponse};
-use crate::state::lock_queue::{bounds, keys_of};
-use crate::state::{ReadError, Reader};
-use crate::transport::Charge;
-use crate::types::range::KeyRange;
-use crate::watch::WatchStream;
+use crate::grpc::Shared;
+use crate::grpc::call::WaitingCaller;
+use crate::grpc::identity::LongLivedCaller;
+use crate::{errors, header};
+use etcd_base::types::range::KeyRange;
+use etcd_net::transport::Charge;
+use etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd_proto::etcdserverpb::watch_create_request::FilterType;
+use etcd_proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
+use etcd_proto::mvccpb::event::EventType;
+use etcd_proto::mvccpb::{Event, KeyValue};
+use etcd_proto::v3electionpb::{LeaderRequest, LeaderResponse};
+use etcd_state::lock_queue::{bounds, keys_of};
+use etcd_state::{ReadError, Reader};
+use etcd_watch::WatchStream;
 
 /// The most bytes read from an old revision to find the election's leader at that time.
 const MAX_HISTORY_BYTES: usize = 2 << 20;

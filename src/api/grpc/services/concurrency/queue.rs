@@ -3,7 +3,7 @@
 //!
 //! A waiter watches two keys: its immediate predecessor, so that a release wakes few waiters, and
 //! its own, which is deleted when its lease expires. It runs as a future in its connection's task.
-//! [`crate::state::lock_queue`] has the transactions, and explains why they are safe even when
+//! [`etcd_state::lock_queue`] has the transactions, and explains why they are safe even when
 //! applied late.
 
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use tonic::Status;
 
 use super::abandoned_waits::{AbandonedWait, KeyUse, PendingWrite};
 use super::conditional_write::{Arrival, attempt};
-use crate::api::errors;
-use crate::api::grpc::Shared;
-use crate::api::grpc::call::WaitingCaller;
-use crate::api::grpc::identity::{CallCredentials, LongLivedCaller};
-use crate::api::grpc::services::lease;
-use crate::proto::etcdserverpb::watch_create_request::FilterType;
-use crate::proto::etcdserverpb::{LeaseGrantRequest, WatchCreateRequest};
-use crate::state::Demand;
-use crate::state::lock_queue::{Attempt, Claim, Position, bounds, keys_of};
-use crate::transport::Charge;
-use crate::types::range::KeyRange;
+use crate::errors;
+use crate::grpc::Shared;
+use crate::grpc::call::WaitingCaller;
+use crate::grpc::identity::{CallCredentials, LongLivedCaller};
+use crate::grpc::services::lease;
+use etcd_base::types::range::KeyRange;
+use etcd_net::transport::Charge;
+use etcd_proto::etcdserverpb::watch_create_request::FilterType;
+use etcd_proto::etcdserverpb::{LeaseGrantRequest, WatchCreateRequest};
+use etcd_state::Demand;
+use etcd_state::lock_queue::{Attempt, Claim, Position, bounds, keys_of};
 
 /// The TTL, in seconds, of the lease granted to a caller without one. As in etcd it is not renewed.
 const DEFAULT_TTL: i64 = 60;

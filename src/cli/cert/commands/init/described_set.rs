@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use crate::certs::{CertError, INSECURE, Leaf, Pki, Purpose, Step, check_name};
-use crate::cli::cert::command::Args;
-use crate::cli::cert::commands::issue;
-use crate::cli::cert::context;
-use crate::cli::cert::report::CommandError;
-use crate::config::yaml::{self, Content, Node};
-use crate::types::duration::parse_ttl;
+use crate::cert::command::Args;
+use crate::cert::commands::issue;
+use crate::cert::context;
+use crate::cert::report::CommandError;
+use etcd_base::types::duration::parse_ttl;
+use etcd_config::yaml::{self, Content, Node};
+use etcd_pki::certs::{CertError, INSECURE, Leaf, Pki, Purpose, Step, check_name};
 
 /// The contents of a `--set` file; empty without that flag.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::cli::cert) struct Set {
+pub(crate) struct Set {
     /// Whether the name of every generated certificate and key file ends in `.insecure`.
-    pub(in crate::cli::cert) insecure: bool,
-    pub(in crate::cli::cert) ca_ttl: Option<Duration>,
-    pub(in crate::cli::cert) leaf_ttl: Option<Duration>,
+    pub(crate) insecure: bool,
+    pub(crate) ca_ttl: Option<Duration>,
+    pub(crate) leaf_ttl: Option<Duration>,
     /// Member names, each with its additional SANs.
     members: Vec<(String, Vec<String>)>,
     clients: Vec<String>,
@@ -26,7 +26,7 @@ pub(in crate::cli::cert) struct Set {
 
 impl Set {
     /// Reads the file that `--set` names. Errors name the line.
-    pub(in crate::cli::cert) fn of(args: &Args) -> Result<Self, CommandError> {
+    pub(crate) fn of(args: &Args) -> Result<Self, CommandError> {
         let Some(path) = args.get(&super::SET) else { return Ok(Self::default()) };
         let text = std::fs::read_to_string(context::absolute(path)?)
             .map_err(|error| CommandError::Failed(format!("cannot read {path}: {error}")))?;
@@ -37,7 +37,7 @@ impl Set {
             .map_err(|(line, why)| CommandError::Failed(format!("{path}:{line}: {why}")))
     }
 
-    pub(in crate::cli::cert) fn parse(text: &str) -> Result<Self, (usize, String)> {
+    pub(crate) fn parse(text: &str) -> Result<Self, (usize, String)> {
         let document = yaml::parse(text).map_err(|error| (error.line, error.text))?;
         let mut set = Self::default();
         for (key, line, node) in entries(&document)? {
@@ -69,7 +69,7 @@ impl Set {
     }
 
     /// Issues the certificates listed in the `--set` file, besides those `init` always creates.
-    pub(in crate::cli::cert) fn make(
+    pub(crate) fn make(
         &self,
         pki: &Pki,
         life: Duration,

@@ -4,12 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use super::{Args, CommandError, Config, Context, Report, config, context};
-use crate::certs::{Layout, Lifetimes, Pki};
-use crate::cli::cert::command::PKI_DIR;
-use crate::cli::cert::machine::new_cluster;
-use crate::config::{ClusterState, Tls};
+use crate::cert::command::PKI_DIR;
+use crate::machine::new_cluster;
+use etcd_config::{ClusterState, Tls};
+use etcd_pki::certs::{Layout, Lifetimes, Pki};
 
-pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let mut flags: Vec<_> = args.rest.iter().map(Into::into).collect();
     let dir = args.get(&PKI_DIR).filter(|_| args.is_given(&PKI_DIR));
     flags.extend(dir.map(|dir| format!("--pki-dir={dir}").into()));
@@ -22,7 +22,7 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
 }
 
 /// Makes the CA and the certificates if `config` needs files that are missing.
-pub(in crate::cli::cert) fn prepare(
+pub(crate) fn prepare(
     config: &Config,
     args: &Args,
     context: &Context,

@@ -1,33 +1,33 @@
 //! `etcd cert init`: creates the CAs and all certificates that one node needs.
 
-pub(in crate::cli::cert) mod described_set;
-pub(in crate::cli::cert) mod first_start;
+pub(crate) mod described_set;
+pub(crate) mod first_start;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::args::{Flag, flags};
-use crate::bootstrap::awaited_recovery_file;
-use crate::certs::{
+use crate::cert::command::{ADDRESS, Args, FORCE, KEY_TYPE, NOW, SAN, TTL, command, perform};
+use crate::cert::commands::init::described_set::Set;
+use crate::cert::context::{self, Context, dir_flag, root_key_advice};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use crate::machine::Machine;
+use crate::machine::settings::{
+    DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, Settings, initial_cluster, secure,
+};
+use crate::machine::{new_cluster, systemctl};
+use etcd_base::args::{Flag, flags};
+use etcd_base::types::shell::shell_word;
+use etcd_base::types::url::Url;
+use etcd_cluster::startup::awaited_recovery_file;
+use etcd_config::{self as config, Config};
+use etcd_pki::certs::{
     ADMIN, Action, Layout, Leaf, Lifetimes, Pki, Purpose, Side, Step, full_name, host_name, no_ca,
     own_names, separate_cas, write_all,
 };
-use crate::cli::cert::command::{ADDRESS, Args, FORCE, KEY_TYPE, NOW, SAN, TTL, command, perform};
-use crate::cli::cert::commands::init::described_set::Set;
-use crate::cli::cert::context::{self, Context, dir_flag, root_key_advice};
-use crate::cli::cert::machine::Machine;
-use crate::cli::cert::machine::settings::{
-    DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, Settings, initial_cluster, secure,
-};
-use crate::cli::cert::machine::{new_cluster, systemctl};
-use crate::cli::cert::report::{CommandError, Report};
-use crate::cli::command::Command;
-use crate::config::{self, Config};
-use crate::issuer::{IssuerAddress, PORT};
-use crate::types::shell::shell_word;
-use crate::types::url::Url;
+use etcd_pki::issuer::{IssuerAddress, PORT};
 
 flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE];
     CA_TTL: String = "ca-ttl", "Validity of the CAs.", placeholder("10y");
@@ -51,7 +51,7 @@ flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE];
         placeholder("URL,…");
 }
 
-pub(in crate::cli) static COMMAND: Command = Command {
+pub(crate) static COMMAND: Command = Command {
     description: "\
 Makes a root, two issuing CAs (one for servers and clients, one for members), certificates
 for this machine's server and member, and one for a first client, `admin`. The certificates are
@@ -81,7 +81,7 @@ cert init --listen-client-urls https://0.0.0.0:2379 \\
 /// How long `--now` waits for the member.
 const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&IF_NEEDED) {
         let unused = [*ADDRESS, *CA_TTL, *CONFIG_OUT, *KEY_TYPE, *NOW, *SET, *TTL];
         args.warn_of(&unused, "with --if-needed");
@@ -150,10 +150,7 @@ pub(in crate::cli::cert) fn run(args: &Args, context: &Context) -> Result<Report
 }
 
 /// Ties this machine's certificates to the member's name, if it has been given one.
-pub(in crate::cli::cert) fn mark_as_member(
-    pki: &Pki,
-    config: &Config,
-) -> Result<Vec<Step>, CommandError> {
+pub(crate) fn mark_as_member(pki: &Pki, config: &Config) -> Result<Vec<Step>, CommandError> {
     let name = &config.member.name;
     Ok(if name == "default" { Vec::new() } else { pki.mark_as_member(name)? })
 }
@@ -298,7 +295,7 @@ fn wanted(config: &Config, more: &[String]) -> [(Purpose, Vec<String>); 3] {
 }
 
 /// The host of a URL, unless it is a wildcard address or a Unix socket.
-pub(in crate::cli::cert) fn named_host(url: &Url) -> Option<String> {
+pub(crate) fn named_host(url: &Url) -> Option<String> {
     let host = url.host().trim_matches(['[', ']']);
     let everywhere = host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
     (!url.scheme.is_unix() && !host.is_empty() && !everywhere).then(|| host.to_owned())
@@ -396,7 +393,7 @@ fn report_next(
 }
 
 /// The server's TLS flags (`--cert-file` and so on) for the files that `etcd cert` created.
-pub(in crate::cli::cert) fn flags(layout: &Layout) -> Vec<String> {
+pub(crate) fn flags(layout: &Layout) -> Vec<String> {
     let mut flags = Vec::new();
     for (prefix, purpose, crl) in
         [("", Purpose::Server, "client-crl-file"), ("peer-", Purpose::Peer, "peer-crl-file")]

@@ -1,11 +1,11 @@
 //! Which members and certificates a CA rotation still waits for.
 
 use super::describe;
-use crate::certs::{CertificateInfo, Pki, Trusted, read};
-use crate::cli::cert::context::dir_flag;
-use crate::cli::cert::report::CommandError;
-use crate::issuer::{Holder, Holdings, NotYet, Reports};
-use crate::types::hex::hex;
+use crate::cert::context::dir_flag;
+use crate::cert::report::CommandError;
+use etcd_base::types::hex::hex;
+use etcd_pki::certs::{CertificateInfo, Pki, Purpose, Trusted, read};
+use etcd_pki::issuer::{Holder, Holdings, NotYet, Reports};
 
 /// The prefix of each line about a member in the list of what blocks a CA rotation.
 pub(super) const MEMBER_PREFIX: &str = "member ";
@@ -137,7 +137,7 @@ fn supersedes(new: &CertificateInfo, old: &CertificateInfo, member: &Holder) -> 
     let is_members = |info: &CertificateInfo| {
         (info.serves || info.member_mark().is_some()) && !info.is_of_issuer() && member.holds(info)
     };
-    new.stated_purpose() == old.stated_purpose() && is_members(new) && is_members(old)
+    Purpose::stated_in(new) == Purpose::stated_in(old) && is_members(new) && is_members(old)
 }
 
 /// Whether the certificate with this hex serial number was issued by a currently signing CA.

@@ -1,11 +1,11 @@
 //! Shows the certificates that new CAs renew, and holds `start` to the list that was reviewed.
 
 use super::describe;
-use crate::certs::{CertificateInfo, Phase, Pki};
-use crate::cli::cert::context::dir_flag;
-use crate::cli::cert::report::{CommandError, Report};
-use crate::types::hash::sha256;
-use crate::types::hex::hex;
+use crate::cert::context::dir_flag;
+use crate::cert::report::{CommandError, Report};
+use etcd_base::types::hash::sha256;
+use etcd_base::types::hex::hex;
+use etcd_pki::certs::{CertificateInfo, Phase, Pki};
 
 fn digest(list: &[CertificateInfo]) -> String {
     let all: Vec<u8> = list.iter().flat_map(|info| &info.der).copied().collect();

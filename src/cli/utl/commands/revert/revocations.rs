@@ -5,14 +5,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::args::{Flag, Parsed};
-use crate::certs::{Layout, RevocationList, Side};
-use crate::cli::command::failure::{ExitKind, Failure};
-use crate::cli::utl::data_dir::path;
-use crate::files::{self, Access, Reading, Replacement};
-use crate::storage::datadir::{as_owner, passed_crl_file};
-use crate::types::clock::unix_time;
-use crate::types::pki_files::DEFAULT_DIR;
+use crate::command::failure::{ExitKind, Failure};
+use crate::utl::data_dir::path;
+use etcd_base::args::{Flag, Parsed};
+use etcd_base::files::{self, Access, Reading, Replacement};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::pki_files::DEFAULT_DIR;
+use etcd_pki::certs::{Layout, RevocationList, Side};
+use etcd_storage::datadir::{as_owner, passed_crl_file};
 
 pub(super) const CLIENT_CRL_FILE: Flag<String> = Flag::new(
     "client-crl-file",

@@ -7,15 +7,15 @@ use std::io;
 
 use serde_json::{Value, json};
 
-use crate::consensus::Configuration;
-use crate::proto::etcdserverpb::compare::TargetUnion;
-use crate::proto::etcdserverpb::request_op::Request as TxnOp;
-use crate::proto::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest};
-use crate::proto::internal::Request;
-use crate::proto::internal::request::Op;
-use crate::proto::load::Subject;
-use crate::proto::load::subject::Kind;
-use crate::state::{Entry, Payload, kind};
+use etcd_consensus::Configuration;
+use etcd_proto::etcdserverpb::compare::TargetUnion;
+use etcd_proto::etcdserverpb::request_op::Request as TxnOp;
+use etcd_proto::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest};
+use etcd_proto::internal::Request;
+use etcd_proto::internal::request::Op;
+use etcd_proto::load::Subject;
+use etcd_proto::load::subject::Kind;
+use etcd_state::{Entry, Payload, kind};
 
 /// One JSON object for each request of an entry, or one for an entry without requests.
 pub(super) fn entry(entry: &Entry, with_values: bool) -> io::Result<Vec<Value>> {

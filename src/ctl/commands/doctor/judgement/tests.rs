@@ -5,10 +5,10 @@ use fastrand::Rng;
 use super::super::hashes::{Hash, Hashes};
 use super::super::metrics::Metrics;
 use super::*;
-use crate::cli::rejoin::Standing;
-use crate::proto::etcdserverpb::{Member, ResponseHeader, StatusResponse};
-use crate::types::history::{History, Lineage};
-use crate::types::url::Url;
+use etcd_base::types::history::{History, Lineage};
+use etcd_base::types::url::Url;
+use etcd_cli::rejoin::Standing;
+use etcd_proto::etcdserverpb::{Member, ResponseHeader, StatusResponse};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {

@@ -11,13 +11,13 @@ use std::sync::mpsc;
 use std::thread;
 
 use super::{CRC, FRAME, FULL, HEADER, Header, INCREMENT, Stamp, count, format, increment_path};
-use crate::state::error::CheckpointError;
-use crate::state::mvcc::index::Index;
-use crate::state::mvcc::index::bulk::BulkLoader;
-use crate::state::mvcc::index::codec::{Entry, Reader};
-use crate::state::mvcc::index::key_entry::Slot;
-use crate::state::mvcc::index::root::Totals;
-use crate::storage::encryption::Cipher;
+use crate::error::CheckpointError;
+use crate::mvcc::index::Index;
+use crate::mvcc::index::bulk::BulkLoader;
+use crate::mvcc::index::codec::{Entry, Reader};
+use crate::mvcc::index::key_entry::Slot;
+use crate::mvcc::index::root::Totals;
+use etcd_storage::encryption::Cipher;
 
 /// Memory of a batch of decoded keys: it should stay in the processor's caches.
 const BATCH_BYTES: usize = 128 << 10;
@@ -320,7 +320,7 @@ impl PartialEq for Source {
 impl Eq for Source {}
 
 /// Parses arbitrary bytes as a block's entries, skipping the checksum; for fuzzing.
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) fn read_unchecked(block: &[u8]) {
     let mut bulk = BulkLoader::new();
     let mut reader = Reader::new(block);

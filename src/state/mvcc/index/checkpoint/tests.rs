@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::state::mvcc::index::Index;
-use crate::types::range::KeyRange;
-use crate::types::revision::Revision;
+use crate::mvcc::index::Index;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::Revision;
 
 fn sample(keys: i64) -> Index {
     let mut index = Index::new();

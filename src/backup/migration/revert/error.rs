@@ -1,0 +1,68 @@
+//! Why a data directory is not reverted.
+
+use std::path::PathBuf;
+
+use crate::BackupError;
+use etcd_base::types::byte_size::byte_size;
+use etcd_base::types::identity::IdentityError;
+use etcd_base::types::ids::MemberId;
+use etcd_cluster::go_snapshot::ExportError;
+use etcd_consensus::ConsensusError;
+use etcd_state::StateError;
+use etcd_storage::StorageError;
+
+const REPLACE: &str = "if the others already run the Go etcd, remove this member there and add it \
+     again with an empty data directory";
+
+#[derive(Debug, thiserror::Error)]
+pub enum RevertError {
+    #[error("{} holds no log: give the member's --wal-dir", wal.display())]
+    NoLog { wal: PathBuf },
+    #[error(
+        "the disk of {} has {} free, and the next step needs {}: free some space; nothing was changed",
+        folder.display(), byte_size(*free), byte_size(*needed)
+    )]
+    NoSpace { folder: PathBuf, free: u64, needed: u64 },
+    /// The log has an operation that may not be committed, and has no equal in the Go etcd's log.
+    #[error(
+        "the member stopped during {0}, and nothing was changed: start it again with a majority \
+         of the others, and stop it once it serves; {REPLACE}"
+    )]
+    Unsettled(&'static str),
+    #[error(
+        "member {0} was removed from its cluster or has not joined it yet, and nothing was \
+         changed: revert the other members, and add this one to them with an empty data directory"
+    )]
+    NotListed(MemberId),
+    #[error(
+        "the member has not served with this program yet, and nothing was changed: start it with \
+         a majority of the others, and stop it once it serves; {REPLACE}"
+    )]
+    NeverServed,
+    #[error(
+        "entry {0} of the log has no index in the log of the Go etcd, and nothing was changed: \
+         save a snapshot, and restore it with the Go etcd's etcdutl"
+    )]
+    NoIndex(u64),
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    #[error(transparent)]
+    Consensus(#[from] ConsensusError),
+    #[error(transparent)]
+    Export(ExportError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    State(#[from] StateError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+impl From<ExportError> for RevertError {
+    fn from(error: ExportError) -> Self {
+        match error {
+            ExportError::Unwanted => BackupError::Interrupted.into(),
+            error => Self::Export(error),
+        }
+    }
+}

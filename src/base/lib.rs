@@ -1,0 +1,21 @@
+//! What every other crate builds on, without any knowledge of a store or a cluster.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`types`] | values and pure functions |
+//! | [`args`] | the command-line parser |
+//! | [`files`] | atomic replacement of files, change detection, and access as root |
+//! | [`tasks`] | supervised tasks, and fair turns between them |
+//! | [`telemetry`] | logs and metrics |
+//! | [`systemd`] | readiness and the watchdog |
+//! | [`open_file_limit`] | how many connections the process can have |
+//! | [`failpoint`] | where tests let a process die |
+
+pub mod args;
+pub mod failpoint;
+pub mod files;
+pub mod open_file_limit;
+pub mod systemd;
+pub mod tasks;
+pub mod telemetry;
+pub mod types;

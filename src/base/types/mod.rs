@@ -1,0 +1,32 @@
+//! Types and pure functions that all layers share; no I/O.
+
+pub mod byte_size;
+pub mod certificate;
+pub mod clock;
+pub mod der;
+pub mod duration;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
+pub mod go_formats;
+pub mod hash;
+pub mod hex;
+pub mod history;
+pub mod hosts;
+pub mod identity;
+pub mod ids;
+pub mod jwt_settings;
+pub mod keys;
+pub mod method;
+pub mod opaque;
+pub mod origin;
+pub mod pem;
+pub mod pki_files;
+pub mod range;
+pub mod revision;
+pub mod roles;
+pub mod schedule;
+pub mod shell;
+pub mod signatures;
+pub mod tls_settings;
+pub mod url;
+pub mod version;

@@ -1,0 +1,33 @@
+//! The commands of `etcd` and `etcdutl`, and what they share with `etcdctl`.
+
+pub mod application;
+pub mod cert;
+pub mod checklist;
+pub mod command;
+pub mod config;
+pub mod daemon;
+pub mod grpc_proxy_flags;
+pub mod label_pods;
+pub mod machine;
+pub mod preflight;
+#[cfg(feature = "tools")]
+pub mod print;
+pub mod reload;
+pub mod srv_endpoints;
+pub mod tcp_gateway;
+#[cfg(feature = "tools")]
+pub mod usage_flags;
+pub mod user_certificate;
+#[cfg(feature = "tools")]
+pub mod utl;
+
+/// What `etcdctl doctor` shares with `etcd cert leave`.
+#[cfg(feature = "tools")]
+pub use etcd_pki::issuer::Holdings;
+
+/// What `etcdctl doctor` shares with `etcd rejoin`.
+#[cfg(feature = "tools")]
+pub mod rejoin {
+    pub use etcd_cluster::startup::{Inquiry, RejoinError, diagnose, peer_credentials};
+    pub use etcd_lifecycle::{Contents, Obstacle, Standing, Step};
+}

@@ -1,0 +1,311 @@
+//! Registers an application's certificate, renews it, and runs its command afterwards.
+//!
+//! A renewal runs as the application's user, so that root does not work in that user's directory.
+
+use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, getegid, geteuid, kill_process_group};
+use serde_json::json;
+
+use super::systemctl;
+use crate::application::{Application, DEFAULT_DIR, files_in, protected};
+use crate::cert::command::{Args, PKI_DIR};
+use crate::cert::context;
+use crate::cert::report::{CommandError, Report};
+use etcd_base::args::{Flag, flags};
+use etcd_base::files::{Resolved, parent};
+use etcd_base::types::hash::sha256;
+use etcd_base::types::hex::hex;
+use etcd_base::types::pki_files;
+use etcd_base::types::shell::shell_path;
+use etcd_pki::certs::{
+    Action, CertError, Layout, New, Owner, Purpose, Step, lock_dir, make_dir, read, write_all,
+    write_json,
+};
+
+pub(crate) const APPLICATIONS_DIR: Flag<String> = Flag::new(
+    "applications-dir",
+    "Where applications are registered. Default: /etc/etcd/applications.",
+)
+.placeholder("DIR");
+
+flags! { pub(crate) FLAGS + [APPLICATIONS_DIR];
+    OWNER: String = "owner",
+        "For an application: the user who will own --pki-dir. A timer renews the certificate.",
+        placeholder("USER");
+    ON_RENEW: String = "on-renew",
+        "For an application: a shell command that root runs after each renewal.", placeholder("COMMAND");
+}
+
+const TIMER: &str = "etcd-applications.timer";
+/// A renewal or a command that takes longer is killed, so that the next application gets its turn.
+const TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+fn registry(args: &Args) -> Result<PathBuf, CommandError> {
+    context::absolute(args.get(&APPLICATIONS_DIR).unwrap_or(DEFAULT_DIR))
+}
+
+/// An application, and the file that describes it.
+pub(crate) struct Registration {
+    path: PathBuf,
+    application: Application,
+}
+
+impl Registration {
+    /// Checks the flags and makes the directories, before a token is spent. `None` if the client is
+    /// no application. What is registered for this directory stays, unless a flag changes it.
+    pub(crate) fn prepare(
+        name: &str,
+        layout: &Layout,
+        args: &Args,
+    ) -> Result<Option<Self>, CommandError> {
+        if !FLAGS.iter().any(|flag| args.is_given(flag)) {
+            return Ok(None);
+        }
+        let dir = layout.dir();
+        let is_members = dir.starts_with(pki_files::DEFAULT_DIR)
+            || layout.has_ca()
+            || layout.pair(Purpose::Peer, "").certificate.exists();
+        if args.get(&PKI_DIR).is_none() || is_members {
+            let hint = "an application needs a directory of its own; name a new one with --pki-dir";
+            return Err(CommandError::Usage(hint.to_owned()));
+        }
+        let given = context::owner(args.get(&OWNER))?;
+        let registry = registry(args)?;
+        make_dir(&registry, 0o755, None)?;
+        protected(&registry)?;
+        rustix::fs::access(&registry, rustix::fs::Access::WRITE_OK).map_err(|error| {
+            CommandError::Failed(format!(
+                "cannot write to {}: {error}; run the command as root",
+                registry.display()
+            ))
+        })?;
+        let (path, before) = find(&registry, name, dir)?;
+        let given =
+            given.or(before.as_ref().map(|before| Owner { uid: before.uid, gid: before.gid }));
+        let on_renew = before.filter(|_| !args.is_given(&ON_RENEW)).map(|before| before.on_renew);
+        let on_renew =
+            on_renew.unwrap_or_else(|| args.get(&ON_RENEW).unwrap_or_default().to_owned());
+        let Owner { uid, gid } = claim(dir, given)?;
+        let application =
+            Application { name: name.to_owned(), pki_dir: dir.to_owned(), uid, gid, on_renew };
+        let registration = Self { path, application };
+        run(registration.as_owner("/bin/sh").args(["-c", r#"test -w "$0""#]).arg(dir)).map_err(
+            |_| {
+                CommandError::Failed(format!(
+                    "the user with ID {uid} cannot write to {}; let that user or its primary group \
+                 enter the directories above, or choose another --pki-dir",
+                    dir.display()
+                ))
+            },
+        )?;
+        Ok(Some(registration))
+    }
+
+    /// Registers the application once it has its certificate. Returns what is left to do.
+    pub(crate) fn complete(
+        &self,
+        steps: &mut Vec<Step>,
+        report: &mut Report,
+    ) -> Result<Option<String>, CommandError> {
+        let registry = parent(&self.path);
+        let lock = lock_dir(registry)?;
+        let action = match Application::read(&self.path) {
+            Ok(before) if before == self.application => Action::Kept,
+            Ok(_) => Action::Replaced,
+            Err(_) => Action::Made,
+        };
+        // An application that gets its first certificate is not running with an older one.
+        if action == Action::Made {
+            self.note_loaded(&self.digest()?)?;
+        }
+        write_json(&self.path, &self.application, None)?;
+        steps.push(Step {
+            path: self.path.clone(),
+            action,
+            what: "how the certificate is renewed".to_owned(),
+        });
+        if let Err(error) = self.reload() {
+            report.warn(error);
+        }
+        drop(lock);
+        if registry != Path::new(DEFAULT_DIR) {
+            return Ok(Some(format!(
+                "run every hour: etcd cert renew --applications --applications-dir {}",
+                shell_path(registry)
+            )));
+        }
+        if systemctl::is_booted() && systemctl::enable_now(TIMER).is_ok() {
+            return Ok(None);
+        }
+        Ok(Some(format!(
+            "{TIMER} could not be started; enable it, or run every hour: etcd cert renew --applications"
+        )))
+    }
+
+    fn as_owner(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        let Application { uid, gid, .. } = self.application;
+        if uid != geteuid().as_raw() {
+            command.env_clear().uid(uid).gid(gid);
+        }
+        command
+    }
+
+    fn renew(&self, force: bool, issuers: &[String]) -> Result<(), String> {
+        // By this path the user needs no access to the program's directory.
+        let mut command = self.as_owner("/proc/self/exe");
+        command.arg0("etcd").args(["cert", "renew", "--pki-dir"]).arg(&self.application.pki_dir);
+        command.arg(format!("clients/{}", self.application.name));
+        command
+            .args(force.then_some("--force"))
+            .args(issuers.iter().map(|url| format!("--issuer={url}")));
+        run(command.stdout(Stdio::null())).map_err(|why| {
+            format!("the renewal in {} has failed ({why}); if the application is gone, delete this file", self.application.pki_dir.display())
+        })
+    }
+
+    /// Identifies the certificate and the root that the application should have loaded.
+    fn digest(&self) -> Result<String, CertError> {
+        let certificate = read(&self.application.files().certificate)?.unwrap_or_default();
+        let root = read(&self.application.layout().root())?.unwrap_or_default();
+        Ok(if certificate.is_empty() {
+            certificate
+        } else {
+            hex(&sha256((certificate + &root).as_bytes()))
+        })
+    }
+
+    fn note_loaded(&self, digest: &str) -> Result<(), CertError> {
+        write_all(&[New::public(&self.path.with_extension("loaded"), digest, None)])
+    }
+
+    /// Runs the command if the files have changed since it last succeeded, whoever has changed them.
+    /// Returns whether they had.
+    fn reload(&self) -> Result<bool, String> {
+        let digest = self.digest().map_err(|error| error.to_string())?;
+        if digest.is_empty()
+            || read(&self.path.with_extension("loaded")).ok().flatten().as_ref() == Some(&digest)
+        {
+            return Ok(false);
+        }
+        let script = &self.application.on_renew;
+        run(Command::new("/bin/sh").args(["-c", script]).stdout(std::io::stderr())).map_err(
+            |why| format!("the command {script:?} has failed ({why}); the next run repeats it"),
+        )?;
+        self.note_loaded(&digest).map(|()| true).map_err(|error| error.to_string())
+    }
+}
+
+/// The file for this name and directory, and what it says if it exists.
+fn find(
+    registry: &Path,
+    name: &str,
+    dir: &Path,
+) -> Result<(PathBuf, Option<Application>), CertError> {
+    for path in files_in(registry)? {
+        if let Some(found) =
+            Application::read(&path).ok().filter(|it| it.name == name && it.pki_dir == dir)
+        {
+            return Ok((path, Some(found)));
+        }
+    }
+    let stems = std::iter::once(name.to_owned())
+        .chain((2..u32::MAX).map(|number| format!("{name}-{number}")));
+    let unused = stems.map(|stem| registry.join(stem + ".json")).find(|path| !path.exists());
+    Ok((unused.unwrap_or_default(), None))
+}
+
+/// Makes the directory, and gives it to `owner` if it is empty. The default is this user.
+fn claim(dir: &Path, owner: Option<Owner>) -> Result<Owner, CommandError> {
+    make_dir(parent(dir), 0o755, None)?;
+    make_dir(dir, 0o700, None)?;
+    let to_error = |source| CertError::Write { path: dir.to_owned(), source };
+    let resolved = Resolved::new(dir).map_err(to_error)?;
+    let found = resolved.path().metadata().map_err(to_error)?;
+    let owner = owner.unwrap_or(Owner { uid: geteuid().as_raw(), gid: getegid().as_raw() });
+    if owner.uid == found.uid() {
+        return Ok(owner);
+    }
+    if resolved.path().read_dir().map_err(to_error)?.next().is_some() {
+        return Err(CommandError::Failed(format!(
+            "{} has files, and belongs to another user than --owner; name its owner, or a new directory with --pki-dir",
+            dir.display()
+        )));
+    }
+    chown(resolved.path(), Some(owner.uid), Some(owner.gid)).map_err(to_error)?;
+    Ok(owner)
+}
+
+/// Runs a program to its end. The error says how it has failed.
+fn run(command: &mut Command) -> Result<(), String> {
+    let mut child = command
+        .current_dir("/")
+        .stdin(Stdio::null())
+        .process_group(0)
+        .spawn()
+        .map_err(|error| error.to_string())?;
+    let deadline = Instant::now() + TIMEOUT;
+    while Instant::now() < deadline {
+        match child.try_wait().map_err(|error| error.to_string())? {
+            Some(status) if status.success() => return Ok(()),
+            Some(status) => return Err(status.to_string()),
+            None => std::thread::park_timeout(POLL_INTERVAL),
+        }
+    }
+    // It may have ended just now.
+    let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+    let _ = child.wait();
+    Err(format!("it was killed after {TIMEOUT:?}"))
+}
+
+/// Renews the applications that the arguments name, or all. One that fails does not stop the others.
+pub(crate) fn renew_all(
+    args: &Args,
+    force: bool,
+    issuers: &[String],
+) -> Result<Report, CommandError> {
+    let registry = registry(args)?;
+    let named: Vec<PathBuf> =
+        args.rest.iter().map(|name| registry.join(format!("{name}.json"))).collect();
+    let paths = if named.is_empty() { files_in(&registry)? } else { named };
+    let mut report = Report::default();
+    if paths.is_empty() {
+        report.say(format!("No application is registered in {}.", registry.display()));
+    }
+    let _lock = paths.first().map(|_| lock_dir(&registry)).transpose()?;
+    let mut steps = Vec::new();
+    let mut skipped = Vec::new();
+    for path in paths {
+        let renewed =
+            Application::read(&path).map_err(|error| error.to_string()).and_then(|application| {
+                let registration = Registration { path: path.clone(), application };
+                // A command that is still owed runs even while no issuer responds.
+                let is_new = registration.renew(force, issuers).and(registration.reload())?;
+                Ok(Step {
+                    path: registration.application.pki_dir.clone(),
+                    action: if is_new { Action::Replaced } else { Action::Kept },
+                    what: format!(
+                        "the certificate and root of {:?}",
+                        registration.application.name
+                    ),
+                })
+            });
+        match renewed {
+            Ok(step) => steps.push(step),
+            Err(error) => {
+                report.code = 1;
+                report.warn(format!("{}: {error}", path.display()));
+                skipped.push(path.display().to_string());
+            }
+        }
+    }
+    report.steps(&steps);
+    report.set("skipped", json!(skipped));
+    Ok(report)
+}

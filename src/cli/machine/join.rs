@@ -1,0 +1,167 @@
+//! `etcd cert join TOKEN`: obtains certificates from the issuer and, for a member, joins the
+//! cluster.
+
+use std::io::{self, BufRead as _, BufReader, Read};
+
+use crate::cert::command::{ADDRESS, Args, KEY_TYPE, NOW, SAN, command, perform};
+use crate::cert::context::{self, Context};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use crate::machine::applications::{self, Registration};
+use crate::machine::enrolment::{Enrolment, NewKeys};
+use crate::machine::member::Member;
+use crate::user_certificate::Login;
+use etcd_base::args::{Spec, flags};
+use etcd_base::files::Resolved;
+use etcd_base::types::url::Url;
+use etcd_pki::certs::{Layout, Purpose, check_name};
+use etcd_pki::issuer::{Role, Token};
+
+flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE];
+    TOKEN_FILE: String = "token-file",
+        "Read the token from this file, which hides it from `ps`. The token `-` is standard input.", placeholder("FILE");
+    CLIENT_URL: String = "client-url",
+        "Client URLs of the member. Default: this machine's address, port 2379.", placeholder("URL,…");
+    PEER_URL: String = "peer-url",
+        "Peer URLs of the member. Default: this machine's address, port 2380.", placeholder("URL,…");
+    CONFIG_OUT: String = "config-out",
+        "Configuration file to write. Default: etcd.conf.yml beside --pki-dir.", placeholder("FILE");
+    DATA_DIR: String = "data-dir", "Where the member keeps its data.", placeholder("DIR");
+    TIMEOUT: String = "timeout", "How long to wait for the cluster to admit the member.", placeholder("5m");
+    FORCE: bool = "force",
+        "Make new keys, and leave the present CA or cluster; its CA keys and data are set aside.";
+}
+
+/// Those of `etcd rejoin`, and those for applications.
+const ALL_FLAGS: &[Spec] = &{
+    let mut all = [FORCE.spec; FLAGS.len() + applications::FLAGS.len()];
+    let (shared, further) = all.split_at_mut(FLAGS.len());
+    shared.copy_from_slice(FLAGS);
+    further.copy_from_slice(applications::FLAGS);
+    all
+};
+
+pub(crate) static COMMAND: Command = Command {
+    description: "\
+Makes private keys, which never leave this machine, and has the issuer sign certificates for them.
+Nothing is sent until the issuer has been verified against the token. A member is then added to the
+cluster as a learner, which is promoted once it has caught up; the command waits if another member is
+just joining, and writes the configuration to start with. Other settings in that file stay. An
+interrupted join can be repeated with the same token.
+
+A machine that is a member already keeps its data, and gets new certificates or the right to issue. No
+member can join while another is down; `etcd rejoin TOKEN` takes the place of a dead one.
+
+A client that is not root gets its certificate in ~/.config/etcdctl/pki, where etcdctl finds and renews it.",
+    example: "cert join etcd1.… --now
+cert join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379
+cert join etcd1.… --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemctl reload patroni'",
+    flags: ALL_FLAGS,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert join", "TOKEN [flags]", "Joins this machine to a cluster as a member or a client")
+};
+
+fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let Some(token) = token(args)? else {
+        let hint = "give the token: etcd cert join TOKEN; `etcd cert token create` makes one";
+        return Err(CommandError::Usage(hint.to_owned()));
+    };
+
+    match token.role {
+        Role::Member if applications::FLAGS.iter().any(|flag| args.is_given(flag)) => {
+            Err(CommandError::Usage(
+                "the token is for a member; an application needs one with --role client".to_owned(),
+            ))
+        }
+        Role::Member => Member::plan(Some(token), args, context)?.join(),
+        Role::Client => join_as_client(&token, args, context),
+    }
+}
+
+/// The token of the command line, of standard input, or of a file.
+pub(super) fn token(args: &Args) -> Result<Option<Token>, CommandError> {
+    let text = match (args.rest.as_slice(), args.get(&TOKEN_FILE)) {
+        ([], None) => return Ok(None),
+        ([word], None) if word != "-" => Ok(word.clone()),
+        ([_], None) | ([], Some("-")) => first_line(io::stdin()),
+        ([], Some(path)) => Resolved::open(path.as_ref()).and_then(first_line),
+        _ => return Err(CommandError::Usage("give one token, or --token-file".to_owned())),
+    };
+    // The message leaves out the path, which may be the token itself.
+    let text = text.map_err(|error| {
+        CommandError::Usage(format!(
+            "cannot read the token: {error}; --token-file takes the path of a text file"
+        ))
+    })?;
+    let token = Token::parse(&text).map_err(|error| CommandError::Usage(error.to_string()))?;
+    check_name(&token.name)?;
+    Ok(Some(token))
+}
+
+/// The first line that is not blank, without a byte order mark.
+fn first_line(source: impl Read) -> io::Result<String> {
+    const MAX_BYTES: u64 = 64 << 10;
+    let lines = BufReader::new(source.take(MAX_BYTES)).lines();
+    let mut lines = lines.map(|line| Ok(line?.trim_start_matches('\u{feff}').trim().to_owned()));
+    lines.find(|line| !line.as_ref().is_ok_and(String::is_empty)).unwrap_or(Ok(String::new()))
+}
+
+fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Report, CommandError> {
+    if args.on(&NOW) {
+        return Err(CommandError::Usage(
+            "--now starts a member, and the token is for a client".to_owned(),
+        ));
+    }
+    let unused = [*ADDRESS, *CLIENT_URL, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN, *TIMEOUT];
+    args.warn_of(&unused, "with the token of a client");
+    let home = context::home_layout(args, context);
+    let layout = home.clone().map_or_else(|| context::layout(args), Ok)?;
+    let registration = Registration::prepare(&token.name, &layout, args)?;
+    let wanted = [(Purpose::Client, Vec::new())];
+    let keys = NewKeys { force: args.on(&FORCE), key_type: args.key_type()? };
+    let enrolment = Enrolment::request(token, &layout, &wanted, keys, None, context)?;
+    let mut steps = enrolment.install(context)?;
+    enrolment.finish()?;
+    let endpoints = reached(token, enrolment.enrolled.client_urls);
+    let mut report = Report::default();
+    let renewal = match registration {
+        Some(registration) => registration.complete(&mut steps, &mut report)?,
+        None if context::dir_flag(&layout).is_empty() => {
+            Some("have it renewed: systemctl enable --now etcd-renew.timer".to_owned())
+        }
+        None => Some(format!(
+            "no timer renews it, as one would with --owner; run daily: etcd cert renew{}",
+            context::dir_flag(&layout)
+        )),
+    };
+    Login { name: token.name.clone(), endpoints: endpoints.clone() }.write(&layout)?;
+    report.steps(&steps);
+    report.set("name", token.name.clone().into());
+    report.set("role", token.role.as_str().into());
+    if home.is_some() {
+        report.next(&[
+            "use it; etcdctl finds and renews the certificate:\netcdctl get foo".to_owned()
+        ]);
+    } else {
+        let usage = how_to_use(&layout, &token.name, &endpoints);
+        report.next(&Vec::from_iter(renewal.into_iter().chain([usage])));
+    }
+    Ok(report)
+}
+
+/// The client URLs for this machine: the advertised ones, without loopback URLs unless the issuer
+/// is local. If none is left, port 2379 of the issuer's host, where a member usually runs.
+fn reached(token: &Token, advertised: Vec<String>) -> Vec<String> {
+    let is_near = token.issuers.iter().any(Url::is_local);
+    let serves = |text: &String| Url::parse(text).is_ok_and(|url| is_near || !url.is_local());
+    let advertised: Vec<String> = advertised.into_iter().filter(serves).collect();
+    if !advertised.is_empty() {
+        return advertised;
+    }
+    token.issuers.iter().map(|issuer| Url::https(issuer.host(), 2379).to_string()).collect()
+}
+
+fn how_to_use(layout: &Layout, name: &str, endpoints: &[String]) -> String {
+    let files = layout.pair(Purpose::Client, name);
+    format!("use it:\n{} get foo", context::etcdctl(&endpoints.join(","), &layout.root(), &files))
+}

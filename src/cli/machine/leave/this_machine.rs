@@ -1,0 +1,184 @@
+//! Leaving, on the member's own machine. Another machine's issuer revokes its certificates, so that
+//! the revocation outlives this one.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::Departure;
+use crate::cert::context;
+use crate::cert::report::{CommandError, Report};
+use crate::machine::Machine;
+use crate::machine::systemctl;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::hex::hex;
+use etcd_cluster::renewal::TrustUpdater;
+use etcd_config::Config;
+use etcd_pki::certs::{
+    ADMIN, CertError, Files, Layout, Pki, Purpose, certificates_in, remove_file, remove_tree,
+};
+use etcd_pki::issuer::{EnrolClient, IssuerAddress, OtherIssuers, parse_issuers, shared_with};
+
+impl Departure<'_> {
+    pub(super) fn of_this_machine(
+        &self,
+        machine: &Machine,
+        config: &Config,
+    ) -> Result<Report, CommandError> {
+        let layout = &machine.layout;
+        let peer = layout.pair(Purpose::Peer, "");
+        let issuers = other_issuers(layout)?;
+        let mut revoked = revoked_at(&issuers, layout)?;
+        check_ca_keys_can_go(layout)?;
+        let mut report = Report::default();
+        if context::certificates(&peer.certificate)?
+            .first()
+            .is_some_and(|info| revoked.contains(&info.serial))
+        {
+            report.warn("this machine was revoked before, so it cannot read the member list; check on another \
+                 that `etcdctl member list` no longer has it");
+        } else {
+            check_records_can_be_fetched(&issuers, layout)?;
+            self.remove(self.own_id(config)?, &mut report)?;
+            context::block_on(EnrolClient::of(&issuers).leave(&peer))?.map_err(|error| CommandError::Failed(format!("the member is removed, but its certificates are not known to be revoked: {error}; \
+                     run this command on another machine that can issue, and then here again")))?;
+            revoked = revoked_at(&issuers, layout)?;
+        }
+        let own = [Purpose::Client, Purpose::Server, Purpose::Peer]
+            .map(|purpose| layout.pair(purpose, ADMIN));
+        report_certificates(layout, &own, &revoked, &mut report);
+        if machine.is_managed() {
+            systemctl::retire()?;
+            report.say("stopped   etcd.service, its issuer and its backups, and disabled them");
+        } else {
+            report.warn(
+                "no service was stopped; stop `etcd` and `etcd cert serve` if they still run",
+            );
+        }
+        let keys = own.iter().flat_map(|files| [files.key.clone(), files.bundle()]);
+        delete(std::iter::once(layout.ca_dir()).chain(keys), &mut report)?;
+        report.set("replace_cas", false.into());
+        report.say(format!("\nThe data stays in {}. The CAs can stay, unless this machine had their keys and its disk \
+             or a copy of it gets into other hands.", config.member.data_dir.display()));
+        Ok(report)
+    }
+
+    /// This machine's member by its peer URLs, since a successor may have its name.
+    fn own_id(&self, config: &Config) -> Result<Option<u64>, CommandError> {
+        let urls = &config.member.initial_advertise_peer_urls;
+        let members = self.members_without(None)?;
+        let own = members
+            .iter()
+            .find(|member| urls.iter().any(|url| member.peer_ur_ls.contains(&url.to_string())));
+        let id = own.map(|member| member.id);
+        match members.iter().find(|member| member.name == self.name && Some(member.id) != id) {
+            Some(successor) => Err(CommandError::Failed(format!(
+                "nothing was changed, because {}",
+                shared_with(successor, self.name)
+            ))),
+            None => Ok(id),
+        }
+    }
+}
+
+fn other_issuers(layout: &Layout) -> Result<IssuerAddress, CommandError> {
+    let issuers = if layout.has_ca() {
+        OtherIssuers::read(layout)?
+    } else {
+        IssuerAddress::read(&layout.issuer())?.map(|known| known.issuers).unwrap_or_default()
+    };
+    Ok(IssuerAddress { issuers, root: context::pin(layout)?, generation: 0 })
+}
+
+/// The serial numbers that these issuers have revoked. Fails unless one responds.
+fn revoked_at(issuers: &IssuerAddress, layout: &Layout) -> Result<BTreeSet<Vec<u8>>, CommandError> {
+    let poll = context::block_on(TrustUpdater::anonymous(layout).poll(issuers, 0))??;
+    if poll.reached().is_empty() {
+        let text = "no issuer of another machine responds; start one, or let another member issue with a \
+                    token that has --can-issue, and repeat the command";
+        return Err(CommandError::Failed(text.to_owned()));
+    }
+    Ok(poll.revoked_serials()?)
+}
+
+/// Fails unless this machine's issuer responds where the `others` know it. They fetch its records
+/// from there, and a certificate without a record cannot be revoked by its name.
+fn check_records_can_be_fetched(
+    others: &IssuerAddress,
+    layout: &Layout,
+) -> Result<(), CommandError> {
+    if !layout.has_ca() || Pki::open(layout.clone(), unix_time()).is_err() {
+        return Ok(());
+    }
+    let updater = TrustUpdater::anonymous(layout);
+    let poll = context::block_on(updater.poll(others, 0))??;
+    let announced =
+        poll.reached().into_iter().flat_map(|(_, response)| parse_issuers(&response.issuers));
+    let own = IssuerAddress {
+        issuers: announced.filter(|url| !others.issuers.contains(url)).collect(),
+        ..others.clone()
+    };
+    if context::block_on(updater.poll(&own, 0))??.reached().is_empty() {
+        let text = "nothing was changed, because this machine's issuer must pass on its records \
+                    first; start etcd-issuer.service or `etcd cert serve --advertise URL`, and \
+                    repeat the command after ten seconds";
+        return Err(CommandError::Failed(text.to_owned()));
+    }
+    Ok(())
+}
+
+/// Fails if this user cannot see the CA directory, or if it holds keys that no other issuer has.
+fn check_ca_keys_can_go(layout: &Layout) -> Result<(), CommandError> {
+    let dir = layout.ca_dir();
+    dir.try_exists().map_err(|source| CertError::Read { path: dir.clone(), source })?;
+    for (path, remedy) in [
+        (layout.rotation_dir(), "run `etcd cert rotate-ca finish`"),
+        (layout.root_key(), "move it off this machine"),
+    ] {
+        if path.exists() {
+            return Err(CommandError::Failed(format!(
+                "nothing was changed, because leaving would delete {}; {remedy}, and repeat the command",
+                path.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Says of each certificate here whether it is revoked. Those of clients may be in use elsewhere.
+fn report_certificates(
+    layout: &Layout,
+    own: &[Files],
+    revoked: &BTreeSet<Vec<u8>>,
+    report: &mut Report,
+) {
+    for (_, files) in layout.leaves() {
+        let Some(info) = certificates_in(&files.certificate).into_iter().next() else { continue };
+        let serial = hex(&info.serial);
+        let path = files.certificate.display();
+        if revoked.contains(&info.serial) {
+            report.say(format!("revoked   {serial}  {path}"));
+        } else {
+            report.code |= i32::from(own.contains(&files));
+            report.warn(format!("{path} is not revoked; if nobody needs it, run on a machine that can issue: etcd cert \
+                 revoke {serial}"));
+        }
+    }
+}
+
+fn delete(paths: impl Iterator<Item = PathBuf>, report: &mut Report) -> Result<(), CertError> {
+    let mut deleted = Vec::new();
+    for path in paths {
+        if path.is_symlink() {
+            report.code = 1;
+            report.warn(format!("{} is a link; delete it and its target", path.display()));
+            continue;
+        }
+        let remove = if path.is_dir() { remove_tree } else { remove_file };
+        if remove(&path)? {
+            report.say(format!("deleted   {}", path.display()));
+            deleted.push(path.display().to_string());
+        }
+    }
+    report.set("deleted", deleted.into());
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! The certificates of a member that joins or is repaired.
+
+use super::Member;
+use crate::cert::command::SAN;
+use crate::cert::commands::init::named_host;
+use crate::cert::commands::renew;
+use crate::cert::context;
+use crate::cert::report::CommandError;
+use crate::machine::settings::NAME;
+use etcd_base::types::shell::shell_word;
+use etcd_base::types::url::Url;
+use etcd_cluster::renewal::request_admin;
+use etcd_pki::certs::{
+    Action, Cas, CertError, Pki, Present, Purpose, Reason, Side, Step, TrustState, Verdict, Wanted,
+    certificates_in, member_mark, own_names, verdict,
+};
+use etcd_pki::issuer::{IssuerAddress, Token};
+
+impl Member<'_> {
+    /// The hosts that the server's and the peer certificate must name.
+    fn hosts(&self) -> Result<[(Purpose, Vec<String>); 2], CommandError> {
+        let member = self.wanted()?.member;
+        let more = context::sans(self.args, &SAN)?;
+        let hosts = |urls: &[Url]| urls.iter().filter_map(named_host).chain(more.clone()).collect();
+        Ok([
+            (Purpose::Server, hosts(&member.advertise_client_urls)),
+            (Purpose::Peer, hosts(&member.initial_advertise_peer_urls)),
+        ])
+    }
+
+    /// The hosts of the URLs, and all other names under which this machine is known.
+    pub(super) fn requested_hosts(
+        &self,
+        token: &Token,
+    ) -> Result<[(Purpose, Vec<String>); 2], CommandError> {
+        let is_host = token
+            .name
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || "-.".contains(letter));
+        Ok(self.hosts()?.map(|(purpose, hosts)| {
+            let name = is_host.then(|| token.name.clone());
+            let mut all: Vec<String> = own_names()
+                .into_iter()
+                .chain(self.source.clone())
+                .chain(name)
+                .chain(hosts)
+                .collect();
+            let mut seen = std::collections::HashSet::new();
+            all.retain(|host| seen.insert(host.clone()));
+            (purpose, all)
+        }))
+    }
+
+    /// Gets an administrator's certificate, unless a good one is here. A failure is a warning, since
+    /// the member keeps asking for one.
+    pub(super) fn request_admin(&mut self, issuers: &IssuerAddress) -> Result<(), CommandError> {
+        let layout = &self.machine.layout;
+        let path = self.machine.layout.admin().certificate;
+        let signing = certificates_in(&layout.ca(Side::Client)).into_iter().take(1).collect();
+        let trust = TrustState { cas: Cas::Only(signing), ..layout.trust_state() };
+        let wanted =
+            Wanted { member_mark: self.settings.get(NAME).map(member_mark), ..Wanted::default() };
+        if verdict(&Present::read(&layout.admin()), &wanted, &trust, self.context.seconds())
+            .is_keep()
+        {
+            return Ok(());
+        }
+        let action = if path.exists() { Action::Replaced } else { Action::Made };
+        match context::block_on(request_admin(issuers, layout))? {
+            Ok(()) => self.steps.push(Step {
+                path,
+                action,
+                what: "the client certificate of root's etcdctl and of the backups".to_owned(),
+            }),
+            Err(error) => self.report.warn(format!("{} was not issued: {error}", path.display())),
+        }
+        Ok(())
+    }
+
+    /// Renews certificates that have expired or lack the member's address. That takes the CA keys.
+    pub(super) fn renew_locally(&mut self) -> Result<(), CommandError> {
+        let layout = self.machine.layout.clone();
+        let name = if layout.root().exists() {
+            shell_word(&self.present.member.name)
+        } else {
+            "NAME".to_owned()
+        };
+        let standby = if self.present.cluster.standby { " --standby" } else { "" };
+        let needs_token = |why: String| {
+            CommandError::Failed(format!(
+                "{why}. On a machine that can issue, run `etcd cert token create --role member --name {name}{standby}`, \
+                 and here `etcd rejoin TOKEN`"
+            ))
+        };
+        if self.present.peer_tls.cert_file != Some(layout.pair(Purpose::Peer, "").certificate) {
+            return Ok(());
+        }
+        if !self.machine.is_set_up() || !layout.root().exists() {
+            return Err(needs_token(format!(
+                "this machine has no member's files in {}",
+                layout.dir().display()
+            )));
+        }
+        for (purpose, hosts) in self.hosts()? {
+            let files = layout.pair(purpose, "");
+            let wanted = Wanted::hosts(hosts.clone());
+            let trust = layout.trust_state();
+            let Verdict::Replace(reason) =
+                verdict(&Present::read(&files), &wanted, &trust, self.context.seconds())
+            else {
+                continue;
+            };
+            let problem = format!("{} {reason}", files.certificate.display());
+            match reason {
+                Reason::Missing | Reason::Revoked => return Err(needs_token(problem)),
+                Reason::Expired | Reason::MissingHost(_) => {}
+                // The running member takes care of the rest.
+                _ => continue,
+            }
+            if !layout.has_ca() {
+                return Err(needs_token(format!("{problem}, and this machine has no CA keys")));
+            }
+            let renewed = Pki::open(layout.clone(), self.context.now).and_then(|pki| {
+                // The server can write the CRLs that were read above.
+                if pki.judge(&files, &hosts)? == Verdict::Replace(Reason::Revoked) {
+                    let what = files.certificate.display().to_string();
+                    return Err(CertError::Content { what, detail: "it was revoked".to_owned() });
+                }
+                let renewed = pki.renew(&files, &hosts, None)?;
+                Ok([renewed, renew::renew_expired(&pki, &mut self.report)].concat())
+            });
+            self.steps
+                .extend(renewed.map_err(|error| needs_token(format!("{problem} ({error})")))?);
+        }
+        Ok(())
+    }
+}

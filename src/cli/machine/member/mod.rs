@@ -1,0 +1,437 @@
+//! Makes this machine a member, or a member again: the steps of `etcd cert join` and `etcd rejoin`.
+
+mod certificates;
+
+use std::time::{Duration, Instant};
+
+use super::enrolment::{Enrolment, NewKeys};
+use crate::cert::command::{Args, NOW, SAN};
+use crate::cert::context::{self, Context};
+use crate::cert::report::{CommandError, Report};
+use crate::machine::Machine;
+use crate::machine::join::{CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT};
+use crate::machine::settings::{
+    self, INITIAL_CLUSTER, INITIAL_STATE, NAME, NEAR_QUOTA, STANDBY, Settings, is_foreign,
+};
+use crate::machine::systemctl;
+use etcd_base::types::hash::sha256;
+use etcd_base::types::url::{Scheme, Url};
+use etcd_cluster::startup::{self, stored_identity};
+use etcd_config::{Config, MemberFile};
+use etcd_lifecycle::Repair;
+use etcd_pki::certs::{Action, Side, Step, certificates_in, remove_file};
+use etcd_pki::issuer::{self, EnrolClient, IssuerAddress, IssuerError, Token};
+use etcd_proto::enrol::Applicant;
+use etcd_storage::StorageError;
+use etcd_storage::datadir::StoppedMember;
+
+/// How long to wait for the cluster to admit the member, and then for its promotion.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// How long to wait for a member whose cluster has no quorum, since other machines need repair too.
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct Member<'a> {
+    machine: Machine,
+    /// The present configuration, and the settings that it is to get.
+    present: Config,
+    settings: Settings,
+    token: Option<Token>,
+    /// This machine's address towards the others, which peers compare with its certificate.
+    source: Option<String>,
+    args: &'a Args,
+    context: &'a Context,
+    steps: Vec<Step>,
+    /// What was done besides writing files.
+    lines: Vec<String>,
+    report: Report,
+}
+
+impl<'a> Member<'a> {
+    /// Decides name, addresses and data directory. Without a token the machine must be a member.
+    pub(crate) fn plan(
+        token: Option<Token>,
+        args: &'a Args,
+        context: &'a Context,
+    ) -> Result<Self, CommandError> {
+        args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
+        let layout = context::layout(args)?;
+        let given = args.get(&CONFIG_OUT);
+        let force = args.on(&FORCE);
+        let machine = match token {
+            Some(_) => Machine::to_configure(layout, given, force, context)?,
+            None if force => {
+                return Err(CommandError::Usage(
+                    "--force leaves this machine's cluster, and needs a token of the other cluster"
+                        .to_owned(),
+                ));
+            }
+            None => Machine::to_mend(layout, given, context)?,
+        };
+        machine.check_now(args.on(&NOW))?;
+        let present = machine.config()?;
+        let name = token.as_ref().map_or(&present.member.name, |token| &token.name).clone();
+        let is_member = machine.is_set_up() && stored_identity(&present).is_some() && !force;
+        let settings = Settings::of(&present);
+        let mut settings =
+            if token.is_some() && !is_member { settings.secured() } else { settings };
+        settings.set(NAME, &name);
+        match args.get(&DATA_DIR) {
+            Some(dir) => {
+                settings.set(settings::DATA_DIR, context::absolute(dir)?.display().to_string())
+            }
+            None if token.is_some() => machine.choose_data_dir(&mut settings, &name)?,
+            None => {}
+        }
+        let source = source_address(token.as_ref(), &present, &machine);
+        let (steps, lines, report) = Default::default();
+        let mut member =
+            Self { machine, present, settings, token, source, args, context, steps, lines, report };
+        member.choose_addresses()?;
+        Ok(member)
+    }
+
+    /// Takes the addresses from the flags. Otherwise the present ones stay, unless they are
+    /// `localhost` on a machine that joins, or are no longer this machine's.
+    fn choose_addresses(&mut self) -> Result<(), CommandError> {
+        let present = &self.present;
+        let args = self.args;
+        let peers = &present.member.initial_advertise_peer_urls;
+        let is_new = self.token.is_some() && peers.iter().all(|url| url.host() == "localhost");
+        let has_moved = present.member.listen_peer_urls.iter().any(is_foreign);
+        let is_named = args.get(&PEER_URL).is_some() && args.get(&CLIENT_URL).is_some();
+        match context::address(args)?.or(self.source.as_deref().filter(|_| is_new || has_moved)) {
+            Some(_) if !self.settings.is_secure() => {
+                let hint = "this member has URLs without TLS; change its addresses in its settings, and repeat the command";
+                return Err(CommandError::Failed(hint.to_owned()));
+            }
+            Some(host) => self.settings.move_to(present, host),
+            None if (is_new || has_moved) && !is_named => {
+                return Err(CommandError::Usage(
+                    "this machine's address is not known; name it with --address".to_owned(),
+                ));
+            }
+            None => {}
+        }
+        for (flag, side) in [(&CLIENT_URL, Side::Client), (&PEER_URL, Side::Peer)] {
+            let Some(text) = args.get(flag) else { continue };
+            let invalid = |text: String| CommandError::Usage(format!("--{}: {text}", flag.name));
+            let urls = Url::parse_list(text).map_err(|error| invalid(error.to_string()))?;
+            if let Some(plain) = urls.iter().find(|url| url.scheme != Scheme::Https) {
+                return Err(invalid(format!("{plain} is not https")));
+            }
+            self.settings.advertise(present, side, &urls);
+        }
+        if !self.machine.changed(&self.settings)?.is_empty() {
+            self.settings.list_self(present);
+        }
+        Ok(())
+    }
+
+    fn wanted(&self) -> Result<Config, CommandError> {
+        self.machine.config_with(self.settings.flags())
+    }
+
+    /// Joins as a learner. A machine that is a member already is repaired instead.
+    pub(crate) fn join(self) -> Result<Report, CommandError> {
+        self.with_token(false)
+    }
+
+    /// Repairs the member, which may take the place of a dead one of its name.
+    pub(crate) fn rejoin(mut self) -> Result<Report, CommandError> {
+        if self.token.is_some() {
+            return self.with_token(true);
+        }
+        self.renew_locally()?;
+        self.mend(true)?;
+        Ok(self.finish())
+    }
+
+    fn with_token(mut self, may_replace: bool) -> Result<Report, CommandError> {
+        let Some(token) = self.token.clone() else { return Ok(self.finish()) };
+        let layout = self.machine.layout.clone();
+        let force = self.args.on(&FORCE);
+        let store = stored_identity(&self.present).filter(|_| self.machine.is_set_up());
+        let is_same_ca =
+            certificates_in(&layout.root()).iter().any(|root| sha256(&root.spki) == token.root);
+        if store.is_some() && is_same_ca && self.present.member.name != token.name && !force {
+            return Err(CommandError::Failed(format!(
+                "this machine is the member {:?}, and the token is for {:?}; use it on that \
+                 machine, or make one with this name. --force joins as a new member, and sets \
+                 this member's store aside",
+                self.present.member.name, token.name
+            )));
+        }
+        let hosts = self.requested_hosts(&token)?;
+        let wanted = self.wanted()?.member;
+        let texts = |urls: &[Url]| urls.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let own_urls = texts(&wanted.initial_advertise_peer_urls);
+        let applicant = Applicant {
+            peer_urls: own_urls.clone(),
+            client_urls: texts(&wanted.advertise_client_urls),
+            member_id: store.map_or(0, |store| store.member.0),
+            registers: !may_replace && (store.is_none() || force),
+            replaces: may_replace,
+        };
+        let keys = NewKeys { force, key_type: self.args.key_type()? };
+        let enrolment =
+            Enrolment::request(&token, &layout, &hosts, keys, Some(applicant), self.context)?;
+        for name in enrolment.lost_names(&self.args.list(&SAN)) {
+            self.report.warn(format!("the new certificates are not valid for {name:?}; if clients use that name, see `etcd cert names --help`"));
+        }
+        let members = enrolment.enrolled.members.clone();
+        let is_listed = |id: u64| members.iter().any(|one| one.id == id && one.name == token.name);
+        let is_stranger =
+            store.is_some_and(|store| !members.is_empty() && !is_listed(store.member.0));
+        // A cluster whose CAs were made anew is still this member's.
+        let recorded = MemberFile::read(&layout.member_file()).ok().flatten();
+        let has_others = recorded.is_some_and(|file| file.others().next().is_some());
+        let may_belong = has_others && self.present.member.name == token.name;
+        let leaves = force && (is_stranger || (enrolment.leaves_ca && !may_belong));
+        let was_here =
+            members.iter().any(|one| one.name == token.name && one.peer_urls == own_urls);
+        self.list_members(members, &enrolment.enrolled.issuers, own_urls, leaves);
+        if leaves || (store.is_none() && !self.machine.sets(NEAR_QUOTA)?) {
+            self.settings.set(NEAR_QUOTA, enrolment.enrolled.compacts_near_quota.to_string());
+        }
+        // A standby that only needs new certificates stays one.
+        let begins_anew = leaves || is_stranger || store.is_none();
+        if token.standby || (begins_anew && self.present.cluster.standby) {
+            self.settings.set(STANDBY, token.standby.to_string());
+        }
+        if leaves {
+            self.leave()?;
+        }
+        self.steps.extend(enrolment.install(self.context)?);
+        self.request_admin(&enrolment.issuers()?)?;
+        if may_replace || was_here || (store.is_some() && !leaves) {
+            self.mend(may_replace)?;
+        } else {
+            // Should the join break off, a start must not bootstrap a cluster with these certificates.
+            self.settings.set(INITIAL_STATE, "existing");
+            self.write_settings()?;
+            self.register(&token).inspect_err(|_| {
+                eprintln!(
+                    "the new keys and certificates stay in {}; delete them if this machine is not to join",
+                    layout.dir().display()
+                );
+            })?;
+        }
+        enrolment.finish()?;
+        Ok(self.finish())
+    }
+
+    /// Stops the member of another cluster, and sets its store aside.
+    fn leave(&mut self) -> Result<(), CommandError> {
+        if self.machine.is_managed() {
+            systemctl::stop()?;
+        }
+        let aside =
+            if self.machine.is_set_up() { startup::set_aside(&self.present)? } else { None };
+        if let Some(path) = aside {
+            // The command may still fail, and would not print its report.
+            eprintln!("this machine's former store is kept in {}", path.display());
+        }
+        // With these settings a start during the join cannot bootstrap an empty cluster.
+        self.write_settings()?;
+        self.forget_membership()
+    }
+
+    fn write_settings(&mut self) -> Result<(), CommandError> {
+        for step in self.machine.write(&self.settings, "join", self.args.on(&FORCE))? {
+            match self.steps.iter_mut().find(|known| known.path == step.path) {
+                Some(known) if known.action == Action::Kept => *known = step,
+                Some(_) => {}
+                None => self.steps.push(step),
+            }
+        }
+        Ok(())
+    }
+
+    fn forget_membership(&self) -> Result<(), CommandError> {
+        remove_file(&self.machine.layout.member_file())?;
+        Ok(())
+    }
+
+    /// Puts the present members into `initial-cluster`. If they are unknown and none is configured,
+    /// the issuers' hosts stand in, since those are usually members.
+    fn list_members(
+        &mut self,
+        mut members: Vec<issuer::Member>,
+        issuers: &[Url],
+        own_urls: Vec<String>,
+        leaves: bool,
+    ) {
+        let name = self.settings.get(NAME).unwrap_or_default().to_owned();
+        if members.is_empty() && (leaves || !self.machine.file.exists()) {
+            let port =
+                own_urls.first().and_then(|url| Url::parse(url).ok()?.port()).unwrap_or_default();
+            for (id, issuer) in (1..).zip(issuers) {
+                let peer_urls = vec![Url::https(issuer.host(), port).to_string()];
+                if members.iter().all(|one| one.peer_urls != peer_urls) {
+                    members.push(issuer::Member { id, name: String::new(), peer_urls });
+                }
+            }
+        }
+        members.retain(|one| one.name != name && one.peer_urls != own_urls);
+        if !members.is_empty() {
+            members.push(issuer::Member { id: 0, name: name.clone(), peer_urls: own_urls });
+            self.settings.set(INITIAL_CLUSTER, issuer::initial_cluster(&members, 0, &name));
+            self.settings.set(INITIAL_STATE, "existing");
+        }
+    }
+
+    /// Has the issuer add the member as a learner, retrying until the timeout.
+    fn register(&mut self, token: &Token) -> Result<(), CommandError> {
+        let client = EnrolClient::of(&IssuerAddress::of(token));
+        let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
+        let peer_urls = self.wanted()?.member.initial_advertise_peer_urls;
+        let deadline = Instant::now() + timeout;
+        let mut last_reason = String::new();
+        let initial_cluster = context::block_on(async {
+            loop {
+                match client.register(token, &peer_urls).await {
+                    Err(IssuerError::Later(why)) if Instant::now() < deadline => {
+                        if why != last_reason {
+                            eprintln!("waiting for the cluster to admit this member: {why}");
+                            last_reason = why;
+                        }
+                        tokio::time::sleep(RETRY_INTERVAL).await;
+                    }
+                    Err(IssuerError::Later(why)) => {
+                        return Err(CommandError::Failed(format!(
+                            "the certificates are here, but the cluster did not admit this member within \
+                             {timeout:?}: {why}; repeat the command, --timeout lets it wait longer"
+                        )));
+                    }
+                    registered => return Ok(registered?),
+                }
+            }
+        })??;
+        self.settings.set(INITIAL_CLUSTER, initial_cluster);
+        self.settings.set(INITIAL_STATE, "existing");
+        self.forget_membership()?;
+        self.write_settings()?;
+        if self.args.on(&NOW) {
+            systemctl::stop()?;
+            systemctl::start()?;
+            self.lines.push(systemctl::await_voter(timeout)?);
+        }
+        Ok(())
+    }
+
+    /// Brings the member and the cluster to agree. The service is stopped only if that needs it, and
+    /// started if it ran or `start` is set.
+    fn mend(&mut self, start: bool) -> Result<(), CommandError> {
+        let wanted = self.wanted()?;
+        let is_managed = self.machine.is_managed();
+        let credentials = startup::peer_credentials(&wanted)?;
+        let repair = context::block_on(startup::diagnose(&wanted, credentials.as_ref()))??;
+        self.lines.push(repair.to_string());
+        if !is_managed && matches!(repair, Repair::Rejoin { .. }) {
+            check_stopped(&wanted)?;
+        }
+        let changed = self.machine.changed(&self.settings)?;
+        let restarts = repair.is_needed()
+            || changed.iter().any(|key| ![INITIAL_CLUSTER, INITIAL_STATE].contains(key));
+        let was_active = is_managed && systemctl::is_active();
+        let is_checked = repair.is_checked();
+        if restarts && !is_checked {
+            if was_active {
+                let hint = "Its settings stay as they are; repeat the command when the others have a quorum.";
+                return Err(CommandError::Failed(format!("{repair} {hint}")));
+            }
+            self.report.code = 1;
+            self.report.warn("the member list was not changed; run `etcd rejoin` again when the other members have a quorum");
+        }
+        let writes = self.token.is_some() || !changed.is_empty();
+        if writes {
+            self.machine.edits(&self.settings, "join", self.args.on(&FORCE))?;
+        }
+        let starts = is_managed && (start || was_active || self.args.on(&NOW));
+        if is_managed && (restarts || (starts && !was_active)) {
+            systemctl::stop()?;
+        }
+        let repaired = context::block_on(startup::repair(&wanted, credentials.as_ref(), repair))?;
+        if repaired.is_err() && was_active {
+            systemctl::start()?;
+        }
+        self.lines.extend(repaired?);
+        if writes {
+            self.write_settings()?;
+        }
+        if !starts {
+            self.report.code = i32::from(!is_checked);
+            return Ok(());
+        }
+        if was_active && !restarts && self.token.as_ref().is_some_and(|token| token.can_issue) {
+            systemctl::restart_issuer()?;
+        }
+        systemctl::start()?;
+        if is_checked {
+            self.lines
+                .push(systemctl::await_voter(self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?)?);
+            return Ok(());
+        }
+        match systemctl::wait_until_voter(NO_QUORUM_TIMEOUT)? {
+            Ok(status) => self.lines.push(format!("etcd.service is {status}")),
+            Err(status) => {
+                self.report.code = 1;
+                self.report.warn(format!(
+                    "etcd.service runs, but does not vote ({status}). If the other members are \
+                     down, start or repair them; if they refuse this machine's certificate, \
+                     repeat the command with a token"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Report {
+        let is_standby = self.wanted().is_ok_and(|config| config.cluster.standby);
+        let Self { machine, settings, steps, lines, mut report, .. } = self;
+        report.steps(&steps);
+        if !lines.is_empty() {
+            report.say(format!("{}{}", if steps.is_empty() { "" } else { "\n" }, lines.join("\n")));
+        }
+        report.set("done", lines.into());
+        for (field, key) in [("name", NAME), ("initial_cluster", INITIAL_CLUSTER)] {
+            report.set(field, settings.get(key).into());
+        }
+        report.set("role", "member".into());
+        report.set("config", machine.file.display().to_string().into());
+        if !(machine.is_managed() && systemctl::is_started()) {
+            let start = machine.how_to_start();
+            let then = if is_standby {
+                "it stays a standby"
+            } else {
+                "it is promoted to a voter once it has caught up"
+            };
+            report.next(&[format!("start the member, unless it runs; {then}:\n{start}")]);
+        }
+        report
+    }
+}
+
+/// A store in use cannot be set aside, which would only show after the member list has changed.
+fn check_stopped(config: &Config) -> Result<(), CommandError> {
+    match StoppedMember::open(&config.member.data_dir, None) {
+        Err(StorageError::Locked { path }) => Err(CommandError::Failed(format!(
+            "the member must be added again, but another process has locked {}; stop the member, \
+             and repeat the command",
+            path.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// This machine's address towards the issuer of the token, or else towards the other members.
+fn source_address(token: Option<&Token>, config: &Config, machine: &Machine) -> Option<String> {
+    let mut known = match token {
+        Some(token) => return IssuerAddress::of(token).own_address().map(|own| own.to_string()),
+        None => IssuerAddress::read(&machine.layout.issuer()).ok()??,
+    };
+    known.issuers.extend(config.cluster.initial_members.iter().flat_map(|(_, urls)| urls.clone()));
+    known.issuers.retain(|url| !url.is_local());
+    known.own_address().map(|own| own.to_string())
+}

@@ -1,0 +1,154 @@
+//! Shows what a recovery will use and give up, and has the operator confirm it.
+
+use std::io::{IsTerminal, stdin};
+
+use serde_json::json;
+
+use super::FORCE;
+use super::sources::Date;
+use super::steps::Recovery;
+use crate::cert::command::{Args, OUTPUT};
+use crate::cert::context::{short_duration, timestamp};
+use crate::cert::report::{CommandError, Report};
+use etcd_base::types::clock::unix_time;
+use etcd_lifecycle::{ListedMember, Objection, Position, RecoveryFacts, RecoveryPlan, Standing};
+
+pub(super) fn show(
+    recovery: &Recovery,
+    facts: &RecoveryFacts,
+    plan: &RecoveryPlan,
+    bump: i64,
+    args: &Args,
+    report: &mut Report,
+) {
+    let source = recovery.source.describe();
+    let position = facts.backup.or(facts.own_position());
+    let date = recovery.date();
+    let name = &facts.start.flags.name;
+    let mut lines = Vec::new();
+    if plan.is_done {
+        let at = reach(facts.own_position());
+        lines.push(format!(
+            "{name} is already the only member of its cluster, {at}, and keeps its store."
+        ));
+    } else {
+        lines.push(format!("Source:   {source}, {}", reach(position)));
+        if let Some((keys, is_auth_enabled)) = recovery.summary() {
+            let state = if is_auth_enabled { "on" } else { "off" };
+            lines.push(format!("Keys:     {keys}; authentication is {state}"));
+        }
+        lines.push(format!("Age:      {}", age(date)));
+        let revision = plan.highest.revision.saturating_add(bump);
+        lines.push(format!(
+            "Result:   {name} is the only member, from revision {revision} or later"
+        ));
+        lines.push("Given up:".to_owned());
+        lines.extend(losses(recovery, facts, plan).iter().map(|loss| format!("  - {loss}")));
+        lines.push(reservation(facts, plan).to_owned());
+    }
+    if args.on(&FORCE)
+        && plan.objections.iter().all(Objection::can_be_forced)
+        && !plan.objections.is_empty()
+    {
+        lines.push("Overruled by --force:".to_owned());
+        lines.extend(plan.objections.iter().map(|objection| format!("  - {objection}")));
+    }
+    // The report is printed only at the end, and JSON has standard output to itself.
+    if args.get(&OUTPUT) == Some("json") {
+        eprintln!("{}", lines.join("\n"));
+    } else {
+        println!("{}\n", lines.join("\n"));
+    }
+    let time = date.map(|(Date::Exact(time) | Date::Contact(time) | Date::Written(time))| time);
+    let revision = position.map(|position| position.revision);
+    report.set("source", json!({"name": source, "revision": revision, "time": time}));
+    report.set("removed", plan.removed.iter().map(ListedMember::label).collect());
+}
+
+/// What the survey cannot show.
+fn reservation(facts: &RecoveryFacts, plan: &RecoveryPlan) -> &'static str {
+    if plan.removed.is_empty()
+        && facts.start.member_file.iter().flatten().all(|file| file.others == 0)
+    {
+        "This machine has no other members. If the cluster still runs elsewhere, it keeps \
+         running beside this one."
+    } else {
+        "Members that are only unreachable keep running until they reach this one. Then they \
+         stop, and their newer writes are discarded."
+    }
+}
+
+fn reach(position: Option<Position>) -> String {
+    position
+        .map_or("at an unknown revision".to_owned(), |it| format!("at revision {}", it.revision))
+}
+
+fn age(date: Option<Date>) -> String {
+    let since = |time| short_duration(unix_time().as_secs().cast_signed() - time);
+    match date {
+        Some(Date::Exact(time)) => format!("{}; it dates from {}", since(time), timestamp(time)),
+        Some(Date::Contact(time)) => {
+            format!("{}; it was last known to be up to date at {}", since(time), timestamp(time))
+        }
+        Some(Date::Written(time)) => {
+            format!(
+                "{} or more; only the time of its file is known, {}, which may be that of a copy",
+                since(time),
+                timestamp(time)
+            )
+        }
+        None => "not known".to_owned(),
+    }
+}
+
+fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Vec<String> {
+    let source = facts.backup.or(facts.own_position());
+    let mut losses = vec![match source.filter(|it| it.revision < plan.highest.revision) {
+        Some(source) => format!(
+            "the writes of revisions {} to {}, and any later ones",
+            source.revision + 1,
+            plan.highest.revision
+        ),
+        None => {
+            "any later writes; no member that was reached is known to have applied one".to_owned()
+        }
+    }];
+    losses.push(
+        "the earlier revisions of all keys; watchers get a compaction error and resynchronize"
+            .to_owned(),
+    );
+    if let Some(error) = &recovery.unreadable {
+        losses.push(format!("this machine's store, which is set aside unread: {error}"));
+    } else if facts.backup.is_some() && facts.start.contents.data().is_some() {
+        losses.push(format!(
+            "this machine's store, {}; it is set aside",
+            reach(facts.own_position())
+        ));
+    }
+    for member in &plan.removed {
+        let runs = |it: &Standing| format!("runs {}", reach(it.position));
+        let state = facts
+            .others()
+            .find(|it| it.member == member.id)
+            .map_or("does not respond".to_owned(), runs);
+        losses.push(format!(
+            "the member {} ({}), which {state}",
+            member.label(),
+            member.peer_urls.join(",")
+        ));
+    }
+    losses
+}
+
+pub(super) fn confirm() -> Result<(), CommandError> {
+    let declined = |text: &str| Err(CommandError::Failed(text.to_owned()));
+    if !stdin().is_terminal() {
+        return declined("nothing was changed; without a terminal, confirm with --yes");
+    }
+    eprint!("Recover? [y/N] ");
+    let mut line = String::new();
+    match stdin().read_line(&mut line) {
+        Ok(_) if matches!(line.trim().to_lowercase().as_str(), "y" | "yes") => Ok(()),
+        _ => declined("nothing was changed"),
+    }
+}

@@ -1,0 +1,224 @@
+//! Reads the data that a recovery starts from.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::AtomicBool;
+
+use time::format_description::well_known::Rfc3339;
+use time::macros::format_description;
+use time::{OffsetDateTime, PrimitiveDateTime};
+
+use super::{ARCHIVE, IDENTITY, TIMELINE, TO_REVISION, TO_TIME};
+use crate::cert::command::Args;
+use crate::cert::context::{self, Context};
+use crate::cert::report::CommandError;
+use etcd_backup::contents::Contents;
+use etcd_backup::encryption::Identities;
+use etcd_backup::own_data::snapshot;
+use etcd_backup::{BackupError, snapshot_file};
+use etcd_base::files::Resolved;
+use etcd_config::Config;
+use etcd_lifecycle::{ListedMember, Position};
+use etcd_storage::datadir::{RecoveryDir, StoppedMember, segments};
+use etcd_storage::encryption::MasterKeys;
+use etcd_storage::{StorageError, contact_mark};
+
+pub(super) enum Source {
+    Store,
+    /// A snapshot file or a data directory.
+    Backup(PathBuf),
+    /// An archive, and the flags that choose its moment.
+    Archive(String, Vec<String>),
+}
+
+/// A source that was read.
+pub(super) struct Data {
+    pub(super) contents: Contents,
+    pub(super) position: Position,
+    pub(super) members: Vec<ListedMember>,
+    pub(super) date: Option<Date>,
+}
+
+/// The Unix time up to which data reaches.
+#[derive(Clone, Copy)]
+pub(super) enum Date {
+    Exact(i64),
+    /// When the store was last known to be up to date.
+    Contact(i64),
+    /// When its file was last written, which may have been later.
+    Written(i64),
+}
+
+impl Source {
+    pub(super) fn of(args: &Args) -> Result<Self, CommandError> {
+        let usage = |text: String| Err(CommandError::Usage(text));
+        // An unset shell variable must not choose another source or moment.
+        let flags = [&ARCHIVE, &TO_TIME, &TO_REVISION, &TIMELINE];
+        if let Some(flag) =
+            flags.iter().find(|flag| args.is_given(flag) && args.get(flag).is_none())
+        {
+            return usage(format!("--{} is empty: give a value, or leave it out", flag.name));
+        }
+        let moment = flags
+            .iter()
+            .skip(1)
+            .filter_map(|flag| Some(format!("--{}={}", flag.name, args.get(flag)?)));
+        let moment: Vec<String> = moment.collect();
+        match (args.rest.as_slice(), args.get(&ARCHIVE), moment.first()) {
+            ([], Some(archive), _) => Ok(Self::Archive(archive.to_owned(), moment)),
+            (_, None, Some(flag)) => usage(format!("{flag} needs --archive")),
+            ([], None, None) if args.is_given(&IDENTITY) => {
+                usage("--identity needs a backup or --archive".to_owned())
+            }
+            ([], None, None) => Ok(Self::Store),
+            ([path], None, None) => Ok(Self::Backup(context::absolute(path)?)),
+            _ => usage("name one source: a backup, or --archive".to_owned()),
+        }
+    }
+
+    /// The same text for every run with this source.
+    pub(super) fn describe(&self) -> String {
+        match self {
+            Self::Store => "this machine's store".to_owned(),
+            Self::Backup(path) => path.display().to_string(),
+            Self::Archive(archive, moment) if moment.is_empty() => format!("the archive {archive}"),
+            Self::Archive(archive, moment) => {
+                format!("the archive {archive} ({})", moment.join(" "))
+            }
+        }
+    }
+}
+
+/// What reading takes.
+pub(super) struct SourceReader<'a> {
+    pub(super) config: &'a Config,
+    pub(super) keys: &'a MasterKeys,
+    pub(super) dir: &'a RecoveryDir,
+}
+
+impl SourceReader<'_> {
+    /// `None` if the source is this machine's store.
+    pub(super) fn backup(
+        &self,
+        source: &Source,
+        args: &Args,
+        context: &Context,
+    ) -> Result<Option<Data>, CommandError> {
+        let identities = args.list(&IDENTITY);
+        Ok(Some(match source {
+            Source::Store => return Ok(None),
+            Source::Archive(archive, moment) => {
+                self.archive(archive, moment, &identities, context)?
+            }
+            Source::Backup(path) if StoppedMember::locate(path).is_some() => {
+                // A store that was set aside has its WAL under the same name in `--wal-dir`.
+                let member = &self.config.member;
+                let name = path.strip_prefix(&member.data_dir).ok();
+                let wal_dir = member.wal_dir.as_ref().zip(name).map(|(dir, name)| dir.join(name));
+                self.store(path, wal_dir.as_deref().filter(|dir| dir.is_dir()))?
+            }
+            Source::Backup(path) if path.is_dir() => {
+                return Err(CommandError::Failed(format!(
+                    "{} is a directory without a store: name a snapshot file or a directory that holds `member`, or \
+                     give an archive with --archive",
+                    path.display()
+                )));
+            }
+            Source::Backup(path) => {
+                let files: Vec<PathBuf> = identities.iter().map(PathBuf::from).collect();
+                let identities = Identities::read(&files).map_err(CommandError::Failed)?;
+                let contents = match snapshot_file::open(path, &identities, true) {
+                    Err(BackupError::NoHash) => {
+                        return Err(CommandError::Failed(format!(
+                            "{} is truncated, or has no checksum. If it is the Go etcd's \
+                             member/snap/db, run `etcdutl snapshot restore --skip-hash-check`, \
+                             and name the directory that it makes",
+                            path.display()
+                        )));
+                    }
+                    opened => opened?,
+                };
+                contents.check_is_etcds(path)?;
+                Data::of(contents, date_in_name(path).or_else(|| last_write(&[path.to_owned()])))?
+            }
+        }))
+    }
+
+    /// Reads a stopped member, with all entries of its log.
+    pub(super) fn store(&self, root: &Path, wal_dir: Option<&Path>) -> Result<Data, BackupError> {
+        let _owner = self.dir.as_owner()?;
+        let member = StoppedMember::open(root, wal_dir)?;
+        let folder = self.dir.scratch().join("copy");
+        let contents = snapshot::read(&member, self.keys, &folder, &AtomicBool::new(false))?;
+        Data::of(contents, date_of_store(root, member.wal()?))
+    }
+
+    /// Only `etcdctl` has the code for archives. It restores to a store, since a file would be plaintext.
+    fn archive(
+        &self,
+        archive: &str,
+        moment: &[String],
+        identities: &[String],
+        context: &Context,
+    ) -> Result<Data, CommandError> {
+        let beside = std::env::current_exe().map(|own| own.with_file_name("etcdctl"));
+        let program = beside.ok().filter(|path| path.exists()).unwrap_or_else(|| "etcdctl".into());
+        let target = self.dir.scratch().join("archive");
+        let variables = context.env.iter().filter(|(name, _)| !name.starts_with("ETCDCTL_"));
+        let output = Command::new(&program)
+            .args(["archive", "restore", "--archive", archive, "--data-dir"])
+            .arg(&target)
+            .args(moment)
+            .args(identities.iter().map(|file| format!("--identity={file}")))
+            .args(self.config.encryption.key.iter().map(|key| format!("--encryption-key={key}")))
+            .env_clear()
+            .envs(variables.cloned())
+            .stdin(Stdio::null())
+            .output()
+            .map_err(|error| {
+                CommandError::Failed(format!("cannot run {}: {error}", program.display()))
+            })?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        if !output.status.success() {
+            let why = said.split_once("Error: ").map_or(&*said, |(_, error)| error).trim();
+            return Err(CommandError::Failed(format!("the archive cannot be restored: {why}")));
+        }
+        said.lines()
+            .filter(|line| line.starts_with("warning"))
+            .for_each(|line| eprintln!("{line}"));
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let time = printed.split(' ').find_map(|word| OffsetDateTime::parse(word, &Rfc3339).ok());
+        let data = self.store(&target, None)?;
+        Resolved::remove_dir_all(&target).map_err(StorageError::io("remove", &target))?;
+        Ok(Data {
+            date: time.map(|time| Date::Exact(time.unix_timestamp())),
+            members: Vec::new(),
+            ..data
+        })
+    }
+}
+
+impl Data {
+    fn of(contents: Contents, date: Option<Date>) -> Result<Self, BackupError> {
+        let (term, index) = contents.applied()?;
+        let position = Position { term, index, revision: contents.revision()? };
+        let members = contents.members()?.into_iter().map(ListedMember::from).collect();
+        Ok(Self { contents, position, members, date })
+    }
+}
+
+/// The time in the name of a file that the backup timer has made. A copy keeps it.
+fn date_in_name(path: &Path) -> Option<Date> {
+    let (stamp, _) = path.file_name()?.to_str()?.strip_prefix("etcd-")?.split_once("Z.db")?;
+    let layout = format_description!("[year][month][day]T[hour][minute][second]");
+    Some(Date::Exact(PrimitiveDateTime::parse(stamp, layout).ok()?.assume_utc().unix_timestamp()))
+}
+
+pub(super) fn date_of_store(root: &Path, wal_dir: &Path) -> Option<Date> {
+    contact_mark::read(root).map(Date::Contact).or_else(|| last_write(&segments(wal_dir).ok()?))
+}
+
+fn last_write(files: &[PathBuf]) -> Option<Date> {
+    files.iter().filter_map(|file| Some(file.metadata().ok()?.mtime())).max().map(Date::Written)
+}

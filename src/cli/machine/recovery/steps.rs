@@ -1,0 +1,427 @@
+//! Gathers the facts of a recovery, and carries out its plan.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use super::KEY_FILE;
+use super::sources::{Data, Date, Source, SourceReader, date_of_store};
+use crate::cert::command::Args;
+use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::report::{CommandError, Report};
+use crate::machine::settings::{STANDBY, is_foreign};
+use crate::machine::{Machine, systemctl};
+use etcd_backup::status::live_keys;
+use etcd_backup::{Founding, Member, recovery};
+use etcd_base::files::Resolved;
+use etcd_base::types::history::HistoryId;
+use etcd_base::types::ids::{ClusterId, MemberId};
+use etcd_cluster::startup::{self, Identity, Inquiry};
+use etcd_config::key_sources;
+use etcd_config::{Config, KeySource};
+use etcd_lifecycle::{Contents, ListedMember, RecoveryFacts, RecoveryPlan, plan_recovery};
+use etcd_net::transport::{Credentials, random};
+use etcd_storage::StorageError;
+use etcd_storage::datadir::{RecoveryDir, StoreFiles, V2_PENDING, inspect};
+use etcd_storage::encryption::MasterKeys;
+use etcd_storage::new_data_dir::NewDataDir;
+
+/// How long the former members get to notice the recovery.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) struct Recovery {
+    machine: Machine,
+    config: Config,
+    credentials: Option<Credentials>,
+    keys: MasterKeys,
+    pub(super) source: Source,
+    backup: Option<Data>,
+    /// This machine's store, or why it cannot be read. Neither is known while its member runs.
+    stored: Option<Data>,
+    pub(super) unreadable: Option<String>,
+    dir: RecoveryDir,
+}
+
+fn failed(error: &impl ToString) -> CommandError {
+    CommandError::Failed(error.to_string())
+}
+
+pub(super) fn check_is_allowed(plan: &RecoveryPlan, force: bool) -> Result<(), CommandError> {
+    if let Some(objection) = plan.objections.iter().find(|it| !it.can_be_forced()) {
+        return Err(failed(objection));
+    }
+    if force || plan.objections.is_empty() {
+        return Ok(());
+    }
+    let reasons: Vec<String> = plan.objections.iter().map(|it| format!("  - {it}\n")).collect();
+    Err(CommandError::Failed(format!(
+        "nothing was changed, because\n{}To accept that and recover anyway, add --force.",
+        reasons.concat()
+    )))
+}
+
+/// The settings of the member. Fails if it could not start with them.
+fn usable_config(machine: &Machine, args: &Args) -> Result<Config, CommandError> {
+    if !machine.is_set_up() {
+        return Err(CommandError::Failed(format!(
+            "neither etcd.service nor {} has the member's settings; name its file with --config-file",
+            machine.file.display()
+        )));
+    }
+    let mut config = machine.config()?;
+    if let Some(url) = config.member.listen_peer_urls.iter().find(|url| is_foreign(url)) {
+        return Err(CommandError::Failed(format!(
+            "this machine no longer has the address of {url}; first run `etcd rejoin --address ADDRESS`, \
+             which updates the settings also without a quorum"
+        )));
+    }
+    // The service's first start would make new CAs, which no client trusts.
+    if let Some(file) = config.peer_tls.cert_file.as_ref().filter(|file| !file.exists()) {
+        let cas = if machine.layout.has_ca() {
+            ""
+        } else {
+            "`etcd cert recover ROOT-KEY`, if clients are to keep their certificates, and then "
+        };
+        return Err(CommandError::Failed(format!(
+            "{} does not exist; first run {cas}`etcd cert init --name NAME --address ADDRESS`",
+            file.display()
+        )));
+    }
+    match (&config.encryption.key, args.get(&KEY_FILE)) {
+        (Some(KeySource::Credential(_)), Some(file)) => {
+            config.encryption.key = Some(KeySource::File(file.into()))
+        }
+        (Some(KeySource::Credential(name)), None) => {
+            return Err(CommandError::Usage(format!(
+                "the member's master key is the systemd credential {name}; name its file with --master-key-file"
+            )));
+        }
+        _ => args.warn_of(&[*KEY_FILE], "unless the member's --encryption-key is a credential"),
+    }
+    config.encryption.old_keys.retain(|key| !matches!(key, KeySource::Credential(_)));
+    Ok(config)
+}
+
+impl Recovery {
+    /// Reads and verifies the backup, while the member keeps running.
+    pub(super) fn prepare(
+        machine: Machine,
+        source: Source,
+        args: &Args,
+        context: &Context,
+    ) -> Result<Self, CommandError> {
+        let config = usable_config(&machine, args)?;
+        let credentials = startup::peer_credentials(&config)?;
+        let keys = key_sources::load(&config.encryption).map_err(|error| failed(&error))?;
+        let dir =
+            match RecoveryDir::claim(&config.member.data_dir, config.member.wal_dir.as_deref()) {
+                Err(StorageError::Locked { .. }) => {
+                    return Err(failed(&"another `etcd recover` runs on this machine"));
+                }
+                claimed => claimed?,
+            };
+        // With another master key, the member could not open the new store either.
+        let (root, wal_dir) = dir.store();
+        if let Ok(files) = StoreFiles::read(&root, wal_dir)
+            && args.is_given(&KEY_FILE)
+        {
+            files.cipher(&keys)?;
+        }
+        let reader = SourceReader { config: &config, keys: &keys, dir: &dir };
+        let backup = reader.backup(&source, args, context)?;
+        Ok(Self {
+            machine,
+            config,
+            credentials,
+            keys,
+            source,
+            backup,
+            stored: None,
+            unreadable: None,
+            dir,
+        })
+    }
+
+    /// What a repeated run has in common with this one. A file may have been replaced meanwhile.
+    fn request(&self) -> String {
+        let file = self.backup.as_ref().filter(|_| matches!(self.source, Source::Backup(_)));
+        let position = file.map(|data| data.position).unwrap_or_default();
+        format!("{} {} {}", position.index, position.revision, self.source.describe())
+    }
+
+    /// The number of keys in the backup, and whether it has authentication enabled.
+    pub(super) fn summary(&self) -> Option<(u64, bool)> {
+        let contents = &self.backup.as_ref()?.contents;
+        Some((live_keys(contents).ok()?, contents.auth_state().ok()?.0))
+    }
+
+    pub(super) fn date(&self) -> Option<Date> {
+        let (root, wal_dir) = self.dir.store();
+        match &self.backup {
+            Some(backup) => backup.date,
+            None => date_of_store(&root, &StoreFiles::read(&root, wal_dir).ok()?.wal),
+        }
+    }
+
+    /// Finds out what the data directory holds, and reads the store unless its member runs.
+    fn read_store(&mut self) -> Result<Contents, CommandError> {
+        let (root, wal_dir) = self.dir.store();
+        self.stored = None;
+        self.unreadable = None;
+        if self.backup.is_none() && root.join("member").join(V2_PENDING).exists() {
+            return Err(failed(
+                &"this member's conversion from the Go etcd has keys of API version 2 left to store; start it \
+                  once with --force-new-cluster instead",
+            ));
+        }
+        let contents = match inspect(&root, wal_dir) {
+            Ok(Contents::GoEtcd | Contents::Converting | Contents::Proxy) => {
+                return Err(CommandError::Failed(format!(
+                    "{} belongs to the Go etcd or to a proxy; convert a member by one start with \
+                     --force-new-cluster, or move the directory away to recover from a backup",
+                    root.display()
+                )));
+            }
+            Ok(contents) => contents,
+            Err(StorageError::Unfilled { .. }) => Contents::EMPTY,
+            Err(error @ (StorageError::Damaged { .. } | StorageError::Headless { .. })) => {
+                self.unreadable = Some(error.to_string());
+                Contents::EMPTY
+            }
+            Err(error) => return Err(error.into()),
+        };
+        if contents.data().is_some() && self.dir.check_is_stopped().is_ok() {
+            let reader = SourceReader { config: &self.config, keys: &self.keys, dir: &self.dir };
+            match reader.store(&root, wal_dir) {
+                Ok(data) => self.stored = Some(data),
+                Err(error) => self.unreadable = Some(error.to_string()),
+            }
+        }
+        Ok(contents)
+    }
+
+    pub(super) fn examine(&mut self) -> Result<(RecoveryFacts, RecoveryPlan), CommandError> {
+        let contents = self.read_store()?;
+        // A new machine knows the other members only from the backup.
+        let listings = self.stored.iter().chain(&self.backup);
+        let members: Vec<_> = listings.flat_map(|data| data.members.clone()).collect();
+        let inquiry =
+            Inquiry::for_recovery(&self.config, self.credentials.as_ref(), contents, &members);
+        let (start, survey) = context::block_on(inquiry)?;
+        let facts = RecoveryFacts {
+            start,
+            survey,
+            stored: self.stored.as_ref().map(|data| (data.position, data.members.clone())),
+            backup: self.backup.as_ref().map(|data| data.position),
+            backup_members: self
+                .backup
+                .iter()
+                .flat_map(|data| &data.members)
+                .map(|it| it.id)
+                .collect(),
+            is_repeated: self.dir.is_repeated(&self.request()),
+        };
+        let plan = plan_recovery(&facts).map_err(|error| failed(&error))?;
+        if let Some(refusal) = facts.start.lacks_recovered_data().filter(|_| self.backup.is_none())
+        {
+            return Err(failed(&refusal));
+        }
+        let is_empty = facts.start.contents.data().is_none()
+            || facts.own_position().is_some_and(|own| own.index == 0);
+        if self.backup.is_none() && (is_empty || self.unreadable.is_some()) {
+            return Err(self.no_data());
+        }
+        Ok((facts, plan))
+    }
+
+    fn no_data(&self) -> CommandError {
+        let dir = self.config.member.data_dir.display();
+        let advice = "run the command on another member, or name a backup: etcd recover FILE";
+        CommandError::Failed(match &self.unreadable {
+            Some(error) => format!(
+                "the store in {dir} cannot be read ({error}). If only its WAL is damaged, `etcdutl snapshot \
+                 save --skip-wal` saves the rest; otherwise {advice}"
+            ),
+            None => format!("{dir} holds no data; mount its disk if that is missing, {advice}"),
+        })
+    }
+
+    /// Stops the member and gives it the new store. After a failure the member runs as before, if it
+    /// can. Returns the plan that was carried out.
+    pub(super) fn replace_store(
+        &mut self,
+        shown: RecoveryPlan,
+        bump: i64,
+        force: bool,
+        report: &mut Report,
+    ) -> Result<RecoveryPlan, CommandError> {
+        let was_started = self.machine.is_managed() && systemctl::is_started();
+        if !shown.is_done {
+            self.dir.begin()?;
+            eprintln!("Recovering. If this is interrupted, repeat the command.");
+        }
+        // This also ends the restarts of a service that fails.
+        if self.machine.is_managed() && !(shown.is_done && systemctl::is_active()) {
+            systemctl::stop()?;
+        }
+        report.set("changed", (!shown.is_done).into());
+        let replaced = if shown.is_done {
+            Ok((self.dir.exchange()?, shown))
+        } else {
+            self.build(&shown, bump, force, report)
+        };
+        if replaced.is_err() && was_started {
+            systemctl::start()?;
+        }
+        let (kept, plan) = replaced?;
+        if let Some(kept) = kept.map(|path| path.display().to_string()) {
+            // The start may still fail, and the report would not be printed.
+            eprintln!("The former store is in {kept}; delete it when you no longer need it.");
+            report.set("kept", kept.into());
+        }
+        Ok(plan)
+    }
+
+    fn build(
+        &mut self,
+        shown: &RecoveryPlan,
+        bump: i64,
+        force: bool,
+        report: &mut Report,
+    ) -> Result<(Option<PathBuf>, RecoveryPlan), CommandError> {
+        if self.dir.check_is_stopped().is_err() {
+            return Err(failed(
+                &"the member runs outside of etcd.service; stop it, and repeat the command",
+            ));
+        }
+        // Members may have returned while the prompt waited.
+        let (_, mut plan) = self.examine()?;
+        check_is_allowed(&plan, force)?;
+        plan.highest = plan.highest.highest(shown.highest);
+        let request = self.request();
+        // With this setting, a reboot during the exchange would start the former store.
+        if self.config.cluster.force_new {
+            self.switch_off("force-new-cluster", report);
+        }
+        // Taking the store's copy frees its space if a backup is used.
+        let stored = self.stored.take();
+        let data = self.backup.take().or(stored).ok_or_else(|| self.no_data())?;
+        let number = || random::<8>().map(u64::from_le_bytes);
+        let identity = match plan.identity {
+            Some(identity) => identity,
+            None => {
+                self.dir.forbid_empty_start()?;
+                Identity { member: MemberId(number()?), cluster: ClusterId(number()?) }
+            }
+        };
+        let own = &self.config.member;
+        let peer_urls = own.initial_advertise_peer_urls.iter().map(ToString::to_string).collect();
+        let member =
+            Member { id: identity.member, name: own.name.clone(), peer_urls, is_learner: false };
+        let founding = Founding { identity, members: vec![member] };
+        let history = HistoryId(number()?);
+        let bump = bump.saturating_add(plan.highest.revision - data.position.revision);
+        let target = self.dir.scratch().join("new");
+        let _owner = self.dir.as_owner()?;
+        let new = NewDataDir::begin_with(&target, None, &self.keys)?;
+        let revision = recovery::build(&data.contents, &plan, founding, history, bump, new)?;
+        let kept = self.dir.install(&target, history, &request)?;
+        report.say(format!(
+            "Recovered the data of revision {}; the cluster continues from revision {revision}.",
+            data.position.revision
+        ));
+        report.set("revision", revision.into());
+        Ok((kept, plan))
+    }
+
+    pub(super) fn start(
+        &self,
+        plan: &RecoveryPlan,
+        timeout: Duration,
+        report: &mut Report,
+    ) -> Result<(), CommandError> {
+        if self.config.cluster.standby {
+            self.switch_off(STANDBY, report);
+        }
+        let awaited = self.config.member.member_file.as_deref().map(startup::awaited_recovery_file);
+        if let Some(path) = awaited.filter(|path| path.exists()) {
+            Resolved::remove_file(&path).map_err(StorageError::io("remove", &path))?;
+        }
+        let mut next = Vec::new();
+        if self.machine.is_managed() {
+            systemctl::start()?;
+            report.say(systemctl::await_voter(timeout)?);
+            for name in context::block_on(self.still_running(plan))? {
+                report.code = 1;
+                report.warn(format!(
+                    "{name} still runs with the former history; run `etcd rejoin` there at once"
+                ));
+            }
+        } else {
+            next.push(format!(
+                "start the member; the former members stop when they reach it:\n{}",
+                self.machine.how_to_start()
+            ));
+        }
+        self.dir.finish()?;
+        next.extend(self.advice(plan));
+        report.next(&next);
+        Ok(())
+    }
+
+    fn switch_off(&self, key: &'static str, report: &mut Report) {
+        match self.machine.switch_off(key) {
+            Ok(()) => report.say(format!("The setting {key} is now off.")),
+            Err(_) => report
+                .warn(format!("remove the setting {key}; `etcd config show` says where it is")),
+        }
+    }
+
+    /// Waits until no member of a replaced history responds, and returns those that do.
+    async fn still_running(&self, plan: &RecoveryPlan) -> Vec<String> {
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        loop {
+            let (_, survey) = Inquiry::for_recovery(
+                &self.config,
+                self.credentials.as_ref(),
+                Contents::EMPTY,
+                &plan.removed,
+            )
+            .await;
+            let names = survey.replaced().map(|standing| standing.name()).collect::<Vec<_>>();
+            if names.is_empty() || Instant::now() >= deadline {
+                return names;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn advice(&self, plan: &RecoveryPlan) -> Vec<String> {
+        let layout = &self.machine.layout;
+        let dir = dir_flag(layout);
+        let mut advice = Vec::new();
+        let names: Vec<String> = plan.removed.iter().map(ListedMember::label).collect();
+        let names =
+            if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
+        if plan.identity.is_some() {
+            advice
+                .push(format!("on each former member that still exists{names}:\netcd rejoin{dir}"));
+        }
+        if layout.issuer().exists() {
+            if !layout.has_ca() {
+                advice.push(format!(
+                    "if no machine with the CA keys is left:\netcd cert recover ROOT-KEY{dir}"
+                ));
+            }
+            advice.push(format!("for each new machine:\netcd cert token create --role member --name NAME --can-issue{dir}"));
+        }
+        // A backup now could push out the one that the operator needs for a second attempt.
+        if self.machine.is_service {
+            advice.push(
+                "once the data is right, back it up:\nsystemctl start etcd-backup".to_owned(),
+            );
+        }
+        advice.push("check the result:\netcdctl doctor".to_owned());
+        advice
+    }
+}

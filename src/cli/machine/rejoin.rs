@@ -1,0 +1,47 @@
+//! `etcd rejoin`: repairs this machine's member.
+
+use super::join::{FLAGS, token};
+use crate::cert::command::{Args, KEY_TYPE, command, perform_as};
+use crate::cert::context::{self, Context};
+use crate::cert::report::{CommandError, Report};
+use crate::command::Command;
+use crate::machine::member::Member;
+use etcd_pki::issuer::Role;
+
+pub(crate) static COMMAND: Command = Command {
+    description: "\
+Finds out why this machine's member is out of its cluster, and repairs that. If the member is
+etcd.service, the command starts it and waits until it votes, with or without --now. Otherwise --now is
+refused, and you start the member yourself.
+
+  lost or refused data   the member is added again, as a learner that is promoted once it has caught up
+  a damaged file         its store is set aside, and it is added again
+  data that differs      the same
+  after `etcd recover`   the same
+  a new address          its settings, its certificates and the member list get the address
+  expired certificates   they are renewed, and the member keeps its data
+  a new machine          it takes the place of the dead member that the token names
+
+New certificates need a token (`etcd cert token create`), unless this machine has the CA keys. No
+store is deleted. The command refuses if the old member still responds, or if the others have no quorum.",
+    example: "rejoin
+rejoin --address 10.0.0.9
+rejoin etcd1.…",
+    flags: FLAGS,
+    run: Some(|_, parsed, env| perform_as("etcd rejoin", run, parsed, env)),
+    ..command("rejoin", "[TOKEN] [flags]", "Brings this member back after a lost disk, a new address or expired certificates")
+};
+
+fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let token = token(args)?;
+    if token.as_ref().is_some_and(|token| token.role != Role::Member) {
+        return Err(CommandError::Usage(
+            "the token is for a client; a member needs --role member".to_owned(),
+        ));
+    }
+    if token.is_none() {
+        args.warn_of(&[*KEY_TYPE], "without a token");
+    }
+    context::readable_layout(args)?;
+    Member::plan(token, args, context)?.rejoin()
+}

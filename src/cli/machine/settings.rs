@@ -1,0 +1,383 @@
+//! The server's settings that `etcd cert init`, `etcd cert join` and `etcd rejoin` decide, and how
+//! they enter its configuration file without disturbing what the operator has written there.
+
+use std::fmt::Write as _;
+use std::net::{IpAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+
+use crate::cert::context;
+use crate::cert::report::CommandError;
+use etcd_base::types::url::{Scheme, Url};
+use etcd_config::yaml::{self, Content};
+use etcd_config::{ClusterState, Config};
+use etcd_pki::certs::{Layout, Purpose, Side, read};
+
+/// The start of the first line of a configuration file that `etcd cert` has written to.
+const MARK: &str = "# Written by `etcd cert ";
+
+pub(crate) const NAME: &str = "name";
+pub(crate) const DATA_DIR: &str = "data-dir";
+pub(crate) const INITIAL_CLUSTER: &str = "initial-cluster";
+pub(crate) const NEAR_QUOTA: &str = "compact-near-quota";
+pub(crate) const INITIAL_STATE: &str = "initial-cluster-state";
+pub(crate) const STANDBY: &str = "standby";
+
+/// Values by the names of their flags.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Settings(pub(crate) Vec<(&'static str, String)>);
+
+/// The flags and values of the listen and advertise URLs for clients or for peers.
+fn urls_of(config: &Config, side: Side) -> [(&'static str, &[Url]); 2] {
+    let member = &config.member;
+    match side {
+        Side::Client => [
+            ("listen-client-urls", &member.listen_client_urls),
+            ("advertise-client-urls", &member.advertise_client_urls),
+        ],
+        Side::Peer => [
+            ("listen-peer-urls", &member.listen_peer_urls),
+            ("initial-advertise-peer-urls", &member.initial_advertise_peer_urls),
+        ],
+    }
+}
+
+pub(crate) fn secure(url: &Url) -> Url {
+    let scheme = if url.scheme.is_unix() { Scheme::Unixs } else { Scheme::Https };
+    Url { scheme, authority: url.authority.clone() }
+}
+
+fn join(urls: &[Url]) -> String {
+    urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+fn address(url: &Url) -> Option<IpAddr> {
+    url.host().parse().ok().filter(|_| !url.scheme.is_unix())
+}
+
+/// Whether the URL names an IP address that this machine does not have.
+pub(crate) fn is_foreign(url: &Url) -> bool {
+    address(url).is_some_and(|address| UdpSocket::bind((address, 0)).is_err())
+}
+
+/// The value of `--initial-cluster`, with TLS.
+pub(crate) fn initial_cluster(config: &Config) -> String {
+    if config.cluster.initial_members.is_empty() {
+        return config.cluster.initial_cluster.clone();
+    }
+    let members = config.cluster.initial_members.iter();
+    let members = members
+        .flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={}", secure(url))));
+    members.collect::<Vec<_>>().join(",")
+}
+
+impl Settings {
+    /// The values in `config`.
+    pub(crate) fn of(config: &Config) -> Self {
+        let member = &config.member;
+        let mut values =
+            vec![(NAME, member.name.clone()), (DATA_DIR, member.data_dir.display().to_string())];
+        for (key, urls) in Side::ALL.into_iter().flat_map(|side| urls_of(config, side)) {
+            values.push((key, join(urls)));
+        }
+        let existing = config.cluster.initial_cluster_state == ClusterState::Existing;
+        values.push((INITIAL_CLUSTER, config.cluster.initial_cluster.clone()));
+        values.push((INITIAL_STATE, if existing { "existing" } else { "new" }.to_owned()));
+        Self(values)
+    }
+
+    /// The same values with TLS in every URL.
+    pub(crate) fn secured(mut self) -> Self {
+        for (_, value) in self.0.iter_mut().filter(|(key, _)| ![NAME, DATA_DIR].contains(key)) {
+            *value = value.replace("http://", "https://").replace("unix://", "unixs://");
+        }
+        self
+    }
+
+    /// Whether every URL that the member advertises uses TLS.
+    pub(crate) fn is_secure(&self) -> bool {
+        let mut advertised = self.0.iter().filter(|(key, _)| key.contains("advertise"));
+        advertised.all(|(_, urls)| {
+            Url::parse_list(urls).is_ok_and(|urls| urls.iter().all(|url| url.scheme.is_tls()))
+        })
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.0.iter().find(|(known, _)| *known == key).map(|(_, value)| value.as_str())
+    }
+
+    pub(crate) fn set(&mut self, key: &'static str, value: impl Into<String>) {
+        match self.0.iter_mut().find(|(known, _)| *known == key) {
+            Some(entry) => entry.1 = value.into(),
+            None => self.0.push((key, value.into())),
+        }
+    }
+
+    pub(crate) fn flags(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|(key, value)| format!("--{key}={value}"))
+    }
+
+    /// Advertises `urls`, and listens there. Further listen URLs of the operator stay.
+    pub(crate) fn advertise(&mut self, config: &Config, side: Side, urls: &[Url]) {
+        let [(listen_key, listen), (key, advertised)] = urls_of(config, side);
+        self.set(key, join(urls));
+        let is_any = |url: &Url| address(url).is_some_and(|address| address.is_unspecified());
+        let covers = |any: &Url| is_any(any) && urls.iter().all(|url| url.port() == any.port());
+        if advertised == urls || listen.iter().any(covers) {
+            return;
+        }
+        let mut all: Vec<Url> = urls.iter().flat_map(|url| listening(url, side)).collect();
+        let is_covered = all.iter().any(is_any);
+        let is_further = |url: &&Url| {
+            let is_local =
+                url.is_local() && advertised.iter().chain(urls).any(|one| one.port() == url.port());
+            let is_old = is_local || is_any(url) || advertised.contains(url) || is_foreign(url);
+            url.scheme.is_unix() || !(is_old || is_covered)
+        };
+        all.extend(listen.iter().filter(is_further).cloned());
+        all.sort_by_key(ToString::to_string);
+        all.dedup();
+        self.set(listen_key, join(&all));
+    }
+
+    /// Puts `host` wherever the member has its present host, or `localhost`.
+    pub(crate) fn move_to(&mut self, config: &Config, host: &str) {
+        let member = &config.member;
+        let old = member.initial_advertise_peer_urls.first().map_or("localhost", Url::host);
+        let moved = |urls: &[Url], hosts: &[&str]| -> Vec<Url> {
+            let moved = |url: &Url| match url.port().filter(|_| hosts.contains(&url.host())) {
+                Some(port) => Url { scheme: url.scheme, ..Url::https(host, port) },
+                None => url.clone(),
+            };
+            urls.iter().map(moved).collect()
+        };
+        for side in Side::ALL {
+            let [_, (_, advertised)] = urls_of(config, side);
+            let urls: Vec<Url> =
+                moved(advertised, &[old, "localhost"]).iter().map(secure).collect();
+            self.advertise(config, side, &urls);
+        }
+        for (key, urls) in [
+            ("listen-metrics-urls", &member.listen_metrics_urls),
+            ("listen-client-http-urls", &member.listen_client_http_urls),
+        ] {
+            if urls.iter().any(is_foreign) {
+                self.set(key, join(&moved(urls, &[old])));
+            }
+        }
+    }
+
+    /// Lists the member with its present name and peer URLs in `initial-cluster`, in place of its
+    /// entry in `config`.
+    pub(crate) fn list_self(&mut self, config: &Config) {
+        let name = self.get(NAME).unwrap_or_default();
+        let [_, (key, _)] = urls_of(config, Side::Peer);
+        let own = self.get(key).unwrap_or_default().split(',').map(|url| format!("{name}={url}"));
+        let members = &config.cluster.initial_members;
+        let is_other =
+            |other: &str| members.len() > 1 && other != name && other != config.member.name;
+        let others = members.iter().filter(|(other, _)| is_other(other));
+        let others =
+            others.flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
+        self.set(INITIAL_CLUSTER, others.chain(own).collect::<Vec<_>>().join(","));
+    }
+
+    /// The configuration file `text` with these settings. Of the keys that it has, only `changed`
+    /// ones are rewritten; comments and all other keys stay. `tls` says whether a side is to get the
+    /// certificates of `layout`, given whether the file has a section for it.
+    pub(crate) fn merge(
+        &self,
+        text: &str,
+        changed: &[&str],
+        layout: &Layout,
+        tls: impl Fn(Side, bool) -> bool,
+        command: &str,
+    ) -> String {
+        let mut file = File::of(text);
+        if !text.starts_with(MARK) {
+            file.lines.insert(
+                0,
+                format!("{MARK}{command}`, which keeps other settings that are added here."),
+            );
+        }
+        for (key, value) in &self.0 {
+            if changed.contains(key) || file.find(key).is_none() {
+                let value =
+                    if [NEAR_QUOTA, STANDBY].contains(key) { value.clone() } else { quoted(value) };
+                file.set(key, &format!("{key}: {value}"));
+            }
+        }
+        let path = |path: &Path| quoted(&path.display().to_string());
+        if file.find("member-file").is_none() {
+            file.set("member-file", &format!("member-file: {}", path(&layout.member_file())));
+        }
+        if text.is_empty() && !self.0.iter().any(|(_, value)| value.contains("http://")) {
+            file.set("require-tls", "require-tls: true");
+        }
+        for (section, crl, purpose) in [
+            ("client-transport-security", "ClientTLSInfo", Purpose::Server),
+            ("peer-transport-security", "PeerTLSInfo", Purpose::Peer),
+        ] {
+            let pair = layout.pair(purpose, "");
+            let side = purpose.side();
+            if text.contains(&pair.certificate.display().to_string())
+                || !tls(side, file.find(section).is_some())
+            {
+                continue;
+            }
+            let mut block = format!("{section}:\n  cert-file: {}\n", path(&pair.certificate));
+            // Writing to a string cannot fail.
+            let _ = write!(block, "  key-file: {}\n  client-cert-auth: true\n", path(&pair.key));
+            file.set(section, &format!("{block}  trusted-ca-file: {}", path(&layout.ca(side))));
+            file.set(crl, &format!("{crl}:\n  CRLFile: {}", path(&layout.revocations(side))));
+        }
+        file.lines.join("\n") + "\n"
+    }
+}
+
+/// The configuration file `text` without `key`; `None` if it has no such key.
+pub(crate) fn without(text: &str, key: &str) -> Option<String> {
+    let mut file = File::of(text);
+    file.find(key)?;
+    while let Some(lines) = file.find(key) {
+        file.lines.drain(lines);
+    }
+    Some(file.lines.join("\n") + "\n")
+}
+
+/// The lines of a YAML file whose top level is a block mapping.
+struct File {
+    lines: Vec<String>,
+}
+
+impl File {
+    fn of(text: &str) -> Self {
+        Self { lines: text.trim_start_matches('\u{feff}').lines().map(str::to_owned).collect() }
+    }
+
+    /// The lines of a top-level key and its value. Of repeated keys the last one counts.
+    fn find(&self, key: &str) -> Option<std::ops::Range<usize>> {
+        let names = |line: &String| {
+            line.split_once(':')
+                .is_some_and(|(name, _)| name.trim_end().trim_matches(['"', '\'']) == key)
+        };
+        let start = self.lines.iter().rposition(names)?;
+        let mut end = start + 1;
+        for (at, line) in self.lines.iter().enumerate().skip(end) {
+            match line.trim_start() {
+                rest if rest.is_empty() || rest.starts_with('#') => {}
+                _ if line.starts_with([' ', '\t']) || line.starts_with("- ") => end = at + 1,
+                _ => break,
+            }
+        }
+        Some(start..end)
+    }
+
+    fn set(&mut self, key: &str, block: &str) {
+        let range = self.find(key).unwrap_or(self.lines.len()..self.lines.len());
+        self.lines.splice(range, block.lines().map(str::to_owned));
+    }
+}
+
+/// The listen URLs for an advertised URL: its IP address, or all addresses if it has a host name.
+/// Clients also get the loopback address, for tools on this machine.
+fn listening(url: &Url, side: Side) -> Vec<Url> {
+    let port = url.port().unwrap_or_default();
+    match address(url) {
+        Some(address)
+            if side == Side::Client && !address.is_loopback() && !address.is_unspecified() =>
+        {
+            vec![url.clone(), Url::https("127.0.0.1", port)]
+        }
+        None if url.host() != "localhost" && !url.scheme.is_unix() => {
+            vec![Url::https("0.0.0.0", port)]
+        }
+        _ => vec![url.clone()],
+    }
+}
+
+/// Fails if the path holds a file that `etcd cert` has not written to, unless `force` is set.
+pub(crate) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
+    match read(path)? {
+        Some(text) if !force && !text.starts_with(MARK) => Err(CommandError::Failed(format!(
+            "{} already exists; --force sets name, addresses and certificates in it and keeps \
+             the rest, --config-out names another",
+            path.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The path of the configuration file: `given`, or next to the certificate directory.
+pub(crate) fn config_path(given: Option<&str>, layout: &Layout) -> Result<PathBuf, CommandError> {
+    match given {
+        Some(path) => context::absolute(path),
+        None => Ok(layout.dir().with_file_name("etcd.conf.yml")),
+    }
+}
+
+/// The client URLs of this machine's server: those of the generated configuration file, or the
+/// packaged default.
+pub(crate) fn client_urls(layout: &Layout) -> String {
+    let configured = || {
+        let text = read(&config_path(None, layout).ok()?).ok()??;
+        let Content::Map(entries) = yaml::parse(&text).ok()?.content else { return None };
+        let (.., node) = entries.into_iter().find(|(key, ..)| key == "advertise-client-urls")?;
+        match node.content {
+            Content::Scalar { text, .. } => Some(text),
+            _ => None,
+        }
+    };
+    configured().unwrap_or_else(|| "https://localhost:2379".to_owned())
+}
+
+/// A single-quoted YAML scalar, in which only the quote itself needs escaping.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(flags: &str) -> Config {
+        let flags: Vec<_> = flags.split_whitespace().map(Into::into).collect();
+        etcd_config::load(&flags, []).unwrap().config
+    }
+
+    #[test]
+    fn merging_changes_only_the_named_keys() {
+        let layout = Layout::of(Path::new("/nowhere/pki"));
+        let mut settings = Settings::of(&config("--name=a")).secured();
+        let first = settings.merge("", &[], &layout, |_, _| true, "join");
+        let own = "# mine\nlog-level: debug\n";
+        let listed =
+            "listen-peer-urls:\n- https://localhost:2380\n\n  # why\n- https://127.0.0.2:2380\n";
+        let edited = first
+            .replace("listen-peer-urls: 'https://localhost:2380'\n", &format!("{listed}{own}"));
+        assert_eq!(settings.merge(&edited, &[], &layout, |_, _| true, "join"), edited);
+        settings.set("listen-peer-urls", "https://10.0.0.6:2380");
+        let merged = settings.merge(&edited, &["listen-peer-urls"], &layout, |_, _| true, "join");
+        assert_eq!(merged, edited.replace(listed, "listen-peer-urls: 'https://10.0.0.6:2380'\n"));
+    }
+
+    #[test]
+    fn a_move_keeps_wildcards_names_and_ports() {
+        let before = config(
+            "--name=a --listen-client-urls=http://0.0.0.0:1 --advertise-client-urls=http://192.0.2.1:1,http://vip:1 \
+             --listen-peer-urls=http://192.0.2.1:2 --initial-advertise-peer-urls=http://192.0.2.1:2 \
+             --listen-metrics-urls=http://192.0.2.1:3 --initial-cluster=a=http://192.0.2.1:2,b=http://b:2",
+        );
+        let mut settings = Settings::of(&before).secured();
+        settings.move_to(&before, "192.0.2.9");
+        settings.list_self(&before);
+        for (key, value) in [
+            ("listen-client-urls", "https://0.0.0.0:1"),
+            ("advertise-client-urls", "https://192.0.2.9:1,https://vip:1"),
+            ("listen-peer-urls", "https://192.0.2.9:2"),
+            ("listen-metrics-urls", "http://192.0.2.9:3"),
+            (INITIAL_CLUSTER, "b=http://b:2,a=https://192.0.2.9:2"),
+        ] {
+            assert_eq!(settings.get(key), Some(value), "{key}");
+        }
+    }
+}

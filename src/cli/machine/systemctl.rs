@@ -1,0 +1,136 @@
+//! Stops and starts the packaged units, with the options that systemd 219 has.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant, SystemTime};
+
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::cert::context::block_on;
+use crate::cert::report::CommandError;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The test of sd_booted(3).
+pub(crate) fn is_booted() -> bool {
+    Path::new("/run/systemd/system").is_dir()
+}
+
+fn run(program: &str, words: &[&str]) -> Result<String, CommandError> {
+    let failed = |why: String| {
+        CommandError::Failed(format!("`{program} {}` failed: {}", words.join(" "), why.trim()))
+    };
+    let output =
+        Command::new(program).args(words).output().map_err(|error| failed(error.to_string()))?;
+    if !output.status.success() {
+        return Err(failed(String::from_utf8_lossy(&output.stderr).into_owned()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Whether the member has finished starting. It may still lack a quorum.
+pub(crate) fn is_active() -> bool {
+    is_booted() && run("systemctl", &["is-active", "etcd.service"]).is_ok()
+}
+
+/// Whether the member runs, or is starting.
+pub(crate) fn is_started() -> bool {
+    let shown = run("systemctl", &["show", "--property=SubState", "etcd.service"]);
+    shown.is_ok_and(|shown| ["SubState=running", "SubState=start"].contains(&shown.trim()))
+}
+
+/// When the member's process was started; `None` unless it is active.
+pub(crate) fn started_at() -> Option<SystemTime> {
+    let shown =
+        run("systemctl", &["show", "--property=ExecMainStartTimestampMonotonic", "etcd.service"])
+            .ok()?;
+    let started = Duration::from_micros(shown.trim().split_once('=')?.1.parse().ok()?);
+    let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).ok()?;
+    SystemTime::now().checked_sub(now.checked_sub(started)?).filter(|_| is_active())
+}
+
+pub(crate) fn stop() -> Result<(), CommandError> {
+    run("systemctl", &["stop", "etcd.service"]).map(drop)
+}
+
+/// Enables and starts the member, without waiting for it.
+pub(crate) fn start() -> Result<(), CommandError> {
+    // This fails for a unit that is not loaded, which then has no failure to forget.
+    let _ = run("systemctl", &["reset-failed", "etcd.service"]);
+    run("systemctl", &["enable", "etcd.service"])?;
+    run("systemctl", &["start", "--no-block", "etcd.service"]).map(drop)
+}
+
+/// Stops the member, its issuer and the units that use its certificates, also for the next boot.
+pub(crate) fn retire() -> Result<(), CommandError> {
+    let units = ["etcd.service", "etcd-archive.service", "etcd-backup.timer"];
+    run("systemctl", &[&["disable"], units.as_slice()].concat())?;
+    run(
+        "systemctl",
+        &[&["stop", "etcd-issuer.service", "etcd-renew.timer"], units.as_slice()].concat(),
+    )
+    .map(drop)
+}
+
+pub(crate) fn enable_now(unit: &str) -> Result<(), CommandError> {
+    run("systemctl", &["enable", unit])?;
+    run("systemctl", &["start", unit]).map(drop)
+}
+
+pub(crate) fn restart_issuer() -> Result<(), CommandError> {
+    run("systemctl", &["restart", "etcd-issuer.service"]).map(drop)
+}
+
+/// The member's status line: `Ok` once it serves as a voter or a standby, `Err` if it does not within
+/// `timeout`. Fails if the member exits.
+pub(crate) fn wait_until_voter(timeout: Duration) -> Result<Result<String, String>, CommandError> {
+    let deadline = Instant::now() + timeout;
+    let mut has_run = false;
+    loop {
+        let shown = run(
+            "systemctl",
+            &["show", "--property=ActiveState,SubState,StatusText", "etcd.service"],
+        )?;
+        let value =
+            |name: &str| shown.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+        let state = value("ActiveState=");
+        let status = value("StatusText=");
+        if state == "active"
+            && status.starts_with("serving")
+            && !status.starts_with("serving as learner")
+        {
+            return Ok(Ok(status.to_owned()));
+        }
+        if state == "failed"
+            || value("SubState=") == "auto-restart"
+            || (has_run && state == "inactive")
+        {
+            let logged = run(
+                "journalctl",
+                &["--unit=etcd.service", "--priority=err", "--lines=2", "--output=cat"],
+            );
+            let logged = logged.unwrap_or_default();
+            return Err(CommandError::Failed(format!(
+                "etcd.service has exited; see `journalctl -u etcd`\n{}",
+                logged.trim()
+            )));
+        }
+        if Instant::now() >= deadline {
+            return Ok(Err(status.to_owned()));
+        }
+        has_run |= state != "inactive";
+        block_on(async { tokio::time::sleep(POLL_INTERVAL).await })?;
+    }
+}
+
+/// Like [`wait_until_voter`], where running out of time is a failure. Returns the line to print.
+pub(crate) fn await_voter(timeout: Duration) -> Result<String, CommandError> {
+    match wait_until_voter(timeout)? {
+        Ok(status) => Ok(format!("etcd.service is {status}")),
+        Err(status) => Err(CommandError::Failed(format!(
+            "etcd.service runs, but does not vote after {timeout:?} ({status}); it keeps \
+             trying; see `systemctl status etcd`, and check that ports 2379, 2380 and 2382 are \
+             open between the members"
+        ))),
+    }
+}

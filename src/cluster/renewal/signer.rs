@@ -1,0 +1,176 @@
+//! Replaces a certificate and its key when the verdict says so.
+
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use zeroize::Zeroizing;
+
+use etcd_base::files::parent;
+use etcd_pki::certs::{
+    Action, Ca, CertError, CertificateInfo, Files, Key, KeyType, Layout, Leaf, New, Owner, Pki,
+    Present, Purpose, Reason, Secret, Step, TrustState, Verdict, Wanted, certificates_in, make_dir,
+    read, verdict, write_all,
+};
+use etcd_pki::issuer::{EnrolClient, IssuerAddress, IssuerError};
+
+/// Who signs the new certificate.
+#[derive(Clone, Copy)]
+pub enum Signer<'a> {
+    /// The CA keys on this machine. The lifetime stays unless `life` is given.
+    Local { pki: &'a Pki, life: Option<Duration> },
+    /// An issuer, by right of the old certificate and its key.
+    /// Without a `key_type`, the new key has that of the old one.
+    Remote { address: &'a IssuerAddress, key_type: Option<KeyType> },
+    /// A CA from a Kubernetes Secret, which keeps no records.
+    Secret { ca: &'a Ca, leaf: &'a Leaf },
+}
+
+pub struct Renewal<'a> {
+    pub signer: Signer<'a>,
+    pub trust: TrustState,
+    /// Unix time.
+    pub now: Duration,
+    /// Replaces a certificate that could stay, and with the CA keys also a revoked one.
+    pub force: bool,
+}
+
+pub enum Outcome {
+    /// `until` is in Unix seconds.
+    Kept { until: i64 },
+    /// An issuer also tells a client the members' URLs, if it knows them.
+    Replaced { steps: Vec<Step>, client_urls: Vec<String> },
+}
+
+impl Renewal<'_> {
+    /// Keeps or replaces a certificate and its key.
+    pub async fn ensure(&self, files: &Files, wanted: &Wanted) -> Result<Outcome, IssuerError> {
+        let path = &files.certificate;
+        let step = |what: &str| {
+            vec![Step { path: path.clone(), action: Action::Replaced, what: what.to_owned() }]
+        };
+        let replaced = |steps| Outcome::Replaced { steps, client_urls: Vec::new() };
+        let is_completed = files.complete()?;
+        match self.judge(files, wanted)? {
+            Verdict::Keep { .. } if self.force || self.changes_key_type(files) => {}
+            Verdict::Keep { .. } if is_completed => {
+                return Ok(replaced(step("an interrupted renewal was completed")));
+            }
+            Verdict::Keep { until } => return Ok(Outcome::Kept { until }),
+            Verdict::Replace(reason) => {
+                if let Some(remedy) = self.obstacle(&reason) {
+                    let what = path.display().to_string();
+                    return Err(CertError::Content {
+                        what,
+                        detail: format!("it {reason}; {remedy}"),
+                    }
+                    .into());
+                }
+            }
+        }
+        match self.signer {
+            Signer::Local { pki, life } => Ok(replaced(pki.renew(files, &wanted.hosts, life)?)),
+            Signer::Remote { address, key_type } => {
+                let (mut info, old) = files.load()?;
+                // The CSR requests the names that are left.
+                info.hosts.retain(|host| !wanted.drops(host));
+                let new = new_key(KeyType::choose(key_type, Some(&info))).await?;
+                let renewed = EnrolClient::of(address).renew(&info, &old, &new).await?;
+                write(files.clone(), renewed.certificate, new).await?;
+                Ok(Outcome::Replaced {
+                    steps: step("renewed by the issuer, with a new key"),
+                    client_urls: renewed.client_urls,
+                })
+            }
+            Signer::Secret { ca, leaf } => {
+                let (chain, key) = issue_chain(ca, leaf)?;
+                files.write(&chain, &key, None)?;
+                Ok(replaced(step("issued with a new key")))
+            }
+        }
+    }
+
+    fn changes_key_type(&self, files: &Files) -> bool {
+        let requested = match self.signer {
+            Signer::Local { pki, .. } => pki.key_type(),
+            Signer::Remote { key_type, .. } => key_type,
+            Signer::Secret { .. } => None,
+        };
+        requested.is_some_and(|requested| {
+            let present = KeyType::choose(None, certificates_in(&files.certificate).first());
+            requested.name() != present.name()
+        })
+    }
+
+    /// Fails for a key that cannot be read, long before that lets the certificate expire.
+    fn judge(&self, files: &Files, wanted: &Wanted) -> Result<Verdict, CertError> {
+        let has_key = read(&files.key)?.map(Zeroizing::new).is_some();
+        let mut present = Present::read(files);
+        let dir = match self.signer {
+            Signer::Local { pki, .. } => pki.layout().clone(),
+            Signer::Remote { .. } | Signer::Secret { .. } => Layout::around(&files.certificate),
+        };
+        // Beside an issuer's directory nothing is renewed without its key, so only the dates count.
+        if !has_key && dir.is_separated() {
+            present = present.or_key_elsewhere();
+        }
+        Ok(verdict(&present, wanted, &self.trust, self.now.as_secs().cast_signed()))
+    }
+
+    /// What to do instead, if this signer does not replace a certificate for this reason.
+    fn obstacle(&self, reason: &Reason) -> Option<&'static str> {
+        match (self.signer, reason) {
+            (Signer::Local { .. }, Reason::Revoked) if !self.force => {
+                Some("--force makes another with a new key, for its rightful owner")
+            }
+            (Signer::Remote { .. }, Reason::Revoked | Reason::OtherKey) => Some(
+                "run `etcd cert token create` on a machine that can issue, and then \
+                 `etcd cert join TOKEN --force` here, with the flags of the first join",
+            ),
+            _ => None,
+        }
+    }
+}
+
+/// A new certificate in PEM, followed by its CA's unless that is a root, and its key.
+pub fn issue_chain(ca: &Ca, leaf: &Leaf) -> Result<(String, Secret), CertError> {
+    let issued = ca.issue(leaf)?;
+    let is_root = CertificateInfo::from_pem(ca.name(), ca.certificate())?
+        .iter()
+        .all(CertificateInfo::is_root);
+    Ok((issued.certificate + if is_root { "" } else { ca.certificate() }, issued.key))
+}
+
+/// Has an issuer sign a new administrator's certificate for this member.
+pub async fn request_admin(address: &IssuerAddress, layout: &Layout) -> Result<(), IssuerError> {
+    let (peer, key) = layout.pair(Purpose::Peer, "").load()?;
+    let replaced = certificates_in(&layout.admin().certificate);
+    let new = new_key(KeyType::choose(None, replaced.first())).await?;
+    let chain = EnrolClient::of(address).administer(&peer, &key, &new).await?;
+    make_dir(&layout.clients_dir(), 0o700, Owner::of(layout.dir())?)?;
+    write(layout.admin(), chain, new).await
+}
+
+async fn new_key(key_type: KeyType) -> Result<Key, IssuerError> {
+    let generated = spawn_blocking(move || Key::generate_as(key_type)).await;
+    Ok(generated.map_err(|error| IssuerError::BadResponse(error.to_string()))??)
+}
+
+/// Replaces a certificate and its key, and the PEM bundle of the two if there is one.
+async fn write(files: Files, chain: String, key: Key) -> Result<(), IssuerError> {
+    let written = spawn_blocking(move || {
+        let owner = Owner::of(parent(&files.certificate))?;
+        let key = key.secret();
+        let [old, bundled] = [&files.certificate, &files.bundle()]
+            .map(|path| certificates_in(path).into_iter().next());
+        files.write(&chain, &key, owner)?;
+        if old.is_none() || bundled != old {
+            return Ok(());
+        }
+        write_all(&[New::private_as_before(
+            &files.bundle(),
+            &Zeroizing::new(chain + key.expose()),
+            owner,
+        )])
+    });
+    Ok(written.await.map_err(|error| IssuerError::BadResponse(error.to_string()))??)
+}

@@ -1,0 +1,174 @@
+//! Takes a member back into its cluster after a lost disk, a removal or a new address, for
+//! `etcd rejoin` and `--auto-rejoin`. It calls only the peer ports of the other members.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::inquiry::Inquiry;
+use super::probe::{self, Dialer};
+use super::repair_messages::{REPAIR_PATH, Refusal, RepairRequest, Step};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::MemberId;
+use etcd_base::types::url::Url;
+use etcd_config::Config;
+use etcd_lifecycle::{
+    self as lifecycle, Cause, Contact, Contents, Entry, Obstacle, Repair, Standing,
+};
+use etcd_net::transport::Credentials;
+use etcd_storage::{StorageError, datadir};
+
+/// How long a change is repeated that the cluster may accept later. Members must have been
+/// connected for five seconds before they count.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Why a member is not taken back into its cluster.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+pub enum RejoinError {
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Obstacle(#[from] Obstacle),
+}
+
+/// Finds out what this member needs in order to take part in its cluster. Changes nothing, and
+/// works while the member runs.
+pub async fn diagnose(
+    config: &Config,
+    credentials: Option<&Credentials>,
+) -> Result<Repair, RejoinError> {
+    let mut inquiry = Inquiry::new(config, credentials)?;
+    if matches!(inquiry.facts.contents, Contents::GoEtcd | Contents::Converting) {
+        datadir::check_takes_a_store(&config.member.data_dir, config.member.wal_dir.as_deref())?;
+    }
+    let survey = inquiry.survey().await;
+    Ok(lifecycle::diagnose(&inquiry.facts, &survey)?)
+}
+
+/// The repair that the next start of this running member would make by itself. `pods` has the peer
+/// URLs of a StatefulSet.
+pub async fn next_repair(
+    config: &Config,
+    credentials: Option<&Credentials>,
+    pods: Option<Vec<Url>>,
+) -> Result<Repair, RejoinError> {
+    let mut inquiry = Inquiry::new(config, credentials)?;
+    inquiry.pods = pods;
+    let survey = inquiry.survey().await;
+    Ok(match lifecycle::automatic_repair(&inquiry.facts, &survey)? {
+        repair @ Repair::Rejoin { cause: Cause::Damaged, .. } => repair,
+        _ => Repair::Nothing,
+    })
+}
+
+/// The standings of the other members that run, with their peer URLs.
+pub async fn standings(config: &Config, credentials: Option<&Credentials>) -> Vec<(Url, Standing)> {
+    Inquiry::without_directory(config, credentials).survey().await.views
+}
+
+/// Carries out a repair while the member is stopped, after which it starts with `config`. After an
+/// interruption, [`diagnose`] finds what is left to do. Returns lines for the operator.
+pub async fn repair(
+    config: &Config,
+    credentials: Option<&Credentials>,
+    repair: Repair,
+) -> Result<Vec<String>, RejoinError> {
+    let dialer = Dialer::for_member(config, credentials);
+    let promotion = |id| format!("Member {id} is promoted to a voter once it has caught up.");
+    match repair {
+        Repair::Nothing | Repair::Expected { .. } | Repair::Unchecked(_) => Ok(Vec::new()),
+        Repair::Move { contact, id, peer_urls } => {
+            let line = format!("Member {id} now has the peer URLs {}.", peer_urls.join(","));
+            change(&contact, dialer, Step::Update { id: id.0, peer_urls }).await?;
+            Ok(vec![line])
+        }
+        Repair::Promote { contact, id } => {
+            change(&contact, dialer, Step::PromoteLater { id: id.0 }).await?;
+            Ok(vec![promotion(id)])
+        }
+        Repair::Rejoin { contact, entry, .. } => {
+            // The store stays where it is until the cluster has agreed.
+            let (id, is_promoted) = enter(config, &contact, dialer, entry).await?;
+            let mut lines = vec![format!("The cluster expects this machine as member {id}.")];
+            let kept = set_aside(config)?;
+            lines.extend(kept.map(|kept| {
+                format!(
+                    "The old store is in {}; delete it when you no longer need it.",
+                    kept.display()
+                )
+            }));
+            lines.extend(is_promoted.then(|| promotion(id)));
+            Ok(lines)
+        }
+    }
+}
+
+/// Makes the cluster expect a member at this one's peer URLs. Returns its ID, and whether it is a
+/// learner that will be promoted.
+async fn enter(
+    config: &Config,
+    contact: &Contact,
+    dialer: Dialer<'_>,
+    entry: Entry,
+) -> Result<(MemberId, bool), RejoinError> {
+    let urls = config.member.initial_advertise_peer_urls.iter();
+    let peer_urls: Vec<String> = urls.map(ToString::to_string).collect();
+    let learner = match entry {
+        Entry::Listed { id, is_learner: false } => return Ok((id, false)),
+        Entry::Listed { id, is_learner: true } => id,
+        Entry::ReplaceVoter(old) => {
+            let replace = Step::Replace { id: old.0, peer_urls };
+            return Ok((change(contact, dialer, replace).await?, true));
+        }
+        Entry::ReplaceLearner(old) | Entry::Standby(Some(old)) => {
+            change(contact, dialer, Step::Remove { id: old.0 }).await?;
+            change(contact, dialer, Step::AddLearner { peer_urls }).await?
+        }
+        Entry::Add | Entry::Standby(None) => {
+            change(contact, dialer, Step::AddLearner { peer_urls }).await?
+        }
+    };
+    if config.cluster.standby {
+        return Ok((learner, false));
+    }
+    Ok((change(contact, dialer, Step::PromoteLater { id: learner.0 }).await?, true))
+}
+
+/// Has the cluster take one step, and returns the member that it concerns.
+async fn change(
+    contact: &Contact,
+    dialer: Dialer<'_>,
+    step: Step,
+) -> Result<MemberId, RejoinError> {
+    let request = RepairRequest { cluster: contact.cluster, history: contact.history, step };
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
+    loop {
+        let response =
+            probe::post(&contact.url, REPAIR_PATH, &request, dialer, CHANGE_TIMEOUT).await;
+        let refusal = match response {
+            Ok(Ok(id)) => return Ok(MemberId(id)),
+            Ok(Err(refusal)) => refusal,
+            Err(failure) => Refusal { reason: failure.reason, is_transient: false },
+        };
+        if !refusal.is_transient || Instant::now() >= deadline {
+            return Err(Obstacle::Refused { reason: refusal.reason }.into());
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// The member and cluster IDs of the store in the data directory, read without the lock or the
+/// encryption key; `None` if there is no readable store.
+pub fn stored_identity(config: &Config) -> Option<Identity> {
+    let contents = datadir::inspect(&config.member.data_dir, config.member.wal_dir.as_deref());
+    Some(contents.ok()?.store()?.identity)
+}
+
+/// Renames the store, and the contents of a separate WAL directory, out of the way. Fails while a
+/// member uses it. Returns where it went, or `None` if there was nothing.
+pub fn set_aside(config: &Config) -> Result<Option<PathBuf>, RejoinError> {
+    Ok(datadir::set_aside(&config.member.data_dir, config.member.wal_dir.as_deref())?)
+}

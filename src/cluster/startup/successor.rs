@@ -1,0 +1,67 @@
+//! Ends a member whose history `etcd recover` has replaced.
+//!
+//! The member finds that out from its own peers, and nobody calls it to say so. A copy that is
+//! recovered at another address, as for a drill, therefore stops nothing.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::time::sleep;
+
+use super::inquiry::parse;
+use super::probe::{self, Dialer};
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_config::Config;
+use etcd_consensus::{ConsensusError, Node};
+use etcd_lifecycle::ListedCluster;
+use etcd_net::transport::Credentials;
+
+/// The longest time by which a silent peer delays a start.
+const MAX_TIMEOUT: Duration = Duration::from_secs(4);
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Calls the other members, and ends this one if any has a history that replaces its own.
+pub async fn check_not_replaced(
+    config: &Config,
+    credentials: Option<&Credentials>,
+    node: &Node,
+) -> Result<(), ConsensusError> {
+    let own = node.lineage().history;
+    let members = node.members();
+    let others = members.iter().filter(|member| member.id != node.id());
+    let urls = parse(others.flat_map(|member| &member.peer_urls));
+    let successor = |cluster: &ListedCluster| cluster.witness.as_ref()?.succeeds(own);
+    // A handshake and a request take four round trips. No client waits for a removed member.
+    let limit = match node.removed().now_or_never() {
+        Some(()) => probe::JOIN_TIMEOUT,
+        None => MAX_TIMEOUT.min(2 * config.member.election_timeout),
+    };
+    let dialer = Dialer::for_member(config, credentials);
+    let lists = probe::clusters(&urls, dialer, limit, |_, it| successor(it).is_some()).await;
+    match lists.views.iter().find_map(|(_, cluster)| successor(cluster)) {
+        Some(successor) => {
+            node.give_way_to(successor);
+            Err(ConsensusError::Replaced(node.id()))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Repeats [`check_not_replaced`] whenever a peer disowns this member.
+pub fn watch_for_successor(
+    config: &Config,
+    credentials: Option<Credentials>,
+    node: Node,
+    supervisor: &Supervisor,
+) {
+    let config = config.clone();
+    let watch = async move {
+        loop {
+            node.disowned().await;
+            // The supervisor has the error already.
+            let _ = check_not_replaced(&config, credentials.as_ref(), &node).await;
+            sleep(PAUSE).await;
+        }
+    };
+    supervisor.spawn_until_stop("successor", Stage::Maintenance, watch);
+}

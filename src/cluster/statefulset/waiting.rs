@@ -1,0 +1,186 @@
+//! What a pod says while it waits, with the commands that end the wait.
+
+use super::Pod;
+use super::record::{self, forget_command, new_cas_command, recover_command, withdraw_command};
+use super::recovery::restored_dir;
+use etcd_base::types::history::History;
+use etcd_lifecycle::{CaWait, ClusterRecord, Facts, Obstacle, PodWait};
+
+pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
+    let withdraw = withdraw_command(pod);
+    let go_on_here = recover_command(pod, pod.name());
+    let record = facts.pod.as_ref().and_then(|pod| pod.record.clone().ok()).unwrap_or_default();
+    match wait {
+        PodWait::Cas(wait) => for_cas(pod, wait, &record),
+        PodWait::RestoreMayRepeat(id) => for_restore(pod, id, &record),
+        PodWait::Unconfirmed => "it serves clients once the Kubernetes API or all other members \
+            confirm that the cluster has not continued with other data"
+            .to_owned(),
+        PodWait::Unrecorded { own: own @ History::Named(_), pods: others } => format!(
+            "the ConfigMap {} records no history, and {} may have later data than this pod: start \
+             them, or set replicas back. If this pod has missed no recovery and no restore, run {}",
+            record::name(pod),
+            pods(pod, others.iter().copied()),
+            record::record_command(pod, *own)
+        ),
+        PodWait::Unrecorded { .. } => {
+            "no history is recorded yet; see the logs of the pods that have data".to_owned()
+        }
+        PodWait::Api(reason) | PodWait::RestoreUnusable(reason) => reason.clone(),
+        PodWait::OtherSurvivor(name) => format!(
+            "the cluster is to continue with the data of the pod {name:?}; see its log, or \
+             withdraw the request by {withdraw}"
+        ),
+        PodWait::SurvivorIsEmpty => format!(
+            "the cluster is to continue with the data of this pod, which has no data: name \
+             another by {}, or withdraw the request by {withdraw}",
+            recover_command(pod, "POD")
+        ),
+        PodWait::RestoreElsewhere(id) => {
+            format!("the restore {id} is not complete; see the log of the first pod")
+        }
+        PodWait::RestoreNotWritten(id) => format!(
+            "the restore {id} has not written a store to {} yet; see the log of its Job, or \
+             withdraw the request to continue with the present data",
+            restored_dir(&pod.config, id).display()
+        ),
+        PodWait::StillRuns(url) => {
+            format!("a recovery begins once the member at {url} has stopped")
+        }
+        PodWait::NoQuorumOfRecorded { recorded, own } => format!(
+            "its store has the history {own}, and no quorum runs with the history {recorded} that \
+             the ConfigMap {} records: start its pods; if this one has the right data, run {go_on_here}",
+            record::name(pod)
+        ),
+        PodWait::EmptyCluster => format!(
+            "it has data, and the cluster that runs may have begun empty without it. To give up \
+             that cluster's data for this pod's, run {go_on_here}; to give up this pod's, \
+             delete the claim data-{} and this pod",
+            pod.name()
+        ),
+        PodWait::Held => format!(
+            "the cluster may have continued with other data than this pod's: start the other \
+             pods; if this one has the right data, run {go_on_here}"
+        ),
+        PodWait::Surplus { replicas } => format!("the StatefulSet has only {replicas} replicas"),
+        PodWait::Rejoin(obstacle) => explain(pod, obstacle, facts),
+    }
+}
+
+fn for_cas(pod: &Pod, wait: &CaWait, record: &ClusterRecord) -> String {
+    let secret = &pod.config.statefulset.ca_secret;
+    match wait {
+        CaWait::Bootstrap => unmounted(pod, record).unwrap_or_else(|| not_yet_empty(pod, record)),
+        CaWait::Refill => {
+            format!("the Secret {secret} is empty; waiting for a pod that has the CAs")
+        }
+        CaWait::NewerCopy(others) => format!(
+            "the Secret {secret} is empty, and {} may have newer CAs than this pod: start them, or \
+             set replicas back. If the CAs were not changed while this pod was down, run {}",
+            pods(pod, others.iter().copied()),
+            record::refill_command(pod)
+        ),
+        CaWait::Request => format!(
+            "the Secret {secret} is empty, and this volume has no copy of the CAs. Start a pod \
+             that has them, or put them back. New CAs lock out every client until it has read \
+             its Secret again; request them by {}",
+            new_cas_command(pod)
+        ),
+    }
+}
+
+fn for_restore(pod: &Pod, id: &str, record: &ClusterRecord) -> String {
+    let others = pods(pod, record.unreported().chain(record.unmounted.iter().copied()));
+    let remedy = unreadable_claims(record)
+        .unwrap_or_else(|| format!("Start {others}, whose volumes would show that"));
+    format!(
+        "the ConfigMap {} records no history, so the restore {id} may have been carried out before. \
+         {remedy}. To restore anyway, and give up all present data, run {}",
+        record::name(pod),
+        record::force_restore_command(pod, id)
+    )
+}
+
+fn unreadable_claims(record: &ClusterRecord) -> Option<String> {
+    Some(format!(
+        "The claims beyond the replicas may have data, and cannot be read ({}): upgrade the chart, or \
+         let the pod's Role get persistentvolumeclaims",
+        record.claims_error.as_ref()?
+    ))
+}
+
+fn pods(pod: &Pod, ordinals: impl Iterator<Item = u32>) -> String {
+    ordinals.map(|ordinal| pod.config.statefulset.pod(ordinal)).collect::<Vec<_>>().join(", ")
+}
+
+fn not_yet_empty(pod: &Pod, record: &ClusterRecord) -> String {
+    let unknown = pods(pod, (0..record.replicas).filter(|it| !record.empty.contains(it)));
+    if unknown.is_empty() {
+        return "the first pod will bootstrap the cluster; see its log".to_owned();
+    }
+    format!(
+        "the first pod bootstraps the cluster once every pod has started and has found its \
+         volume empty; these have not: {unknown}"
+    )
+}
+
+fn unmounted(pod: &Pod, record: &ClusterRecord) -> Option<String> {
+    if let Some(advice) = unreadable_claims(record).filter(|_| record.history.is_none()) {
+        return Some(format!("it has no data and does not bootstrap a cluster. {advice}"));
+    }
+    let needed = record.unmounted.last()? + 1;
+    Some(format!(
+        "it has no data and does not bootstrap a cluster, since the claims of {} may have some. \
+         Set replicas back to their earlier number, at most {needed}. If those claims are only \
+         left over, restore a backup, or delete them",
+        pods(pod, record.unmounted.iter().copied())
+    ))
+}
+
+/// Why a pod without a usable store cannot join, and what to do.
+fn explain(pod: &Pod, obstacle: &Obstacle, facts: &Facts) -> String {
+    use Obstacle::{DamagedAlone, NoOthers, NoQuorum, Unreachable};
+    let record = facts.pod.as_ref().and_then(|pod| pod.record.as_ref().ok());
+    let (Some(record), NoQuorum | Unreachable { .. } | NoOthers | DamagedAlone) =
+        (record, obstacle)
+    else {
+        return obstacle.to_string();
+    };
+    let others = facts.standings.iter().flat_map(|survey| &survey.views);
+    let survivors = others.filter(|(_, other)| other.lineage.history != History::Blank);
+    let survivors: Vec<_> = survivors.filter_map(|(url, _)| url.host().split('.').next()).collect();
+    if let Some(advice) = unmounted(pod, record).filter(|_| survivors.is_empty()) {
+        return advice;
+    }
+    if record.history.is_none() && survivors.is_empty() {
+        return not_yet_empty(pod, record);
+    }
+    let remedy = match &survivors[..] {
+        [only] => format!(
+            "continue with the data of {only}, the only pod that runs with any, by {}, or \
+             restore a backup",
+            recover_command(pod, only)
+        ),
+        [_, ..] => format!(
+            "of {}, choose the pod that logs the highest log-term, then log-index, and continue \
+             with its data by {}, or restore a backup",
+            survivors.join(" and "),
+            recover_command(pod, "POD")
+        ),
+        [] => format!(
+            "no pod responds with data. Continue with the data of one that has any by {}, \
+             restore a backup, or bootstrap an empty cluster by {}",
+            recover_command(pod, "POD"),
+            forget_command(pod)
+        ),
+    };
+    let cause = match obstacle {
+        Unreachable { reasons } => format!(" ({reasons})"),
+        _ => String::new(),
+    };
+    format!(
+        "it has no data and does not bootstrap a cluster, since the cluster exists and has no \
+         quorum. Start the pods that are down. If a majority of the volumes is lost: \
+         {remedy}{cause}"
+    )
+}

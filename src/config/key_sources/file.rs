@@ -1,0 +1,90 @@
+//! A master key in a file: 32 random bytes in base64, on one line.
+
+use std::fmt;
+use std::io::{self, Read};
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use zeroize::Zeroizing;
+
+use crate::KeySource;
+use etcd_base::files;
+use etcd_base::files::create_private;
+use etcd_storage::encryption::{Cipher, KEY_BYTES, KeyError, MasterKey, WrappedKey};
+
+/// Bytes that are read of a key file, which may be a device without an end.
+const MAX_FILE_BYTES: usize = 1024;
+/// The associated data of a wrapped data key.
+const CONTEXT: &[u8] = b"etcd data key";
+
+pub(super) struct FileKey {
+    cipher: Cipher,
+    name: String,
+}
+
+impl FileKey {
+    /// Reads the file of `source`. No error repeats what it holds.
+    pub(super) fn read(path: &Path, source: &KeySource) -> Result<Self, String> {
+        // Reserved at once, so that growing leaves no copy of the key behind.
+        let mut text = Zeroizing::new(Vec::with_capacity(2 * MAX_FILE_BYTES));
+        let read =
+            files::open(path).and_then(|it| it.take(MAX_FILE_BYTES as u64).read_to_end(&mut text));
+        read.map_err(|error| {
+            let advice = match (error.kind(), source) {
+                (io::ErrorKind::PermissionDenied, _) => "make this process's user its owner",
+                (_, KeySource::Credential(_)) => "check the name in the unit's LoadCredential=",
+                _ => "name an existing key; `etcdutl encryption keygen FILE` makes a new one",
+            };
+            format!("cannot read the master key ({error}): {advice}")
+        })?;
+        let key = STANDARD.decode(text.trim_ascii()).map(Zeroizing::new).ok();
+        let key = key.filter(|key| key.len() == KEY_BYTES).ok_or_else(|| {
+            format!(
+                "it is not a master key: expected {KEY_BYTES} bytes in base64, as `etcdutl encryption \
+                 keygen FILE` writes them"
+            )
+        })?;
+        let cipher = Cipher::new(&key).map_err(|error| error.to_string())?;
+        Ok(Self { cipher, name: source.to_string() })
+    }
+
+    pub(super) fn random() -> Result<Self, KeyError> {
+        let (cipher, _) = Cipher::generate().map_err(|error| KeyError(error.to_string()))?;
+        Ok(Self { cipher, name: "a temporary key".to_owned() })
+    }
+}
+
+impl fmt::Display for FileKey {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.name)
+    }
+}
+
+impl MasterKey for FileKey {
+    fn id(&self) -> Result<String, KeyError> {
+        Ok(id_of(&self.cipher))
+    }
+
+    fn wrap(&self, data_key: &[u8]) -> Result<WrappedKey, KeyError> {
+        let bytes = self.cipher.encrypt(CONTEXT, data_key);
+        let bytes = bytes.map_err(|error| KeyError(format!("master key {self}: {error}")))?;
+        Ok(WrappedKey { master_id: id_of(&self.cipher), bytes })
+    }
+
+    fn unwrap_key(&self, wrapped: &WrappedKey) -> Result<Option<Zeroizing<Vec<u8>>>, KeyError> {
+        Ok(self.cipher.decrypt(CONTEXT, &wrapped.bytes).ok().map(Zeroizing::new))
+    }
+}
+
+fn id_of(cipher: &Cipher) -> String {
+    format!("{:016x}", cipher.id())
+}
+
+/// Writes a new master key durably to `path`, which must not exist. Returns the key's ID.
+pub fn create_key_file(path: &Path) -> io::Result<String> {
+    let (cipher, key) = Cipher::generate().map_err(io::Error::other)?;
+    let text = Zeroizing::new(STANDARD.encode(&*key));
+    create_private(path, Zeroizing::new([text.as_str(), "\n"].concat()).as_bytes())?;
+    Ok(id_of(&cipher))
+}

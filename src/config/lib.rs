@@ -1,0 +1,84 @@
+//! The server's configuration: defaults, YAML file, environment and flags, in rising precedence.
+//!
+//! Each setting is declared once, in `settings/`. [`load`] merges the sources with figment
+//! (`stack.rs`), derives the values that follow from others, extracts the typed [`Config`] and
+//! validates it. It reports all errors, not only the first. It reads files and queries the kernel
+//! for the default route, but writes nothing.
+//!
+//! It is deliberately more lenient than etcd, which
+//! * ignores all variables and other flags when it is given a file; here they override the file;
+//! * exits when a variable and a flag set the same thing; here the flag wins;
+//! * silently ignores unknown and repeated keys; here they get a warning with their line, and a
+//!   misplaced or misspelt `client-cert-auth` never starts an open server;
+//! * accepts only one YAML type for each key; here durations may be written `5s`, lists as
+//!   comma-separated text, and numbers in quotes.
+#![warn(missing_docs)]
+
+mod check;
+mod default_data_dir;
+mod derive;
+mod discovery_service;
+mod env;
+mod environment_file;
+mod exit;
+mod file;
+mod flags;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod fuzz;
+#[cfg(test)]
+mod generated;
+mod help;
+mod invisible;
+#[doc(hidden)]
+pub mod key_sources;
+mod load;
+mod member_file;
+mod overrides;
+mod pki;
+mod schema;
+mod settings;
+#[doc(hidden)]
+pub mod stack;
+mod systemd_unit;
+#[cfg(test)]
+mod tests;
+mod value;
+#[doc(hidden)]
+pub mod yaml;
+
+pub use exit::Exit;
+pub use help::help;
+pub use load::{Checked, Loaded, Provenance, check_file, load};
+pub use settings::Config;
+pub use settings::audit::{Audit, AuditMode, AuditOutput};
+pub use settings::auth::{Auth, Jwt, Token};
+pub use settings::cipher_suites::SUPPORTED as SUPPORTED_SUITES;
+pub use settings::cluster::{Cluster, ClusterState};
+pub use settings::compaction::{AutoCompaction, CorruptionChecks, Retention};
+pub use settings::discovery::{Discovery, Password, ProxyMode, Proxying, Registry};
+pub use settings::encryption::{Encryption, KeySource};
+pub use settings::features::{Features, Gate};
+pub use settings::initial_cluster::{InitialMember, members as initial_members};
+pub use settings::logging::{Log, LogFormat, LogLevel, Tracing};
+#[doc(hidden)]
+pub use settings::mask_arguments;
+pub use settings::member::{Member, MetricsMode};
+pub use settings::process::{Hardening, LooseDirectories};
+pub use settings::statefulset::StatefulSet;
+pub use settings::tls::{Tls, TlsLimits, TlsVersion};
+
+#[doc(hidden)]
+pub use env::misspelt_protections;
+#[doc(hidden)]
+pub use flags::server_flags;
+#[doc(hidden)]
+pub use load::Launch;
+#[doc(hidden)]
+pub use member_file::{MemberFile, RecordedMember};
+#[doc(hidden)]
+pub use pki::near_quota_file;
+#[doc(hidden)]
+pub use settings::cipher_suites::supported as supported_suite;
+#[doc(hidden)]
+pub use systemd_unit::Service;

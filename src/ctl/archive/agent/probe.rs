@@ -1,0 +1,67 @@
+//! Asks a member how far the cluster is, by linearizable reads.
+
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, Streaming};
+
+use super::within;
+use etcd_backup::BackupError;
+use etcd_backup::cluster::Cluster;
+use etcd_proto::etcdserverpb::ResponseHeader;
+use etcd_proto::load::{ProgressRequest, ProgressResponse};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Probed {
+    pub(super) header: ResponseHeader,
+    /// The member's applied Raft index, if it tells.
+    pub(super) applied: Option<u64>,
+}
+
+/// Uses the stream `Load.Progress` where the member has it, which costs one line of its audit log.
+pub(super) struct Probe {
+    pub(super) cluster: Cluster,
+    stream: Option<(mpsc::Sender<ProgressRequest>, Streaming<ProgressResponse>)>,
+    has_streams: bool,
+}
+
+impl Probe {
+    pub(super) fn new(cluster: Cluster) -> Self {
+        Self { cluster, stream: None, has_streams: true }
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Probed, BackupError> {
+        within(async {
+            if self.has_streams {
+                match self.by_stream().await {
+                    Ok(probed) => return Ok(probed),
+                    Err(status) => self.has_streams = status.code() != Code::Unimplemented,
+                }
+            }
+            // Unlike a stream, this call logs in again if the token has expired.
+            Ok(Probed { header: self.cluster.header().await?, applied: None })
+        })
+        .await
+    }
+
+    /// A failure or a cancellation drops the stream, so a response is always to the last request.
+    async fn by_stream(&mut self) -> Result<Probed, Status> {
+        let ended = || Status::unavailable("the stream has ended");
+        let (requests, mut responses) = match self.stream.take() {
+            Some((requests, responses)) => {
+                requests.try_send(ProgressRequest {}).map_err(|_| ended())?;
+                (requests, responses)
+            }
+            None => {
+                let (requests, outgoing) = mpsc::channel(1);
+                requests.try_send(ProgressRequest {}).map_err(|_| ended())?;
+                let opened =
+                    self.cluster.client.load().progress(ReceiverStream::new(outgoing)).await;
+                (requests, opened?.into_inner())
+            }
+        };
+        let ProgressResponse { header, applied_index } =
+            responses.message().await?.ok_or_else(ended)?;
+        self.stream = Some((requests, responses));
+        Ok(Probed { header: header.unwrap_or_default(), applied: Some(applied_index) })
+    }
+}

@@ -1,0 +1,53 @@
+//! Restores a revision or a time of an archive to a snapshot file, which the Go etcd reads too.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::ArchiveError;
+use super::history::{Point, Source, Target};
+use super::job::{Job, Step};
+use super::restore::{fill, reopen, temporary_member};
+use etcd_backup::own_data::snapshot;
+use etcd_base::files::{self, Resolved};
+use etcd_storage::StorageError;
+
+/// Writes the new file `path`. Leaves nothing behind on failure.
+pub async fn export(
+    source: &Source,
+    target: Target,
+    path: PathBuf,
+    stop: Arc<AtomicBool>,
+    report: impl Fn(Step) + Send + Sync + 'static,
+) -> Result<Point, ArchiveError> {
+    Job::run(source, stop, report, move |job| {
+        if path.symlink_metadata().is_ok() {
+            let text = format!("{} exists: choose another name", path.display());
+            return Err(ArchiveError::Unrestorable(text));
+        }
+        let mut part = path.clone().into_os_string();
+        part.push(".part");
+        let part = Path::new(&part);
+        let parent = files::parent(&path);
+        let dir = Resolved::new(parent).map_err(StorageError::io("create", part))?;
+        let entry = dir.entry(part);
+        let file = File::create_new(&entry).map_err(StorageError::io("create", part))?;
+        let written = write(job, target, file, part).and_then(|point| {
+            fs::rename(&entry, dir.entry(&path)).map_err(StorageError::io("rename to", &path))?;
+            files::sync_dir(dir.path()).map_err(StorageError::io("fsync", parent))?;
+            Ok(point)
+        });
+        written.inspect_err(|_| drop(fs::remove_file(&entry)))
+    })
+    .await
+}
+
+fn write(job: &Job, target: Target, mut file: File, part: &Path) -> Result<Point, ArchiveError> {
+    let (_owner, dir, member) = temporary_member(job)?;
+    let point = fill(job, target, &dir, true, vec![member], 0)?.point;
+    let (_machine, reader) = reopen(&dir)?;
+    snapshot::export(&reader, &mut file, part, job.stop_flag())?;
+    file.sync_all().map_err(StorageError::io("fsync", part))?;
+    Ok(point)
+}

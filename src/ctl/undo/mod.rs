@@ -1,0 +1,200 @@
+//! Reverts the keys of a prefix to an earlier state, in a running cluster.
+//!
+//! [`plan`] only reads. [`apply`] guards each write by the mod revision that the plan saw, so that
+//! a transaction whose outcome is unknown can be sent again.
+
+mod calls;
+mod deletion;
+mod diff;
+mod earlier;
+mod repetition;
+mod write;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tonic::Status;
+
+use crate::archive::ArchiveError;
+use crate::archive::history::{Point, Source, Target};
+use crate::archive::names::TimelineId;
+use etcd_base::types::range::KeyRange;
+use etcd_net::client::Client;
+use etcd_proto::mvccpb::KeyValue;
+
+pub use write::apply;
+
+#[derive(Debug, thiserror::Error)]
+pub enum UndoError {
+    #[error("cannot {what}: {}", status.message())]
+    Rpc { what: &'static str, status: Box<Status> },
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error("no key with this prefix was ever deleted; to undo other changes, give --to-revision")]
+    NeverDeleted,
+    #[error(
+        "no key with this prefix was deleted after revision {compacted}, up to which the cluster has compacted its \
+         history; to go back further, give --archive with --to-revision or --to-time"
+    )]
+    NoDeletionSince { compacted: i64 },
+    #[error(
+        "etcd {} does not report reliably where its history ends, so the newest deletion cannot be found: give \
+         --to-revision",
+        version.escape_debug()
+    )]
+    TooOld { version: String },
+    #[error(
+        "revision {revision}, the newest deletion, ends a long run of revisions that revert each other, so it may be an \
+         undo itself: give --to-revision"
+    )]
+    Alternating { revision: i64 },
+    #[error("the cluster has compacted revision {revision}: give --archive to read it from there")]
+    Compacted { revision: i64 },
+    #[error("the cluster compacted its history while it was read: run the command again")]
+    Overtaken,
+    #[error("revision {revision} is in the future: the cluster is at revision {newest}")]
+    Future { revision: i64, newest: i64 },
+    #[error("a cluster does not record when keys change: --to-time needs --archive")]
+    NeedsArchive,
+    #[error(
+        "the archive has that moment in timeline {timeline}, {why}; to use it anyway, give \
+         --timeline={timeline}"
+    )]
+    OtherHistory { timeline: TimelineId, why: &'static str },
+}
+
+/// The client and the options of an undo.
+pub struct Undo {
+    pub client: Client,
+    /// The timeout of one request.
+    pub timeout: Duration,
+    pub range: KeyRange,
+    /// Whether keys that conflict are overwritten.
+    pub force: bool,
+    /// Whether keys whose lease has ended are restored, without a lease.
+    pub restore_expired: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Recreate,
+    Revert,
+    Delete,
+}
+
+/// A key whose current state differs from its earlier one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    pub key: Bytes,
+    /// The earlier value and lease; `None` if the key did not exist.
+    wanted: Option<(Bytes, i64)>,
+    /// The key's mod revision when the plan was made; 0 if it did not exist.
+    seen: i64,
+    /// The bytes that the write adds to a quota; negative if it frees some.
+    growth: i64,
+    /// Whether it is written before all others.
+    is_first: bool,
+    /// Whether the write would overwrite something that is not part of what is undone, or put the key
+    /// on a live lease or take it off one.
+    pub is_conflict: bool,
+    /// Whether the earlier lease has ended.
+    pub is_expired: bool,
+}
+
+impl Change {
+    fn new(key: Bytes, before: Option<KeyValue>, current: Option<&KeyValue>) -> Self {
+        let size = |pair: Option<&KeyValue>| pair.map_or(0, |pair| key.len() + pair.value.len());
+        Self {
+            growth: size(before.as_ref()) as i64 - size(current) as i64,
+            wanted: before.map(|before| (before.value, before.lease)),
+            seen: current.map_or(0, |pair| pair.mod_revision),
+            key,
+            is_first: false,
+            is_conflict: false,
+            is_expired: false,
+        }
+    }
+
+    pub fn action(&self) -> Action {
+        match (&self.wanted, self.seen) {
+            (None, _) => Action::Delete,
+            (Some(_), 0) => Action::Recreate,
+            (Some(_), _) => Action::Revert,
+        }
+    }
+
+    /// The lease to attach the key to; 0 for none.
+    fn lease(&self) -> i64 {
+        self.wanted.as_ref().filter(|_| !self.is_expired).map_or(0, |(_, lease)| *lease)
+    }
+
+    /// Whether a key in the state `current` needs no write.
+    fn is_met_by(&self, current: Option<&KeyValue>) -> bool {
+        let wanted = self.wanted.as_ref().map(|(value, _)| (value, self.lease()));
+        wanted == current.map(|pair| (&pair.value, pair.lease))
+    }
+}
+
+/// Why a key is left as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    Conflict,
+    Expired,
+    /// The cluster refuses a request with its value.
+    TooLarge,
+}
+
+/// Where the earlier state is from.
+#[derive(Clone, Copy)]
+pub enum Origin {
+    /// The cluster's history, before the newest deletion.
+    Deletion,
+    History,
+    Archive,
+}
+
+pub struct Plan {
+    pub origin: Origin,
+    /// The revision to which the keys are reverted.
+    pub revision: i64,
+    /// That revision in the archive, if the archive was used.
+    pub point: Option<Point>,
+    /// A later revision whose deletions were taken for an earlier run of this undo.
+    pub undone_by: Option<i64>,
+    /// The changes to make. They are sorted by key, as is `left`.
+    pub changes: Vec<Change>,
+    pub left: Vec<(Bytes, Reason)>,
+}
+
+/// What [`apply`] has done so far.
+#[derive(Default)]
+pub struct Applied {
+    /// The number of keys that now have their earlier state.
+    pub changed: usize,
+    /// Planned changes that were not made.
+    pub left: Vec<(Bytes, Reason)>,
+}
+
+/// Plans the changes that revert the keys to `target`. Without a target, plans to revert the newest
+/// deletion among them that is not itself an undo.
+pub async fn plan(
+    undo: &Undo,
+    target: Option<Target>,
+    archive: Option<&Source>,
+) -> Result<Plan, UndoError> {
+    if let Some(target) = target {
+        return diff::plan(undo, earlier::at(undo, target, archive).await?).await;
+    }
+    let (last, newest) = deletion::newest(undo).await?;
+    let mistake = repetition::undone_by(undo, &last, newest).await?;
+    let undone_by = mistake.as_ref().map(|_| last.number);
+    let mut plan = diff::plan(undo, mistake.unwrap_or(last).into_earlier(newest)).await?;
+    // After an interruption, a key that is back shows that the deletions were those of an undo.
+    if plan.changes.iter().any(|change| change.action() == Action::Delete) {
+        let recreated = plan.changes.iter_mut().filter(|one| one.action() == Action::Recreate);
+        if let Some(smallest) = recreated.min_by_key(|change| change.growth) {
+            smallest.is_first = true;
+        }
+    }
+    Ok(Plan { undone_by, ..plan })
+}

@@ -1,0 +1,64 @@
+//! A client's auth token, and the user name and password for fetching a new one.
+
+use http::HeaderValue;
+use tokio::sync::Mutex;
+use tonic::Status;
+
+use super::Transport;
+use etcd_proto::etcdserverpb::AuthenticateRequest;
+use etcd_proto::etcdserverpb::auth_client::AuthClient;
+
+/// The end of the error that a server without authentication returns for a login.
+const AUTH_DISABLED: &str = "authentication is not enabled";
+
+/// The login state, shared by all clients that act as the same user.
+#[derive(Default)]
+pub(super) struct Login {
+    user: Option<(String, String)>,
+    /// Locked while a new token is fetched, so that concurrent calls wait instead of logging in
+    /// too.
+    token: Mutex<Option<HeaderValue>>,
+}
+
+impl Login {
+    pub(super) fn new(user: Option<(String, String)>, token: Option<HeaderValue>) -> Self {
+        Self { user, token: Mutex::new(token) }
+    }
+
+    pub(super) async fn token(&self) -> Option<HeaderValue> {
+        self.token.lock().await.clone()
+    }
+
+    pub(super) const fn has_user(&self) -> bool {
+        self.user.is_some()
+    }
+
+    /// Logs in over `anonymous` for a new auth token, unless another call has already replaced the
+    /// `old` one. If the server has authentication disabled, its error status is returned in `Ok`.
+    pub(super) async fn renew(
+        &self,
+        old: Option<&HeaderValue>,
+        anonymous: Transport,
+    ) -> Result<Option<Status>, Status> {
+        let Some((name, password)) = self.user.clone() else { return Ok(None) };
+        let mut token = self.token.lock().await;
+        if token.as_ref() != old {
+            return Ok(None);
+        }
+        let request = AuthenticateRequest { name, password };
+        *token = match AuthClient::new(anonymous).authenticate(request).await {
+            Ok(response) => Some(header(&response.into_inner().token)?),
+            Err(status) if status.message().ends_with(AUTH_DISABLED) => {
+                *token = None;
+                return Ok(Some(status));
+            }
+            Err(status) => return Err(status),
+        };
+        Ok(None)
+    }
+}
+
+fn header(token: &str) -> Result<HeaderValue, Status> {
+    let to_error = |_| Status::internal("the server sent a token that is not ASCII");
+    HeaderValue::from_str(token).map_err(to_error)
+}

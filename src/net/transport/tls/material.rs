@@ -1,0 +1,349 @@
+//! Loads and validates certificates, keys and CRLs, and builds rustls configurations from them.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::client::WantsClientCert;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::CryptoProvider;
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, ServerSessionMemoryCache};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::TLS13;
+use rustls::{ClientConfig, ConfigBuilder, ServerConfig, SupportedProtocolVersion, WantsVerifier};
+use zeroize::Zeroize;
+
+use super::chain::{ChainVerifier, Normalized, Roots};
+use super::crl::{self, RevocationList, Revocations, Signed};
+use super::file_expiry;
+use super::file_expiry::Expiry;
+use super::key_exchange::ServerConfigs;
+use super::pem;
+use super::provider;
+use super::system_roots;
+use super::verify::{ClientVerifier, NoVerification, Rules, ServerVerifier};
+use crate::transport::error::TlsError;
+use etcd_base::files::loose_mode;
+use etcd_base::types::certificate::CertificateInfo;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::tls_settings::{Tls, TlsLimits};
+
+/// The size of the session resumption cache, which is used only without client certificates.
+const RESUMABLE_SESSIONS: usize = 4096;
+
+/// A consistent snapshot of all configured TLS files.
+#[derive(Clone, Debug)]
+pub struct Material {
+    pair: Option<Pair>,
+    dialling_pair: Option<Pair>,
+    trusted: Option<Arc<Roots>>,
+    /// The subjects of the trusted CAs, for error messages.
+    trusted_names: String,
+    rules: Rules,
+    lists: Arc<Signed>,
+    provider: Arc<CryptoProvider>,
+    versions: Vec<&'static SupportedProtocolVersion>,
+    expiries: Vec<Expiry>,
+    /// The private key files, each with its mode if that gives access to all users.
+    keys: Vec<(PathBuf, Option<u32>)>,
+    warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+struct Pair {
+    key: Arc<CertifiedKey>,
+    info: CertificateInfo,
+    path: PathBuf,
+}
+
+impl Material {
+    /// Loads and validates the files of `tls`. All are optional; without a certificate only
+    /// [`Self::server_config`] fails.
+    pub fn load(tls: &Tls, limits: &TlsLimits) -> Result<Self, TlsError> {
+        let versions = provider::versions(limits)?;
+        let keys = [&tls.key_file, &tls.client_key_file].into_iter().flatten();
+        let keys: Vec<_> = keys.map(|key| (key.clone(), loose_mode(key))).collect();
+        if !limits.loose_keys
+            && let Some((key, mode)) = keys.iter().find_map(|(key, mode)| Some((key, (*mode)?)))
+        {
+            return Err(TlsError::LooseMode { key: key.clone(), mode });
+        }
+        let (pair, dialling_pair) = load_pairs(tls)?;
+        let trusted = match &tls.trusted_ca_file {
+            Some(path) => Some(system_roots::from_file(path)?),
+            None if tls.client_cert_auth => Some(system_roots::system()?),
+            None => None,
+        };
+        let Revocations { serials, next_update, signed, warnings } = crl::load(tls)?;
+        let rules = load_rules(tls, serials)?;
+        let provider = provider::choose(limits);
+        let leaves = [&pair, &dialling_pair].into_iter().flatten();
+        let leaves = leaves.map(|pair| Expiry::of("certificate", &pair.path, &pair.info));
+        let ends = leaves.chain(file_expiry::of_cas(tls)?);
+        let expiries = ends.chain(file_expiry::of_lists(tls, next_update)).collect();
+        let trusted_names = match &tls.trusted_ca_file {
+            Some(path) => system_roots::names(path)?,
+            None => "those of the system".to_owned(),
+        };
+        let mut material = Self {
+            pair,
+            dialling_pair,
+            trusted,
+            trusted_names,
+            rules,
+            lists: signed.into(),
+            provider,
+            versions,
+            expiries,
+            keys,
+            warnings,
+        };
+        material.collect_warnings();
+        Ok(material)
+    }
+
+    /// A copy with the newer CRLs that a trusted CA signed, from the CRL files or `unwritten`;
+    /// `None` if there are none.
+    pub(crate) fn with_newer_lists(&self, tls: &Tls, unwritten: &[RevocationList]) -> Option<Self> {
+        let Revocations { serials, next_update, signed, .. } =
+            crl::newer(tls, &self.lists, unwritten)?;
+        let rules = Rules { revoked: Arc::new(serials), ..self.rules.clone() };
+        let kept = self.expiries.iter().filter(|expiry| expiry.kind != file_expiry::LISTS).cloned();
+        let expiries = kept.chain(file_expiry::of_lists(tls, next_update)).collect();
+        let lists = signed.into();
+        let warnings = Vec::new();
+        Some(Self { rules, lists, expiries, warnings, ..self.clone() })
+    }
+
+    /// Problems with the TLS files that do not prevent using them, for the log.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    pub fn certificate(&self) -> Option<(&Path, &CertificateInfo)> {
+        self.pair.as_ref().map(|pair| (pair.path.as_path(), &pair.info))
+    }
+
+    pub fn expiries(&self) -> &[Expiry] {
+        &self.expiries
+    }
+
+    /// The private key files, each with its mode if that gives access to all users.
+    pub(crate) fn keys(&self) -> &[(PathBuf, Option<u32>)] {
+        &self.keys
+    }
+
+    /// Fails if the listener's certificate is not valid at `now`, in Unix seconds.
+    pub fn check_valid_at(&self, now: i64) -> Result<(), TlsError> {
+        let Some(pair) = &self.pair else { return Ok(()) };
+        match pair.info.invalid_at(now) {
+            Some(detail) => Err(TlsError::NotValidNow { path: pair.path.clone(), detail }),
+            None => Ok(()),
+        }
+    }
+
+    /// The rustls configuration for a listener; fails without a certificate.
+    pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
+        self.server_config_with(Arc::clone(&self.provider), &self.versions)
+    }
+
+    /// The listener configuration together with its variants for particular key exchange groups.
+    pub(crate) fn server_configs(&self) -> Result<ServerConfigs, TlsError> {
+        let default = Arc::new(self.server_config()?);
+        let variant = |is_hybrid: bool, versions: &[&'static SupportedProtocolVersion]| {
+            let mut provider = CryptoProvider::clone(&self.provider);
+            provider.kx_groups.retain(|group| (group.name() == provider::HYBRID) == is_hybrid);
+            provider.cipher_suites.retain(|suite| versions.contains(&suite.version()));
+            let mut config = self.server_config_with(Arc::new(provider), versions)?;
+            config.session_storage = Arc::clone(&default.session_storage);
+            Ok::<_, TlsError>(Arc::new(config))
+        };
+        let has_tls13 = self.versions.contains(&&TLS13);
+        let hybrid = if has_tls13 { variant(true, &[&TLS13])? } else { Arc::clone(&default) };
+        let classical = variant(false, &self.versions)?;
+        Ok(ServerConfigs { default, hybrid, classical })
+    }
+
+    fn server_config_with(
+        &self,
+        provider: Arc<CryptoProvider>,
+        versions: &[&'static SupportedProtocolVersion],
+    ) -> Result<ServerConfig, TlsError> {
+        let pair = self.pair.as_ref().ok_or(TlsError::NoCertificate)?;
+        let builder = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(versions)
+            .map_err(|error| TlsError::Setup(error.to_string()))?;
+        let builder = match &self.trusted {
+            Some(trusted) => builder.with_client_cert_verifier(self.client_verifier(trusted)),
+            None => builder.with_no_client_auth(),
+        };
+        let resolver = SingleCertAndKey::from(CertifiedKey::clone(&pair.key));
+        let mut config = builder.with_cert_resolver(Arc::new(resolver));
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        if self.trusted.is_some() {
+            // Disable resumption: a resumed session is not verified again, so an expired or revoked
+            // client certificate would live on. A full handshake costs a fraction of a millisecond.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+        } else {
+            config.session_storage = ServerSessionMemoryCache::new(RESUMABLE_SESSIONS);
+        }
+        provider::require_fips(config, ServerConfig::fips)
+    }
+
+    fn client_verifier(&self, trusted: &Arc<Roots>) -> Arc<ClientVerifier> {
+        let chain = Arc::new(self.trusting(Arc::clone(trusted)));
+        let rules = self.rules.clone();
+        let trusted = self.trusted_names.clone();
+        Arc::new(ClientVerifier { chain, rules, trusted })
+    }
+
+    fn trusting(&self, trusted: Arc<Roots>) -> ChainVerifier {
+        ChainVerifier::new(trusted, NoVerification(Arc::clone(&self.provider)))
+    }
+
+    /// The rustls configuration for outgoing connections. It trusts the configured CAs, or else the
+    /// system's; with `skip_verify` it accepts any certificate.
+    pub fn client_config(&self, skip_verify: bool) -> Result<ClientConfig, TlsError> {
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
+            .with_protocol_versions(&self.versions)
+            .map_err(|error| TlsError::Setup(error.to_string()))?;
+        let builder = if skip_verify {
+            let verifier = NoVerification(Arc::clone(&self.provider));
+            let verifier: Arc<dyn ServerCertVerifier> = Arc::new(verifier);
+            builder.dangerous().with_custom_certificate_verifier(verifier)
+        } else {
+            let trusted =
+                self.trusted.as_ref().map_or_else(system_roots::system, |own| Ok(own.clone()))?;
+            self.trusting_servers(builder, trusted)
+        };
+        let pair = self.dialling_pair.as_ref().or(self.pair.as_ref());
+        let mut config = match pair {
+            Some(pair) => {
+                let resolver = SingleCertAndKey::from(CertifiedKey::clone(&pair.key));
+                builder.with_client_cert_resolver(Arc::new(resolver))
+            }
+            None => builder.with_no_client_auth(),
+        };
+        if pair.is_some() {
+            // Our servers resume no such session. A ticket of the Go etcd that ran at the same
+            // address makes rustls's server fail the handshake after a HelloRetryRequest.
+            config.resumption = rustls::client::Resumption::disabled();
+        }
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        provider::require_fips(config, ClientConfig::fips)
+    }
+
+    /// Installs a verifier that checks the server's chain against `trusted`, then our [`Rules`].
+    fn trusting_servers(
+        &self,
+        builder: ConfigBuilder<ClientConfig, WantsVerifier>,
+        trusted: Arc<Roots>,
+    ) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+        let chain = Arc::new(self.trusting(trusted));
+        let verifier = Arc::new(ServerVerifier { chain, rules: self.rules.clone() });
+        builder.dangerous().with_custom_certificate_verifier(verifier)
+    }
+
+    /// The serial numbers of revoked certificates.
+    pub(crate) fn revoked(&self) -> Arc<HashSet<Vec<u8>>> {
+        Arc::clone(&self.rules.revoked)
+    }
+
+    pub(crate) fn lists(&self) -> Arc<Signed> {
+        Arc::clone(&self.lists)
+    }
+
+    /// The certificate and key presented on outgoing connections.
+    pub(crate) fn client_key(&self) -> Option<Arc<CertifiedKey>> {
+        let pair = self.dialling_pair.as_ref().or(self.pair.as_ref());
+        pair.map(|pair| Arc::clone(&pair.key))
+    }
+
+    fn collect_warnings(&mut self) {
+        let now = unix_time().as_secs().cast_signed();
+        self.warnings.extend(self.expiries.iter().filter_map(|expiry| expiry.warning(now)));
+        if let Some(pair) = &self.pair {
+            let path = pair.path.display();
+            let info = &pair.info;
+            if info.dns_names.is_empty() && info.ip_addresses.is_empty() {
+                let text = "names no host or address (SAN); clients that verify names refuse it";
+                self.warnings.push(format!("certificate {path}: {text}"));
+            }
+            if !info.serves {
+                let text = "its purposes do not include serverAuth; clients refuse it";
+                self.warnings.push(format!("certificate {path}: {text}"));
+            }
+        }
+        for (key, mode) in self.keys.iter().filter_map(|(key, mode)| Some((key, (*mode)?))) {
+            let text = "every user of this machine can access it; use mode 0600";
+            self.warnings
+                .push(format!("private key {} has mode {mode:04o}: {text}", key.display()));
+        }
+    }
+}
+
+fn load_pairs(tls: &Tls) -> Result<(Option<Pair>, Option<Pair>), TlsError> {
+    let half = |key, cert| TlsError::HalfPair { key, cert };
+    let half_client = |key, cert| TlsError::HalfClientPair { key, cert };
+    Ok((
+        load_pair(tls.cert_file.as_deref(), tls.key_file.as_deref(), half)?,
+        load_pair(tls.client_cert_file.as_deref(), tls.client_key_file.as_deref(), half_client)?,
+    ))
+}
+
+fn load_pair(
+    cert: Option<&Path>,
+    key: Option<&Path>,
+    half: impl FnOnce(String, String) -> TlsError,
+) -> Result<Option<Pair>, TlsError> {
+    let text = |path: Option<&Path>| path.map(|p| p.display().to_string()).unwrap_or_default();
+    let (cert, key) = match (cert, key) {
+        (Some(cert), Some(key)) => (cert, key),
+        (None, None) => return Ok(None),
+        _ => return Err(half(text(key), text(cert))),
+    };
+    let what = "certificate";
+    let chain = pem::certificates(what, cert)?;
+    let content = |detail| TlsError::Content { what, path: cert.to_owned(), detail };
+    let info = match chain.first() {
+        Some(leaf) => CertificateInfo::parse(leaf).map_err(content)?,
+        None => return Ok(None),
+    };
+    let mut secret = pem::private_key(key)?;
+    let signer = provider::signing_key(&secret);
+    secret.zeroize();
+    let signer = signer.map_err(|_| TlsError::Content {
+        what: "private key",
+        path: key.to_owned(),
+        detail:
+            "kind of key not supported here; use RSA (2048 bits or more), ECDSA (P-256, P-384, P-521) \
+                 or Ed25519"
+                .to_owned(),
+    })?;
+    if let Some(leaf) = chain.first() {
+        let normalized = Normalized::leaf(leaf);
+        let parsed = ParsedCertificate::try_from(&normalized.der)
+            .map_err(|error| content(format!("certificate not usable: {error}")))?;
+        let of_certificate = parsed.subject_public_key_info();
+        if signer.public_key().is_some_and(|own| own != of_certificate) {
+            return Err(TlsError::KeyMismatch { key: key.to_owned(), cert: cert.to_owned() });
+        }
+    }
+    let certified = Arc::new(CertifiedKey::new(chain, signer));
+    Ok(Some(Pair { key: certified, info, path: cert.to_owned() }))
+}
+
+fn load_rules(tls: &Tls, revoked: HashSet<Vec<u8>>) -> Result<Rules, TlsError> {
+    let named = |list: &[String]| -> Vec<String> {
+        list.iter().filter(|name| !name.is_empty()).cloned().collect()
+    };
+    let allowed_cn = named(&tls.allowed_cn);
+    let allowed_hostname = named(&tls.allowed_hostname);
+    if !allowed_cn.is_empty() && !allowed_hostname.is_empty() {
+        let cn = allowed_cn.join(",");
+        let hostname = allowed_hostname.join(",");
+        return Err(TlsError::AllowedBoth { cn, hostname });
+    }
+    Ok(Rules { allowed_cn, allowed_hostname, revoked: Arc::new(revoked) })
+}

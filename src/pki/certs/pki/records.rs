@@ -1,0 +1,218 @@
+//! The records of issued certificates: a copy of each, and for a renewed one the serial number of
+//! its predecessor. They serve to revoke by name, and during a CA rotation to find who still needs
+//! a new certificate.
+
+use std::collections::{HashMap, HashSet};
+use std::fs;
+
+use super::Pki;
+use super::hierarchy::is_issued_by_any;
+use crate::certs::store::{New, certificates_in, read, write_all};
+use crate::certs::{CertError, CertificateInfo, Purpose};
+use etcd_base::types::hex::hex;
+
+/// The extension of the file that holds the serial number of a certificate's predecessor.
+pub(super) const REPLACED: &str = "replaced";
+
+impl Pki {
+    /// Records a newly issued certificate and, if known, the one that it replaces.
+    pub(super) fn record(
+        &self,
+        certificate: &str,
+        replaced: Option<&CertificateInfo>,
+    ) -> Result<(), CertError> {
+        let info = CertificateInfo::from_pem("the new certificate", certificate)?;
+        let Some(info) = info.first() else { return Ok(()) };
+        let path = self.layout.issued(&info.serial);
+        // A predecessor without a record would escape a revocation by name.
+        if let Some(old) = replaced {
+            self.record_if_missing(old)?;
+        }
+        let replaced = replaced.map(|replaced| hex(&replaced.serial)).unwrap_or_default();
+        write_all(&[
+            New::private(&path.with_extension(REPLACED), &replaced, self.ca_owner),
+            New::private(&path, certificate, self.ca_owner),
+        ])
+    }
+
+    /// Records a certificate that a trusted CA has signed elsewhere.
+    pub(super) fn record_if_missing(&self, info: &CertificateInfo) -> Result<(), CertError> {
+        let path = self.layout.issued(&info.serial);
+        if path.exists() || self.purpose(info)?.is_none() {
+            return Ok(());
+        }
+        write_all(&[New::private(&path, &info.to_pem(), self.ca_owner)])
+    }
+
+    /// The serial number in hex of the certificate that this one has replaced; empty if none.
+    pub fn predecessor(&self, info: &CertificateInfo) -> Result<String, CertError> {
+        Ok(read(&self.layout.issued(&info.serial).with_extension(REPLACED))?.unwrap_or_default())
+    }
+
+    /// Every certificate that is known to have been signed, oldest first: the records, and those in
+    /// this directory. Renewal, revocation, rotation, doctor and `etcd cert list` all go by this.
+    pub fn issued(&self) -> Result<Vec<CertificateInfo>, CertError> {
+        let mut found = [self.record_files()?, self.expired()?].concat();
+        for (_, files) in self.layout.leaves() {
+            if let Some(info) = certificates_in(&files.certificate).into_iter().next()
+                && self.has_signed(&info)?
+            {
+                found.push(info);
+            }
+        }
+        found.sort_by(|a, b| (a.not_before, &a.der).cmp(&(b.not_before, &b.der)));
+        found.dedup();
+        Ok(found)
+    }
+
+    /// Those of [`Self::issued`] that `covers` selects, and their predecessors from before they were
+    /// tied to a member. The first machine has such certificates.
+    pub fn held(
+        &self,
+        covers: impl Fn(&CertificateInfo) -> bool,
+    ) -> Result<Vec<CertificateInfo>, CertError> {
+        let (mut held, others): (Vec<_>, Vec<_>) = self.issued()?.into_iter().partition(covers);
+        let untied = others.into_iter().filter(|info| info.member_mark().is_none());
+        let mut untied: HashMap<_, _> =
+            untied.map(|info| ((hex(&info.serial), info.common_name.clone()), info)).collect();
+        let mut next = 0;
+        while let Some(info) = held.get(next) {
+            let predecessor = (self.predecessor(info)?, info.common_name.clone());
+            held.extend(untied.remove(&predecessor));
+            next += 1;
+        }
+        Ok(held)
+    }
+
+    /// Those of [`Self::issued`] that members accept.
+    pub fn valid(&self) -> Result<Vec<(CertificateInfo, Purpose)>, CertError> {
+        let revoked = self.revoked_serials()?;
+        let mut valid = Vec::new();
+        for info in self.issued()? {
+            if !self.has_expired(&info) && !revoked.contains(&info.serial) {
+                valid.extend(self.purpose(&info)?.map(|purpose| (info, purpose)));
+            }
+        }
+        Ok(valid)
+    }
+
+    pub(super) fn record_files(&self) -> Result<Vec<CertificateInfo>, CertError> {
+        let dir = self.layout.issued_dir();
+        let mut found = Vec::new();
+        let entries = match fs::read_dir(&dir) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(found),
+            entries => entries.map_err(|source| CertError::Read { path: dir.clone(), source })?,
+        };
+        for entry in entries.flatten() {
+            let path = entry.path();
+            if path.extension().is_some_and(|end| end == "crt")
+                && let Some(text) = read(&path)?
+            {
+                found.extend(CertificateInfo::from_pem(&path.display().to_string(), &text)?);
+            }
+        }
+
+        Ok(found)
+    }
+
+    /// Whether the records hold this certificate, or a trusted CA has signed it: another issuer may
+    /// have been lost before it passed on its record. CAs that are being replaced need the record,
+    /// since their keys may have been stolen.
+    pub fn has_signed(&self, info: &CertificateInfo) -> Result<bool, CertError> {
+        Ok(self.is_issued_by_current_cas(info)? || self.is_recorded(info)?)
+    }
+
+    pub fn is_recorded(&self, info: &CertificateInfo) -> Result<bool, CertError> {
+        let path = self.layout.issued(&info.serial);
+        let Some(text) = read(&path)? else { return Ok(self.expired()?.contains(info)) };
+        let kept = CertificateInfo::from_pem(&path.display().to_string(), &text)?;
+        Ok(kept.first().is_some_and(|kept| kept.der == info.der))
+    }
+
+    /// Client certificates that directly replaced one from a CA which has since been retired. Their
+    /// holders may not have received the new root.
+    pub(super) fn renewed_across_rotation(&self) -> Result<Vec<CertificateInfo>, CertError> {
+        let hierarchies = self.hierarchies()?;
+        let now = self.now.as_secs().cast_signed();
+        let mut orphaned = HashSet::new();
+        let mut predecessors = HashSet::new();
+        let mut valid = Vec::new();
+        for info in self.issued()? {
+            let predecessor = read(&self.layout.issued(&info.serial).with_extension(REPLACED))?;
+            predecessors.extend(predecessor.clone());
+            if !is_issued_by_any(&hierarchies, &info)? {
+                orphaned.insert(hex(&info.serial));
+            } else if info.connects && !info.serves && info.not_after >= now {
+                valid.push((predecessor.unwrap_or_default(), info));
+            }
+        }
+        let mut moved = Vec::new();
+        for (predecessor, info) in valid {
+            let is_last = !predecessors.contains(&hex(&info.serial));
+            if is_last && orphaned.contains(&predecessor) && !self.is_revoked(&info)? {
+                moved.push(info);
+            }
+        }
+        Ok(moved)
+    }
+
+    /// The valid, unrevoked certificates that may still be in use although their CA no longer
+    /// signs.
+    ///
+    /// A renewal retires only its own predecessor, because several machines may share a name. A new
+    /// certificate without a recorded predecessor retires all older ones of the same name and
+    /// purpose.
+    pub fn outstanding(&self) -> Result<Vec<CertificateInfo>, CertError> {
+        let hierarchies = self.hierarchies()?;
+        let now = self.now.as_secs().cast_signed();
+        let kind = |info: &CertificateInfo| {
+            (info.name().to_owned(), info.member_mark().cloned(), info.serves, info.connects)
+        };
+        let mut left = Vec::new();
+        let mut made = HashMap::new();
+        let mut renewed = HashSet::<String>::new();
+        let mut last = HashMap::new();
+        let issued = self.issued()?;
+        let mut recorded = HashSet::new();
+        let mut predecessors = Vec::with_capacity(issued.len());
+        for info in &issued {
+            let predecessor = read(&self.layout.issued(&info.serial).with_extension(REPLACED))?;
+            recorded.extend(predecessor.is_some().then(|| hex(&info.serial)));
+            predecessors.push(predecessor.filter(|predecessor| !predecessor.is_empty()));
+        }
+        for (info, replaced) in issued.into_iter().zip(predecessors) {
+            // A later CSR with the same key, or to renew the same certificate, means that the
+            // client never received the earlier certificate.
+            let origin = replaced.clone().unwrap_or_else(|| hex(&info.public_key));
+            last.insert((origin.clone(), kind(&info)), info.not_before);
+            if self.is_issued_by_current_cas(&info)? {
+                if !replaced.as_ref().is_some_and(|replaced| recorded.contains(replaced)) {
+                    made.insert(kind(&info), info.not_before);
+                }
+            } else if info.not_after >= now
+                && is_issued_by_any(&hierarchies, &info)?
+                && !self.is_revoked(&info)?
+            {
+                left.push((origin, info));
+            }
+            renewed.extend(replaced);
+        }
+        // If one CSR was signed twice within a second, the dates cannot say which certificate is in
+        // use, so renewing either supersedes both.
+        let request =
+            |origin: &String, info: &CertificateInfo| (origin.clone(), kind(info), info.not_before);
+        let done = left.iter().filter(|(_, info)| renewed.contains(&hex(&info.serial)));
+        let done: HashSet<_> = done.map(|(origin, info)| request(origin, info)).collect();
+        left.retain(|(origin, info)| {
+            !done.contains(&request(origin, info))
+                && last
+                    .get(&(origin.clone(), kind(info)))
+                    .is_none_or(|last| *last <= info.not_before)
+                && made.get(&kind(info)).is_none_or(|made| *made < info.not_before)
+        });
+        Ok(left.into_iter().map(|(_, info)| info).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,264 @@
+//! Revocations of a whole name or machine. A CRL has only the serial numbers that one issuer knew,
+//! while another that was cut off may have signed more. Issuers therefore also exchange these.
+//!
+//! Each issuer applies one exactly once, when it learns of it. What it signs afterwards for that
+//! name is valid, and no clock is involved.
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::replication::digest;
+use super::{Layout, Phase, Pki, Side};
+use crate::certs::store::{New, read_json, remove_file, write_all, write_json};
+use crate::certs::{CertError, CertificateInfo, Purpose, issuer_mark, member_mark};
+use etcd_base::types::hex::hex;
+
+/// No revocation can be forgotten: it would come back from another issuer as a new one, and hit what
+/// was signed since. So their number is limited, sooner for names that may only be mistyped.
+const MAX_NAMES: usize = 10_000;
+const MAX_UNMATCHED_NAMES: usize = 1_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevokedName {
+    /// Distinguishes several revocations of one name.
+    pub id: u64,
+    /// What the operator has named.
+    pub name: String,
+    pub mark: String,
+    /// Whether it leaves out other machines' certificates that only share the common name.
+    pub is_machine: bool,
+    /// The name of the client CA whose key the machine has kept; empty if it has none.
+    pub exposed_ca: String,
+}
+
+impl RevokedName {
+    pub fn new(name: &str) -> Self {
+        Self {
+            id: fastrand::u64(..),
+            name: name.to_owned(),
+            mark: member_mark(name),
+            is_machine: false,
+            exposed_ca: String::new(),
+        }
+    }
+
+    pub fn covers(&self, info: &CertificateInfo) -> bool {
+        if self.is_machine {
+            info.holder() == self.mark
+        } else {
+            info.holder_marks().contains(&self.mark)
+        }
+    }
+}
+
+/// Of the records of an issuer that did not know of `names`, those that must be revoked. Each has
+/// its predecessor's serial number in hex. `vouched` are the serial numbers that an issuer which did
+/// know holds valid; they and their renewals stay.
+pub fn condemned(
+    names: &[RevokedName],
+    records: &[(CertificateInfo, String)],
+    vouched: &BTreeSet<String>,
+) -> Vec<CertificateInfo> {
+    let predecessors: HashMap<String, &String> =
+        records.iter().map(|(info, predecessor)| (hex(&info.serial), predecessor)).collect();
+    let is_vouched = |info: &CertificateInfo| {
+        let own = hex(&info.serial);
+        let line = std::iter::successors(Some(&own), |serial| predecessors.get(*serial).copied());
+        // Records come from other machines, and could form a cycle.
+        line.take(records.len() + 1).any(|serial| vouched.contains(serial))
+    };
+    let all = records.iter().map(|(info, _)| info);
+    all.filter(|info| names.iter().any(|name| name.covers(info)) && !is_vouched(info))
+        .cloned()
+        .collect()
+}
+
+impl Layout {
+    pub(super) fn revoked_names(&self) -> PathBuf {
+        self.ca_dir().join("revoked-names.json")
+    }
+
+    fn machine_name(&self) -> PathBuf {
+        self.ca_dir().join("machine.json")
+    }
+
+    fn retired(&self) -> PathBuf {
+        self.ca_dir().join("retired")
+    }
+
+    pub fn check_not_retired(&self) -> Result<(), CertError> {
+        let path = self.retired();
+        if path.exists() { Err(CertError::Retired { path }) } else { Ok(()) }
+    }
+}
+
+impl Pki {
+    pub fn revoked_names(&self) -> Result<Vec<RevokedName>, CertError> {
+        Ok(read_json(&self.layout.revoked_names())?.unwrap_or_default())
+    }
+
+    pub fn revoked_names_digest(&self) -> Result<u64, CertError> {
+        Ok(digest(
+            &self.revoked_names()?.iter().map(|name| name.id.to_be_bytes().to_vec()).collect(),
+        ))
+    }
+
+    /// Those of `names` that are not known here.
+    pub fn unknown_names(&self, names: &[RevokedName]) -> Result<Vec<RevokedName>, CertError> {
+        let known: BTreeSet<u64> = self.revoked_names()?.iter().map(|name| name.id).collect();
+        Ok(names.iter().filter(|name| !known.contains(&name.id)).cloned().collect())
+    }
+
+    /// Fails if the list has no room for an operator's revocation. A machine can always leave.
+    pub fn check_room_for(&self, names: &[RevokedName], has_match: bool) -> Result<(), CertError> {
+        let count = self.revoked_names()?.len();
+        let limit = if has_match { MAX_NAMES } else { MAX_UNMATCHED_NAMES };
+        let is_leaving = names.iter().any(|name| name.is_machine);
+        if count < limit || is_leaving || self.unknown_names(names)?.is_empty() {
+            return Ok(());
+        }
+        let kind = if has_match { "" } else { " without a known certificate" };
+        let detail = format!(
+            "it has {count} names, and takes no more{kind}; nothing was revoked. Use `etcd cert list` \
+             and `etcd cert revoke SERIAL`, or `etcd cert token revoke ID`"
+        );
+        Err(CertError::Content { what: self.layout.revoked_names().display().to_string(), detail })
+    }
+
+    /// Applies revocations that are new here. One that is for this machine's issuer retires it.
+    pub fn add_revoked_names(
+        &self,
+        new: &[RevokedName],
+        vouched: &BTreeSet<String>,
+    ) -> Result<(), CertError> {
+        let mut records = Vec::new();
+        for info in self.issued()? {
+            let predecessor = self.predecessor(&info)?;
+            records.push((info, predecessor));
+        }
+        self.revoke_all(&condemned(new, &records, vouched))?;
+        let own = self.own_issuer_mark()?.unwrap_or_default();
+        // A successor of the same name may hear of its predecessor's dismissal only now.
+        let is_successor = records.iter().any(|(info, _)| {
+            issuer_mark(&info.holder()) == own && vouched.contains(&hex(&info.serial))
+        });
+        // Whoever has stolen the old keys must not stop their replacement.
+        let is_rotating = self.trusted()?.phase != Phase::Settled;
+        if !own.is_empty()
+            && new.iter().any(|name| name.mark == own)
+            && !is_successor
+            && !is_rotating
+        {
+            let text =
+                "While this file exists, these CA keys sign nothing. `etcd cert leave` made it.\n";
+            write_all(&[New::private(&self.layout.retired(), text, self.ca_owner)])?;
+        }
+        // Last, so that all of this is repeated after a crash.
+        self.note_revoked_names(new)
+    }
+
+    fn note_revoked_names(&self, new: &[RevokedName]) -> Result<(), CertError> {
+        write_json(
+            &self.layout.revoked_names(),
+            &[&self.revoked_names()?, new].concat(),
+            self.ca_owner,
+        )
+    }
+
+    /// The serial numbers in hex of what was signed for revoked names since their revocation.
+    pub fn vouched(&self) -> Result<BTreeSet<String>, CertError> {
+        let marks: BTreeSet<String> =
+            self.revoked_names()?.into_iter().map(|name| name.mark).collect();
+        let revoked = self.revoked_serials()?;
+        let mut all = self.issued()?;
+        all.retain(|info| {
+            !revoked.contains(&info.serial)
+                && info.holder_marks().iter().any(|mark| marks.contains(mark))
+        });
+        Ok(all.iter().map(|info| hex(&info.serial)).collect())
+    }
+
+    /// Whether a certificate without a record could be one that a revocation of its name has missed.
+    pub fn may_have_escaped(&self, info: &CertificateInfo) -> Result<bool, CertError> {
+        Ok(self.revoked_names()?.iter().any(|name| name.covers(info)) && !self.is_recorded(info)?)
+    }
+
+    /// The name of the client CA whose key the other issuers have. New CAs are not passed on before
+    /// their rotation has finished.
+    pub fn shared_ca_name(&self) -> Result<String, CertError> {
+        let at = usize::from(self.trusted()?.phase == Phase::Reissuing);
+        let cas =
+            self.hierarchies()?.get(at).map(|shared| shared.issuing(Side::Client)).transpose()?;
+        Ok(cas.into_iter().flatten().next().map(|ca| ca.common_name).unwrap_or_default())
+    }
+
+    /// The former members that have kept the key of a CA which is still trusted.
+    pub fn exposed_to(&self) -> Result<BTreeSet<String>, CertError> {
+        let cas =
+            CertificateInfo::from_pem("the CAs of clients", &self.ca_certificates(Side::Client)?)?;
+        let mut names = self.revoked_names()?;
+        names.retain(|name| {
+            !name.exposed_ca.is_empty() && cas.iter().any(|ca| ca.common_name == name.exposed_ca)
+        });
+        Ok(names.into_iter().map(|name| name.name).collect())
+    }
+
+    /// The name of the member on whose machine these CA keys are.
+    pub fn machine_name(&self) -> Result<Option<String>, CertError> {
+        read_json(&self.layout.machine_name())
+    }
+
+    pub fn set_machine_name(&self, name: &str) -> Result<(), CertError> {
+        write_json(&self.layout.machine_name(), &name, self.ca_owner)
+    }
+
+    pub fn own_issuer_mark(&self) -> Result<Option<String>, CertError> {
+        Ok(self.machine_name()?.map(|name| issuer_mark(&member_mark(&name))))
+    }
+
+    /// Lets this machine issue again, although `earlier` revocations may have retired its issuer.
+    pub(super) fn reinstate(&self, earlier: &[RevokedName]) -> Result<(), CertError> {
+        let own = self.own_issuer_mark()?;
+        let mut missed = self.unknown_names(earlier)?;
+        missed.retain(|name| Some(&name.mark) == own.as_ref());
+        if missed.is_empty() && self.layout.check_not_retired().is_ok() {
+            return Ok(());
+        }
+        let revoked = [Purpose::Server, Purpose::Client]
+            .map(|purpose| self.layout.issuer_pair(purpose).certificate);
+        for path in revoked.into_iter().chain([self.layout.retired()]) {
+            remove_file(&path)?;
+        }
+        self.note_revoked_names(&missed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn mistyped_names_leave_room_for_real_ones_and_a_machine_can_always_leave() {
+        let dir = tempfile::tempdir().unwrap();
+        let pki = Pki::create(Layout::of(dir.path()), None, Duration::ZERO).unwrap();
+        let known = RevokedName::new("known");
+        let client = RevokedName::new("app");
+        let machine = RevokedName { is_machine: true, ..RevokedName::new("db1") };
+        for (added, expected) in [
+            (MAX_UNMATCHED_NAMES - 1, [true; 4]),
+            (1, [false, true, true, true]),
+            (MAX_NAMES - MAX_UNMATCHED_NAMES, [false, false, true, true]),
+        ] {
+            pki.note_revoked_names(&vec![known.clone(); added]).unwrap();
+            let cases = [(&client, false), (&client, true), (&machine, false), (&known, false)];
+            let fits = |(name, has_match)| {
+                pki.check_room_for(std::slice::from_ref(name), has_match).is_ok()
+            };
+            assert_eq!(cases.map(fits), expected);
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Revokes all that a machine holds, on an issuer's machine or at the request of another member.
+
+use std::time::Duration;
+
+use super::sync::locked;
+use super::{AllIssuers, Holder, Holdings, IssuerError, Target};
+use crate::certs::{CertError, Layout, Pki, RevokedName};
+use etcd_proto::enrol::{DismissResponse, Dismissed};
+use etcd_proto::etcdserverpb::Member;
+
+/// What to revoke, and why the CAs must be replaced if they must.
+pub(super) struct Plan {
+    pub(super) target: Target,
+    exposure: String,
+    is_repeated: bool,
+}
+
+/// The inner error says why the machine cannot be dismissed while `staying` are members.
+pub(super) fn plan(
+    pki: &Pki,
+    dismissed: &Dismissed,
+    staying: &[Member],
+) -> Result<Result<Plan, String>, CertError> {
+    let name = &dismissed.name;
+    let id = Some(dismissed.member_id).filter(|id| *id != 0);
+    let holdings = Holdings::read(pki)?;
+    let recorded = holdings.holder(name, id);
+    let exposure = match &recorded {
+        Some(holder) => holdings
+            .evidence_of_ca_keys(holder)
+            .map(|why| format!("{name:?} can make any certificate, because {why}")),
+        None if id.is_some() => {
+            Some(format!("the certificates of {name:?} are in no record, and so cannot be revoked"))
+        }
+        None => {
+            return Ok(Err(format!(
+                "there is no record of a member certificate for {name:?} from the trusted CAs; \
+                 check the name with `etcdctl member list`"
+            )));
+        }
+    };
+    let has_keys = recorded.is_some() && exposure.is_some();
+    let holder = recorded.unwrap_or_else(|| Holder::named(name));
+    if let Some(member) = holdings.dependent(&holder, staying) {
+        return Ok(Err(shared_with(member, name)));
+    }
+    if pki.machine_name()?.is_some_and(|own| holder.is_called(&own)) {
+        return Ok(Err(format!(
+            "this issuer runs on {name:?} itself; use that of another machine"
+        )));
+    }
+    let exposed_ca = if has_keys { pki.shared_ca_name()? } else { String::new() };
+    let target = Target { names: holder.revocations(name, &exposed_ca), ..Target::default() };
+    let is_same = |earlier: &RevokedName| {
+        earlier.is_machine && target.names.iter().any(|name| name.mark == earlier.mark)
+    };
+    let is_repeated = pki.revoked_names()?.iter().any(is_same);
+    Ok(Ok(Plan { target, exposure: exposure.unwrap_or_default(), is_repeated }))
+}
+
+/// Why the machine `name` cannot leave while `member` stays.
+pub fn shared_with(member: &Member, name: &str) -> String {
+    format!(
+        "member {:x} {:?} would lose its certificates with those of {name:?}; use \
+         `etcdctl member remove ID` and `etcd cert revoke SERIAL` instead",
+        member.id, member.name
+    )
+}
+
+/// `members` is the present member list. `timeout` is for each exchange with another issuer.
+pub async fn dismiss(
+    layout: &Layout,
+    dismissed: Dismissed,
+    mut members: Vec<Member>,
+    timeout: Duration,
+) -> Result<DismissResponse, IssuerError> {
+    let mut issuers = AllIssuers::sync(layout, timeout).await?;
+    let dry_run = dismissed.dry_run;
+    members.retain(|member| !dry_run || member.id != dismissed.member_id);
+    let planned = locked(layout, move |pki| plan(pki, &dismissed, &members)).await?;
+    let Plan { target, exposure, is_repeated } = planned.map_err(IssuerError::Refused)?;
+    let revoked = if dry_run { Vec::new() } else { issuers.revoke(&target).await?.certificates };
+    Ok(DismissResponse {
+        certificates: revoked.into_iter().map(|info| info.der.into()).collect(),
+        exposure,
+        is_repeated,
+        warnings: issuers.warnings(),
+        retired: issuers.retired.iter().map(ToString::to_string).collect(),
+    })
+}

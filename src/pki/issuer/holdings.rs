@@ -1,0 +1,217 @@
+//! What each machine holds, by an issuer's records. Leaving revokes that, and doctor names it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ISSUER_NAME, Record, Reports, Role, Tokens};
+use crate::certs::{
+    CertError, CertificateInfo, Pki, Purpose, RevokedName, certificates_in, issuer_mark,
+    member_mark, own_names,
+};
+use etcd_base::types::hex::hex;
+use etcd_proto::etcdserverpb::Member;
+
+/// A machine, as the marks of all names that its peer certificates have had.
+#[derive(Debug)]
+pub struct Holder(BTreeSet<String>);
+
+impl Holder {
+    pub fn of(peer: &CertificateInfo) -> Self {
+        Self(peer.holder_marks().into_iter().collect())
+    }
+
+    pub(super) fn named(name: &str) -> Self {
+        Self([member_mark(name)].into())
+    }
+
+    /// The marks of the machine and of its issuer.
+    fn marks(&self) -> impl Iterator<Item = String> {
+        self.0.iter().flat_map(|mark| [mark.clone(), issuer_mark(mark)])
+    }
+
+    pub fn holds(&self, info: &CertificateInfo) -> bool {
+        let holder = info.holder();
+        self.marks().any(|mark| mark == holder)
+    }
+
+    pub(super) fn is_called(&self, name: &str) -> bool {
+        self.0.contains(&member_mark(name))
+    }
+
+    fn has_used(&self, token: &Record) -> bool {
+        token.role == Role::Member && !token.keys.is_empty() && self.is_called(&token.name)
+    }
+
+    /// The revocations that cover all that it holds, and retire its issuer.
+    pub(super) fn revocations(&self, name: &str, exposed_ca: &str) -> Vec<RevokedName> {
+        let revocation = |mark| RevokedName {
+            mark,
+            is_machine: true,
+            exposed_ca: exposed_ca.to_owned(),
+            ..RevokedName::new(name)
+        };
+        self.marks().map(revocation).collect()
+    }
+}
+
+/// A snapshot of an issuer's records.
+#[derive(Default)]
+pub struct Holdings {
+    /// The certificates of the trusted CAs.
+    issued: Vec<CertificateInfo>,
+    revoked: BTreeSet<Vec<u8>>,
+    /// The peer certificate with which each member has last polled this issuer.
+    reported: BTreeMap<u64, CertificateInfo>,
+    tokens: Vec<Record>,
+    /// The names of this machine, which identify no other.
+    own_hosts: Vec<String>,
+    /// The former members that have kept the keys of trusted CAs.
+    pub exposed_to: BTreeSet<String>,
+}
+
+impl Holdings {
+    /// Reads the records of certificates, polls and tokens.
+    pub fn read(pki: &Pki) -> Result<Self, CertError> {
+        let layout = pki.layout();
+        let mut issued = Vec::new();
+        for info in pki.issued()? {
+            issued.extend(pki.purpose(&info)?.map(|_| info));
+        }
+        let reports = Reports::beside(&layout.ca_dir()).all()?;
+        let reported = reports.iter().filter_map(|report| {
+            let serial = report.certificates.first()?;
+            let peer = issued.iter().find(|info| hex(&info.serial) == *serial)?;
+            Some((report.member, peer.clone()))
+        });
+        let own = certificates_in(&layout.issuer_pair(Purpose::Server).certificate);
+        Ok(Self {
+            reported: reported.collect(),
+            issued,
+            revoked: pki.revoked_serials()?,
+            exposed_to: pki.exposed_to()?,
+            tokens: Tokens::beside(&layout.ca_dir()).all()?,
+            own_hosts: own.into_iter().flat_map(|info| info.hosts).chain(own_names()).collect(),
+        })
+    }
+
+    fn peers(&self) -> impl Iterator<Item = &CertificateInfo> {
+        self.issued.iter().filter(|info| info.serves && info.connects)
+    }
+
+    /// The peer certificate of a member that has none of its own name. A poll counts only then,
+    /// because any member can poll under another's ID.
+    fn polled_with(&self, name: &str, id: u64) -> Option<&CertificateInfo> {
+        let has_own =
+            self.peers().any(|peer| peer.is_held_by(name) && !self.revoked.contains(&peer.serial));
+        self.reported.get(&id).filter(|_| !has_own)
+    }
+
+    /// The machine with peer certificates for `name`, or that of the member `id`.
+    pub fn holder(&self, name: &str, id: Option<u64>) -> Option<Holder> {
+        let named = self.peers().filter(|peer| peer.is_held_by(name));
+        let peers = named.chain(id.and_then(|id| self.polled_with(name, id)));
+        let marks: BTreeSet<_> = peers.flat_map(CertificateInfo::holder_marks).collect();
+        (!marks.is_empty()).then_some(Holder(marks))
+    }
+
+    /// A member that would lose its certificates if those of `holder` were revoked.
+    pub fn dependent<'a>(&self, holder: &Holder, members: &'a [Member]) -> Option<&'a Member> {
+        members.iter().find(|member| {
+            holder.is_called(&member.name)
+                || self.polled_with(&member.name, member.id).is_some_and(|peer| holder.holds(peer))
+        })
+    }
+
+    /// Includes expired certificates, whose connections may still be open.
+    pub fn unrevoked(&self, holder: &Holder) -> Vec<&CertificateInfo> {
+        let held = self.issued.iter().filter(|info| holder.holds(info));
+        held.filter(|info| !self.revoked.contains(&info.serial)).collect()
+    }
+
+    /// The machines that have been members and are not among `members`, by their certificates' name.
+    pub fn former(&self, members: &[Member]) -> BTreeMap<&str, Holder> {
+        let all = self.reported.values().map(|peer| (peer.name(), Holder::of(peer)));
+        all.filter(|(_, holder)| self.dependent(holder, members).is_none()).collect()
+    }
+
+    /// What shows that a machine has had CA keys.
+    pub fn evidence_of_ca_keys(&self, holder: &Holder) -> Option<&'static str> {
+        let peers = || self.peers().filter(|peer| holder.holds(peer));
+        let issuers = self.issued.iter().filter(|info| info.common_name == ISSUER_NAME);
+        let mut hosts =
+            issuers.flat_map(|info| &info.hosts).filter(|host| !self.own_hosts.contains(host));
+        if self.issued.iter().any(|info| info.is_of_issuer() && holder.holds(info)) {
+            Some("it has run an issuer")
+        } else if self.tokens.iter().any(|token| token.can_issue && holder.has_used(token)) {
+            Some("it joined with a token that had --can-issue")
+        } else if hosts.any(|host| peers().any(|peer| peer.hosts.contains(host))) {
+            Some("an issuer has run at its address")
+        } else {
+            peers()
+                .find_map(CertificateInfo::member_mark)
+                .map(|_| "it has signed its own certificates")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn certificate(name: &str, hosts: Vec<String>, purpose: Purpose) -> CertificateInfo {
+        CertificateInfo {
+            common_name: name.to_owned(),
+            dns_names: hosts.clone(),
+            hosts,
+            serves: purpose != Purpose::Client,
+            connects: purpose != Purpose::Server,
+            ..CertificateInfo::default()
+        }
+    }
+
+    #[test]
+    fn a_machine_holds_all_of_its_own_certificates_and_none_of_another() {
+        for seed in 0..200 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut all =
+                Holdings { own_hosts: vec!["localhost".to_owned()], ..Holdings::default() };
+            let mut members = Vec::new();
+            let mut machines = Vec::new();
+            for id in 0..5 {
+                let name = format!("m{id}");
+                let host = format!("host{id}");
+                let common_name = if random.bool() { &name } else { &host };
+                let mut hosts = vec!["localhost".to_owned(), host.clone()];
+                let issues = random.bool();
+                all.issued.extend(
+                    issues.then(|| certificate(ISSUER_NAME, hosts.clone(), Purpose::Server)),
+                );
+                let mut own = Vec::new();
+                let renames = random.usize(..3);
+                for round in 0..=renames {
+                    let peer = certificate(common_name, hosts.clone(), Purpose::Peer);
+                    own.push(certificate("admin", peer.holder_marks(), Purpose::Client));
+                    own.push(certificate(common_name, hosts.clone(), Purpose::Server));
+                    own.push(peer.clone());
+                    all.reported.insert(id, peer);
+                    hosts.push(member_mark(&format!("{name}-{round}")));
+                }
+                all.issued.extend(own.clone());
+                let member = Member { id, name, ..Member::default() };
+                members.extend(random.bool().then(|| member.clone()));
+                machines.push((member, own, issues || renames > 0));
+            }
+            for (member, own, has_keys) in machines {
+                let holder = all.holder(&member.name, Some(member.id)).unwrap();
+                let listed = members.contains(&member).then_some(&member);
+                assert_eq!(all.unrevoked(&holder), Vec::from_iter(&own), "seed {seed}");
+                assert_eq!(all.dependent(&holder, &members), listed, "seed {seed}");
+                assert_eq!(
+                    all.former(&members).contains_key(own[1].name()),
+                    listed.is_none(),
+                    "seed {seed}"
+                );
+                assert_eq!(all.evidence_of_ca_keys(&holder).is_some(), has_keys, "seed {seed}");
+            }
+        }
+    }
+}
