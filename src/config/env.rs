@@ -18,6 +18,8 @@ pub(super) struct Environment {
     pub(super) entries: Vec<Entry>,
     pub(super) errors: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// Those of the warnings that name a variable which does not exist.
+    pub(super) unknown: Vec<String>,
 }
 
 /// Parses the variables that begin with `ETCD_`; an empty one counts as unset. `sources` has the
@@ -50,7 +52,10 @@ pub(super) fn parse(
                     }
                 }
             }
-            None => parsed.warnings.push(unknown(&name)),
+            None => {
+                parsed.unknown.push(unknown(&name));
+                parsed.warnings.extend(parsed.unknown.last().cloned());
+            }
         }
     }
     parsed

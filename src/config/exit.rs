@@ -4,7 +4,7 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-use super::check::UNADVERTISED;
+use super::check::Diagnostics;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::version::{self, Level};
 
@@ -109,16 +109,19 @@ impl Exit {
     }
 
     /// One log line for each error. etcd panics on an unknown log level, hence its exit code.
-    pub(super) fn invalid(errors: &[String]) -> Self {
+    pub(super) fn invalid(found: &Diagnostics) -> Self {
         let mut stderr = String::new();
-        for error in errors {
+        for (position, error) in found.errors.iter().enumerate() {
             stderr.push_str(&line("failed to verify flags", error));
-            if error == UNADVERTISED {
+            if found.unadvertised == Some(position) {
                 stderr.push_str(&line("advertise client URLs are not set", error));
             }
         }
-        let panics = errors.iter().any(|error| error.starts_with("unrecognized level"));
-        Self { code: if panics { MISUSE } else { 1 }, stdout: String::new(), stderr }
+        Self {
+            code: if found.is_level_unknown { MISUSE } else { 1 },
+            stdout: String::new(),
+            stderr,
+        }
     }
 }
 
@@ -187,13 +190,15 @@ mod tests {
 
     #[test]
     fn errors_are_log_lines_in_the_format_of_etcd() {
-        let exit = Exit::invalid(&["a \"b\"".into(), UNADVERTISED.into()]);
+        let errors = vec!["a \"b\"".into(), "c".into()];
+        let found = Diagnostics { errors, unadvertised: Some(1), ..Diagnostics::default() };
+        let exit = Exit::invalid(&found);
         let parsed: Vec<Value> =
             exit.stderr.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         assert_eq!((exit.code, parsed.len()), (1, 3));
         assert_eq!(parsed[0]["error"], "a \"b\"");
         assert_eq!(parsed[0]["msg"], "failed to verify flags");
         assert_eq!(parsed[2]["msg"], "advertise client URLs are not set");
-        assert_eq!(Exit::invalid(&["unrecognized level: \"x\"".into()]).code, 2);
+        assert_eq!(Exit::invalid(&Diagnostics { is_level_unknown: true, ..found }).code, 2);
     }
 }

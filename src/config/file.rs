@@ -29,6 +29,8 @@ pub(super) struct Contents {
     /// Messages about configuration file content that etcd silently ignores. A server warns of
     /// them; `etcd config check` fails.
     pub(super) ignored: Vec<String>,
+    /// Those of `ignored` that name a key which does not exist.
+    pub(super) unknown: Vec<String>,
 }
 
 pub(super) fn read(path: &str) -> Contents {
@@ -124,13 +126,14 @@ impl Parser<'_> {
     ) {
         for (position, (key, line, node)) in entries.iter().enumerate() {
             let path = join(section, key);
-            let mut ignore = |reason| {
+            let mut ignore = |reason, is_unknown: bool| {
                 ignored.push(Ignored {
                     section: section.to_owned(),
                     key,
                     line: *line,
                     node,
                     reason,
+                    is_unknown,
                 });
             };
             // etcd converts YAML to JSON, which sorts the keys; of those that differ only in case,
@@ -142,7 +145,7 @@ impl Parser<'_> {
             let winner =
                 equal.max_by_key(|(_, (other, ..))| other).filter(|(at, _)| *at != position);
             if let Some((_, (_, other, _))) = winner {
-                ignore(format!("{path} is given twice; line {other} is used"));
+                ignore(format!("{path} is given twice; line {other} is used"), false);
             } else if let Some((setting, known)) = settings::by_path(&path) {
                 match self.entries(setting, known, *line, node) {
                     Ok(parsed) => self.contents.entries.extend(parsed),
@@ -163,10 +166,15 @@ impl Parser<'_> {
             } else if let Some(replacement) = obsolete::replacement(&path) {
                 if !node.is_null() && text_of(Kind::Text, node) != Ok(String::new()) {
                     let reason = "etcd no longer requires certificates because of it; write";
-                    ignore(format!("{path}: {reason} {replacement} and client-cert-auth: true"));
+                    ignore(
+                        format!("{path}: {reason} {replacement} and client-cert-auth: true"),
+                        false,
+                    );
                 }
+            } else if let Some(name) = flag_only(section, &path) {
+                ignore(format!("{name} cannot be set in the file; use --{name}"), false);
             } else {
-                ignore(unknown(section, &path));
+                ignore(unknown(section, &path), true);
             }
         }
     }
@@ -195,15 +203,15 @@ impl Parser<'_> {
     }
 }
 
+/// The name of the flag that a key at the top of the file stands for, if the file cannot set it.
+fn flag_only(section: &str, path: &str) -> Option<&'static str> {
+    let setting = settings::by_flag(path.rsplit('.').next()?)?;
+    (section.is_empty() && setting.paths().next().is_none()).then_some(setting.name)
+}
+
 /// The message for an unknown key, with a suggestion if there is one.
 fn unknown(section: &str, path: &str) -> String {
     let last = path.rsplit('.').next().unwrap_or(path);
-    if section.is_empty()
-        && let Some(setting) = settings::by_flag(last).filter(|s| s.paths().next().is_none())
-    {
-        let name = setting.name;
-        return format!("{name} cannot be set in the file; use --{name}");
-    }
     if invisible::find(path).is_some() {
         return format!("unknown key {path:?}{}", invisible::hint(path));
     }

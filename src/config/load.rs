@@ -67,12 +67,12 @@ pub fn load(
 
 /// Validates the file at `path` on its own, without opening any other file.
 pub fn check_file(path: &str) -> Checked {
-    let file::Contents { entries, errors, warnings, ignored } = file::read(path);
-    match validate(settings::defaults(), &entries, Diagnostics { errors, warnings }, None) {
+    let file::Contents { entries, errors, warnings, ignored, .. } = file::read(path);
+    match validate(settings::defaults(), &entries, Diagnostics::new(errors, warnings), None) {
         Ok(Loaded { config, warnings, .. }) => {
             Checked { errors: ignored, warnings, config: Some(config) }
         }
-        Err(Diagnostics { errors, warnings }) => {
+        Err(Diagnostics { errors, warnings, .. }) => {
             Checked { errors: [ignored, errors].concat(), warnings, config: None }
         }
     }
@@ -124,7 +124,7 @@ impl Launch {
         }
         if let Some(word) = rest.first() {
             let error = format!("'{word}' is not a valid flag{}", invisible::hint(word));
-            return Err(Exit::invalid(&[error]));
+            return Err(Exit::invalid(&Diagnostics::new(vec![error], Vec::new())));
         }
         let environment = self.environment();
         let mut notes = Vec::new();
@@ -145,20 +145,17 @@ impl Launch {
             return Err(Exit::success(exit::version(level)));
         }
         let risky = overrides::find(&of_file, &all, &self.directory);
-        let diagnostics = Diagnostics {
-            errors: [file.errors, environment.errors].concat(),
-            warnings: [
-                self.warnings.clone(),
-                file.ignored,
-                file.warnings,
-                environment.warnings,
-                risky,
-            ]
-            .concat(),
-        };
+        let diagnostics = Diagnostics::new(
+            [file.errors, environment.errors].concat(),
+            [self.warnings.clone(), file.ignored, file.warnings, environment.warnings, risky]
+                .concat(),
+        );
         let entries = [file.entries, above].concat();
         let mut loaded = validate(defaults, &entries, diagnostics, Some(&self.directory)).map_err(
-            |diagnostics| Exit::invalid(&[diagnostics.errors, self.warnings.clone()].concat()),
+            |mut diagnostics| {
+                diagnostics.errors.extend(self.warnings.iter().cloned());
+                Exit::invalid(&diagnostics)
+            },
         )?;
         loaded.notes.splice(0..0, notes);
         loaded.config.member.discovery_only = service.is_some();
@@ -172,6 +169,15 @@ impl Launch {
         let mut stack = settings::defaults().with(&entries);
         derive::derive(&mut stack, derive::default_host);
         Config::extract(&stack, &mut Vec::new())
+    }
+
+    /// Those warnings of [`Self::load`] that name a key or a variable which does not exist.
+    pub fn unknown_settings(&self) -> Vec<String> {
+        let file = self.file().as_deref().map(file::read).unwrap_or_default();
+        let environment = self.environment();
+        let entries = [file.entries, environment.entries, self.flags()].concat();
+        let of_rotation = check::unknown_rotation_keys(&settings::defaults().with(&entries));
+        [file.unknown, environment.unknown, of_rotation].concat()
     }
 
     /// The configuration file that the server reads, if any.
@@ -241,7 +247,7 @@ fn validate(
     // Any later message could repeat such a value.
     let secrets = misplaced_secrets(entries, directory.unwrap_or(Path::new("")));
     if !secrets.is_empty() {
-        return Err(Diagnostics { errors: secrets, warnings: Vec::new() });
+        return Err(Diagnostics::new(secrets, Vec::new()));
     }
     stack.merge(entries.iter().cloned());
     let mut notes = overridden(&stack);

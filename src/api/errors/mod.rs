@@ -331,8 +331,20 @@ mod tests {
 
     use super::*;
     use crate::check::CheckError;
+    use etcd_audit::Unrecorded;
     use etcd_consensus::lessor::LessorError;
     use etcd_consensus::{ProposeError, ReadError as LinearError};
+    use etcd_net::client::retry::Cause;
+
+    #[test]
+    fn the_refusals_that_clients_and_proxies_recognise_keep_their_words() {
+        let limited = rate_limited("user", "a");
+        assert!(is_rate_limited(&limited));
+        assert_eq!(Cause::of(&limited), Cause::RateLimit);
+        for error in [Unrecorded::Refused, Unrecorded::Withheld] {
+            assert!(is_unrecorded(&unrecorded(error)));
+        }
+    }
     use etcd_state::{ApplyError, ReadError};
 
     #[test]

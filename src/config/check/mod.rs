@@ -12,7 +12,7 @@ use super::settings::compaction::CorruptionChecks;
 use super::settings::discovery::{DiscoveryFlags, ProxyMode};
 use super::settings::encryption::{Encryption, KeySource};
 use super::settings::features::Features;
-use super::settings::logging::{Log, Tracing};
+use super::settings::logging::{Log, LogLevel, Tracing};
 use super::settings::member::Member;
 use super::settings::process::General;
 use super::settings::tls::{TlsFlags, TlsVersion};
@@ -25,9 +25,17 @@ use etcd_base::args::suggest::nearest;
 pub(super) struct Diagnostics {
     pub(super) errors: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// The position in `errors` of a missing advertise URL, which etcd logs a second time.
+    pub(super) unadvertised: Option<usize>,
+    /// Whether an error is an unknown log level, on which etcd panics.
+    pub(super) is_level_unknown: bool,
 }
 
 impl Diagnostics {
+    pub(super) fn new(errors: Vec<String>, warnings: Vec<String>) -> Self {
+        Self { errors, warnings, ..Self::default() }
+    }
+
     fn error(&mut self, text: impl Into<String>) {
         self.errors.push(text.into());
     }
@@ -36,10 +44,6 @@ impl Diagnostics {
         self.warnings.push(text.into());
     }
 }
-
-/// etcd's error for a missing advertise URL, which it logs a second time under its own message.
-pub(super) const UNADVERTISED: &str =
-    "--advertise-client-urls is required when --listen-client-urls is set explicitly";
 
 /// Runs all checks, in etcd's order.
 pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
@@ -165,10 +169,18 @@ fn logs(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     }
     if config.log.enable_rotation {
         rotation(config, found);
-        for key in log_outputs::rotation(Log::ROTATION.get(stack)).1 {
-            found.warn(format!("log-rotation-config-json: unknown key {key} is ignored"));
-        }
     }
+    found.warnings.extend(unknown_rotation_keys(stack));
+    found.is_level_unknown = LogLevel::parse(&Log::LEVEL.get(stack)).is_err();
+}
+
+/// A warning for each unknown key in the settings of log rotation, if that is on.
+pub(super) fn unknown_rotation_keys(stack: &Stack) -> Vec<String> {
+    if !Log::ENABLE_ROTATION.get(stack) {
+        return Vec::new();
+    }
+    let keys = log_outputs::rotation(Log::ROTATION.get(stack)).1.into_iter();
+    keys.map(|key| format!("log-rotation-config-json: unknown key {key} is ignored")).collect()
 }
 
 fn encryption(config: &Config, found: &mut Diagnostics) {
@@ -322,7 +334,10 @@ fn advertised(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     if matches!(layer, Some(Layer::Flag | Layer::Environment))
         && !Member::ADVERTISE_CLIENT_URLS.is_set(stack)
     {
-        found.error(UNADVERTISED);
+        found.unadvertised = Some(found.errors.len());
+        found.error(
+            "--advertise-client-urls is required when --listen-client-urls is set explicitly",
+        );
     }
 }
 

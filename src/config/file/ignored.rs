@@ -16,16 +16,17 @@ pub(super) struct Ignored<'a> {
     pub(super) node: &'a Node,
     /// The message that names the configuration key and says why it is ignored.
     pub(super) reason: String,
+    pub(super) is_unknown: bool,
 }
 
 impl Parser<'_> {
     /// Reports a configuration key that etcd ignores, and applies any security settings in it. Must
     /// run after all other keys are parsed.
     pub(super) fn ignore(&mut self, entry: &Ignored<'_>) {
-        let Ignored { section, key, line, node, reason } = entry;
+        let Ignored { section, key, line, node, reason, is_unknown } = entry;
         let mut applied = Vec::new();
         match self.protect(section, key, *line, node, &mut applied) {
-            Err(error) => self.report_error(*line, &format!("{reason} ({error})")),
+            Err(error) => return self.report_error(*line, &format!("{reason} ({error})")),
             Ok(()) if applied.is_empty() => self.report_ignored(*line, reason),
             Ok(()) => {
                 let applied = applied.join(" and ");
@@ -34,6 +35,9 @@ impl Parser<'_> {
                     &format!("{reason} (it is a security setting, so it counts as {applied})"),
                 );
             }
+        }
+        if *is_unknown {
+            self.contents.unknown.extend(self.contents.ignored.last().cloned());
         }
     }
 

@@ -31,6 +31,17 @@ pub enum LogLevel {
 }
 
 impl LogLevel {
+    pub(crate) fn parse(level: &str) -> Result<Self, String> {
+        match level.to_ascii_lowercase().as_str() {
+            "debug" => Ok(Self::Debug),
+            "info" | "" => Ok(Self::Info),
+            "warn" => Ok(Self::Warn),
+            "error" => Ok(Self::Error),
+            "dpanic" | "panic" | "fatal" => Ok(Self::Fatal),
+            _ => Err(format!("unrecognized level: {level:?}")),
+        }
+    }
+
     /// The level as `--log-level` spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -50,14 +61,7 @@ settings! {
         pub logger: String = Text("logger", "zap") as LOGGER;
         /// Log level: debug, info, warn, error, panic or fatal.
         pub level: LogLevel = Text("log-level", "info") as LEVEL
-            => |level| match level.to_ascii_lowercase().as_str() {
-                "debug" => Ok(LogLevel::Debug),
-                "info" | "" => Ok(LogLevel::Info),
-                "warn" => Ok(LogLevel::Warn),
-                "error" => Ok(LogLevel::Error),
-                "dpanic" | "panic" | "fatal" => Ok(LogLevel::Fatal),
-                _ => Err(format!("unrecognized level: {level:?}")),
-            };
+            => |level| LogLevel::parse(&level);
         /// Log format: json, or console for people.
         pub format: LogFormat = Text("log-format", "json") as FORMAT => |name| match name.as_str() {
             "json" | "" => Ok(LogFormat::Json),
@@ -68,7 +72,7 @@ settings! {
         /// files.
         pub outputs: Vec<String> = List("log-outputs", "default") as OUTPUTS;
         /// Enable log rotation of the one file in --log-outputs.
-        pub enable_rotation: bool = Bool("enable-log-rotation", "false");
+        pub enable_rotation: bool = Bool("enable-log-rotation", "false") as ENABLE_ROTATION;
         /// Log rotation: maxsize in MB, maxage in days, maxbackups in files.
         pub rotation_config_json: String = Text(
             "log-rotation-config-json",

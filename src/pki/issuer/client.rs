@@ -21,7 +21,9 @@ use crate::certs::{CaFile, CertificateInfo, Files, Key, Leaf, Purpose, Request, 
 use etcd_base::types::hash::sha256;
 use etcd_base::types::url::Url;
 use etcd_net::client::retry::is_connection_failure;
-use etcd_net::transport::{Pin, TlsError, dial, pinned};
+use etcd_net::transport::{
+    DialError, HandshakeFailure, Pin, TlsError, VerifyFailure, dial, pinned,
+};
 use etcd_proto::enrol::departure_client::DepartureClient;
 use etcd_proto::enrol::dismissal_client::DismissalClient;
 use etcd_proto::enrol::issuer_client::IssuerClient;
@@ -109,7 +111,7 @@ fn channel(url: &Url, pin: &Pin) -> Result<Channel, IssuerError> {
         async move {
             match tokio::time::timeout(CONNECT_TIMEOUT, dial(&url, Some(&tls))).await {
                 Ok(Ok(connection)) => Ok(TokioIo::new(connection)),
-                Ok(Err(error)) => Err(std::io::Error::other(explain(&url, &error.to_string()))),
+                Ok(Err(error)) => Err(std::io::Error::other(explain(&url, &error))),
                 Err(_) => Err(std::io::Error::other(format!("{url} does not respond"))),
             }
         }
@@ -336,8 +338,11 @@ fn check_key(certificate: &str, key: &Key) -> Result<(), IssuerError> {
     }
 }
 
-fn explain(url: &Url, error: &str) -> String {
-    if error.contains("UnknownIssuer") || error.contains("NotValidForName") {
+fn explain(url: &Url, error: &DialError) -> String {
+    if let Some(HandshakeFailure::Untrusted(
+        VerifyFailure::UnknownIssuer | VerifyFailure::Name(_),
+    )) = error.handshake()
+    {
         return format!(
             "{url} is not the expected issuer: its certificate chain does not lead to the \
              pinned root ({error}); nothing was sent to it"

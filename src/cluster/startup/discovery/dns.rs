@@ -59,12 +59,12 @@ async fn records(domain: &str, suffix: &str) -> Result<[Vec<Service>; 2], Discov
     let mut last = String::new();
     let call = async {
         loop {
-            let [secure, plain] = match resolver.of_domain("etcd-server", domain, suffix).await {
+            let [secure, plain] = match resolver.look_up_domain("etcd-server", domain, suffix).await
+            {
                 Ok(found) => return Ok(found),
                 Err(failures) => failures,
             };
-            let is_final =
-                [&secure, &plain].iter().all(|failure| failure.ends_with("no such host"));
+            let is_final = secure.is_final() && plain.is_final();
             last = format!("error querying DNS SRV records for _etcd-server-ssl {secure}; {plain}");
             if is_final {
                 return Err(DiscoveryError::NoRecords(last.clone()));

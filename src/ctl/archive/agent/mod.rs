@@ -43,6 +43,7 @@ use etcd_backup::cluster::Cluster;
 use etcd_backup::encryption::Recipients;
 use etcd_base::tasks::Stop;
 use etcd_net::client::{Client, Options};
+use etcd_net::transport::HandshakeFailure;
 use etcd_proto::etcdserverpb::ResponseHeader;
 use maintenance::Merges;
 use metadata::Metadata;
@@ -214,8 +215,11 @@ impl Agent {
         };
         let header = within(connecting).await.map_err(|error| {
             let Some(why) = cluster.client.last_dial_error() else { return error };
-            // rustls names the certificate in each error about one, its own or the server's.
-            let is_refused = why.to_lowercase().contains("certificate");
+            let unreached = cluster.client.unreached();
+            let mut failures = unreached.iter().filter_map(|it| it.error.as_ref()?.handshake());
+            let is_refused = failures.any(|failure| {
+                matches!(failure, HandshakeFailure::Certificate(_) | HandshakeFailure::Untrusted(_))
+            });
             let status = if is_refused { Status::unauthenticated } else { Status::unavailable };
             failed("reach a member", status(why))
         })?;

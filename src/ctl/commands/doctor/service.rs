@@ -31,6 +31,8 @@ pub(super) struct LocalService {
     /// Whether the unit runs a script, whose flags are not known.
     is_wrapped: bool,
     pub(super) loaded: Option<Loaded>,
+    /// The warnings of `loaded` about keys and variables that do not exist.
+    pub(super) unknown_settings: Vec<String>,
     /// The configuration, or what is valid of it.
     pub(super) config: Option<Config>,
     are_endpoints_given: bool,
@@ -98,7 +100,9 @@ impl LocalService {
         let loaded = launch.as_ref().ok().and_then(|launch| launch.load().ok());
         let config = loaded.as_ref().map(|loaded| loaded.config.clone());
         let config = config.or_else(|| launch.as_ref().ok().map(Launch::load_unchecked));
-        Some(Self { launch, is_wrapped, loaded, config, are_endpoints_given })
+        let loads = launch.as_ref().ok().filter(|_| loaded.is_some());
+        let unknown_settings = loads.map(Launch::unknown_settings).unwrap_or_default();
+        Some(Self { launch, is_wrapped, loaded, unknown_settings, config, are_endpoints_given })
     }
 
     pub(super) fn is_at(&self, probe: &Probe) -> bool {

@@ -10,8 +10,6 @@ use super::survey::Survey;
 use etcd_cli::checklist::{Finding, Severity};
 
 const UNSET_FORCE: &str = "sed -i '/^ETCD_FORCE_NEW_CLUSTER=/d' /etc/etcd/etcd.conf";
-/// How the warnings about a misspelt variable and a misspelt key begin.
-const UNKNOWN_SETTING: [&str; 2] = ["unrecognized environment variable", "unknown key"];
 
 pub(super) fn check(
     service: Option<&(LocalService, Examination)>,
@@ -51,9 +49,7 @@ pub(super) fn check(
 }
 
 fn settings(service: &LocalService, report: &mut Report) {
-    let warnings = service.loaded.iter().flat_map(|loaded| &loaded.warnings);
-    let is_unknown = |text: &&String| UNKNOWN_SETTING.iter().any(|words| text.contains(words));
-    let unknown: Vec<String> = warnings.filter(is_unknown).cloned().collect();
+    let unknown = service.unknown_settings.clone();
     if !unknown.is_empty() {
         let summary = "This machine's service has a setting that does not exist, and ignores it.";
         let finding = Finding::new(Severity::Warning, "setting-unknown", summary).evidence(unknown);
@@ -91,6 +87,7 @@ fn awaited(service: &LocalService, survey: &Survey) -> Option<Vec<String>> {
     waits.then(|| silent_voters(survey))
 }
 
+/// Whether an error quotes the operating system's `EACCES`.
 fn is_denied(text: &str) -> bool {
     text.to_lowercase().contains("permission denied")
 }

@@ -34,7 +34,24 @@ pub(crate) struct Preset {
     end: String,
 }
 
-const BAD_ARGUMENTS: &str = "bad number of arguments";
+/// Why arguments do not make a watch, in etcd's words.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidWatch {
+    #[error("bad number of arguments")]
+    NoKey,
+    #[error("bad number of arguments (found separator --, but no commands)")]
+    NoCommand,
+    #[error("bad number of arguments (found conflicting environment key)")]
+    TwoKeys,
+    #[error("`range_end` and `--prefix` are mutually exclusive")]
+    TwoRanges,
+}
+
+impl From<InvalidWatch> for Failure {
+    fn from(error: InvalidWatch) -> Self {
+        Self::bad_args(error.to_string())
+    }
+}
 
 impl Preset {
     pub(crate) const VARIABLES: [&'static str; 2] =
@@ -57,26 +74,20 @@ impl Preset {
 }
 
 /// Builds a watch from the arguments of the command line or of an interactive line.
-pub(crate) fn parse_watch(parsed: &Parsed, preset: &Preset) -> Result<WatchSpec, Failure> {
+pub(crate) fn parse_watch(parsed: &Parsed, preset: &Preset) -> Result<WatchSpec, InvalidWatch> {
     let all = &parsed.arguments;
     let (keys, command) = match parsed.before_dashes {
-        Some(index) if index == all.len() => {
-            let text = format!("{BAD_ARGUMENTS} (found separator --, but no commands)");
-            return Err(Failure::bad_args(text));
-        }
+        Some(index) if index == all.len() => return Err(InvalidWatch::NoCommand),
         Some(index) => all.split_at(index),
         None => (all.as_slice(), &[][..]),
     };
     let (key, end) = match (keys, preset.is_empty()) {
-        ([], true) => return Err(Failure::bad_args(BAD_ARGUMENTS)),
+        ([], true) => return Err(InvalidWatch::NoKey),
         ([], false) => {
             let end = Some(&preset.end).filter(|end| !end.is_empty());
             (Bytes::from(preset.key.clone()), end.map(|end| Bytes::from(end.clone())))
         }
-        (_, false) => {
-            let text = format!("{BAD_ARGUMENTS} (found conflicting environment key)");
-            return Err(Failure::bad_args(text));
-        }
+        (_, false) => return Err(InvalidWatch::TwoKeys),
         ([key, end], true) => (bytes(key), Some(bytes(end))),
         ([key, ..], true) => (bytes(key), None),
     };
@@ -84,13 +95,14 @@ pub(crate) fn parse_watch(parsed: &Parsed, preset: &Preset) -> Result<WatchSpec,
     Ok(WatchSpec { request, command: command.to_vec() })
 }
 
-fn request(values: &Values, key: Bytes, end: Option<Bytes>) -> Result<WatchCreateRequest, Failure> {
+fn request(
+    values: &Values,
+    key: Bytes,
+    end: Option<Bytes>,
+) -> Result<WatchCreateRequest, InvalidWatch> {
     let prefix = values.get(&PREFIX);
     let (key, range_end) = match end {
-        Some(_) if prefix => {
-            let text = "`range_end` and `--prefix` are mutually exclusive";
-            return Err(Failure::bad_args(text));
-        }
+        Some(_) if prefix => return Err(InvalidWatch::TwoRanges),
         Some(end) => (key, end),
         None => open_range(key, prefix, false),
     };
@@ -117,7 +129,7 @@ mod tests {
     fn want(line: &str, preset: &Preset) -> Result<WatchSpec, String> {
         let parsed = interactive_words::words(format!("watch {line}").as_bytes())
             .and_then(|words| parse_line(&words));
-        let spec = parsed.and_then(|parsed| parse_watch(&parsed, preset));
+        let spec = parsed.and_then(|parsed| Ok(parse_watch(&parsed, preset)?));
         spec.map_err(|failure| failure.message.unwrap_or_default())
     }
 

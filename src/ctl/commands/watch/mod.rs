@@ -12,7 +12,7 @@ use tonic::Status;
 
 use crate::commands::kv::interactive_words;
 use crate::commands::watch::arguments::{
-    FLAGS, INTERACTIVE, Preset, WatchSpec, parse_line, parse_watch,
+    FLAGS, INTERACTIVE, InvalidWatch, Preset, WatchSpec, parse_line, parse_watch,
 };
 use crate::commands::{command, exec_command};
 use crate::session::resume::{is_retryable, resume_elsewhere};
@@ -117,11 +117,11 @@ fn interactive_watch(
 ) -> Result<Option<WatchSpec>, Failure> {
     match parse_watch(&parse_line(words)?, preset) {
         Ok(spec) => Ok(Some(spec)),
-        Err(Failure { message: Some(text), .. }) if text.contains("mutually exclusive") => {
-            eprintln!("Invalid command {line} ({text})");
+        Err(error @ InvalidWatch::TwoRanges) => {
+            eprintln!("Invalid command {line} ({error})");
             Ok(None)
         }
-        Err(failure) => Err(failure),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -25,6 +25,23 @@ const MAX_DOTS: usize = 15;
 /// The size of the buffer for a UDP response.
 const DATAGRAM: usize = 4096;
 
+/// A failed lookup of SRV records, in Go's words.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+#[error("lookup {name}{}: {error}", server.map(|server| format!(" on {server}")).unwrap_or_default())]
+pub struct LookupError {
+    name: String,
+    server: Option<SocketAddr>,
+    error: DnsError,
+}
+
+impl LookupError {
+    /// Whether the name does not exist, so that another try would give the same result.
+    pub fn is_final(&self) -> bool {
+        is_final(&self.error)
+    }
+}
+
 /// A DNS stub resolver, configured like `/etc/resolv.conf`.
 #[derive(Clone, Debug)]
 pub struct Resolver {
@@ -120,8 +137,20 @@ impl Resolver {
         domain: &str,
         suffix: &str,
     ) -> Result<[Vec<Service>; 2], [String; 2]> {
+        let found = self.look_up_domain(service, domain, suffix).await;
+        found.map_err(|errors| errors.map(|error| error.to_string()))
+    }
+
+    /// Like [`Self::of_domain`], with errors that tell whether to try again.
+    #[doc(hidden)]
+    pub async fn look_up_domain(
+        &self,
+        service: &str,
+        domain: &str,
+        suffix: &str,
+    ) -> Result<[Vec<Service>; 2], [LookupError; 2]> {
         let [secure, plain] = names(service, domain, suffix);
-        match tokio::join!(self.services(&secure), self.services(&plain)) {
+        match tokio::join!(self.look_up(&secure), self.look_up(&plain)) {
             (Err(secure), Err(plain)) => Err([secure, plain]),
             (secure, plain) => Ok([secure.unwrap_or_default(), plain.unwrap_or_default()]),
         }
@@ -132,6 +161,10 @@ impl Resolver {
     /// # Errors
     /// Go's error text, which names the server that responded.
     pub async fn services(&self, name: &str) -> Result<Vec<Service>, String> {
+        self.look_up(name).await.map_err(|error| error.to_string())
+    }
+
+    async fn look_up(&self, name: &str) -> Result<Vec<Service>, LookupError> {
         let mut failure = (DnsError::NoSuchHost, None);
         for candidate in self.candidates(name) {
             match self.records(SRV, &candidate).await {
@@ -141,10 +174,8 @@ impl Resolver {
                 Err(_) => {}
             }
         }
-        Err(match failure {
-            (error, Some(server)) => format!("lookup {name} on {server}: {error}"),
-            (error, None) => format!("lookup {name}: {error}"),
-        })
+        let (error, server) = failure;
+        Err(LookupError { name: name.to_owned(), server, error })
     }
 
     /// Looks up the PTR records of an address.
