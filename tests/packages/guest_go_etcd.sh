@@ -105,6 +105,25 @@ centos_etcd_serves() {
   cp /guest/blocks/repository /etc/yum.repos.d/etcd.repo
 }
 
+has_logged() { # PRIORITY PATTERN
+  journalctl --sync
+  journalctl --unit=etcd --identifier=etcd --priority="$1" --output=cat | grep -- "$2" >/dev/null
+}
+# systemd 219 does not set JOURNAL_STREAM.
+logs_as_under_219() {
+  local drop_in=/etc/systemd/system/etcd.service.d/219.conf
+  eventually has_logged info 'serving client traffic'
+  printf '[Service]\nUnsetEnvironment=JOURNAL_STREAM\nEnvironment=ETCD_HEARTBEAT_INTERVAL=soon\nRestart=no\n' >$drop_in
+  systemctl daemon-reload
+  refused systemctl restart etcd
+  eventually has_logged err 'invalid value.*soon'
+  rm $drop_in
+  systemctl daemon-reload
+  systemctl start etcd
+  still_serves
+  ok "behind CentOS's shell the journal has the name etcd, and the reason of a failed start as an error"
+}
+
 replaces_centos_etcd() {
   local before pid
   centos_etcd_serves
@@ -126,6 +145,7 @@ replaces_centos_etcd() {
   [ "$(v2 get /flannel)" = network ]
   diff <(echo "$before") <(old_settings)
   ok "settings, owners and modes are the same, and API version 2 is still served"
+  logs_as_under_219
   pid=$(shows MainPID)
   yum --quiet install /srv/next/etcd-*.rpm >/dev/null
   eventually restarted_after "$pid"
