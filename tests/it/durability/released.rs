@@ -16,6 +16,7 @@ use etcd::storage::applied_mark::AppliedMark;
 use etcd::storage::datadir::DataDir;
 use etcd::storage::engine::{self, Engine};
 use etcd::storage::history_file::HistoryFile;
+use etcd::storage::location_mark;
 use etcd::telemetry::metrics::Registry;
 use etcd::types::range::KeyRange;
 use tempfile::TempDir;
@@ -49,6 +50,9 @@ const RECOVERED: &str = "format-1-recovery/three.tgz";
 
 /// Two members of etcd 3.3: one died before its v2 key was in the log, and one has served it.
 const CONVERTED: &str = "format-1-conversion/two.tgz";
+
+/// A sole member that has recorded where it ran.
+const LOCATED: &str = "format-1-location/stopped.tgz";
 
 const ONE: &str = "revision 166 compacted at 60, 102 keys with hash 56839531; leases \
                    [\"619fa29f2bd04201 of 86400 s with 1 keys\", \"619fa29f2bd04202 of 864000000 s with 0 keys\"]; \
@@ -233,6 +237,16 @@ fn a_released_recovery_still_replaces_the_former_history() {
         assert_eq!(record(name).witness().succeeds(replaced.lineage.history), replaced.replaced_by);
         assert!(held(&unpacked.path().join(name)).starts_with("revision 1000000003 "));
     }
+}
+
+#[test]
+fn a_copy_of_a_released_store_is_known_as_a_copy_until_it_has_served() {
+    let unpacked = unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(STORES).join(LOCATED));
+    let data = unpacked.path().join("data");
+    assert!(location_mark::is_relocated(&data));
+    let data = served(&data, None);
+    assert!(!location_mark::is_relocated(&data));
+    assert!(held(&data).starts_with("revision 2 compacted at -1, 1 keys "));
 }
 
 #[test]
