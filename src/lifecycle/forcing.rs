@@ -38,8 +38,10 @@ pub(super) fn resumes_beside(facts: &Facts) -> Rule<Option<Vec<MemberId>>> {
     if 2 * responding.count() <= voters.count() && fellows.iter().all(|it| !it.has_quorum) {
         return Continue(None);
     }
-    // A cluster that has dropped this member does not call it, and would not admit it.
-    if fellows.iter().all(|it| it.get(own).is_none() || is_successor(facts, it)) {
+    // A cluster that has dropped this member, or has replaced its history, does not call it, and
+    // would not admit it.
+    let is_replaced = fellows.iter().any(|it| is_successor(facts, it));
+    if is_replaced || fellows.iter().all(|it| it.get(own).is_none()) {
         return Continue((!facts.is_relocated).then_some(serving));
     }
     let refuse = |doubt| Break(Step::Refuse(Refusal::CopyOrOriginal { member: own, doubt }));
