@@ -1,5 +1,12 @@
 //! Backups as files: downloads, encrypts, reads and restores snapshot files, and copies data
 //! directories. [`migration`] moves data from and to the Go etcd.
+#![cfg_attr(
+    not(feature = "tools"),
+    expect(
+        dead_code,
+        reason = "some functions are for the tools; the default build finds unused code"
+    )
+)]
 
 pub mod appender;
 pub mod at_rest;

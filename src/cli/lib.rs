@@ -1,4 +1,11 @@
 //! The commands of `etcd` and `etcdutl`, and what they share with `etcdctl`.
+#![cfg_attr(
+    not(feature = "tools"),
+    expect(
+        dead_code,
+        reason = "some functions are for the tools; the default build finds unused code"
+    )
+)]
 
 pub mod application;
 pub mod cert;

@@ -428,7 +428,7 @@ pub fn is_empty(folder: &Path) -> Result<bool, StorageError> {
     Ok(list(folder)?.iter().all(|path| is_ignored(path)))
 }
 
-/// Whether a directory holds a file other than the [`IGNORED`] ones, at any depth.
+/// Whether a directory holds a file other than the `IGNORED` ones, at any depth.
 pub fn holds_files(folder: &Path) -> Result<bool, StorageError> {
     for path in list(folder)?.iter().filter(|path| !is_ignored(path)) {
         if !path.is_dir() || holds_files(path)? {

@@ -1,6 +1,6 @@
 //! The JSON gateway: the client API over HTTP under `/v3/`, for scripts and clients without gRPC.
 //!
-//! A request is converted to protobuf and served by [`Grpc::call`], and the response is converted
+//! A request is converted to protobuf and served by `Grpc::call`, and the response is converted
 //! back. The conversion is driven by tables generated from the `.proto` files.
 
 mod error;

@@ -130,7 +130,7 @@ impl Notifier {
         self.enqueue_periodic(vec![NotifyState::Watchdog], None);
     }
 
-    /// Blocks until the queued messages are sent, for at most [`FLUSH_TIMEOUT`].
+    /// Blocks until the queued messages are sent, for at most `FLUSH_TIMEOUT`.
     pub fn flush(&self) {
         let (done, sent) = mpsc::channel();
         if self.queue.as_ref().is_some_and(|queue| queue.send(Job::Flush(done)).is_ok()) {

@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// More stops of the timer in one interval would cost more than the wake-up that they spare.
 const MAX_STOPS: u32 = 8;
 
-/// Wakes the monitor at each [`CHECK_INTERVAL`]. Unlike a sleep, it is stopped and started without
+/// Wakes the monitor at each `CHECK_INTERVAL`. Unlike a sleep, it is stopped and started without
 /// waking the thread.
 pub struct StallTimer {
     timer: OwnedFd,

@@ -1,7 +1,7 @@
 //! The lessor: keeps lease deadlines on the leader and proposes the revocation of expired leases.
 //!
 //! The replicated lease table has no clock. Every member mirrors it here so that a new leader can
-//! start at once, but only the leader renews and expires leases. [`Deadlines`] does the
+//! start at once, but only the leader renews and expires leases. `Deadlines` does the
 //! timekeeping.
 
 use std::collections::BTreeSet;

@@ -100,7 +100,7 @@ pub async fn read_body(
     Ok(Response::from_parts(head, bytes))
 }
 
-/// Sends a request and reads the whole response, up to [`MAX_BODY_BYTES`].
+/// Sends a request and reads the whole response, up to `MAX_BODY_BYTES`.
 pub async fn fetch<B>(
     connection: Connection,
     request: Request<B>,

@@ -279,7 +279,7 @@ impl Reservation {
     }
 
     /// Records that `bytes` of the response were handed to the connection. From the first call on,
-    /// the client has to read if others wait; see [`Account::until_stalled`].
+    /// the client has to read if others wait; see `Account::until_stalled`.
     pub fn count_sent(&mut self, bytes: usize) {
         if self.shared == 0 {
             return;
