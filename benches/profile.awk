@@ -6,8 +6,8 @@
 # kernel counts for the caller.
 
 BEGIN {
-  components = split("rustls aws_lc h2:: hyper tonic tower prost openraft fjall lsm_tree etcd::storage etcd::state " \
-    "etcd::watch etcd::consensus etcd::api etcd::transport etcd::types tokio", names, " ")
+  components = split("rustls aws_lc h2:: hyper tonic tower prost openraft fjall lsm_tree etcd_storage etcd_state " \
+    "etcd_watch etcd_consensus etcd_api etcd_net etcd_base::types tokio", names, " ")
   split("TLS|TLS|HTTP/2 and gRPC|HTTP/2 and gRPC|HTTP/2 and gRPC|HTTP/2 and gRPC|HTTP/2 and gRPC|openraft|" \
     "fjall|fjall|the log|state and its index|watches|consensus|API|connections|API|tokio", titles, "|")
 }

@@ -145,6 +145,8 @@ async fn a_profile_names_our_functions() {
     let packed = within("the profile", profile).await.unwrap();
     let mut plain = Vec::new();
     flate2::read::GzDecoder::new(packed.as_slice()).read_to_end(&mut plain).unwrap();
-    let named = plain.windows(6).any(|bytes| bytes == b"etcd::");
+    let text = String::from_utf8_lossy(&plain);
+    let crates = ["api", "consensus", "net", "state", "storage"];
+    let named = crates.iter().any(|name| text.contains(&format!("etcd_{name}::")));
     assert!(named, "none of our functions in a profile of {} bytes", plain.len());
 }
