@@ -153,7 +153,7 @@ fn script(page: &str) -> Option<String> {
             // These need a Kubernetes cluster; tests/kubernetes plays their tasks.
             "sh kubernetes" => continue,
             // These blocks are not shell commands.
-            "json" | "yaml" | "toml" | "rust" => continue,
+            "json" | "yaml" | "toml" | "rust" | "text" => continue,
             other => panic!("who runs `{other}`?"),
         }
         assert_eq!(blocking_command(&text), None, "the block would not end");
