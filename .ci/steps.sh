@@ -97,11 +97,15 @@ count_tests() { # LOG
 }
 
 # The lines in which Cargo, libtest and our scripts name what has failed, or else the log's last line.
+# A test's panic is repeated, because a CI service may keep only the end of a long log.
 failures_in() { # LOG
   awk 'function report(text) { if (!seen[text]++) print text; found = 1 }
     /^failures:$/ { count = 0 }
     /^    [^ ]/ { tests[count++] = substr($0, 5) }
-    /^test result: FAILED/ { for (i = 0; i < count; i++) report("test " tests[i]) }
+    /^---- .* stdout ----$/ { failed_test = $2 }
+    is_message { panics[failed_test] = panics[failed_test] substr($0, 1, 600); is_message = 0 }
+    /^thread .* panicked at / && failed_test && !panics[failed_test] { panics[failed_test] = " at " $NF " "; is_message = 1 }
+    /^test result: FAILED/ { for (i = 0; i < count; i++) report("test " tests[i] panics[tests[i]]); failed_test = "" }
     /^(FAILED: |(FAIL|LOST|ERROR):? |error: could not |Diff in |In [^ ]+ line [0-9]+:|\.ci\/[a-z-]+: |[a-z0-9]+: FAILED: )/ { report($0) }
     NF { last = $0 }
     END { if (!found) print (last ? last : "the step printed nothing") }' "$1"
