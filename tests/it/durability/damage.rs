@@ -20,6 +20,10 @@ const KEYS: usize = 1500;
 enum Damage {
     /// Flip one bit at this percentage of the file's used length.
     Flip(u64),
+    /// Flip one bit in the first block of a table's records.
+    FlipRecords,
+    /// Flip one bit in the block of a table's properties, which lies before its list of sections.
+    FlipProperties,
     /// Truncate the file to half of its used length.
     Cut,
     /// Truncate the file to zero.
@@ -39,7 +43,7 @@ pub(super) enum Outcome {
     FailsReads,
 }
 
-use Damage::{Cut, Delete, Empty, Flip};
+use Damage::{Cut, Delete, Empty, Flip, FlipProperties, FlipRecords};
 use Outcome::{FailsReads, Refuses, RefusesState, Serves};
 
 /// Selects files by their path in the data directory. The last match is damaged, and for tables the
@@ -62,7 +66,8 @@ const MARKER: Pattern = Pattern { prefix: "member/state/1/version", suffix: "" }
 const POINTER: Pattern = Pattern { prefix: "member/state/1/keyspaces/1/current", suffix: "" };
 const MANIFEST: Pattern = Pattern { prefix: "member/state/1/keyspaces/1/v", suffix: "" };
 const TABLE: Pattern = Pattern { prefix: "member/state/1/keyspaces/1/tables/", suffix: "" };
-/// A table of the `meta` keyspace, which records the last applied entry.
+/// A table of the `meta` keyspace, which records the last applied entry. The number of these tables,
+/// and how many replaced records they keep, depend on the speed of the writes.
 const META_TABLE: Pattern = Pattern { prefix: "member/state/1/keyspaces/3/tables/", suffix: "" };
 
 /// File, damage and expected outcome after a graceful stop.
@@ -104,8 +109,8 @@ const STOPPED: [(Pattern, Damage, Outcome); 38] = [
     (TABLE, Cut, Refuses),
     (TABLE, Empty, Refuses),
     (TABLE, Delete, Refuses),
-    (META_TABLE, Flip(10), Refuses),
-    (META_TABLE, Flip(60), RefusesState),
+    (META_TABLE, FlipRecords, Refuses),
+    (META_TABLE, FlipProperties, RefusesState),
 ];
 
 /// File, damage and expected outcome after SIGKILL. Without an index checkpoint, startup reads all
@@ -219,6 +224,8 @@ pub(super) fn used(path: &Path) -> u64 {
 fn damage(path: &Path, what: Damage) {
     match what {
         Flip(percent) => flip(path, used(path) * percent / 100, 0),
+        FlipRecords => flip(path, 40, 0),
+        FlipProperties => flip(path, used(path) - 500, 0),
         Cut => cut(path, used(path) / 2),
         Empty => cut(path, 0),
         Delete => fs::remove_file(path).unwrap(),
@@ -314,8 +321,10 @@ async fn play(orderly: bool, cases: &[(Pattern, Damage, Outcome)]) {
     for (kind, what, expected) in cases {
         let found = files(&original.data(), *kind);
         assert!(!found.is_empty(), "no file like {kind:?}");
-        // All tables are in use; of other files the last one is.
-        let first = found.first().filter(|_| found.len() > 1 && kind.prefix.ends_with("/tables/"));
+        // All tables are in use, although newer records can hide the first ones of an older table.
+        // Of other files the last one is in use.
+        let is_first_used = kind.prefix.ends_with("/tables/") && !matches!(what, FlipRecords);
+        let first = found.first().filter(|_| found.len() > 1 && is_first_used);
         for path in first.into_iter().chain(found.last()) {
             let subject = copy(&original);
             let path = subject.home().join(path.strip_prefix(original.home()).unwrap());
