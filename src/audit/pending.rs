@@ -9,6 +9,7 @@ use super::AuditLog;
 use super::entry::{Entry, Kind};
 use super::queue::Priority;
 use etcd_base::telemetry::metrics::IntCounter;
+use etcd_base::types::phrase::Phrase;
 
 /// How long a request waits for its line. Shorter than the usual client timeout, so that the client
 /// receives the reason.
@@ -19,9 +20,9 @@ const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// In the refusing mode, a request's line was not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unrecorded {
-    #[error("the audit log cannot be written; the request was not executed")]
+    #[error("{}; the request was not executed", Phrase::AuditLog)]
     Refused,
-    #[error("the audit log cannot be written; the request may have been executed")]
+    #[error("{}; the request may have been executed", Phrase::AuditLog)]
     Withheld,
 }
 

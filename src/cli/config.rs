@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 
 use etcd_base::types::clock::unix_time;
+use etcd_base::types::phrase::Phrase;
 use etcd_config::key_sources;
 use etcd_config::{
     self as config, Checked, Config, Encryption, Exit, KeySource, Launch, Loaded, Service, Tls,
@@ -63,7 +64,7 @@ fn show(current: &Launch) -> Result<Exit, Exit> {
     let directory = launch.directory.display();
     loaded
         .notes
-        .push(format!("these are the settings of {unit}; relative paths begin at {directory}"));
+        .push(format!("these are the settings of {unit}; {} {directory}", Phrase::RelativePaths));
     loaded.warnings.extend(warning);
     Ok(table(&loaded))
 }

@@ -16,6 +16,7 @@ use super::{
     overrides, pki,
 };
 use etcd_base::args::secret;
+use etcd_base::types::phrase::Phrase;
 
 /// A valid configuration, and the messages to log about it.
 #[derive(Clone, Debug)]
@@ -130,7 +131,7 @@ impl Launch {
         let mut notes = Vec::new();
         let path = self.file_path(&environment.entries, &flags);
         let file = path.as_deref().map(file::read).unwrap_or_default();
-        notes.extend(path.map(|path| format!("loaded server configuration from {path}")));
+        notes.extend(path.map(|path| format!("{} {path}", Phrase::LoadedFile)));
         notes.extend(environment.notes());
 
         let mut defaults = settings::defaults();

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use super::environment_file::{self, is_comment, with_unix_line_ends};
 use super::load::Launch;
 use etcd_base::types::go_formats::io_error;
+use etcd_base::types::phrase::Phrase;
 
 const UNIT: &str = "etcd.service";
 /// Where systemd looks for units; the first directory has precedence.
@@ -91,8 +92,9 @@ impl Service {
         let args = words.flat_map(|word| expand(&word, &launch)).collect();
         let Some(args) = server_arguments(&program, args) else {
             let warning = format!(
-                "{}: ExecStart runs another program; flags that it gives to etcd are not shown",
-                command.source
+                "{}: {}; flags that it gives to etcd are not shown",
+                command.source,
+                Phrase::AnotherProgram
             );
             return Ok((launch, Some(warning)));
         };

@@ -11,6 +11,7 @@ use etcd_base::systemd::Notifier;
 use etcd_base::tasks::{Stage, Supervisor, until_tick};
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::ids::MemberId;
+use etcd_base::types::phrase::Phrase;
 use etcd_consensus::{Node, Reach};
 use etcd_net::transport::{Credentials, Expiry};
 use etcd_proto::etcdserverpb::AlarmType;
@@ -213,12 +214,14 @@ impl Serving {
         let revision = self.reader.revision();
         let role = match status.leader {
             None => format!("{}; reads that may be old are served", leaderless(self.node.reach())),
-            Some(_) if status.is_leader => format!("serving as leader in term {term}"),
+            Some(_) if status.is_leader => format!("{} as leader in term {term}", Phrase::Serving),
             Some(leader) => {
                 let role = match status.is_learner {
-                    true if self.node.changes().is_standby(self.node.id()) => " as standby",
-                    true => " as learner",
-                    false => "",
+                    true if self.node.changes().is_standby(self.node.id()) => {
+                        format!("{} as standby", Phrase::Serving)
+                    }
+                    true => Phrase::ServingAsLearner.to_string(),
+                    false => Phrase::Serving.to_string(),
                 };
                 // Raft knows only the name with which a member bootstrapped the cluster.
                 let published = self
@@ -227,7 +230,7 @@ impl Serving {
                     .get(leader)
                     .map(|member| format!("{} ({leader})", member.name));
                 let name = published.unwrap_or_else(|| member_name(&self.node, leader));
-                format!("serving{role}, led by {name} in term {term}")
+                format!("{role}, led by {name} in term {term}")
             }
         };
         let count = self.node.members().len();

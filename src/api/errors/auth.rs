@@ -3,6 +3,7 @@
 use tonic::Status;
 
 use super::{Refusal, internal, refused};
+use etcd_base::types::phrase::Phrase;
 use etcd_state::ApplyError;
 use etcd_state::logins::{PasswordError, SignError};
 
@@ -48,7 +49,7 @@ pub fn role_not_found() -> Status {
 pub fn of_password(error: PasswordError) -> Status {
     match error {
         PasswordError::Busy => {
-            let text = format!("etcdserver: {error}; try again");
+            let text = format!("etcdserver: {error}; {}", Phrase::TryAgain);
             refused(Refusal::Logins, Status::resource_exhausted(text))
         }
         // etcd passes on the error text of Go's bcrypt package.

@@ -20,6 +20,7 @@ pub use auth::*;
 pub use consensus::*;
 pub use state::*;
 
+use etcd_base::types::phrase::Phrase;
 use etcd_cluster::go_snapshot::ExportError;
 use etcd_cluster::maintenance::DefragmentError;
 pub use etcd_net::client::go_status::{as_go_prints, code_label};
@@ -288,19 +289,21 @@ pub fn memory_full(full: Full) -> Status {
 /// if they do not know the text under another one; docs/decisions.md has the details.
 pub fn rate_limited(kind: &str, name: &str) -> Status {
     let status = Status::unavailable(format!(
-        "etcdserver: rate limit exceeded for {kind} {name}; the request was not executed, try again"
+        "etcdserver: {} for {kind} {name}; the request was not executed, {}",
+        Phrase::RateLimit,
+        Phrase::TryAgain
     ));
     refused(Refusal::RateLimit, status)
 }
 
 /// Whether a member has responded with [`rate_limited`].
 pub fn is_rate_limited(status: &Status) -> bool {
-    status.message().starts_with("etcdserver: rate limit exceeded")
+    Phrase::RateLimit.is_in(status.message())
 }
 
 /// Whether a member has responded with [`unrecorded`].
 pub fn is_unrecorded(status: &Status) -> bool {
-    status.message().starts_with("etcdserver: the audit log cannot be written")
+    Phrase::AuditLog.is_in(status.message())
 }
 
 pub fn too_many_alarms(limit: usize) -> Status {

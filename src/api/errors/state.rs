@@ -10,6 +10,7 @@ use super::{
 use crate::check::CheckError;
 use etcd_base::types::go_formats::quote;
 use etcd_base::types::ids::MemberId;
+use etcd_base::types::phrase::Phrase;
 use etcd_state::limits::{Exceeded, LimitError};
 use etcd_state::{ApplyError, ReadError};
 
@@ -32,7 +33,6 @@ impl From<CheckError> for Status {
 }
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-const PREFIX_QUOTA: &str = "etcdserver: prefix quota exceeded";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 
 pub fn of_apply(error: ApplyError) -> Status {
@@ -85,7 +85,9 @@ pub fn of_apply(error: ApplyError) -> Status {
             let text = "etcdserver: users and roles take all the memory they may";
             refused(Refusal::Users, Status::resource_exhausted(text))
         }
-        ApplyError::PrefixQuota => Status::resource_exhausted(PREFIX_QUOTA),
+        ApplyError::PrefixQuota => {
+            Status::resource_exhausted(format!("etcdserver: {}", Phrase::PrefixQuota))
+        }
         ApplyError::Limit(error) => of_limit(error),
         ApplyError::UnknownOperation => Status::unknown("etcdserver: unknown method"),
     }
@@ -120,8 +122,9 @@ pub fn limits_unsupported(member: MemberId) -> Status {
 /// Says nothing of what the prefix holds, which the caller may have no right to read.
 pub fn prefix_quota(exceeded: &Exceeded) -> Status {
     let status = Status::resource_exhausted(format!(
-        "{PREFIX_QUOTA}: the keys and values below {} may take {} bytes; delete some, or raise the \
+        "etcdserver: {}: the keys and values below {} may take {} bytes; delete some, or raise the \
          quota with `etcdctl limit set prefix`",
+        Phrase::PrefixQuota,
         quote(&exceeded.prefix),
         exceeded.quota_bytes
     ));

@@ -20,6 +20,7 @@ pub mod method;
 pub mod opaque;
 pub mod origin;
 pub mod pem;
+pub mod phrase;
 pub mod pki_files;
 pub mod range;
 pub mod revision;

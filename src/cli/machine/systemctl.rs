@@ -8,6 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::cert::context::block_on;
 use crate::cert::report::CommandError;
+use etcd_base::types::phrase::Phrase;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -96,8 +97,8 @@ pub(crate) fn wait_until_voter(timeout: Duration) -> Result<Result<String, Strin
         let state = value("ActiveState=");
         let status = value("StatusText=");
         if state == "active"
-            && status.starts_with("serving")
-            && !status.starts_with("serving as learner")
+            && Phrase::Serving.is_in(status)
+            && !Phrase::ServingAsLearner.is_in(status)
         {
             return Ok(Ok(status.to_owned()));
         }

@@ -16,6 +16,7 @@ use etcd_backup::contents::database;
 use etcd_backup::migration::conversion::{self, Inspection, V2Summary};
 use etcd_backup::migration::go::v2::V2Counts;
 use etcd_base::types::byte_size::byte_size;
+use etcd_base::types::phrase::Phrase;
 use etcd_cluster::startup::Inquiry;
 use etcd_config::Loaded;
 use etcd_lifecycle::Contents;
@@ -51,18 +52,18 @@ pub(super) fn check(
     // A Go etcd that fails on our store leaves an empty database in it.
     if let Ok(Contents::Member(_)) = inspect(&directory, member.wal_dir.as_deref()) {
         return report.refused(format!(
-            "{} holds no data of the Go etcd, but a store of this program: start this program on \
-             it, or go back with `etcdutl revert`",
-            directory.display()
+            "{} {}: start this program on it, or go back with `etcdutl revert`",
+            directory.display(),
+            Phrase::OwnStore
         ));
     }
     let file_bytes = match fs::metadata(database(&directory)) {
         Ok(file) => file.len(),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return report.refused(format!(
-                "{} holds no data of the Go etcd, so a start would convert nothing: give the flags \
-                 of that server, or --pid",
-                directory.display()
+                "{} {}, so a start would convert nothing: give the flags of that server, or --pid",
+                directory.display(),
+                Phrase::NoGoData
             ));
         }
         Err(error) => {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use super::calls::failed;
 use super::{Applied, Change, Reason, Undo, UndoError};
+use etcd_base::types::phrase::Phrase;
 use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use etcd_proto::etcdserverpb::request_op::Request;
 use etcd_proto::etcdserverpb::response_op::Response;
@@ -80,7 +81,9 @@ impl Writer<'_> {
         } else if is_too_large {
             self.applied.left.extend(batch.into_iter().map(|one| (one.key, Reason::TooLarge)));
             return Ok(Vec::new());
-        } else if says("prefix quota exceeded") && batch.iter().any(|change| change.is_first) {
+        } else if Phrase::PrefixQuota.is_in(status.message())
+            && batch.iter().any(|change| change.is_first)
+        {
             // There is no room for that key yet, so it takes its turn by size.
             self.queue.extend(batch.into_iter().map(|one| Change { is_first: false, ..one }));
             self.queue.make_contiguous().sort_by_key(|change| change.growth);

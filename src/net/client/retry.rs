@@ -21,6 +21,7 @@ use super::login::Login;
 use crate::transport::random;
 use etcd_base::types::certificate::GATEWAY_MARK;
 use etcd_base::types::method::{Changes, Method, Repeat};
+use etcd_base::types::phrase::Phrase;
 
 /// How long a call is retried; a leader election takes less.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,15 +74,14 @@ impl Cause {
     pub fn of(status: &Status) -> Self {
         let message = status.message();
         let ends = |text: &str| message.ends_with(text);
-        let reason = message.split_once(": ").map_or("", |(_, reason)| reason);
         match status.code() {
             _ if ends("invalid auth token") || ends("user name is empty") => Self::Token,
             _ if ends("revision of auth store is old") => Self::AuthChanged,
             _ if ends("rpc not supported for learner") => Self::Learner,
-            _ if reason.starts_with("rate limit exceeded") => Self::RateLimit,
+            _ if Phrase::RateLimit.is_in(message) => Self::RateLimit,
             Code::DeadlineExceeded => Self::Deadline,
             Code::Unavailable => Self::Unavailable,
-            _ if ends("too many requests") || ends("try again") => Self::Overload,
+            _ if ends("too many requests") || Phrase::TryAgain.is_in(message) => Self::Overload,
             _ if is_connection_failure(status) => Self::Unavailable,
             _ if UNAVAILABLE_TEXTS.iter().any(|text| message.contains(text)) => Self::Unavailable,
             _ => Self::Permanent,
