@@ -72,7 +72,7 @@ fn show(current: &Launch) -> Result<Exit, Exit> {
 /// One row for each setting that has an effect or was set.
 fn table(loaded: &Loaded) -> Exit {
     let rows: Vec<_> =
-        loaded.provenance.iter().filter(|one| one.serves || one.origin != "default").collect();
+        loaded.provenance.iter().filter(|one| one.serves || one.layer().is_some()).collect();
     let names = rows.iter().map(|row| row.name.len()).max().unwrap_or_default();
     // A long value, such as JSON, overflows its column instead of widening it.
     let values = rows.iter().map(|row| row.value.len()).filter(|width| *width <= 48);

@@ -44,6 +44,14 @@ pub struct Provenance {
     pub serves: bool,
 }
 
+impl Provenance {
+    /// The kind of source that the value comes from; `None` for a default.
+    #[doc(hidden)]
+    pub fn layer(&self) -> Option<Layer> {
+        Layer::of(&self.origin)
+    }
+}
+
 /// The result of [`check_file`].
 #[derive(Clone, Debug, Default)]
 pub struct Checked {

@@ -30,6 +30,11 @@ impl Layer {
             Self::Derived => "follows from",
         }
     }
+
+    /// The layer of a displayed [`Origin`].
+    pub(crate) fn of(origin: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|layer| origin.starts_with(layer.name()))
+    }
 }
 
 /// Where a value was set. Displays as `file PATH:LINE`, `environment NAME`, `flag --NAME` or

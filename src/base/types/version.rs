@@ -20,7 +20,7 @@ pub const OURS: &str = env!("CARGO_PKG_VERSION");
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
 /// Records the commit that the program was built from. `main` passes it in, so that a new commit
-/// does not recompile the library.
+/// does not recompile the other crates.
 pub fn set_commit(commit: Option<&'static str>) {
     if let Some(commit) = commit {
         COMMIT.get_or_init(|| commit);

@@ -26,6 +26,7 @@ use crate::command::dispatch::finish;
 use etcd_base::files::{Access, Replacement, parent, replace};
 use etcd_base::types::shell::shell_path;
 use etcd_cluster::startup::stored_identity;
+use etcd_config::stack::Layer;
 use etcd_config::{Config, Launch, Loaded, Service};
 use etcd_pki::certs::{Action, Layout, Side, Step, read};
 use settings::{DATA_DIR, NEAR_QUOTA, STANDBY, Settings};
@@ -184,11 +185,10 @@ impl Machine {
 
     /// Whether a flag, a variable or the configuration file sets `name`.
     pub(crate) fn sets(&self, name: &str) -> Result<bool, CommandError> {
-        let is_given = |origin: &str| {
-            ["flag", "environment", "file"].iter().any(|kind| origin.starts_with(kind))
-        };
+        let is_given =
+            |layer| matches!(layer, Some(Layer::Flag | Layer::Environment | Layer::File));
         let provenance = load(&self.launch)?.provenance;
-        Ok(provenance.iter().any(|setting| setting.name == name && is_given(&setting.origin)))
+        Ok(provenance.iter().any(|setting| setting.name == name && is_given(setting.layer())))
     }
 
     /// The keys of `settings` whose values are not the present ones.
@@ -273,8 +273,7 @@ impl Machine {
     ) -> Result<Vec<(PathBuf, String)>, CommandError> {
         let mut files: Vec<(PathBuf, String)> = Vec::new();
         for setting in load(&self.launch)?.provenance {
-            let overrides =
-                ["environment", "flag"].iter().any(|kind| setting.origin.starts_with(kind));
+            let overrides = matches!(setting.layer(), Some(Layer::Environment | Layer::Flag));
             if !self.is_service || !overrides || !changed.contains(&setting.name) {
                 continue;
             }
@@ -292,7 +291,7 @@ impl Machine {
                 .launch
                 .sources
                 .get(&variable)
-                .filter(|_| setting.origin.starts_with("environment"));
+                .filter(|_| setting.layer() == Some(Layer::Environment));
             let (path, number) =
                 source.and_then(|source| source.rsplit_once(':')).ok_or_else(refused)?;
             let edited = files.iter().position(|(known, _)| known == Path::new(path));

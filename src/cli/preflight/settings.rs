@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use super::report::Report;
 use crate::config::{certificates, key_file_error};
 use etcd_base::telemetry::metrics::Registry;
+use etcd_config::stack::Layer;
 use etcd_config::{Config, Launch, Loaded, LooseDirectories, Token};
 use etcd_net::transport::Material;
 use etcd_state::logins::JwtKeys;
@@ -53,8 +54,8 @@ pub(super) fn check(launch: &Launch, report: &mut Report) -> Option<Loaded> {
 fn overrides(file: &str, loaded: &Loaded, report: &mut Report) {
     let origins = loaded.provenance.iter().filter(|setting| setting.name != "config-file");
     let origins: Vec<&str> = origins
+        .filter(|setting| matches!(setting.layer(), Some(Layer::Environment | Layer::Flag)))
         .map(|setting| setting.origin.as_str())
-        .filter(|origin| origin.starts_with("environment") || origin.starts_with("flag"))
         .collect();
     if !origins.is_empty() {
         report.differs(format!(

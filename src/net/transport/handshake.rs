@@ -54,6 +54,8 @@ pub(super) struct Rejected {
     pub(super) reason: &'static str,
     /// Why the connection was refused, for the log.
     pub(super) error: String,
+    /// Whether the client closed the connection before it sent anything.
+    pub(super) is_unused: bool,
     /// The SNI host name that the client sent.
     pub(super) server_name: String,
     pub(super) certificate: Option<Arc<CertificateInfo>>,
@@ -61,7 +63,17 @@ pub(super) struct Rejected {
 
 impl Rejected {
     pub(super) fn new(reason: &'static str, error: impl Into<String>) -> Self {
-        Self { reason, error: error.into(), server_name: String::new(), certificate: None }
+        Self {
+            reason,
+            error: error.into(),
+            is_unused: false,
+            server_name: String::new(),
+            certificate: None,
+        }
+    }
+
+    fn unused() -> Self {
+        Self { is_unused: true, ..Self::new("closed", "EOF") }
     }
 }
 
@@ -92,7 +104,7 @@ pub(super) async fn negotiate(
     let is_tls = |bytes: &[u8]| bytes.first() == Some(&TLS_HANDSHAKE);
     let stream = Prefixed::sniff(stream, HTTP2.len(), is_tls).await.map_err(|e| lost(&e))?;
     match &accepts.credentials {
-        _ if stream.first_bytes().is_empty() => Err(Rejected::new("closed", "EOF")),
+        _ if stream.first_bytes().is_empty() => Err(Rejected::unused()),
         Some(credentials) if is_tls(stream.first_bytes()) => {
             // Boxed, so that only a connection in its TLS handshake pays for this large future.
             Box::pin(encrypt(stream, remote, credentials)).await
@@ -200,7 +212,7 @@ fn presented<S>(tls: &TlsStream<S>) -> Result<Option<Arc<CertificateInfo>>, Reje
 fn lost(error: &io::Error) -> Rejected {
     // TCP health checks of load balancers often end with a reset; treat it like EOF.
     let left = error.kind() == io::ErrorKind::ConnectionReset;
-    Rejected::new("closed", if left { "EOF".to_owned() } else { error.to_string() })
+    if left { Rejected::unused() } else { Rejected::new("closed", error.to_string()) }
 }
 
 fn failed(error: &io::Error) -> Rejected {
@@ -384,5 +396,6 @@ mod tests {
         let negotiated = negotiate(Box::new(stream), remote, &accepts).await;
         let rejected = negotiated.err().unwrap();
         assert_eq!((rejected.reason, &*rejected.error), ("closed", "EOF"));
+        assert!(rejected.is_unused);
     }
 }

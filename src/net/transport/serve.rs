@@ -271,7 +271,7 @@ impl<S> Shared<S> {
 
     fn reject(&self, remote: &str, rejected: &Rejected) {
         let listener = self.serving.name;
-        if rejected.reason == "closed" && rejected.error == "EOF" {
+        if rejected.is_unused {
             // Health checks and port scans connect and close; that is not worth a warning.
             tracing::debug!(
                 "remote-addr" = remote,

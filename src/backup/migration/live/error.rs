@@ -9,10 +9,10 @@ pub enum FollowError {
     #[error(transparent)]
     Backup(#[from] BackupError),
     #[error(
-        "cannot read API version 2 of the old cluster: GET {target}: {why}; name its members' HTTP URLs with \
+        "cannot read API version 2 of the old cluster: {0}; name its members' HTTP URLs with \
          --v2-endpoints, or leave its keys behind with --drop-v2"
     )]
-    V2Request { target: String, why: String },
+    V2Request(String),
     #[error(
         "the old cluster requires authentication for API version 2, whose users cannot be \
          imported: give its root user with --v2-user and accept their loss with --drop-v2-auth, \

@@ -108,7 +108,7 @@ impl Reply {
 }
 
 pub(super) fn failed(target: &str, why: &str) -> FollowError {
-    FollowError::V2Request { target: target.to_owned(), why: why.to_owned() }
+    FollowError::V2Request(format!("GET {target}: {why}"))
 }
 
 /// A failure that may pass, and is retried like that of an RPC.

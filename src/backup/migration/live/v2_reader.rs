@@ -106,9 +106,7 @@ impl<'a> V2Reader<'a> {
         let found = V2Api::find(&self.options.members).await.map_err(|error| match error {
             // An endpoint that has never responded is more likely wrong than down.
             FollowError::Backup(BackupError::Rpc { status, .. }) if !self.was_served => {
-                let text = status.message().trim_start_matches("GET ");
-                let (target, why) = text.split_once(": ").unwrap_or(("/version", text));
-                failed(target, why)
+                FollowError::V2Request(status.message().to_owned())
             }
             error => error,
         });

@@ -43,7 +43,7 @@ pub(super) fn contents(
             "peer_urls": member.peer_ur_ls, "client_urls": member.client_ur_ls})
     });
     let settings = service.and_then(|service| service.loaded.as_ref()).map(|loaded| {
-        let chosen = loaded.provenance.iter().filter(|setting| setting.origin != "default");
+        let chosen = loaded.provenance.iter().filter(|setting| setting.layer().is_some());
         chosen.map(setting).collect::<Vec<_>>()
     });
     let system = rustix::system::uname();
