@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn the_scripts_of_the_packages_look_for_the_words_that_the_programs_print() {
+    fn the_scripts_of_the_packages_match_the_words_that_the_programs_print() {
         let spec = include_str!("../../../packaging/rpm/etcd.spec");
         let replace = include_str!("../../../packaging/replace-go-etcd");
         let case = |phrase: Phrase| format!("*\"{phrase}\"*)");
