@@ -297,6 +297,7 @@ fn live(seed: u64) {
 }
 
 #[test]
+#[ignore = "takes long; `.ci/run searches` runs it"]
 fn whatever_opens_a_port_is_listed_and_nothing_of_a_revoked_holder_does() {
     let seeds = std::env::var("ETCD_ISSUER_SEEDS").map_or(6, |count| count.parse().unwrap());
     (0..seeds).for_each(live);
