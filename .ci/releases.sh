@@ -14,6 +14,7 @@ declare -A commit_of=(
   [0.14.0]=f5bb1b5e387e652dbb4b8dbbd68bbe3586aaa35e
   [0.15.0]=f37e3920ce8ad98b1432b460aec641cffc787f5f
   [0.15.1]=3d134decd2b668cc4012383c9669d8cd092c6d96
+  [0.16.0]=3cbf15be298aa7936c36c2019d0cd750da7f746d
 )
 # shellcheck disable=SC2034 # for the scripts that source this one
 oldest_commit=e857114f54211aee5601ad715657d53d7ab86663
