@@ -1,0 +1,61 @@
+"""The writer, and the comparison of what members hold with what was acknowledged."""
+
+import asyncio
+import contextlib
+import itertools
+
+from cluster import Cluster, Member
+from gateway import Json, Unavailable, encode
+from processes import Failure
+
+PAUSE = 0.8
+ALL_KEYS = {"key": encode("write/"), "range_end": encode("write0")}
+
+
+async def put(cluster: Cluster, member: Member) -> None:
+    cluster.writes += 1
+    key = encode(f"write/{cluster.writes}")
+    # A step that gives writes up replaces the set, and so also gives up those that are under way.
+    acknowledged = cluster.acknowledged
+    await member.gateway.call("kv/put", key=key, value=key)
+    acknowledged.add(key)
+
+
+async def keep_writing(cluster: Cluster) -> None:
+    """Writes to each voter in turn. One that hangs does not hold up the writes to the others."""
+
+    async def attempt(member: Member) -> None:
+        with contextlib.suppress(Unavailable):
+            if member in cluster.members:
+                await put(cluster, member)
+
+    async with asyncio.TaskGroup() as group:
+        for turn in itertools.count():
+            if voters := cluster.started_voters():
+                group.create_task(attempt(voters[turn % len(voters)]))
+            await asyncio.sleep(PAUSE)
+
+
+def keys_of(response: Json) -> frozenset[str]:
+    return frozenset(record["key"] for record in response.get("kvs", []) if record.get("value") == record["key"])
+
+
+async def compare(cluster: Cluster, members: list[Member]) -> None:
+    """Demands that these members have every acknowledged write, and equal records up to a common revision."""
+    wanted = frozenset(cluster.acknowledged)
+    responses = {}
+    for member in members:
+        responses[member] = await member.gateway.call("kv/range", serializable=member.is_learner, **ALL_KEYS)
+        if missing := wanted - keys_of(responses[member]):
+            if member.is_learner:
+                raise Unavailable(f"the learner {member.name} lags")
+            raise Failure(f"acknowledged writes are lost: {member.name} lacks {len(missing)} of {len(wanted)}")
+    revision = min(int(response["header"]["revision"]) for response in responses.values())
+
+    def records(member: Member) -> list[Json]:
+        return [record for record in responses[member].get("kvs", []) if int(record["mod_revision"]) <= revision]
+
+    for member in members:
+        if records(member) != records(members[0]):
+            raise Failure(f"members differ: {members[0].name} and {member.name}, up to revision {revision}")
+        member.keys = wanted
