@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cluster import Cluster, Member
-from commands import backup_of, copy, entry_of
+from commands import backup_of, copy, delete, entry_of
 from gateway import Unavailable
 from processes import demand
 
@@ -68,6 +68,7 @@ def is_overlaid(_cluster: Cluster, member: Member) -> bool:
 
 async def rejoin(cluster: Cluster, member: Member) -> None:
     await member.stop()
+    await delete(member.directory)
     await cluster.start(member, {"auto-rejoin": "true"})
     member.is_learner = False
 

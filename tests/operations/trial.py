@@ -20,6 +20,7 @@ from scenario import Scenario, Step
 # These lie below the ports that the kernel gives to clients.
 PORTS = range(3000, 32000, 100)
 MAX_JOBS = len(PORTS) // 2
+NOISE = ("peer became inactive", "request stats")
 LOG_LINES = 3
 LOG_WIDTH = 500
 
@@ -54,7 +55,7 @@ def last_complaints(log: str) -> list[str]:
             if line.startswith(("panic", "thread ", "Error", "etcd")):
                 complaints[line] = line
             continue
-        if record.get("level") != "info":
+        if record.get("level") != "info" and not str(record.get("msg")).startswith(NOISE):
             message = str(record.get("msg"))
             complaints.pop(message, None)
             details = [str(value) for key, value in record.items() if key not in ("ts", "caller", "stacktrace")]
