@@ -22,6 +22,7 @@ pub(super) async fn stop(running: Running, supervisor: &Supervisor, notifier: &N
     // Fail the health checks first, so that load balancers move traffic away while requests still
     // work.
     running.health.send_replace(Health::NotServing);
+    running.node.announce_stop();
     let is_other_voter = |member: &Member| member.id != running.member && !member.is_learner;
     if running.node.members().iter().any(is_other_voter) {
         running.node.hand_over().await;

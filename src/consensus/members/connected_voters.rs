@@ -34,9 +34,9 @@ impl Inner {
         Voters { all, started, present, steady }
     }
 
-    /// Whether a member responds to a probe within an election timeout.
+    /// Whether a member responds to a probe in time.
     pub(super) async fn is_responsive(&self, id: MemberId) -> bool {
-        self.links.responds(id, self.shared.limits.election).await
+        self.links.responds(id, self.shared.limits.response_timeout()).await
     }
 
     fn is_steady(&self, id: MemberId) -> bool {

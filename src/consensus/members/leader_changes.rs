@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Instant;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -103,7 +102,7 @@ impl Inner {
         if next.voters.is_empty() {
             return Err(ChangeError::NotEnoughStarted);
         }
-        self.transfer_before_removal(observed, id).await?;
+        self.transfer_before_removal(id).await?;
         self.append(observed, next, id).await
     }
 
@@ -113,36 +112,14 @@ impl Inner {
     /// proceeds here.
     pub(super) async fn transfer_before_removal(
         &self,
-        observed: &StoredMembership,
         leaving: MemberId,
     ) -> Result<(), ChangeError> {
         if leaving != self.id {
             return Ok(());
         }
-        self.wait_for_voters(observed).await;
-        match hand_over(&self.core, &self.shared, self.id).await {
+        match hand_over(&self.core, &self.shared, &self.links).await {
             true => Err(ChangeError::NotLeader),
             false => Ok(()),
-        }
-    }
-
-    /// Waits until all voters have responded to this leader, but no longer than an election timeout
-    /// after its election. The transferee is chosen among the voters that have responded.
-    async fn wait_for_voters(&self, observed: &StoredMembership) {
-        let Some(elected) = self.shared.leadership.borrow().since else { return };
-        let mut metrics = self.core.metrics();
-        loop {
-            let age = Instant::now().saturating_duration_since(elected);
-            let left = self.shared.limits.election.saturating_sub(age);
-            if left.is_zero()
-                || observed.voter_ids().all(|id| self.responded_recently(MemberId(id)))
-            {
-                return;
-            }
-            if let Ok(Err(_)) = tokio::time::timeout(left, metrics.changed()).await {
-                // openraft has stopped; the membership change itself reports that.
-                return;
-            }
         }
     }
 

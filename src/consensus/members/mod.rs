@@ -147,12 +147,11 @@ impl Inner {
     }
 
     /// After a retried change was refused, checks whether the first attempt had succeeded, and
-    /// returns the affected member if so. Waits up to an election timeout for that attempt to be
-    /// applied locally.
+    /// returns the affected member if so. Waits briefly for that attempt to be applied locally.
     async fn already_applied(&self, change: &Change, refusal: ChangeError) -> Option<MemberId> {
         let mut applied = self.shared.progress.watch_applied();
         let known = applied.wait_for(|_| self.affected_member(change, refusal).is_some());
-        let _ = tokio::time::timeout(self.shared.limits.election, known).await;
+        let _ = tokio::time::timeout(self.shared.limits.election.min(APPLY_TIMEOUT), known).await;
         self.affected_member(change, refusal)
     }
 

@@ -148,7 +148,7 @@ impl Inner {
                 tokio::join!(self.voters(observed), self.is_responsive(new));
             voters.may_exchange(old, is_responsive)?;
         }
-        self.transfer_before_removal(observed, old).await?;
+        self.transfer_before_removal(old).await?;
         let NextMembership { voters, nodes } = NextMembership::from(observed);
         let mut after = voters.clone();
         after.remove(&old.0);

@@ -51,6 +51,12 @@ impl ProposeLimits {
         self.base_timeout + 2 * self.election
     }
 
+    /// How long a command or a stop waits for a member that may hang. A long election timeout must
+    /// not use up etcdctl's 5 s, and a fifth of it is still two round trips by etcd's advice.
+    pub(crate) fn response_timeout(&self) -> Duration {
+        Duration::from_secs(1).clamp(self.election / 5, self.election)
+    }
+
     /// Whether a request has priority: it is admitted up to twice the backlog at which others have
     /// to wait. Requests that free memory or disk space, raise alarms, change limits or
     /// let a member start have it. `PriorityRequest=false` removes it from a client's lease
