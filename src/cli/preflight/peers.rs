@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::report::Report;
 use etcd_backup::migration::conversion::logged_members;
 use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::url::Url;
 use etcd_cluster::startup::{Identity, Inquiry, reach};
 use etcd_config::Config;
 use etcd_consensus::Member;
@@ -46,6 +47,9 @@ pub(super) async fn check(config: &Config, report: &mut Report) -> bool {
     }
     if members.len() > 1 {
         own_certificate(config, report);
+        if let Some(own) = members.iter().find(|member| member.id == identity.member) {
+            own_scheme(config, own, report);
+        }
         connect(config, credentials.as_ref(), identity, &members, report).await;
     }
     false
@@ -67,6 +71,24 @@ fn own_certificate(config: &Config, report: &mut Report) {
              member a certificate that names the host of its peer URL",
             path.display()
         ));
+    }
+}
+
+/// A change between http and https that lacks its `member update`. Such a member serves through its
+/// tunnels, but some requests of a conversion go only to the listed URL.
+fn own_scheme(config: &Config, own: &Member, report: &mut Report) {
+    let advertised = &config.member.initial_advertise_peer_urls;
+    for listed in own.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
+        if !advertised.contains(&listed)
+            && let Some(url) = advertised.iter().find(|url| url.authority == listed.authority)
+        {
+            report.differs(format!(
+                "this member advertises {url} and is listed at {listed}, so the others may not be \
+                 able to connect to it, which can hold up their conversion: first run `etcdctl \
+                 member update {} --peer-urls={url}`",
+                own.id
+            ));
+        }
     }
 }
 

@@ -182,6 +182,14 @@ pub(super) fn is_wrong_peer(status: &Status) -> bool {
         || is_history_error(status)
 }
 
+/// Whether an error comes from a process with the recipient's IDs, and so not from a proxy, another
+/// member or another cluster.
+pub(super) fn is_from_recipient(status: &Status) -> bool {
+    is_removed_error(status)
+        || is_history_error(status)
+        || status.code() == Code::FailedPrecondition && !is_wrong_peer(status)
+}
+
 fn refuses(status: &Status, reason: &str) -> bool {
     status.code() == Code::FailedPrecondition && status.message().starts_with(reason)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -42,13 +42,12 @@ struct Inner {
     /// Announces each new peer channel to the task that opens reverse tunnels to peers.
     new_links: mpsc::UnboundedSender<NewLink>,
     new_links_receiver: Mutex<Option<mpsc::UnboundedReceiver<NewLink>>>,
+    new_tunnel: Notify,
 }
 
 struct Link {
     connector: Arc<Connector>,
     channel: PeerChannel,
-    /// A separate connection for snapshots, so that they do not delay heartbeats.
-    bulk: PeerChannel,
     /// Dropped with the peer's channels, which ends the task that keeps a tunnel open to the peer.
     _end: oneshot::Sender<()>,
 }
@@ -79,8 +78,16 @@ impl Links {
         let (new_links, receiver) = mpsc::unbounded_channel();
         let links = Mutex::default();
         let new_links_receiver = Mutex::new(Some(receiver));
-        let inner =
-            Inner { identity, history, metrics, supervisor, links, new_links, new_links_receiver };
+        let inner = Inner {
+            identity,
+            history,
+            metrics,
+            supervisor,
+            links,
+            new_links,
+            new_links_receiver,
+            new_tunnel: Notify::new(),
+        };
         let links = Self { inner: Opaque::new(inner) };
         for (id, peer_urls) in members {
             links.add(id.0, &Peer { peer_urls, ..Peer::default() });
@@ -145,15 +152,17 @@ impl Links {
         }
     }
 
-    /// Switches from a peer's tunnel back to a direct connection, if it can be dialled again.
-    pub(super) async fn leave_tunnel(&self, id: MemberId) {
-        let connector = self.inner.links.lock().get(&id.0).map(|link| Arc::clone(&link.connector));
-        let Some(connector) = connector else { return };
-        if connector.can_leave_tunnel().await
-            && let Some(link) = self.inner.links.lock().get_mut(&id.0)
-            && Arc::ptr_eq(&link.connector, &connector)
-        {
-            *link = self.link(id.0, connector);
+    pub(super) fn connector(&self, id: MemberId) -> Option<Arc<Connector>> {
+        self.inner.links.lock().get(&id.0).map(|link| Arc::clone(&link.connector))
+    }
+
+    /// Replaces the channel to a member, so that the next call connects anew.
+    pub(super) fn replace_channel(&self, id: MemberId) {
+        if let Some(link) = self.inner.links.lock().get_mut(&id.0) {
+            if !link.connector.prefers_tunnel() {
+                link.connector.leave_tunnel();
+            }
+            *link = self.link(id.0, Arc::clone(&link.connector));
         }
     }
 
@@ -166,7 +175,13 @@ impl Links {
     pub(super) fn offer_tunnel(&self, by: MemberId, tunnel: Tunnel) {
         if let Some(link) = self.inner.links.lock().get(&by.0) {
             link.connector.keep_tunnel(tunnel);
+            self.inner.new_tunnel.notify_one();
         }
+    }
+
+    /// Waits until some member has opened a tunnel since the previous call.
+    pub(super) async fn new_tunnel(&self) {
+        self.inner.new_tunnel.notified().await;
     }
 
     /// The receiver of every past and future peer channel. Only the first call returns it.
@@ -181,15 +196,17 @@ impl Links {
         }
     }
 
+    pub(super) fn headers(&self, id: u64) -> PeerHeaders {
+        PeerHeaders::new(&self.inner.identity, self.inner.history.clone(), id)
+    }
+
     fn link(&self, id: u64, connector: Arc<Connector>) -> Link {
-        let headers = PeerHeaders::new(&self.inner.identity, self.inner.history.clone(), id);
-        let channel = InterceptedService::new(connector.channel(), headers.clone());
-        let bulk = InterceptedService::new(connector.bulk_channel(), headers);
+        let channel = InterceptedService::new(connector.channel(), self.headers(id));
         let (_end, end) = oneshot::channel();
         // Ignore a send error: the task that keeps reverse tunnels to peers may not be running.
         let _ =
             self.inner.new_links.send(NewLink { to: MemberId(id), channel: channel.clone(), end });
-        Link { connector, channel, bulk, _end }
+        Link { connector, channel, _end }
     }
 
     /// The channel to a member, if its peer URLs are known.
@@ -240,9 +257,10 @@ impl Links {
         2 * (others + 1) > links.len() + 1
     }
 
-    /// The snapshot channel to a member, if its peer URLs are known.
+    /// A new channel to a member for one snapshot, which then does not delay heartbeats.
     pub(crate) fn bulk(&self, id: u64) -> Option<PeerChannel> {
-        self.inner.links.lock().get(&id).map(|link| link.bulk.clone())
+        let channel = self.connector(MemberId(id))?.bulk_channel();
+        Some(InterceptedService::new(channel, self.headers(id)))
     }
 }
 

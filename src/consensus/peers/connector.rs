@@ -1,6 +1,6 @@
 //! Connects to one peer: directly at one of its URLs, or else through a tunnel that it has opened.
 
-use std::future::Future;
+use std::future::{Future, ready};
 use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
@@ -13,11 +13,13 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
-use tonic::transport::{Channel, Uri};
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-use super::admission::PeerIdentity;
+use super::admission::{PeerIdentity, is_from_recipient};
 use super::backoff::Backoff;
+use super::connections::PeerHeaders;
 use super::counted_stream::{Counted, counted};
 use super::metrics::{PeerMetrics, Presence, Traffic};
 use super::tunnel::Tunnel;
@@ -26,6 +28,8 @@ use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;
 use etcd_net::transport::{Connection, Credentials, dial_with};
+use etcd_proto::peer::ProbeQuestion;
+use etcd_proto::peer::raft_client::RaftClient;
 
 /// The HTTP/2 window of a peer connection. h2 closes a connection with more than one small unread
 /// frame per 512 bytes of it, and a fleet's calls to the leader each cause one.
@@ -53,6 +57,8 @@ pub(super) struct Connector {
     tunnel: Mutex<Option<Tunnel>>,
     /// Whether calls to the peer currently go through a tunnel.
     is_tunnelled: AtomicBool,
+    /// Why no peer URL led to the peer at the last check. While it is set, a tunnel comes first.
+    url_failure: Mutex<Option<String>>,
     #[cfg(test)]
     dialer: Option<crate::simulation::SimulatedDialer>,
 }
@@ -76,6 +82,7 @@ impl Connector {
             supervisor,
             tunnel: Mutex::default(),
             is_tunnelled: AtomicBool::new(false),
+            url_failure: Mutex::default(),
             #[cfg(test)]
             dialer: identity.dialer.clone(),
         }
@@ -115,14 +122,53 @@ impl Connector {
         self.is_tunnelled.load(Ordering::Relaxed)
     }
 
-    /// Whether calls to the peer go through its tunnel although it can be dialled again; if so,
-    /// clears `is_tunnelled`.
-    pub(super) async fn can_leave_tunnel(&self) -> bool {
-        let can = self.is_tunnelled.load(Ordering::Relaxed) && self.dial_any().await.is_ok();
-        if can {
-            self.is_tunnelled.store(false, Ordering::Relaxed);
+    /// Notes that new channels are about to replace those that may go through a tunnel.
+    pub(super) fn leave_tunnel(&self) {
+        self.is_tunnelled.store(false, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_spare_tunnel(&self) -> bool {
+        self.tunnel.lock().as_ref().is_some_and(Tunnel::is_open)
+    }
+
+    pub(super) fn prefers_tunnel(&self) -> bool {
+        self.url_failure.lock().is_some()
+    }
+
+    /// Probes the peer URLs until the peer itself responds at one, and passes the errors of the
+    /// others to `on_error`. Returns whether later connections take another way than before.
+    pub(super) async fn check_urls(
+        &self,
+        headers: &PeerHeaders,
+        on_error: impl Fn(&Status),
+    ) -> bool {
+        let mut failures = Vec::new();
+        for (at, url) in self.urls_in_turn() {
+            match self.probe_at(&url, headers.clone()).await {
+                Err(status) if !is_from_recipient(&status) => {
+                    on_error(&status);
+                    failures.push(format!("{url} does not lead to it: {}", status.message()));
+                }
+                _ => {
+                    self.current.store(at, Ordering::Relaxed);
+                    return self.url_failure.lock().take().is_some() || !failures.is_empty();
+                }
+            }
         }
-        can
+        self.url_failure.lock().replace(failures.join("; ")).is_none()
+    }
+
+    /// Sends one probe over a connection of its own, which does not count as contact with the peer.
+    async fn probe_at(&self, url: &Url, headers: PeerHeaders) -> Result<(), Status> {
+        let mut connection = Some(self.dial(url).await.map_err(Status::unavailable)?);
+        let once = service_fn(move |_: Uri| {
+            let closed = || io::Error::other("the connection was closed");
+            ready(connection.take().map(TokioIo::new).ok_or_else(closed))
+        });
+        let channel = self.endpoint(self.ping_timeout).connect_with_connector_lazy(once);
+        let mut client = RaftClient::with_interceptor(channel, headers);
+        let response = timeout(self.ping_timeout, client.probe(ProbeQuestion {})).await;
+        response.map_err(|_| Status::deadline_exceeded("there is no response"))?.map(drop)
     }
 
     /// A channel that connects at its first call and reconnects after every loss.
@@ -137,12 +183,15 @@ impl Connector {
     }
 
     fn channel_with(self: &Arc<Self>, keepalive_timeout: Duration) -> Channel {
-        let ping_timeout = self.ping_timeout;
         let connector = Arc::clone(self);
         let service = service_fn(move |_: Uri| {
             let connected = Arc::clone(&connector).connect_in_task();
             async move { connected.await.map(TokioIo::new) }
         });
+        self.endpoint(keepalive_timeout).connect_with_connector_lazy(service)
+    }
+
+    fn endpoint(&self, keepalive_timeout: Duration) -> Endpoint {
         // HTTP/2 pings detect a peer that has vanished without closing the connection.
         Channel::builder(Uri::from_static("http://peer"))
             .executor(JoinedExecutor::default())
@@ -150,10 +199,9 @@ impl Connector {
             .initial_connection_window_size(CONNECTION_WINDOW)
             // h2 counts late responses to cancelled calls, over the connection's whole life.
             .http2_max_local_error_reset_streams(None)
-            .http2_keep_alive_interval(ping_timeout)
+            .http2_keep_alive_interval(self.ping_timeout)
             .keep_alive_timeout(keepalive_timeout)
             .keep_alive_while_idle(true)
-            .connect_with_connector_lazy(service)
     }
 
     /// Connects in a separate task. tonic drives a connection attempt only while a call waits for
@@ -169,6 +217,12 @@ impl Connector {
     }
 
     async fn connect(&self) -> io::Result<Counted> {
+        let url_failure = self.url_failure.lock().clone();
+        if let Some(reason) = url_failure
+            && let Some(tunnel) = self.enter_tunnel(&reason).await
+        {
+            return Ok(tunnel);
+        }
         let mut dialled = pin!(self.dial_any());
         let made = tokio::select! {
             biased;
@@ -216,17 +270,20 @@ impl Connector {
         Some(self.connected(Box::new(tunnel)))
     }
 
-    /// Dials the peer URLs in turn, starting with the one that connected last.
-    async fn dial_any(&self) -> Result<Connection, String> {
-        let first = self.current.load(Ordering::Relaxed);
+    /// The peer URLs and their indexes, starting with the one that connected last.
+    fn urls_in_turn(&self) -> Vec<(usize, Url)> {
         // Peer URLs are validated before they enter the membership, so none is skipped here.
-        let urls =
-            self.urls.lock().iter().filter_map(|url| Url::parse(url).ok()).collect::<Vec<_>>();
+        let mut urls: Vec<_> =
+            self.urls.lock().iter().filter_map(|url| Url::parse(url).ok()).enumerate().collect();
+        let first = self.current.load(Ordering::Relaxed) % urls.len().max(1);
+        urls.rotate_left(first);
+        urls
+    }
+
+    async fn dial_any(&self) -> Result<Connection, String> {
         let mut failures = Vec::new();
-        for offset in 0..urls.len() {
-            let at = (first + offset) % urls.len();
-            let Some(url) = urls.get(at) else { continue };
-            match self.dial(url).await {
+        for (at, url) in self.urls_in_turn() {
+            match self.dial(&url).await {
                 Ok(connection) => {
                     self.current.store(at, Ordering::Relaxed);
                     return Ok(connection);

@@ -69,6 +69,7 @@ impl PeerClient {
         let to = self.target();
         // A snapshot replaces the receiver's store, which may hold the only copy of some writes.
         self.check_target()?;
+        self.network.prepare_connection(to).await;
         let comparer = self.network.comparer();
         let compared = comparer.compare(to, Depth::Keys).await;
         compared.ok_or_else(|| self.unreachable("it does not respond to a comparison"))?;
@@ -114,7 +115,7 @@ impl PeerClient {
         let gone = || self.unreachable("the connection was closed");
         let head = SnapshotHead { vote: Some(wire::from_vote(&vote)), transfer: transfer.number };
         chunks.send(message(snapshot_piece::Part::Head(head))).await.map_err(|_| gone())?;
-        let opened = timeout(CHUNK_TIMEOUT, self.open(channel, requests)).await;
+        let opened = timeout(CHUNK_TIMEOUT, self.open(channel.clone(), requests)).await;
         let silent = |_| Err(self.unreachable("it requested no snapshot chunk in time"));
         let (mut responses, from) = opened.unwrap_or_else(silent)?;
         transfer.attempts.wanted(from);

@@ -1,9 +1,10 @@
 //! Reverse tunnels, for a member that cannot dial a peer which can dial it.
 //!
-//! A one-sided firewall rule causes that. Each member therefore opens a tunnel to every peer: a
-//! streaming gRPC call whose messages carry the bytes of a connection in the opposite direction.
-//! The peer can make its calls there as if it had dialled the peer port. So two members cooperate
-//! as long as either can dial the other.
+//! A one-sided firewall rule causes that, and so does a peer URL with the wrong scheme or with
+//! something else behind it. Each member therefore opens a tunnel to every peer: a streaming gRPC
+//! call whose messages carry the bytes of a connection in the opposite direction. The peer can make
+//! its calls there as if it had dialled the peer port. So two members cooperate as long as either
+//! can dial the other.
 //!
 //! Access is checked as on the peer port: the peer's certificate was verified for the outer
 //! connection, and [`super::admission`] checks every call.
@@ -54,6 +55,11 @@ impl Tunnel {
         outgoing: mpsc::Sender<TunnelBytes>,
     ) -> Self {
         Self { incoming, unread: Bytes::new(), outgoing }
+    }
+
+    /// Whether the call that carries the tunnel is not known to have ended.
+    pub(super) fn is_open(&self) -> bool {
+        !self.outgoing.is_closed()
     }
 
     /// Starts using a tunnel that a peer has opened, after checking that the peer is still alive.

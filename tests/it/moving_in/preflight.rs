@@ -9,7 +9,7 @@ use std::process::Command;
 use etcd::certs::Purpose;
 use tempfile::TempDir;
 
-use super::exchange::go_cluster;
+use super::exchange::{go_cluster, launch_go};
 use super::go_etcd::{GoEtcd, releases};
 use super::{assert_says, run};
 use crate::support::cluster::Plan;
@@ -306,6 +306,24 @@ async fn settings_that_would_open_a_port_of_the_running_member_are_refused() {
         let words = words.iter().map(|word| word.to_str().unwrap());
         let kept = words.filter(|word| !lost.iter().any(|flag| word.starts_with(flag)));
         preflight(&Vec::from_iter(kept), &[]).refuses(&format!("for a typo, or set {}", lost[0]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
+async fn a_member_that_is_listed_with_another_scheme_is_named_and_converts() {
+    let release = reference::folder();
+    let mut cluster = go_cluster(&release, Plan::of(3).flags(&["--peer-auto-tls"])).await;
+    cluster.stop(0);
+    let url = cluster.members[0].set_peer_scheme("https");
+    launch_go(&mut cluster, 0, &release);
+    cluster.wait_ready(0).await;
+    let outcome = of_process(cluster.members[0].process.as_ref().unwrap(), &[]);
+    outcome.passes(&[&format!("member update {:x} --peer-urls={url}", cluster.id(0).await)]);
+    (0..3).for_each(|member| cluster.kill(member));
+    (0..3).for_each(|member| cluster.launch(member));
+    for member in 0..3 {
+        cluster.wait_ready(member).await;
     }
 }
 

@@ -11,6 +11,7 @@ mod growing;
 mod histories;
 mod joins;
 mod learners;
+mod long_election_timeout;
 mod lost_data;
 mod member_file;
 mod origins;
@@ -19,6 +20,7 @@ mod recovery;
 mod refusals;
 mod removal;
 mod replace;
+mod tunnels;
 mod two_accidents;
 mod unverified;
 

@@ -138,6 +138,12 @@ impl Member {
         self.peer_url()
     }
 
+    /// Changes the scheme of the peer listener for the next start, and returns the new peer URL.
+    pub(crate) fn set_peer_scheme(&mut self, scheme: &'static str) -> String {
+        self.peer_scheme = scheme;
+        self.peer_url()
+    }
+
     /// This member's `name=url` entry for `--initial-cluster`.
     pub(crate) fn entry(&self) -> String {
         format!("{}={}", self.name, self.peer_url())
