@@ -1,5 +1,5 @@
 //! What a member serves before its store is open: while it converts a data directory of the Go
-//! etcd, waits as a pod, or finds out whether the other members call it.
+//! etcd, waits for its cluster, or finds out whether the other members call it.
 
 use std::sync::Arc;
 
@@ -13,13 +13,19 @@ use tokio::sync::{Notify, mpsc, watch};
 use super::http::respond;
 use etcd_cluster::startup::{GO_LOG_PATH, GoLogEnd, Identity, PREPARED_PATH, Prepared};
 use etcd_consensus::recipient;
+use etcd_lifecycle::Starting;
 
 const CONVERTING: &str =
     "this member converts its data directory, or waits for the others to do so\n";
 const STARTING: &str = "this member is starting\n";
 
 pub fn converting() -> Router {
-    only_live(CONVERTING)
+    only_live(CONVERTING).fallback(async || holding(Starting::WithData, CONVERTING))
+}
+
+/// Tells the members that wait for this one that it has no data.
+pub fn empty() -> Router {
+    starting().fallback(async || holding(Starting::Empty, STARTING))
 }
 
 pub fn waiting() -> Router {
@@ -36,7 +42,7 @@ pub fn awaiting_call(own: Identity, called: Arc<Notify>) -> Router {
         if recipient(&headers) == Some(own) {
             called.notify_one();
         }
-        unavailable(STARTING)
+        holding(Starting::WithData, STARTING)
     })
 }
 
@@ -69,6 +75,12 @@ pub fn peer_router(
 pub fn go_log(end: Option<GoLogEnd>) -> Router {
     let Some(end) = end else { return Router::new() };
     Router::new().route(GO_LOG_PATH, any(move || std::future::ready(respond::json_line(&end))))
+}
+
+fn holding(contents: Starting, reason: &'static str) -> Response {
+    let mut response = unavailable(reason);
+    response.headers_mut().insert(Starting::HEADER, HeaderValue::from_static(contents.as_str()));
+    response
 }
 
 /// The gRPC status UNAVAILABLE makes a member's streaming call fail at once, instead of at its first

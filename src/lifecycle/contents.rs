@@ -96,7 +96,7 @@ impl Contents {
     }
 
     /// The member that is known to have lost data.
-    pub(super) fn lost(&self) -> Option<Identity> {
+    pub fn lost(&self) -> Option<Identity> {
         match self {
             Self::Empty(remains) => remains.lost,
             _ => self.store().filter(|store| store.is_lost).map(|store| store.identity),

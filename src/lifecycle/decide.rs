@@ -7,10 +7,13 @@ use super::damage::automatic_repair;
 use super::facts::{Facts, OpenStore};
 use super::first_start::first_start;
 use super::forcing::resumes_beside;
+use super::former_store::{self, Verdict};
 use super::pod;
 use super::refusal::{Obstacle, Refusal};
 use super::repair::{Cause, Repair};
 use super::step::{Note, Step, Wait};
+use etcd_base::types::identity::Identity;
+use etcd_base::types::ids::{ClusterId, MemberId};
 
 /// `Break` has the next step; `Continue` has a finding for the later rules.
 pub(super) type Rule<T> = ControlFlow<Step, T>;
@@ -26,6 +29,7 @@ pub(super) struct Intent {
 
 pub fn decide(facts: &Facts) -> Step {
     let (Break(step) | Continue(step)) = next_step(facts);
+    let (Break(step) | Continue(step)) = former_store::guard(facts, step);
     let is_own_data = matches!(step, Step::Bootstrap { .. }) || facts.contents.data().is_some();
     facts.lacks_recovered_data().filter(|_| is_own_data).map_or(step, Step::Refuse)
 }
@@ -74,8 +78,24 @@ fn next_step(facts: &Facts) -> Rule<Step> {
             Some(serving) => intent.note = Note::NotForced(serving),
             None => intent.forces = true,
         }
+    } else if let Some(lost) = facts.contents.lost().filter(|_| facts.pod.is_none())
+        && facts.last_entry.is_some_and(|(_, index)| index <= 1)
+    {
+        bootstrap_again(facts, lost)?;
     }
     Continue(if intent.forces { Step::ForceNew } else { Step::Resume(intent.note) })
+}
+
+/// Ends the refusal of a founder that has only the first entry, which each founder writes by itself.
+fn bootstrap_again(facts: &Facts, lost: Identity) -> Rule<()> {
+    match former_store::judge(facts, lost)? {
+        Verdict::Refused => Continue(()),
+        Verdict::Undecided(wait) => Break(Step::Wait(wait)),
+        Verdict::Dispensable => match first_start(facts, false)? {
+            step @ Step::Bootstrap { identity, .. } if identity == lost => Break(step),
+            _ => Continue(()),
+        },
+    }
 }
 
 /// A fact, or else the step that finds it out.
@@ -100,11 +120,23 @@ fn rejoin(facts: &Facts) -> Rule<Intent> {
     match mend(facts)? {
         Ok(note) => Continue(Intent { note, ..Intent::default() }),
         Err(Obstacle::Unreachable { .. }) if may_bootstrap => Continue(Intent::default()),
+        Err(Obstacle::NoQuorum) if keeps_its_id(facts)? => Continue(Intent::default()),
         // Discovery may still find the other members.
         Err(Obstacle::NoOthers | Obstacle::DamagedAlone) => Continue(Intent::default()),
         Err(Obstacle::MemberFile(error)) => Break(Step::Refuse(error.into())),
         Err(obstacle) => Break(Step::Wait(Wait::Rejoin(obstacle))),
     }
+}
+
+/// Whether a machine without data can start as the member that is listed at its peer URLs.
+fn keeps_its_id(facts: &Facts) -> Rule<bool> {
+    let mut views = facts.standings.iter().flat_map(|survey| &survey.views);
+    let listed = views.find_map(|(_, standing)| {
+        let own = standing.members.iter().find(|it| it.has_urls(&facts.flags.peer_urls))?;
+        Some(Identity { member: MemberId(own.id), cluster: ClusterId(standing.cluster) })
+    });
+    let Some(own) = listed.filter(|_| facts.has_nothing()) else { return Continue(false) };
+    Continue(former_store::judge(facts, own)? == Verdict::Dispensable)
 }
 
 /// Repairs the membership without an operator. The error is for a machine without usable data.

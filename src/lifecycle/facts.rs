@@ -158,6 +158,11 @@ impl Facts {
         lacks.then(|| Refusal::AwaitsRecovery(awaited.path.clone()))
     }
 
+    /// Whether this machine has no data, and neither a member file nor a ConfigMap that may know of some.
+    pub fn has_nothing(&self) -> bool {
+        !self.contents.holds_data() && self.member_file == Ok(None) && self.pod.is_none()
+    }
+
     pub(super) fn remembered(&self) -> Option<&Remembered> {
         self.member_file.as_ref().ok()?.as_ref()
     }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use super::contents::Store;
 use super::decide::{Rule, known};
 use super::facts::{Facts, Initial, Remembered};
-use super::peers::{ListedCluster, Survey};
+use super::peers::{ListedCluster, Starting, Survey};
 use super::record::Witness;
 use super::refusal::{JoinError, MemberFileError, Refusal};
 use super::step::{Step, Wait};
@@ -16,23 +16,11 @@ use etcd_base::types::ids::MemberId;
 type Lists = Survey<ListedCluster>;
 
 pub(super) fn first_start(facts: &Facts, only_joins: bool) -> Rule<Step> {
-    let step = match facts.checked_member_file() {
+    Continue(match facts.checked_member_file() {
         Err(error) => Step::Refuse(error.into()),
         Ok(Some(file)) => return_to_cluster(facts, file, lists(facts)?),
         Ok(None) if only_joins => join(facts, lists(facts)?)?,
         Ok(None) => by_flags(facts)?,
-    };
-    // The refusal holds at a later start that reaches no other member.
-    Continue(match (step, facts.contents.lost()) {
-        (Step::Bootstrap { identity, .. }, Some(lost)) if identity == lost => {
-            Step::Refuse(Refusal::AlreadyBootstrapped(lost))
-        }
-        (Step::Join { member, cluster, .. }, Some(lost))
-            if (Identity { member, cluster: cluster.id }) == lost =>
-        {
-            Step::Refuse(JoinError::LostData(lost).into())
-        }
-        (step, _) => step,
     })
 }
 
@@ -99,17 +87,17 @@ fn was_replaced(facts: &Facts, founder: Identity, cluster: &ListedCluster) -> bo
     })
 }
 
-/// Silent members are ignored, since founders do not serve before they have bootstrapped. One that
-/// refuses to respond may belong to a running cluster, and is waited for.
+/// Silent members are ignored, since founders do not serve before they have bootstrapped. A failed
+/// handshake or the error of a proxy says no more than silence.
 fn bootstrap(identity: Identity, lists: &Lists) -> Step {
     let clusters = lists.views.iter().map(|(_, cluster)| cluster);
     let had_served = |it: &ListedCluster| it.get(identity.member).is_some_and(|m| it.has_served(m));
     if clusters.clone().any(had_served) {
         return Step::Refuse(Refusal::AlreadyBootstrapped(identity));
     }
-    let refusal = lists.failures.iter().find(|(_, failure)| failure.is_refusal);
-    if let Some((url, failure)) = refusal.filter(|_| !clusters.clone().any(ListedCluster::exists)) {
-        return Step::Wait(Wait::PeerRefuses { url: url.clone(), reason: failure.reason.clone() });
+    let holder = lists.failures.iter().find(|(_, it)| it.starting == Some(Starting::WithData));
+    if let Some((url, _)) = holder.filter(|_| !clusters.clone().any(ListedCluster::exists)) {
+        return Step::Wait(Wait::PeerHasData(url.clone()));
     }
     Step::Bootstrap { identity, witness: best_witness(lists, identity) }
 }

@@ -13,6 +13,8 @@ mod diagnose;
 mod facts;
 mod first_start;
 mod forcing;
+mod former_store;
+mod incarnation;
 mod meeting;
 mod new_cluster;
 mod peers;
@@ -33,9 +35,10 @@ pub use damage::{Damage, automatic_repair};
 pub use decide::decide;
 pub use diagnose::diagnose;
 pub use facts::{AwaitedRecovery, Facts, Flags, Initial, Moved, OpenStore, Remembered};
+pub use incarnation::supersedes;
 pub use meeting::{Caller, Conflict, Roster};
 pub use new_cluster::is_new_cluster;
-pub use peers::{Failure, ListedCluster, ListedMember, Position, Standing, Survey};
+pub use peers::{Failure, ListedCluster, ListedMember, Position, Standing, Starting, Survey};
 pub use pod::{
     ApiFailure, CaFacts, CaWait, ClusterRecord, CopyStamp, LogEnd, PodFacts, PodStage, PodWait,
     Recovery, RestoreProgress, RunningMember, Source, is_surplus,

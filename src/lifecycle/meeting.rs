@@ -1,5 +1,6 @@
 //! The rule for two members that meet: whether they may work together.
 
+use super::incarnation::supersedes;
 use super::record::{HistoryRecord, Witness};
 use etcd_base::types::history::{History, Lineage};
 use etcd_base::types::ids::MemberId;
@@ -143,8 +144,9 @@ impl Party<'_> {
             let has_lost = is_blank || own.id().is_some() && own == theirs;
             let conflict =
                 if has_lost { Conflict::LostData(self.member) } else { Conflict::OtherHistory };
-            return (Some(known) != self.lineage.incarnations.get(&self.member))
-                .then_some(conflict);
+            let present = self.lineage.incarnations.get(&self.member);
+            let is_accepted = present.is_some_and(|it| it == known || supersedes(*it, *known));
+            return (!is_accepted).then_some(conflict);
         }
         let is_odd = if witness.saw_other_publish {
             !self.has_published

@@ -135,6 +135,15 @@ impl Standing {
         self.get(id).is_some_and(|member| has_served(member, None))
     }
 
+    pub(super) fn has_served(&self, id: MemberId) -> bool {
+        self.has_published(id) || self.origin.as_ref().is_some_and(|origin| origin.has_served(id))
+    }
+
+    /// False for a joining member whose log has no membership yet.
+    pub(super) fn is_voter(&self) -> bool {
+        self.get(MemberId(self.member)).is_some_and(|own| !own.is_learner)
+    }
+
     /// Whether a store of this member is known to have existed.
     pub(super) fn has_started(&self, member: &ListedMember) -> bool {
         has_served(member, self.origin.as_ref())
@@ -160,6 +169,35 @@ pub struct Failure {
     /// Whether something is there that turned the request down or made no sense, so that it may be
     /// a running member.
     pub is_refusal: bool,
+    pub starting: Option<Starting>,
+}
+
+impl Failure {
+    pub fn silence(reason: String) -> Self {
+        Self { reason, is_refusal: false, starting: None }
+    }
+}
+
+/// What a member says of its data directory while its start waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Starting {
+    Empty,
+    WithData,
+}
+
+impl Starting {
+    pub const HEADER: &str = "x-etcd-rs-starting";
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Empty => "empty",
+            Self::WithData => "data",
+        }
+    }
+
+    pub fn parse(text: &str) -> Option<Self> {
+        [Self::Empty, Self::WithData].into_iter().find(|it| it.as_str() == text)
+    }
 }
 
 /// The responses of several peer ports to one request.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::incarnation::{self, supersedes};
 use etcd_base::types::history::{History, HistoryId, Lineage};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
@@ -144,6 +145,9 @@ impl HistoryRecord {
         let history = if beginning.is_new { History::Blank } else { History::Unnamed };
         let stored = stored.filter(|record| record.identity == identity);
         let mut record = stored.unwrap_or_else(|| Self::new(identity, history));
+        if beginning.is_new {
+            record.supersede_former_store(beginning.witness);
+        }
         record.lineage.incarnations.entry(identity.member).or_insert(beginning.incarnation);
         // An earlier release may have filled the store meanwhile.
         if record.lineage.history == History::Blank && beginning.has_applied {
@@ -168,6 +172,17 @@ impl HistoryRecord {
             record.replaced_by = None;
         }
         record
+    }
+
+    /// Begins anew if the member had another store. `decide` lets a new store get this far only if
+    /// nothing depends on the former one.
+    fn supersede_former_store(&mut self, witness: Option<&Witness>) {
+        let own = self.identity.member;
+        let known = witness.and_then(|witness| witness.lineage.incarnations.get(&own));
+        if self.lost || known.is_some() && known != self.lineage.incarnations.get(&own) {
+            *self = Self::new(self.identity, History::Blank);
+            self.lineage.incarnations.extend(known.map(|it| (own, incarnation::after(*it))));
+        }
     }
 
     /// Whether a start takes this store away from other members. An excluded one has some, even if it
@@ -208,9 +223,12 @@ impl HistoryRecord {
 
     /// Whether [`Self::learn`] would change anything.
     pub fn can_learn(&self, witness: &Witness, is_present: impl Fn(MemberId) -> bool) -> bool {
-        let is_new = |id: &MemberId| !self.lineage.incarnations.contains_key(id) && is_present(*id);
+        let is_new = |(id, theirs): (&MemberId, &u64)| {
+            let known = self.lineage.incarnations.get(id);
+            known.is_none_or(|known| supersedes(*theirs, *known)) && is_present(*id)
+        };
         self.lineage.history.id().is_none() && witness.lineage.history.id().is_some()
-            || witness.lineage.incarnations.keys().any(is_new)
+            || witness.lineage.incarnations.iter().any(is_new)
             || self.origin_after(witness).is_some()
     }
 
@@ -228,7 +246,7 @@ impl HistoryRecord {
         let known = &mut self.lineage.incarnations;
         for (member, incarnation) in &witness.lineage.incarnations {
             let kept = known.entry(*member).or_insert(*incarnation);
-            if is_outranked && *member != own {
+            if (is_outranked || supersedes(*incarnation, *kept)) && *member != own {
                 *kept = *incarnation;
             }
         }

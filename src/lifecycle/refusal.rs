@@ -62,16 +62,6 @@ pub enum Doubt {
     NotCalled,
 }
 
-impl Refusal {
-    /// The member that has lost data, which the data directory is to remember.
-    pub fn lost(&self) -> Option<Identity> {
-        match self {
-            Self::AlreadyBootstrapped(lost) | Self::Join(JoinError::LostData(lost)) => Some(*lost),
-            _ => None,
-        }
-    }
-}
-
 /// Why a cluster cannot be joined; the messages are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {

@@ -5,7 +5,7 @@ use std::fmt;
 use super::peers::ListedCluster;
 use super::pod::PodWait;
 use super::record::Witness;
-use super::refusal::{Obstacle, Refusal};
+use super::refusal::{JoinError, Obstacle, Refusal};
 use super::repair::Repair;
 use etcd_base::types::history::History;
 use etcd_base::types::identity::Identity;
@@ -103,16 +103,30 @@ impl Note {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// What listens at `url` may be a member of a cluster that exists.
-    PeerRefuses {
-        url: Url,
-        reason: String,
+    /// The member at this URL is still starting, and has data.
+    PeerHasData(Url),
+    /// This member had another store, and the members at these URLs do not respond.
+    FormerStore {
+        identity: Identity,
+        silent: Vec<String>,
     },
     Rejoin(Obstacle),
     Pod(PodWait),
 }
 
 impl Step {
+    /// The member that has lost a store, which the data directory is to remember.
+    pub fn lost(&self) -> Option<Identity> {
+        match self {
+            Self::Refuse(
+                Refusal::AlreadyBootstrapped(identity)
+                | Refusal::Join(JoinError::LostData(identity)),
+            )
+            | Self::Wait(Wait::FormerStore { identity, .. }) => Some(*identity),
+            _ => None,
+        }
+    }
+
     /// The name of the step in the log and in the manual.
     pub fn name(&self) -> &'static str {
         match self {
@@ -192,8 +206,27 @@ impl fmt::Display for Step {
             }
             Self::Serve => "the ConfigMap or all other members confirm the history",
             Self::RefuseRecovery { .. } => "another pod has a newer log than this one",
-            Self::Wait(Wait::PeerRefuses { url, reason }) => {
-                return write!(out, "{url} refuses to say whether the cluster exists ({reason})");
+            Self::Wait(Wait::PeerHasData(url)) => {
+                return write!(
+                    out,
+                    "the member at {url} has data and is still starting, so a bootstrap would hide \
+                     that data; the log of that member says what it waits for"
+                );
+            }
+            Self::Wait(Wait::FormerStore { identity, silent }) => {
+                let awaited = if silent.is_empty() {
+                    "a quorum of the other members".to_owned()
+                } else {
+                    format!("the members at {}", silent.join(", "))
+                };
+                return write!(
+                    out,
+                    "member {} had another store before, which may have acknowledged writes, so it \
+                     waits for {awaited}. If --data-dir is wrong, correct it. If the quorum is lost \
+                     for good, start a member that has data once with --force-new-cluster. To begin \
+                     without data, stop all members, empty their data directories, and start them",
+                    identity.member
+                );
             }
             Self::Wait(Wait::Rejoin(obstacle)) => return obstacle.fmt(out),
             Self::Wait(Wait::Pod(_)) => "this pod cannot start without risking a second history",

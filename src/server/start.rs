@@ -300,6 +300,7 @@ async fn publish_self(
     let proposer = node.proposer();
     let linear = node.linear();
     let publishing = async {
+        publish::catch_up_if_joining(node, reader).await?;
         let is_converted = matches!(node.witness().origin, Some(Origin::Converted { .. }));
         if is_converted && node.members().len() > 1 {
             publish::auth_revision(&proposer, &linear, reader).await?;

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::awaited_call::is_called;
 use super::conversion;
 use super::error::ServerError;
-use super::listeners::Listeners;
+use super::listeners::{Interim, Listeners};
 use super::open_stores::{OpenLog, StoreOpener, Stores};
 use super::service_status::{Phase, StatusReporter};
 use super::start_log;
@@ -78,6 +78,8 @@ pub(super) struct Steps<'a> {
     pod: Option<&'a mut Pod>,
     inquiry: Inquiry<'a>,
     log: Option<OpenLog>,
+    /// What responds on the ports while the start waits.
+    interim: Option<Interim>,
     quiet: RateLimitedLog,
 }
 
@@ -90,7 +92,7 @@ impl<'a> Steps<'a> {
         let StoreOpener { config, reporter, .. } = *opener;
         let inquiry = Inquiry::new(config, bound.peer_credentials())?;
         let quiet = RateLimitedLog::once_in(LOG_INTERVAL);
-        Ok(Self { config, opener, bound, reporter, pod, inquiry, log: None, quiet })
+        Ok(Self { config, opener, bound, reporter, pod, inquiry, log: None, interim: None, quiet })
     }
 
     pub(super) async fn run(mut self) -> Result<(Entry, Stores), ServerError> {
@@ -98,7 +100,7 @@ impl<'a> Steps<'a> {
             matches!(self.inquiry.facts.contents, Contents::GoEtcd | Contents::Converting);
         let serve = |_| self.bound.serve_for_a_while(&interim::waiting(), &interim::waiting());
         // A conversion serves the ports itself.
-        let listeners = self.pod.as_ref().filter(|_| !is_go_data).map(serve).transpose()?;
+        self.interim = self.pod.as_ref().filter(|_| !is_go_data).map(serve).transpose()?;
         self.reporter.set_phase(Phase::Waiting(SEARCHING));
         self.read_pod().await;
         self.record_damage();
@@ -109,9 +111,7 @@ impl<'a> Steps<'a> {
                 Err(error) => self.go_on_after(error).await?,
             }
         };
-        if let Some(listeners) = listeners {
-            listeners.stop().await;
-        }
+        self.stop_interim().await;
         if let Some((pod, facts)) = self.pod.as_mut().zip(self.inquiry.facts.pod.as_ref()) {
             pod.arrive(facts, &self.inquiry.facts.contents);
         }
@@ -134,6 +134,7 @@ impl<'a> Steps<'a> {
         if !matches!(step, Step::Wait(_) | Step::Refuse(_) | Step::OpenStore) {
             tracing::info!(step = step.name(), reason = %step, "decided how to continue the start");
         }
+        self.remember_loss(&step)?;
         let Some(entry) = self.take(step).await? else { return Ok(None) };
         let log = match self.log.take() {
             Some(log) => log,
@@ -219,22 +220,8 @@ impl<'a> Steps<'a> {
             }
             Step::Convert { is_alone } => self.convert(is_alone).await?,
             Step::Repair(repair) => self.repair(repair).await?,
-            Step::Wait(Wait::PeerRefuses { url, reason }) => {
-                self.quiet.log(|hidden| {
-                    tracing::warn!(
-                        address = %url,
-                        error = reason,
-                        hidden,
-                        "a peer refuses to say whether the cluster exists, so this member does \
-                         not bootstrap it yet; check the peer certificates and what listens at \
-                         that address"
-                    );
-                });
-                sleep(RETRY).await;
-                self.inquiry.facts.lists = None;
-                if self.log.is_none() {
-                    self.inquiry.reread()?;
-                }
+            Step::Wait(Wait::PeerHasData(_) | Wait::FormerStore { .. }) => {
+                self.wait_for_peers(&step).await?;
             }
             Step::Wait(Wait::Rejoin(obstacle)) => self.wait_to_rejoin(&obstacle).await?,
             other => match self.pod.as_mut() {
@@ -305,7 +292,7 @@ impl<'a> Steps<'a> {
             None => conversion::members(self.config).await?,
             Some(store) => {
                 let log = self.log.insert(self.opener.open_log(contents).await?);
-                if self.pod.is_some() {
+                if self.pod.is_some() || store.is_lost {
                     self.inquiry.facts.last_entry = Some(log.last_entry(store.identity.member)?);
                 }
                 let mut members = Vec::new();
@@ -366,19 +353,50 @@ impl<'a> Steps<'a> {
         self.quiet.log(|hidden| {
             tracing::warn!(error = %obstacle, hint, hidden, "cannot rejoin the cluster yet; trying again");
         });
+        self.pause().await
+    }
+
+    async fn wait_for_peers(&mut self, step: &Step) -> Result<(), ServerError> {
+        let status = "waiting for the other members; the log has the reason";
+        self.reporter.set_phase(Phase::Waiting(status));
+        self.quiet.log(|hidden| {
+            tracing::warn!(reason = %step, hidden, "cannot begin a new store yet; trying again");
+        });
+        self.pause().await
+    }
+
+    /// Waits before the next decision. Members that wait for each other must hear that none has data.
+    async fn pause(&mut self) -> Result<(), ServerError> {
+        if self.interim.is_none() && self.inquiry.facts.has_nothing() {
+            self.interim =
+                Some(self.bound.serve_for_a_while(&interim::empty(), &interim::starting())?);
+        }
         sleep(RETRY).await;
-        self.begin_anew().await
+        self.begin_anew().await?;
+        // The missing disk may have been mounted meanwhile.
+        if self.pod.is_none() && !self.inquiry.facts.has_nothing() {
+            self.stop_interim().await;
+        }
+        Ok(())
+    }
+
+    async fn stop_interim(&mut self) {
+        if let Some(interim) = self.interim.take() {
+            interim.stop().await;
+        }
+    }
+
+    fn remember_loss(&self, step: &Step) -> Result<(), ServerError> {
+        let contents = &self.inquiry.facts.contents;
+        match (step.lost().filter(|lost| contents.lost() != Some(*lost)), &self.log) {
+            (Some(lost), Some(log)) => mark_lost(&log.data_dir, lost),
+            (Some(lost), None) => mark_lost(&self.opener.open_data_dir(contents)?, lost),
+            (None, _) => {}
+        }
+        Ok(())
     }
 
     fn refuse(&self, refusal: Refusal) -> ServerError {
-        match (refusal.lost(), &self.log) {
-            (Some(lost), Some(log)) => mark_lost(&log.data_dir, lost),
-            (Some(lost), None) => match self.opener.open_data_dir(&self.inquiry.facts.contents) {
-                Ok(data_dir) => mark_lost(&data_dir, lost),
-                Err(error) => return error,
-            },
-            (None, _) => {}
-        }
         // The remedy may be a restore, which needs a directory without the remains of earlier starts.
         if matches!(refusal, Refusal::MemberFile(_) | Refusal::AwaitsRecovery(_))
             && self.log.is_none()

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::version;
-use etcd_consensus::{Leadership, LinearReader, ProposeError, Proposer, ReadError};
+use etcd_consensus::{Leadership, LinearReader, Node, ProposeError, Proposer, ReadError};
 use etcd_proto::internal::request::Op;
 use etcd_proto::internal::{ClusterVersion, MemberAttributes};
 use etcd_state::Reader;
@@ -18,6 +18,22 @@ use etcd_state::membership::{LEVEL, Published, auth_revision_attributes};
 const RETRY: Duration = Duration::from_millis(100);
 /// How often a follower checks whether the leader has set the cluster version.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Waits until a joining member has the data. Its publication says that it has served, after which
+/// it cannot begin again with an empty directory. Fails only when the member stops.
+pub async fn catch_up_if_joining(node: &Node, reader: &Reader) -> Result<(), ProposeError> {
+    let is_founder = node.members().iter().any(|it| it.id == node.id() && !it.name.is_empty());
+    while !is_founder && reader.members().get(node.id()).is_none() {
+        // Without a leader, the read would count as failed in the metrics.
+        let _ = node.leadership().wait_for(|now| now.leader.is_some()).await;
+        match node.linear().read_index().await {
+            Ok(()) => break,
+            Err(ReadError::Stopped) => return Err(ProposeError::Stopped),
+            Err(_) => tokio::time::sleep(RETRY).await,
+        }
+    }
+    Ok(())
+}
 
 /// Gives a converted cluster this member's auth revision, unless it has one. Call it before
 /// [`attributes`]. Fails only when the member stops.

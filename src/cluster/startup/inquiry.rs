@@ -222,8 +222,9 @@ impl<'a> Inquiry<'a> {
             }
         };
         let lists = probe::clusters(&self.sources(), self.dialer, limit, admits).await;
-        if joins {
-            lists.failures.iter().for_each(|(url, failure)| probe::log_failure(url, failure));
+        // Founders are often silent, because they start one after the other.
+        for (url, failure) in lists.failures.iter().filter(|(_, it)| joins || it.is_refusal) {
+            probe::log_failure(url, failure);
         }
         self.facts.lists = Some(lists);
     }

@@ -20,7 +20,7 @@ use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::ids::ClusterId;
 use etcd_base::types::url::Url;
 use etcd_config::Config;
-use etcd_lifecycle::{Failure, ListedCluster, Survey, Witness};
+use etcd_lifecycle::{Failure, ListedCluster, Starting, Survey, Witness};
 use etcd_net::transport::{
     Credentials, DialError, Metrics, Observed, Observer, TlsError, dial_from, http_client,
 };
@@ -118,7 +118,7 @@ pub(super) async fn first_cluster(
 }
 
 fn refusal(reason: String) -> Failure {
-    Failure { reason, is_refusal: true }
+    Failure { reason, is_refusal: true, starting: None }
 }
 
 pub(super) fn log_failure(url: &Url, failure: &Failure) {
@@ -184,13 +184,16 @@ async fn call<T: DeserializeOwned>(
     dialer: Dialer<'_>,
     limit: Duration,
 ) -> Result<(HeaderMap, T), Failure> {
-    let response = timeout(limit, fetch(url, path, body, dialer)).await.unwrap_or_else(|_| {
-        Err(Failure { reason: format!("no response within {limit:?}"), is_refusal: false })
-    });
+    let response = timeout(limit, fetch(url, path, body, dialer))
+        .await
+        .unwrap_or_else(|_| Err(Failure::silence(format!("no response within {limit:?}"))));
     let parsed = response.and_then(|response| {
         let (head, body) = response.into_parts();
         if head.status != StatusCode::OK {
-            return Err(refusal(head.status.to_string()));
+            let starting = head.headers.get(Starting::HEADER);
+            let starting = starting.and_then(|value| Starting::parse(value.to_str().ok()?));
+            let is_refusal = starting != Some(Starting::Empty);
+            return Err(Failure { reason: head.status.to_string(), is_refusal, starting });
         }
         let parsed = serde_json::from_slice(&body);
         let parsed = parsed.map_err(|error| refusal(format!("failed to unmarshal: {error}")))?;
@@ -221,7 +224,7 @@ async fn fetch(
             }
             _ => true,
         };
-        Failure { reason: error.to_string(), is_refusal }
+        Failure { reason: error.to_string(), is_refusal, starting: None }
     })?;
     let method = if body.is_some() { Method::POST } else { Method::GET };
     let request = Request::builder().method(method).uri(path).header(HOST, &url.authority);
@@ -232,11 +235,15 @@ async fn fetch(
     let is_heard = Arc::new(AtomicBool::new(url.scheme.is_tls()));
     let stream = Box::new(Observed::new(stream, Heard(Arc::clone(&is_heard))));
     let response = http_client::fetch(stream, request).await;
-    response.map_err(|reason| Failure { reason, is_refusal: is_heard.load(Ordering::Relaxed) })
+    response.map_err(|reason| Failure {
+        reason,
+        is_refusal: is_heard.load(Ordering::Relaxed),
+        starting: None,
+    })
 }
 
 /// Whether `--peer-cert-allowed-cn` or `--peer-cert-allowed-hostname` of either end has excluded the
-/// other. Then the two are no peers by the operator's word, and as in etcd the rest found without it.
+/// other. Then the two are no peers by the operator's word.
 fn is_not_allowed(error: &io::Error) -> bool {
     matches!(
         error.get_ref().and_then(|cause| cause.downcast_ref()),

@@ -23,7 +23,9 @@ use etcd_base::types::history::{History, HistoryId, Lineage};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::opaque::Opaque;
-use etcd_lifecycle::{Beginning, Caller, Conflict, Exclusion, HistoryRecord, Roster, Witness};
+use etcd_lifecycle::{
+    Beginning, Caller, Conflict, Exclusion, HistoryRecord, Roster, Witness, supersedes,
+};
 use etcd_state::Reader;
 use etcd_storage::history_file::HistoryFile;
 
@@ -125,9 +127,22 @@ impl HistoryGuard {
         }
     }
 
-    /// Notes that the store is about to take entries or a snapshot from the caller.
-    pub(super) fn follow(&self, from: MemberId, metadata: &MetadataMap) {
-        self.fill(caller(from, metadata).history());
+    /// The newest store that this member knows of `member`.
+    pub(super) fn incarnation_of(&self, member: MemberId) -> Option<u64> {
+        self.0.kept.lock().record.lineage.incarnations.get(&member).copied()
+    }
+
+    /// Notes that the store is about to take entries or a snapshot from the caller. Fails while the
+    /// caller would hold this store to the acknowledgements of a former one.
+    pub(super) fn follow(&self, from: MemberId, metadata: &MetadataMap) -> Result<(), Status> {
+        let leader = caller(from, metadata);
+        let own = self.0.member;
+        let known = leader.store.as_ref().and_then(|store| store.lineage.incarnations.get(&own));
+        if self.incarnation_of(own).zip(known).is_some_and(|(new, old)| supersedes(new, *old)) {
+            return Err(Status::unavailable("the leader has not heard of this member's new store"));
+        }
+        self.fill(leader.history());
+        Ok(())
     }
 
     /// Notes that this member leads.

@@ -12,28 +12,39 @@ use parking_lot::Mutex;
 
 use crate::raft::types::{TypeConfig, position};
 use etcd_base::types::ids::MemberId;
+use etcd_lifecycle::supersedes;
 
 /// The highest 1-based index that each follower has acknowledged to this leader in its current
 /// term.
 #[derive(Default)]
-pub(super) struct Acknowledged(Mutex<(u64, HashMap<MemberId, u64>)>);
+pub(super) struct Acknowledged(Mutex<HashMap<MemberId, Follower>>);
+
+#[derive(Default)]
+struct Follower {
+    incarnation: Option<u64>,
+    term: u64,
+    entry: u64,
+}
 
 impl Acknowledged {
-    /// The highest index that `member` has acknowledged in `term`; 0 if none.
-    pub(super) fn get(&self, term: u64, member: MemberId) -> u64 {
-        let (current, entries) = &*self.0.lock();
-        entries.get(&member).copied().filter(|_| *current == term).unwrap_or_default()
+    /// The highest index that `member` has acknowledged in `term`; 0 if none. The acknowledgements
+    /// of a store that `incarnation` supersedes are dropped.
+    pub(super) fn get(&self, term: u64, member: MemberId, incarnation: Option<u64>) -> u64 {
+        let mut followers = self.0.lock();
+        let follower = followers.entry(member).or_default();
+        if incarnation.zip(follower.incarnation).is_some_and(|(new, old)| supersedes(new, old)) {
+            *follower = Follower::default();
+        }
+        follower.incarnation = follower.incarnation.or(incarnation);
+        if follower.term == term { follower.entry } else { 0 }
     }
 
     pub(super) fn record(&self, term: u64, member: MemberId, entry: u64) {
-        let (current, entries) = &mut *self.0.lock();
-        if term > *current {
-            *current = term;
-            entries.clear();
-        }
-        if term == *current {
-            let newest = entries.entry(member).or_default();
-            *newest = entry.max(*newest);
+        let mut followers = self.0.lock();
+        let follower = followers.entry(member).or_default();
+        if (term, entry) > (follower.term, follower.entry) {
+            follower.term = term;
+            follower.entry = entry;
         }
     }
 }
@@ -64,10 +75,19 @@ mod tests {
         let member = MemberId(7);
         acknowledged.record(2, member, 10);
         acknowledged.record(2, member, 9);
-        assert_eq!([2, 3].map(|term| acknowledged.get(term, member)), [10, 0]);
+        assert_eq!([2, 3].map(|term| acknowledged.get(term, member, None)), [10, 0]);
         acknowledged.record(3, member, 4);
         acknowledged.record(2, member, 11);
-        assert_eq!([2, 3].map(|term| acknowledged.get(term, member)), [0, 4]);
+        assert_eq!([2, 3].map(|term| acknowledged.get(term, member, None)), [0, 4]);
+    }
+
+    #[test]
+    fn only_a_store_that_supersedes_the_former_one_is_free_of_its_acknowledgements() {
+        let acknowledged = Acknowledged::default();
+        let member = MemberId(7);
+        acknowledged.record(2, member, 10);
+        let stores = [5, 6, 5 + (1 << 48)];
+        assert_eq!(stores.map(|store| acknowledged.get(2, member, Some(store))), [10, 10, 0]);
     }
 
     #[test]

@@ -227,7 +227,7 @@ impl PeerClient {
 
     /// Records the index that the follower acknowledges in `term`. A follower that has lost
     /// `acknowledged` entries is reported as unreachable: it must not count towards a quorum, and
-    /// openraft must not see a log shrink.
+    /// openraft would let it catch up.
     fn check_appended(
         &self,
         response: AppendResult<TypeConfig>,
@@ -274,9 +274,11 @@ impl PeerClient {
         let began = Arc::new(OnceLock::new());
         let first = Arc::clone(&began);
         let all = Arc::clone(&self.network.acknowledged);
+        let history = self.network.links.history().cloned();
         let requests = input.map(move |request| {
             let term = request.vote.leader_id.term;
-            let (_, acknowledged) = *first.get_or_init(|| (term, all.get(term, target)));
+            let store = || history.as_ref()?.incarnation_of(target);
+            let (_, acknowledged) = *first.get_or_init(|| (term, all.get(term, target, store())));
             outgoing(&shared, target, &request, acknowledged)
         });
         let call = client.append(requests);
@@ -336,7 +338,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let client = self.client()?;
         let target = self.target();
         let term = request.vote.leader_id.term;
-        let acknowledged = self.network.acknowledged.get(term, target);
+        let store = self.network.links.history().and_then(|it| it.incarnation_of(target));
+        let acknowledged = self.network.acknowledged.get(term, target, store);
         let request = outgoing(&self.network.shared, target, &request, acknowledged);
         let mut lineage = MetadataMap::new();
         if let Some(history) = self.network.links.history() {

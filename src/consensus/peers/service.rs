@@ -200,7 +200,7 @@ impl Raft for PeerService {
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let from = self.admit(&request)?;
-        self.history.follow(from, request.metadata());
+        self.history.follow(from, request.metadata())?;
         let metrics = self.shared.metrics.peers.clone();
         let traffic = metrics.traffic(from);
         let inbound = traffic.clone();
@@ -298,7 +298,7 @@ impl Raft for PeerService {
         request: Request<Streaming<SnapshotPiece>>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let from = self.admit(&request)?;
-        self.history.follow(from, request.metadata());
+        self.history.follow(from, request.metadata())?;
         let (responses, sent) = mpsc::channel(1);
         let snapshots = self.snapshots.clone();
         let chunks = request.into_inner();

@@ -197,6 +197,8 @@ pub(crate) fn core_config(settings: &Settings) -> Result<Config, ConsensusError>
         max_in_snapshot_log_to_keep: catchup,
         // openraft must never purge by itself, since it does not know about snapshots being sent.
         purge_batch_size: u64::MAX / 2,
+        // `log_reversion.rs` lets openraft see a log shrink only for a store that may begin anew.
+        allow_log_reversion: Some(true),
         ..Config::default()
     };
     config.validate().map_err(|error| ConsensusError::Timers(error.to_string()))

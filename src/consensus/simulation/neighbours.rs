@@ -64,7 +64,7 @@ impl Neighbours {
         let urls = self.reached.iter().map(|(url, _)| url.clone());
         let failure = |url: &Url| {
             let reason = format!("{url} does not respond");
-            (url.clone(), Failure { reason, is_refusal: false })
+            (url.clone(), Failure::silence(reason))
         };
         let failures = self.silent.iter().map(failure).collect();
         Survey { views: urls.zip(responses).collect(), failures }

@@ -63,7 +63,7 @@ fn all_contents() -> Vec<Contents> {
 
 /// What members 2 and 3 may say, if they respond.
 fn all_surveys() -> Vec<Survey<Standing>> {
-    let silence = Failure { reason: "silence".to_owned(), is_refusal: false };
+    let silence = Failure::silence("silence".to_owned());
     let mut all = vec![Survey { views: Vec::new(), failures: vec![(url(2), silence)] }];
     for lineage in ["blank", "7 1=a", "7 1=f", "6 1=e"] {
         for (has_quorum, last) in [(false, 2), (true, 2), (true, 3)] {
@@ -164,7 +164,9 @@ fn is_safe(facts: &Facts, step: &Step) -> bool {
     let is_copy = facts.is_relocated && !is_called;
     match step {
         Step::Bootstrap { .. } => {
-            facts.contents == Contents::EMPTY
+            // A stored refusal ends only once both other members have responded.
+            let is_cleared = !facts.contents.holds_data() && others.clone().count() == 2;
+            (facts.contents == Contents::EMPTY || facts.contents.lost().is_some() && is_cleared)
                 && facts.remembered().is_none()
                 && record.is_none_or(|record| record.history.is_none())
                 && others.all(|other| !other.listed().exists())

@@ -151,13 +151,17 @@ impl World {
             // Otherwise a restart finds its store, asks nobody, and changes nothing.
             let may_mend = is_pods || self.setup == Setup::AutoRejoin;
             if grain == Grain::Fine && (!machine.runs || may_mend) {
-                events.extend(others.subsets().map(|reached| Event::Start(index, reached)));
+                let groups = self.responding(self.all().without(index)).subsets();
+                events.extend(groups.map(|reached| Event::Start(index, reached)));
             }
             if grain == Grain::Coarse && machine.runs && may_mend {
                 events.push(Event::Start(index, others));
             }
             if grain == Grain::Fine && machine.runs {
                 self.add_events_of_member(index, &mut events);
+            }
+            if machine.disk == Disk::Empty(None) && self.converting() != Group(0) {
+                events.push(Event::Start(index, self.converting()));
             }
             if !machine.runs && is_pods {
                 events.push(Event::StartWithoutApi(index));
@@ -172,8 +176,7 @@ impl World {
         }
         events.extend(self.in_flight.as_ref().map(|_| Event::Deliver));
         if !self.keeps_write() {
-            let is_go = |index: &usize| matches!(self.machines[*index].disk, Disk::Go(..));
-            let go = Group::of(self.all().iter().filter(is_go));
+            let go = self.converting();
             events.extend(go.subsets().filter(|group| group.0 != 0).map(Event::GoWrite));
         }
         if (self.config_map.replicas as usize) < self.machines.len() {

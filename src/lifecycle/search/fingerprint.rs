@@ -7,6 +7,7 @@ use super::entries::Entries;
 use super::properties::Exception;
 use super::world::{Disk, Line, Log, MAX_MACHINES, Machine, Setup, World, machine_of, member_id};
 use crate::Recovery;
+use crate::incarnation::GENERATION;
 use etcd_base::types::history::{History, Lineage};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
@@ -127,6 +128,11 @@ impl Writer {
         self.number(number.map(|number| number | kind << 32));
     }
 
+    fn incarnation(&mut self, incarnation: Option<u64>) {
+        self.number_of_kind(3, incarnation.map(|it| it % GENERATION));
+        self.bytes.extend(incarnation.map(|it| (it / GENERATION) as u8));
+    }
+
     fn index(&mut self, machine: usize) {
         self.bytes.push(self.order.iter().position(|it| *it == machine).unwrap() as u8);
     }
@@ -186,7 +192,7 @@ impl Writer {
         self.members(log.seats.iter().flatten().map(|seat| seat.id), |out, id| {
             let seat = log.seat(id).unwrap();
             out.bytes.push(seat.is_learner.into());
-            out.number_of_kind(3, seat.publisher);
+            out.incarnation(seat.publisher);
         });
         self.members(log.removed.iter().copied(), |_, _| ());
     }
@@ -195,7 +201,7 @@ impl Writer {
         self.bytes.push((lineage.history == History::Blank).into());
         self.number(lineage.history.id().map(|id| id.0));
         self.members(lineage.incarnations.keys().copied(), |out, id| {
-            out.number_of_kind(3, Some(lineage.incarnations[&id]));
+            out.incarnation(Some(lineage.incarnations[&id]));
         });
         match origin {
             None => self.bytes.push(0),

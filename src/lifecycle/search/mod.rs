@@ -14,6 +14,7 @@
 //! | `raft.rs` | calls, elections and writes |
 //! | `comparing.rs` | members that differ, and second processes |
 //! | `properties.rs` | what must hold, and the named exceptions |
+//! | `refusals.rs` | machines that wait, and what a refusal must protect |
 //! | `way_back.rs` | the advised commands |
 //! | `fingerprint.rs` | which states count as the same |
 
@@ -24,6 +25,7 @@ mod fingerprint;
 mod pods;
 mod properties;
 mod raft;
+mod refusals;
 mod starts;
 mod tests;
 mod way_back;

@@ -35,6 +35,8 @@ pub(super) enum Violation {
     LeftHistory,
     /// A member is refused, marked or set aside, although nothing has happened to it.
     FalseVerdict,
+    /// A member without data stays refused while all machines are up, and that protects nothing.
+    NeedlessRefusal,
     /// The advised commands do not lead to a healthy cluster.
     NoWayBack,
     EndlessStart,

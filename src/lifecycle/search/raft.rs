@@ -52,7 +52,11 @@ impl World {
             has_removed_caller: log.removed.contains(&caller.member),
             is_alone: log.seats.iter().flatten().count() == 1,
         };
-        record.conflict_with(caller, roster)
+        let is_lifted = |conflict: &Conflict| {
+            self.bug == Some(Bug::ServedMemberBeginsAnew)
+                && matches!(conflict, Conflict::LostData(_) | Conflict::Suspected(_))
+        };
+        record.conflict_with(caller, roster).filter(|conflict| !is_lifted(conflict))
     }
 
     pub(super) fn deliver(&mut self, caller: &Caller, to: usize) -> Checked<bool> {
@@ -194,7 +198,7 @@ impl World {
         // The first pod bootstraps only once the others have said that they are empty.
         for machine in group.iter().chain(group.iter().take(1)) {
             if !self.machines[machine].runs {
-                self.start(machine, up(self))?;
+                self.start(machine, self.responding(group))?;
             }
         }
         self.follow_secret(group)?;

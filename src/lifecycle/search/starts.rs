@@ -8,7 +8,7 @@ use super::world::{
 use crate::{
     Beginning, Contents, Damage, Entry, Facts, Failure, Flags, HistoryRecord, Initial, JoinError,
     ListedCluster, ListedMember, Obstacle, OpenStore, Remains, Remembered, Repair, RestoreProgress,
-    Source, Standing, Step, Store, Survey, Witness, decide, diagnose,
+    Source, Standing, Starting, Step, Store, Survey, Witness, decide, diagnose,
 };
 use etcd_base::types::history::{History, HistoryId};
 use etcd_base::types::identity::Identity;
@@ -100,11 +100,15 @@ impl World {
         known.without(machine)
     }
 
-    fn survey<T>(known: Group, reached: Group, view: impl Fn(usize) -> T) -> Survey<T> {
-        let silence = || Failure { reason: String::new(), is_refusal: false };
+    fn survey<T>(&self, known: Group, reached: Group, view: impl Fn(usize) -> T) -> Survey<T> {
+        let responding = Group(known.0 & reached.0 & self.running().0);
+        let failure = |machine: usize| {
+            let starting = self.starting(machine, reached);
+            (url(machine), Failure { starting, ..Failure::silence(String::new()) })
+        };
         Survey {
-            views: Group(known.0 & reached.0).iter().map(|it| (url(it), view(it))).collect(),
-            failures: Group(known.0 & !reached.0).iter().map(|it| (url(it), silence())).collect(),
+            views: responding.iter().map(|it| (url(it), view(it))).collect(),
+            failures: Group(known.0 & !responding.0).iter().map(failure).collect(),
         }
     }
 
@@ -127,11 +131,10 @@ impl World {
 
     /// The known members pass on the addresses of the rest.
     pub(super) fn standings(&self, known: Group, reached: Group) -> Survey<Standing> {
-        let seats = Group(known.0 & reached.0).iter().flat_map(|it| self.store(it).log.seats);
+        let running = Group(reached.0 & self.running().0);
+        let seats = Group(known.0 & running.0).iter().flat_map(|it| self.store(it).log.seats);
         let listed = Group::of(seats.flatten().map(|seat| machine_of(seat.id)));
-        Self::survey(Group(known.0 | listed.0 & reached.0), reached, |it| {
-            self.standing(it, reached)
-        })
+        self.survey(Group(known.0 | listed.0 & running.0), reached, |it| self.standing(it, running))
     }
 
     fn list(&self, machine: usize) -> ListedCluster {
@@ -201,15 +204,20 @@ impl World {
                 let members = if surveys { listed(log) } else { Vec::new() };
                 facts.open = Some(OpenStore { identity, is_log_empty: log.position == 0, members });
                 let term = u64::from(self.bug == Some(Bug::SurvivorIsNotCompared));
-                facts.last_entry = Some((term, log.position));
+                // A filled store has a founder's position here, and a real one is beyond that.
+                let is_filled = facts.pod.is_none() && log.line.is_some();
+                facts.last_entry = Some((term, log.position + u64::from(is_filled)));
             }
             Step::ReadInitialCluster if facts.flags.joins => facts.initial = Some(Initial::Joiner),
             Step::ReadInitialCluster => {
                 facts.initial =
                     Some(Initial::Founder(founder(machine, self.initial_size(machine))));
             }
+            Step::ListMembers if self.bug == Some(Bug::ServedMemberBeginsAnew) => {
+                facts.lists = Some(self.survey(known, Group(0), |it| self.list(it)));
+            }
             Step::ListMembers => {
-                facts.lists = Some(Self::survey(known, reached, |it| self.list(it)))
+                facts.lists = Some(self.survey(known, reached, |it| self.list(it)))
             }
             Step::MatchUrls(_) => facts.matched = Some(Err(JoinError::Empty)),
             Step::SurveyStandings => facts.standings = Some(self.standings(known, reached)),
@@ -231,7 +239,7 @@ impl World {
         match step {
             Step::Resume(_) => self.run(machine, facts, None, false)?,
             Step::ForceNew => {
-                self.check_force(machine, reached)?;
+                self.check_force(machine, Group(reached.0 & self.running().0))?;
                 self.run(machine, facts, None, true)?;
             }
             Step::Bootstrap { identity, witness } => {
@@ -247,12 +255,11 @@ impl World {
                 self.begin_store(Identity { member: *member, cluster: cluster.id }, log, reached);
                 self.run(machine, facts, cluster.witness.as_ref(), false)?;
             }
-            Step::Refuse(refusal) => {
-                if let Some(lost) = refusal.lost() {
+            Step::Refuse(_) | Step::Wait(_) => {
+                if let Some(lost) = step.lost() {
                     self.mark_lost(machine, lost)?;
                 }
             }
-            Step::Wait(_) => {}
             other => return self.change_facts(machine, other).map(|()| false),
         }
         Ok(true)
@@ -278,10 +285,17 @@ impl World {
     /// A store that has begun under these IDs before keeps its record.
     fn begin_store(&mut self, identity: Identity, log: Log, reached: Group) {
         let index = machine_of(identity.member);
-        let has_data = |other: usize| {
-            let other = self.store(other);
-            other.record.identity.cluster == identity.cluster && other.log.has_data()
+        let has_data = |other: usize| match &self.machines[other].disk {
+            Disk::Store(it) => it.record.identity.cluster == identity.cluster && it.log.has_data(),
+            disk => disk.log().is_some(),
         };
+        // A member that hears of its former store has to reckon with the data of every machine.
+        let has_met = |other: usize| {
+            self.store(other).record.lineage.incarnations.contains_key(&identity.member)
+        };
+        let had_store = self.contents(index).lost() == Some(identity)
+            || Group(reached.0 & self.running().0).iter().any(has_met);
+        let reached = if had_store { self.all() } else { reached };
         let machine = &self.machines[index];
         let is_hidden = machine.has_failed_start && machine.spare.is_some();
         let is_recorded = machine.file.is_some() || self.config_map.history.is_some();

@@ -117,6 +117,54 @@ fn after(mut world: World, events: &[Event]) -> World {
 }
 
 #[test]
+fn each_refusal_of_an_empty_member_prevents_a_loss() {
+    let met = [Event::Start(2, Group(0)), Event::Start(0, Group(0)), Event::Call(0, 2)];
+    let write = Event::Gather(Group(0b011), Proposal::Write);
+    let unwitnessed = after(after(World::new(Setup::Flags, 3), &met), &[write]);
+    let lagging = after(World::new(Setup::Flags, 3), &[gather(0b111), write]);
+    let converting = after(World::of_go_etcd(Setup::Flags, 3), &[strike(Accident::Wipe, 0)]);
+    for (lifted, first, loss) in [
+        (Bug::ServedMemberBeginsAnew, lagging, Violation::LostWrite),
+        (Bug::SilenceCountsAsEmpty, unwitnessed, Violation::Empty),
+        (Bug::ConversionCountsAsSilence, converting, Violation::Empty),
+    ] {
+        let short = Bounds { max_steps: 3, ..bounds(Grain::Coarse, first.accidents.len() + 1) };
+        assert_eq!(search(first.clone(), short).failure, None);
+        let failure = search(World { bug: Some(lifted), ..first }, short).failure;
+        assert_eq!(failure.map(|(violation, _)| violation), Some(loss), "{lifted:?}");
+    }
+}
+
+#[test]
+fn members_that_are_reset_one_by_one_form_a_new_cluster() {
+    for count in 2..=5 {
+        let mut world = World::new(Setup::Flags, count);
+        let all = gather(world.all().0);
+        world.grow();
+        for machine in 1..count {
+            world = after(world, &[strike(Accident::Wipe, machine), all]);
+            assert!(!world.machines[machine].runs);
+        }
+        let emptied = after(world, &[strike(Accident::Wipe, 0)]);
+        let reset = after(emptied.clone(), &[all]);
+        assert_eq!(reset.quorum_of(0, reset.running()), Some(reset.all()));
+        if count > 2 {
+            let stuck = World { bug: Some(Bug::RefusalOutlastsData), ..emptied };
+            assert_eq!(stuck.find_way_back(), Err(Violation::NeedlessRefusal));
+        }
+    }
+}
+
+#[test]
+fn a_founder_that_is_emptied_before_any_quorum_joins_once_the_others_have_one() {
+    let story = [gather(0b00011), strike(Accident::Wipe, 1), gather(0b00111)];
+    let waiting = after(World::new(Setup::Flags, 5), &story);
+    assert!(!waiting.machines[1].runs, "the silent machines may have made a quorum with it");
+    let joined = after(waiting, &[gather(0b01111), gather(0b01111)]);
+    assert_eq!(joined.quorum_of(1, joined.running()), Some(Group(0b01111)));
+}
+
+#[test]
 fn a_wiped_founder_that_has_reached_a_forced_member_makes_no_quorum_with_a_converted_one() {
     let forced_once = [
         Event::Gather(Group(0b011), Proposal::Write),

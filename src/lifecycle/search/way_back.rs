@@ -13,13 +13,16 @@ impl World {
     pub(super) fn find_way_back(mut self) -> Checked {
         self.in_flight = None;
         self.config_map.replicas = self.machines.len() as u32;
-        for _ in 0..MAX_ROUNDS {
+        for round in 0..MAX_ROUNDS {
             self.follow_record(self.all())?;
             self.release.requests_new_cas = self.newest_cas().is_none();
             self.start_all();
             self.follow_secret(self.all())?;
             let elected = self.elect_anyone();
             self.compare(self.all())?;
+            if round == 0 {
+                self.check_refusals()?;
+            }
             match elected {
                 Some((leader, _))
                     if self.setup == Setup::Pods && self.config_map.history.is_none() =>
@@ -66,10 +69,10 @@ impl World {
     }
 
     /// The first pod bootstraps only once the others have said that they are empty.
-    fn start_all(&mut self) {
+    pub(super) fn start_all(&mut self) {
         for machine in self.all().iter().chain(self.all().iter()) {
             if !self.machines[machine].runs {
-                let _ = self.start(machine, self.running());
+                let _ = self.start(machine, self.responding(self.all()));
             }
         }
         for from in self.all().iter() {
@@ -82,7 +85,7 @@ impl World {
     }
 
     /// The leader with the most followers, and its quorum.
-    fn elect_anyone(&mut self) -> Option<(usize, Group)> {
+    pub(super) fn elect_anyone(&mut self) -> Option<(usize, Group)> {
         let mut groups: Vec<Group> = self.running().subsets().collect();
         groups.sort_by_key(|group| std::cmp::Reverse(group.iter().count()));
         for group in groups {

@@ -24,7 +24,7 @@ pub(super) enum Setup {
     Pods,
 }
 
-/// A rule of an earlier release that the search must find fault with.
+/// A rule of an earlier release, or a lifted refusal, that the search must find fault with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bug {
     ConversionForgetsWhoServed,
@@ -40,6 +40,10 @@ pub(super) enum Bug {
     EmptyRecordConfirms,
     RestoreWaitsForNobody,
     FirstCopyRefills,
+    RefusalOutlastsData,
+    ServedMemberBeginsAnew,
+    SilenceCountsAsEmpty,
+    ConversionCountsAsSilence,
 }
 
 /// A set of machines.

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 
 use etcd::certs::Purpose;
 
-use super::{OTHER_HISTORY, exits_with, logs, restore, save_snapshot};
+use super::{OTHER_HISTORY, exits_with, logs, restore, save_snapshot, write};
 use crate::support::cluster::requests::{get, put};
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::pki::{Pki, valid};
@@ -95,9 +95,16 @@ async fn a_late_founder_takes_part_once_and_its_refusal_outlasts_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_refuses_the_probe_holds_up_a_founding() {
-    for response in ["HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n\r\n", "garbage\r\n"]
-    {
+async fn only_a_peer_that_says_it_has_data_holds_up_a_founding() {
+    let unavailable = "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n";
+    for (response, outcome) in [
+        (format!("{unavailable}\r\n"), "starting local member"),
+        ("garbage\r\n".to_owned(), "starting local member"),
+        (
+            format!("{unavailable}x-etcd-rs-starting: data\r\n\r\n"),
+            "has data and is still starting",
+        ),
+    ] {
         let mut cluster = Cluster::found(Plan::of(1));
         let peer = address::listener();
         let other = format!("other=http://{}", peer.local_addr().unwrap());
@@ -105,14 +112,14 @@ async fn a_peer_that_refuses_the_probe_holds_up_a_founding() {
             vec![format!("--initial-cluster={},{other}", cluster.entries([0]))];
         cluster.launch(0);
         peer.set_nonblocking(true).unwrap();
-        eventually("the member to wait", || {
+        eventually(outcome, || {
             if let Ok((mut connection, _)) = peer.accept() {
                 // The member may have given up on this connection, and makes another.
                 let _ = connection
                     .read(&mut [0; 1024])
                     .and_then(|_| connection.write(response.as_bytes()));
             }
-            cluster.members[0].output().into_iter().find(|line| line.contains("a peer refuses"))
+            cluster.members[0].output().into_iter().find(|line| line.contains(outcome))
         });
         drop(peer);
         logs(&cluster, 0, "starting local member");
@@ -120,22 +127,21 @@ async fn a_peer_that_refuses_the_probe_holds_up_a_founding() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_founder_waits_for_a_peer_that_distrusts_it_but_not_for_one_that_is_not_allowed() {
+async fn founders_form_a_cluster_beside_one_with_a_wrong_certificate_which_joins_later() {
     let mut cluster = Cluster::found(Plan::of(3).with_mutual_tls());
-    cluster.launch_with(2, &["--peer-cert-allowed-cn=nobody"]);
-    logs(&cluster, 2, "now serving peer/client/metrics");
-    (0..2).for_each(|member| cluster.launch(member));
-    cluster.wait_ready(0).await;
-
-    cluster.kill(2);
-    cluster.members[2].wipe();
     let stranger = Pki::new();
     stranger.issue("peer", Purpose::Peer, &[&address::host().to_string()], valid());
     let flags = [("cert", "peer.crt"), ("key", "peer.key")]
         .map(|(flag, file)| format!("--peer-{flag}-file={}", stranger.file(file).display()));
     cluster.launch_with(2, &flags.each_ref().map(String::as_str));
-    logs(&cluster, 2, "a peer refuses");
-    assert!(!cluster.members[2].data().join("member/wal").exists());
+    logs(&cluster, 2, "now serving peer/client/metrics");
+    (0..2).for_each(|member| cluster.launch(member));
+    cluster.wait_ready(0).await;
+    write(&cluster, 0, "k").await;
+
+    cluster.kill(2);
+    cluster.restart(2).await;
+    assert!(cluster.has_key(2, "k").await);
 }
 
 /// Each member is restored while the others still run, with the IDs that it had.

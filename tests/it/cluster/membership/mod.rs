@@ -7,6 +7,7 @@ mod damage;
 mod differences;
 mod foreign_clusters;
 mod forgotten_force;
+mod former_stores;
 mod growing;
 mod histories;
 mod joins;

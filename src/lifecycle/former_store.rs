@@ -1,0 +1,126 @@
+//! Whether a member whose store is gone may begin a new one under the same ID.
+//!
+//! A member that has served never may while its cluster lives: it would catch up through old
+//! memberships in which it votes. Any other member may, once the other voters show that no vote and
+//! no entry depends on the former store. A stored refusal ends by the same rule.
+
+use std::ops::ControlFlow::Continue;
+
+use super::decide::{Rule, known};
+use super::facts::Facts;
+use super::incarnation::supersedes;
+use super::peers::{ListedMember, Standing, Starting, Survey};
+use super::record::Witness;
+use super::refusal::{JoinError, Refusal};
+use super::step::{Step, Wait};
+use etcd_base::types::history::History;
+use etcd_base::types::identity::Identity;
+
+/// What the other members say of a former store.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Dispensable,
+    /// The member has served, or no other member can be asked.
+    Refused,
+    Undecided(Wait),
+}
+
+/// Passes a step that begins a store, unless the member had another one that may still count.
+pub(super) fn guard(facts: &Facts, mut step: Step) -> Rule<Step> {
+    let (identity, witness, refusal) = match &mut step {
+        Step::Bootstrap { identity, witness } => {
+            (*identity, witness, Refusal::AlreadyBootstrapped(*identity))
+        }
+        Step::Join { member, cluster, .. } => {
+            let identity = Identity { member: *member, cluster: cluster.id };
+            (identity, &mut cluster.witness, JoinError::LostData(identity).into())
+        }
+        _ => return Continue(step),
+    };
+    let former = former_incarnation(facts, identity, witness.as_ref());
+    if former.is_none() && facts.contents.lost() != Some(identity) {
+        return Continue(step);
+    }
+    // `HistoryRecord::at_start` derives the new incarnation from the witness.
+    if let Some((witness, former)) = witness.as_mut().zip(former) {
+        witness.lineage.incarnations.insert(identity.member, former);
+    }
+    Continue(match judge(facts, identity)? {
+        Verdict::Dispensable => step,
+        Verdict::Refused => Step::Refuse(refusal),
+        Verdict::Undecided(wait) => Step::Wait(wait),
+    })
+}
+
+/// The newest incarnation of another store that a member knows under this ID.
+fn former_incarnation(facts: &Facts, own: Identity, witness: Option<&Witness>) -> Option<u64> {
+    let lists = facts.lists.iter().flat_map(|lists| &lists.views);
+    let listed = lists.filter(|(_, it)| it.id == own.cluster).flat_map(|(_, it)| &it.witness);
+    let standings = facts.standings.iter().flat_map(|survey| fellows(survey, own));
+    let lineages = witness.into_iter().chain(listed).map(|witness| &witness.lineage);
+    let newest = lineages
+        .chain(standings.map(|standing| &standing.lineage))
+        .filter_map(|lineage| lineage.incarnations.get(&own.member).copied())
+        .reduce(|kept, other| if supersedes(other, kept) { other } else { kept })?;
+    let store = facts.contents.store().filter(|store| store.identity == own && !store.is_lost);
+    let present = store.and_then(|store| store.lineage.incarnations.get(&own.member));
+    (present != Some(&newest)).then_some(newest)
+}
+
+pub(super) fn judge(facts: &Facts, own: Identity) -> Rule<Verdict> {
+    let survey = known(facts.standings.as_ref(), Step::SurveyStandings)?;
+    let fellows = fellows(survey, own);
+    let is_excluded = facts.contents.store().is_some_and(|store| store.exclusion.is_some());
+    let objects = |it: &Standing| it.member == own.member.0 || it.has_served(own.member);
+    if is_excluded || heard(survey).next().is_none() || fellows.clone().any(objects) {
+        return Continue(Verdict::Refused);
+    }
+    // A member that reports a quorum has applied every committed entry.
+    let current = fellows.clone().filter(|it| it.has_quorum);
+    let has_majority = |view: &Standing| {
+        let history = view.lineage.history;
+        let is_current =
+            |id| current.clone().any(|it| it.member == id && it.lineage.history == history);
+        view.has_majority_without(own.member, is_current)
+    };
+    // The new store votes for no empty log, so a single member with data is the next leader.
+    let mut holders = fellows.filter(|it| it.lineage.history != History::Blank && it.is_voter());
+    let has_one_log = holders.next().is_none_or(|one| holders.all(|it| it.member == one.member));
+    let silent = silent(survey, own);
+    if current.clone().any(has_majority) || silent.is_empty() && has_one_log {
+        return Continue(Verdict::Dispensable);
+    }
+    Continue(Verdict::Undecided(Wait::FormerStore { identity: own, silent }))
+}
+
+fn fellows(survey: &Survey<Standing>, own: Identity) -> impl Iterator<Item = &Standing> + Clone {
+    survey.views.iter().map(|(_, it)| it).filter(move |it| it.cluster == own.cluster.0)
+}
+
+/// The peer URLs at which a member has said what it holds.
+fn heard(survey: &Survey<Standing>) -> impl Iterator<Item = String> {
+    let empty = survey.failures.iter().filter(|(_, it)| it.starting == Some(Starting::Empty));
+    let running = survey.views.iter().map(|(url, _)| url);
+    running.chain(empty.map(|(url, _)| url)).map(ToString::to_string)
+}
+
+/// The peer URLs of the other voters that have not said what they hold.
+fn silent(survey: &Survey<Standing>, own: Identity) -> Vec<String> {
+    let heard: Vec<String> = heard(survey).collect();
+    let is_silent = |member: &&ListedMember| {
+        member.id != own.member.0
+            && !member.is_learner
+            && fellows(survey, own).all(|it| it.member != member.id)
+            && !member.peer_urls.iter().any(|url| heard.contains(url))
+    };
+    let listed = fellows(survey, own).flat_map(|standing| &standing.members);
+    let mut urls: Vec<String> = if listed.clone().any(|member| member.id == own.member.0) {
+        listed.filter(is_silent).flat_map(|member| member.peer_urls.clone()).collect()
+    } else {
+        let failed = survey.failures.iter().map(|(url, _)| url.to_string());
+        failed.filter(|url| !heard.contains(url)).collect()
+    };
+    urls.sort_unstable();
+    urls.dedup();
+    urls
+}

@@ -1,0 +1,71 @@
+//! Machines whose start waits or is refused, and what such a refusal must protect.
+
+use super::properties::{Checked, Violation};
+use super::world::{Bug, Disk, Group, World};
+use crate::Starting;
+use etcd_base::types::ids::MemberId;
+
+/// A member may learn of its former store in one round, and see the others' quorum in the next.
+const RESTARTS: usize = 2;
+
+impl World {
+    /// The machines that would convert their directory.
+    pub(super) fn converting(&self) -> Group {
+        Group::of(self.all().iter().filter(|it| matches!(self.machines[*it].disk, Disk::Go(..))))
+    }
+
+    /// The member that a machine without data is refused as.
+    fn refused(&self, machine: usize) -> Option<MemberId> {
+        let lost = match &self.machines[machine].disk {
+            Disk::Empty(lost) => (*lost)?,
+            Disk::Store(store) if store.record.lost => store.record.identity,
+            _ => return None,
+        };
+        self.facts(machine).has_nothing().then_some(lost.member)
+    }
+
+    /// The machines of `up` that run, or wait without data.
+    pub(super) fn responding(&self, up: Group) -> Group {
+        Group::of(up.iter().filter(|it| self.machines[*it].runs || self.refused(*it).is_some()))
+    }
+
+    /// What a start hears from a machine that gives it no member list.
+    pub(super) fn starting(&self, machine: usize, reached: Group) -> Option<Starting> {
+        match self.bug {
+            Some(Bug::SilenceCountsAsEmpty) => Some(Starting::Empty),
+            Some(Bug::RefusalOutlastsData | Bug::ConversionCountsAsSilence) => None,
+            _ if !reached.has(machine) => None,
+            _ if self.converting().has(machine) => Some(Starting::WithData),
+            _ => Some(Starting::Empty),
+        }
+    }
+
+    /// With all machines up, a member without data is refused only while another disk has a history
+    /// that it has served in or was removed from, or has data that it cannot ask about.
+    pub(super) fn check_refusals(&self) -> Checked {
+        if !self.has_needless_refusal() {
+            return Ok(());
+        }
+        let mut later = self.clone();
+        for _ in 0..RESTARTS {
+            later.start_all();
+            later.elect_anyone();
+        }
+        if later.has_needless_refusal() { Err(Violation::NeedlessRefusal) } else { Ok(()) }
+    }
+
+    fn has_needless_refusal(&self) -> bool {
+        let mut refused = self.all().iter().filter_map(|machine| self.refused(machine));
+        refused.any(|member| !self.all().iter().any(|other| self.is_protected_from(other, member)))
+    }
+
+    fn is_protected_from(&self, machine: usize, member: MemberId) -> bool {
+        if !self.machines[machine].runs {
+            return !self.facts(machine).has_nothing();
+        }
+        let store = self.store(machine);
+        store.log.has_published(member)
+            || store.log.removed.contains(&member)
+            || store.record.origin.as_ref().is_some_and(|origin| origin.has_served(member))
+    }
+}

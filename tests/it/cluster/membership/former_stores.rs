@@ -1,0 +1,85 @@
+//! An emptied member begins a new store under its ID once nothing depends on the former one.
+
+use super::{NO_RECONFIG_CHECK, exits_with, has_not_logged, logs, write};
+use crate::support::cluster::requests::put;
+use crate::support::cluster::{Cluster, Plan};
+
+const RAFT_RUNS: &str = "now serving peer/client/metrics";
+const WAITS: &str = "had another store before";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_are_reset_one_by_one_form_a_new_cluster_once_none_has_data() {
+    let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls()).await;
+    write(&cluster, 2, "old").await;
+    (0..3).for_each(|member| cluster.stop(member));
+    // The first member is refused after it has bootstrapped, and the second one before.
+    cluster.members[0].wipe();
+    cluster.launch(0);
+    logs(&cluster, 0, RAFT_RUNS);
+    cluster.launch(2);
+    assert_eq!(cluster.members[0].wait_end().code(), Some(1));
+    logs(&cluster, 2, RAFT_RUNS);
+    cluster.members[1].wipe();
+    exits_with(&mut cluster, 1, &[], "has already been bootstrapped");
+    cluster.kill(2);
+    cluster.members[2].wipe();
+    cluster.launch(2);
+    logs(&cluster, 2, RAFT_RUNS);
+
+    cluster.launch(0);
+    logs(&cluster, 0, &format!("waits for the members at {}.", cluster.members[1].peer_url()));
+    cluster.launch(1);
+    for member in 0..3 {
+        cluster.wait_ready(member).await;
+    }
+    assert!(!cluster.has_key(0, "old").await);
+    cluster.same_everywhere().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_founder_that_is_emptied_before_any_quorum_joins_once_the_others_have_one() {
+    let mut cluster = Cluster::found(Plan::of(5));
+    (0..2).for_each(|member| cluster.launch(member));
+    logs(&cluster, 1, "established TCP streaming connection");
+    cluster.kill(1);
+    cluster.members[1].wipe();
+    cluster.launch(1);
+    logs(&cluster, 1, WAITS);
+    (2..4).for_each(|member| cluster.launch(member));
+    cluster.wait_ready(1).await;
+    cluster.kill(0);
+    write(&cluster, 1, "with its vote").await;
+}
+
+/// The joining member dies twice after it has acknowledged a part of the log.
+async fn joins_after_it_was_killed_and_emptied(plan: Plan) {
+    let mut cluster = Cluster::start(plan.flags(&[NO_RECONFIG_CHECK])).await;
+    let leader = cluster.leader().await;
+    for key in 0..12 {
+        put(&cluster.client(leader), &key.to_string(), &"x".repeat(500_000)).await;
+    }
+    let added = cluster.add(leader, false).await;
+    let new = added.node;
+    cluster.members[new].by = vec!["env".into(), "FAIL_POINT=wal-synced:3".into()];
+    for _ in 0..2 {
+        cluster.launch(new);
+        assert_eq!(cluster.members[new].wait_end().code(), None);
+        cluster.members[new].wipe();
+    }
+    cluster.members[new].by.clear();
+    cluster.restart(new).await;
+    assert_eq!(cluster.id(new).await, added.id);
+    write(&cluster, new, "joined").await;
+    cluster.same_everywhere().await;
+    has_not_logged(&cluster, leader, "has lost data");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_member_that_is_killed_and_emptied_while_it_joins_restores_the_quorum() {
+    joins_after_it_was_killed_and_emptied(Plan::of(1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_killed_and_emptied_while_it_joins_is_admitted_in_production() {
+    joins_after_it_was_killed_and_emptied(Plan::production()).await;
+}
