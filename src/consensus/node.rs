@@ -39,7 +39,7 @@ use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::types::history::{HistoryId, Lineage};
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::opaque::Opaque;
-use etcd_lifecycle::Witness;
+use etcd_lifecycle::{Departure, Witness};
 use etcd_state::Reader;
 
 pub(crate) type Core = Opaque<Raft<TypeConfig, Applier>>;
@@ -200,6 +200,11 @@ impl Node {
     /// Waits until what listens at a peer's URL refuses this member as removed or foreign.
     pub async fn disowned(&self) {
         self.history.disowned().notified().await;
+    }
+
+    /// What `--force-new-cluster` has made this member leave, while that matters.
+    pub fn departure(&self) -> Departure {
+        self.history.departure().among(self.reach().voters)
     }
 
     /// Ends this member for good, because `etcd recover` has replaced its history.

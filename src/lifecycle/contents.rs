@@ -1,6 +1,7 @@
 //! What a data directory holds. `storage::datadir::inspect` finds it out.
 
 use super::damage::Damage;
+use super::departure::Departure;
 use super::record::Exclusion;
 use etcd_base::types::history::{History, Lineage};
 use etcd_base::types::identity::Identity;
@@ -49,6 +50,14 @@ pub struct Store {
     /// Why it counts as lost, if it has all its data.
     pub exclusion: Option<Exclusion>,
     pub damage: Option<Damage>,
+    pub departure: Departure,
+}
+
+impl Store {
+    /// Its history, and those that it was forced out of.
+    pub(super) fn histories(&self) -> impl Iterator<Item = History> {
+        self.departure.with(self.lineage.history)
+    }
 }
 
 impl Contents {

@@ -135,6 +135,7 @@ mod tests {
             origin: None,
             is_lost: false,
             exclusion: None,
+            departure: Default::default(),
             damage: Some(damage.clone()),
         };
         let flags = Flags { peer_urls: vec![url(1)], rejoins_on_damage: true, ..Flags::default() };

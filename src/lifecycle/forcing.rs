@@ -19,11 +19,12 @@ use etcd_base::types::origin::Origin;
 pub(super) fn resumes_beside(facts: &Facts) -> Rule<Option<Vec<MemberId>>> {
     let store = open_store(facts)?;
     let own = store.identity.member;
-    let entry = store.members.iter().find(|member| member.id == own.0);
+    // A store that has stopped for a recovery must not be forced again by a forgotten setting.
+    let has_given_way =
+        facts.contents.store().is_some_and(|it| it.is_lost && !it.departure.is_empty());
+    let is_alone = store.members.iter().all(|member| member.id == own.0) && !has_given_way;
     // A store with peer URLs of its own takes nothing from the other members.
-    if store.members.iter().all(|member| member.id == own.0)
-        || entry.is_some_and(|entry| facts.moved_from(entry).is_some())
-    {
+    if is_alone || has_moved(facts, store) {
         return Continue(None);
     }
     let standings = known(facts.standings.as_ref(), Step::SurveyStandings)?;
@@ -53,6 +54,22 @@ pub(super) fn resumes_beside(facts: &Facts) -> Rule<Option<Vec<MemberId>>> {
     }
 }
 
+fn has_moved(facts: &Facts, store: &OpenStore) -> bool {
+    let entry = store.members.iter().find(|member| member.id == store.identity.member.0);
+    entry.is_some_and(|entry| facts.moved_from(entry).is_some())
+}
+
+impl Facts {
+    /// The peer URLs of the members that a forced start leaves. `None` for a copy, which has nothing
+    /// more to do with them, and for a pod, which follows its ConfigMap.
+    pub fn peers_to_leave(&self) -> Option<Vec<String>> {
+        let store = self.open.as_ref().filter(|_| self.flags.force_new && self.pod.is_none())?;
+        let is_copy = has_moved(self, store) || self.is_called == Some(false);
+        let others = store.members.iter().filter(|member| member.id != store.identity.member.0);
+        (!is_copy).then(|| others.flat_map(|member| member.peer_urls.clone()).collect())
+    }
+}
+
 /// Whether `other` is another member that serves this store's history or its successor.
 fn is_fellow(facts: &Facts, open: &OpenStore, other: &Standing) -> bool {
     let own = open.identity.member;
@@ -69,5 +86,5 @@ fn is_fellow(facts: &Facts, open: &OpenStore, other: &Standing) -> bool {
 }
 
 fn is_successor(facts: &Facts, other: &Standing) -> bool {
-    facts.contents.store().is_some_and(|store| other.replaces(store.lineage.history))
+    facts.contents.store().is_some_and(|store| store.histories().any(|it| other.replaces(it)))
 }

@@ -9,6 +9,7 @@ mod comparison;
 mod contents;
 mod damage;
 mod decide;
+mod departure;
 mod diagnose;
 mod facts;
 mod first_start;
@@ -33,6 +34,7 @@ pub use comparison::{Arrival, Baseline, Content, Finding, Outvoted, Report, outv
 pub use contents::{Contents, MemberDir, Remains, Store};
 pub use damage::{Damage, automatic_repair};
 pub use decide::decide;
+pub use departure::Departure;
 pub use diagnose::diagnose;
 pub use facts::{AwaitedRecovery, Facts, Flags, Initial, Moved, OpenStore, Remembered};
 pub use incarnation::supersedes;

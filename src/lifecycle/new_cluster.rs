@@ -37,6 +37,7 @@ mod tests {
                 origin: witness.origin.clone(),
                 is_lost: false,
                 exclusion: None,
+                departure: Default::default(),
                 damage: None,
             });
             assert_eq!(is_new_cluster(&store, None, false), is_new, "{origin}");

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::departure::Departure;
 use super::incarnation::{self, supersedes};
 use etcd_base::types::history::{History, HistoryId, Lineage};
 use etcd_base::types::identity::Identity;
@@ -29,6 +30,8 @@ pub struct HistoryRecord {
     /// The history that `etcd recover` has begun in place of this one, if that is why `lost` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_by: Option<HistoryId>,
+    #[serde(default, skip_serializing_if = "Departure::is_empty")]
+    pub departure: Departure,
 }
 
 /// Why a store that has all its data must not take part in Raft again.
@@ -113,6 +116,8 @@ pub struct Beginning<'a> {
     /// Whether it starts with `--force-new-cluster`, and whether it lists other members.
     pub is_forced: bool,
     pub has_others: bool,
+    /// See [`crate::Facts::peers_to_leave`].
+    pub peers_to_leave: Option<&'a [String]>,
     /// Whether its state has applied an entry, and the ID of the history in that state.
     pub has_applied: bool,
     pub committed: Option<HistoryId>,
@@ -131,6 +136,7 @@ impl HistoryRecord {
             origin: None,
             exclusion: None,
             replaced_by: None,
+            departure: Departure::default(),
         }
     }
 
@@ -166,6 +172,10 @@ impl HistoryRecord {
         // The operator declares this store's data to be all there is.
         if record.leaves_others(beginning) {
             record.previous = record.lineage.history.id();
+            match record.previous.zip(beginning.peers_to_leave) {
+                Some((left, peer_urls)) => record.departure.add(left, peer_urls),
+                None => record.departure = Departure::default(),
+            }
             record.lineage.history = History::Named(beginning.history);
             record.lost = false;
             record.exclusion = None;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::contents::Store;
 use super::facts::Facts;
 use super::peers::{ListedMember, Position, Standing, Survey};
 use super::record::HistoryRecord;
@@ -161,8 +162,8 @@ impl RecoveryFacts {
 
     /// The histories that this machine has belonged to, the present one first.
     fn former_histories(&self) -> impl Iterator<Item = HistoryId> {
-        let stored = self.own_history().and_then(History::id);
-        stored.into_iter().chain(self.start.remembered().and_then(|file| file.history))
+        let stored = self.start.contents.data().into_iter().flat_map(Store::histories);
+        stored.filter_map(History::id).chain(self.start.remembered().and_then(|file| file.history))
     }
 }
 
@@ -208,8 +209,10 @@ pub fn plan_recovery(facts: &RecoveryFacts) -> Result<RecoveryPlan, MemberFileEr
 
 /// Why the cluster may need no recovery.
 fn against_cluster(facts: &RecoveryFacts, is_done: bool) -> Option<Objection> {
-    let former = facts.former_histories().next().map(History::Named);
-    if let Some(successor) = former.and_then(|own| facts.others().find(|it| it.replaces(own))) {
+    let departure = facts.start.contents.data().map(|it| it.departure.clone()).unwrap_or_default();
+    let present = facts.former_histories().next().map_or(History::Unnamed, History::Named);
+    let succeeds = |other: &&Standing| departure.with(present).any(|own| other.replaces(own));
+    if let Some(successor) = facts.others().find(succeeds) {
         return Some(Objection::Recovered(successor.name()));
     }
     let own = facts.running().filter(|_| !is_done);

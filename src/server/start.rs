@@ -282,6 +282,7 @@ fn peer_identity(config: &Config, entry: &Entry, credentials: Option<Credentials
     PeerIdentity {
         initial_peers: entry.peers.clone(),
         witness: entry.witness.clone(),
+        peers_to_leave: entry.peers_to_leave.clone(),
         local_address,
         ..PeerIdentity::new(cluster, member, credentials, timeout)
     }

@@ -38,6 +38,7 @@ pub(super) struct Entry {
     /// What a new member has heard of the cluster before its log has anything.
     pub(super) witness: Option<Witness>,
     pub(super) peers: Vec<(MemberId, Vec<String>)>,
+    pub(super) peers_to_leave: Option<Vec<String>>,
     /// Whether the data directory was the Go etcd's.
     pub(super) is_converted: bool,
     /// Whether the cluster that the member joins has the defaults of etcd 3.3.
@@ -260,6 +261,7 @@ impl<'a> Steps<'a> {
             bootstrap,
             witness: None,
             peers: Vec::new(),
+            peers_to_leave: self.inquiry.facts.peers_to_leave(),
             is_converted,
             joins_3_3: false,
             needs_operator: false,

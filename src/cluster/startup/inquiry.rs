@@ -201,6 +201,9 @@ impl<'a> Inquiry<'a> {
         urls.extend(self.recorded.iter().cloned());
         let stored = self.facts.open.iter().flat_map(|store| &store.members);
         urls.extend(parse(stored.flat_map(|member| &member.peer_urls)));
+        // A forced store that has stopped for a recovery finds its cluster among those that it left.
+        let stopped = self.facts.contents.store().filter(|store| store.is_lost);
+        urls.extend(parse(stopped.iter().flat_map(|store| &store.departure.peer_urls)));
         probe::distinct(config, urls)
     }
 

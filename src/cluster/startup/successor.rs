@@ -1,12 +1,12 @@
 //! Ends a member whose history `etcd recover` has replaced.
 //!
-//! The member finds that out from its own peers, and nobody calls it to say so. A copy that is
-//! recovered at another address, as for a drill, therefore stops nothing.
+//! The member finds that out from its own peers, or from those that it was forced to leave, and nobody
+//! calls it to say so. A copy that is recovered at another address, as for a drill, therefore stops nothing.
 
 use std::time::Duration;
 
 use futures::FutureExt;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::inquiry::parse;
 use super::probe::{self, Dialer};
@@ -19,6 +19,8 @@ use etcd_net::transport::Credentials;
 /// The longest time by which a silent peer delays a start.
 const MAX_TIMEOUT: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_secs(1);
+/// How often a forced member asks the members that it has left, which it does not call otherwise.
+const POLL_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Calls the other members, and ends this one if any has a history that replaces its own.
 pub async fn check_not_replaced(
@@ -29,8 +31,13 @@ pub async fn check_not_replaced(
     let own = node.lineage().history;
     let members = node.members();
     let others = members.iter().filter(|member| member.id != node.id());
-    let urls = parse(others.flat_map(|member| &member.peer_urls));
-    let successor = |cluster: &ListedCluster| cluster.witness.as_ref()?.succeeds(own);
+    let departure = node.departure();
+    let urls = parse(others.flat_map(|member| &member.peer_urls).chain(&departure.peer_urls));
+    let urls = probe::distinct(config, urls);
+    let successor = |cluster: &ListedCluster| {
+        let witness = cluster.witness.as_ref()?;
+        departure.with(own).find_map(|history| witness.succeeds(history))
+    };
     // A handshake and a request take four round trips. No client waits for a removed member.
     let limit = match node.removed().now_or_never() {
         Some(()) => probe::JOIN_TIMEOUT,
@@ -47,7 +54,7 @@ pub async fn check_not_replaced(
     }
 }
 
-/// Repeats [`check_not_replaced`] whenever a peer disowns this member.
+/// Repeats [`check_not_replaced`] whenever a peer disowns this member, and regularly on a forced one.
 pub fn watch_for_successor(
     config: &Config,
     credentials: Option<Credentials>,
@@ -57,7 +64,11 @@ pub fn watch_for_successor(
     let config = config.clone();
     let watch = async move {
         loop {
-            node.disowned().await;
+            if node.departure().is_empty() {
+                node.disowned().await;
+            } else {
+                let _ = timeout(POLL_INTERVAL, node.disowned()).await;
+            }
             // The supervisor has the error already.
             let _ = check_not_replaced(&config, credentials.as_ref(), &node).await;
             sleep(PAUSE).await;

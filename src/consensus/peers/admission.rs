@@ -51,6 +51,8 @@ pub struct PeerIdentity {
     pub initial_peers: Vec<(MemberId, Vec<String>)>,
     /// What another member has said of its store to this one, which is new.
     pub witness: Option<Witness>,
+    /// The peer URLs of the members that a forced start leaves, unless the store is a copy.
+    pub peers_to_leave: Option<Vec<String>>,
     /// Dials peers over the simulated network instead of real sockets.
     #[cfg(test)]
     pub(crate) dialer: Option<crate::simulation::SimulatedDialer>,
@@ -71,6 +73,7 @@ impl PeerIdentity {
             local_address: None,
             initial_peers: Vec::new(),
             witness: None,
+            peers_to_leave: None,
             #[cfg(test)]
             dialer: None,
         }

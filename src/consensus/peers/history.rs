@@ -24,7 +24,7 @@ use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::opaque::Opaque;
 use etcd_lifecycle::{
-    Beginning, Caller, Conflict, Exclusion, HistoryRecord, Roster, Witness, supersedes,
+    Beginning, Caller, Conflict, Departure, Exclusion, HistoryRecord, Roster, Witness, supersedes,
 };
 use etcd_state::Reader;
 use etcd_storage::history_file::HistoryFile;
@@ -114,6 +114,10 @@ impl HistoryGuard {
 
     pub(crate) fn witness(&self) -> Witness {
         self.0.kept.lock().record.witness()
+    }
+
+    pub(crate) fn departure(&self) -> Departure {
+        self.0.kept.lock().record.departure.clone()
     }
 
     pub(crate) fn history(&self) -> History {
@@ -390,6 +394,7 @@ fn record_at_start(
         is_sole_founder: matches!(&parts.bootstrap, Bootstrap::Found(all) if all.len() == 1),
         is_forced: parts.bootstrap == Bootstrap::Alone,
         has_others: leaves_others,
+        peers_to_leave: parts.identity.peers_to_leave.as_deref(),
         has_applied: state.applied.is_some(),
         committed: parts.reader.members().history(),
         incarnation: random()?,

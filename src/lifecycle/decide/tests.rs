@@ -36,6 +36,7 @@ fn all_contents() -> Vec<Contents> {
             origin: None,
             is_lost,
             exclusion: None,
+            departure: Default::default(),
             damage: None,
         })
     };

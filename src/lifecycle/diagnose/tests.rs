@@ -48,6 +48,7 @@ fn machine(lineage: Option<&str>) -> Facts {
         origin: None,
         is_lost: false,
         exclusion: None,
+        departure: Default::default(),
         damage: None,
     };
     let file = Remembered {

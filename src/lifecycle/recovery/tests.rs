@@ -73,6 +73,7 @@ fn machine(record: &HistoryRecord, has_store: bool) -> Facts {
         origin: record.origin.clone(),
         is_lost: false,
         exclusion: None,
+        departure: Default::default(),
         damage: None,
     };
     let file = Remembered {

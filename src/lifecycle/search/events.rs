@@ -26,6 +26,7 @@ pub(super) enum Accident {
     RestoreForeign,
     /// `--force-new-cluster`, on purpose or left over; for a pod, `recover-from`.
     Force,
+    Recover,
     Revert,
     FailedFirstStart,
     LostMemberFile,
@@ -260,6 +261,10 @@ impl World {
         ];
         let possible = possible.into_iter().filter(|(_, is_possible)| *is_possible);
         events.extend(possible.map(|(accident, _)| Event::Strike(accident, index, Group(0))));
+        if !is_pods && has_led {
+            let groups = [Group(0), self.running().without(index)];
+            events.extend(groups.map(|reached| Event::Strike(Accident::Recover, index, reached)));
+        }
         if is_pods && has_led {
             events.push(Event::Strike(Accident::Force, index, self.running().without(index)));
         }
@@ -283,7 +288,9 @@ impl World {
             }
             Event::Lead(leader, quorum, proposal) => return self.lead(leader, quorum, proposal),
             Event::Usurp(leader) => return self.usurp(leader),
-            Event::Compare(group) => return self.compare(group),
+            Event::Compare(group) => {
+                return self.give_way(group).and_then(|()| self.compare(group));
+            }
             Event::Gather(group, proposal) => return self.gather(group, proposal),
             Event::GoWrite(group) => self.write_to_go_etcd(group),
             Event::Rejoin(machine, grain) => {
@@ -357,6 +364,7 @@ impl World {
             Accident::RestoreAll => self.all().iter().for_each(|index| self.restore(index, newest)),
             Accident::Force if is_pods => self.recover_from(index, reached),
             Accident::Force => return self.force(index, reached),
+            Accident::Recover => return self.recover(index, reached),
             Accident::Revert => {
                 let store = self.store(index).clone();
                 self.replace_disk(index, Disk::Go(store.record.identity, store.log));
@@ -427,8 +435,8 @@ impl fmt::Display for Event {
             Self::UseSpare(machine) => write!(out, "m{machine} goes on with its copy"),
             Self::RunBeside(machine) => write!(out, "the clone of m{machine} runs beside it"),
             Self::MoreReplicas => write!(out, "the StatefulSet gets all its replicas again"),
-            Self::Strike(Accident::Force, machine, reached) => {
-                write!(out, "ACCIDENT Force at m{machine}, which reaches {reached}")
+            Self::Strike(accident @ (Accident::Force | Accident::Recover), machine, reached) => {
+                write!(out, "ACCIDENT {accident:?} at m{machine}, which reaches {reached}")
             }
             Self::Strike(accident, machine, _) => {
                 write!(out, "ACCIDENT {accident:?} at m{machine}")

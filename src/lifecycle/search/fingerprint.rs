@@ -203,6 +203,9 @@ impl Writer {
         self.members(lineage.incarnations.keys().copied(), |out, id| {
             out.incarnation(Some(lineage.incarnations[&id]));
         });
+        for replaced in origin.iter().flat_map(|origin| origin.replaced()) {
+            self.number(Some(replaced.0));
+        }
         match origin {
             None => self.bytes.push(0),
             Some(Origin::Bootstrapped) => self.bytes.push(1),
@@ -239,6 +242,8 @@ impl Writer {
                 self.identity(record.identity);
                 self.bytes.push(record.exclusion.map_or(0, |it| 1 + it as u8));
                 self.number(record.previous.map(|id| id.0));
+                record.departure.histories.iter().for_each(|id| self.number(Some(id.0)));
+                self.bytes.push(record.replaced_by.is_some().into());
                 self.lineage(&record.lineage, record.origin.as_ref());
                 self.log(&store.log);
             }

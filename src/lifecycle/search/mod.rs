@@ -12,6 +12,7 @@
 //! | `starts.rs` | a start and `etcd rejoin`, with the facts that they would find |
 //! | `pods.rs` | the ConfigMap, the Secret of the CAs, and what volumes remember of them |
 //! | `raft.rs` | calls, elections and writes |
+//! | `recovering.rs` | `etcd recover`, and the members that stop for it |
 //! | `comparing.rs` | members that differ, and second processes |
 //! | `properties.rs` | what must hold, and the named exceptions |
 //! | `refusals.rs` | machines that wait, and what a refusal must protect |
@@ -25,6 +26,7 @@ mod fingerprint;
 mod pods;
 mod properties;
 mod raft;
+mod recovering;
 mod refusals;
 mod starts;
 mod tests;

@@ -13,6 +13,8 @@ pub(super) enum Violation {
     Unnoticed,
     /// The same, where it is no voter of that cluster.
     UnnoticedByStrangers,
+    /// One history: a member that `etcd recover` has removed runs on beside the recovered one.
+    OutlivesRecovery,
     /// Nothing lost: a leader lacks an acknowledged write that some disk still has, and nobody in its
     /// quorum has gone back to a copy.
     LostWrite,

@@ -202,6 +202,7 @@ impl World {
             }
         }
         self.follow_secret(group)?;
+        self.give_way(group)?;
         let mut admits = [Group(0); MAX_MACHINES];
         for from in group.iter() {
             for to in group.without(from).iter() {
@@ -231,6 +232,7 @@ impl World {
         let line = *log.line.get_or_insert(Line::Bootstrapped(number));
         let history = record.lineage.history.id().or(log.history).unwrap_or(HistoryId(number));
         log.history = Some(history);
+        log.histories |= 1 << history.0;
         for store in quorum.iter().map(|machine| self.store(machine)) {
             let seat = Seat { id: store.id(), is_learner: false, publisher: store.incarnation() };
             log.seats[machine_of(seat.id)] = Some(seat);

@@ -8,7 +8,7 @@ use super::world::{
 use crate::{
     Beginning, Contents, Damage, Entry, Facts, Failure, Flags, HistoryRecord, Initial, JoinError,
     ListedCluster, ListedMember, Obstacle, OpenStore, Remains, Remembered, Repair, RestoreProgress,
-    Source, Standing, Starting, Step, Store, Survey, Witness, decide, diagnose,
+    Source, Standing, Step, Store, Survey, Witness, decide, diagnose,
 };
 use etcd_base::types::history::{History, HistoryId};
 use etcd_base::types::identity::Identity;
@@ -16,7 +16,8 @@ use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::{Scheme, Url};
 
 const NAMES: [&str; 5] = ["m0", "m1", "m2", "m3", "m4"];
-const URLS: [&str; 5] = ["http://m0", "http://m1", "http://m2", "http://m3", "http://m4"];
+pub(super) const URLS: [&str; 5] =
+    ["http://m0", "http://m1", "http://m2", "http://m3", "http://m4"];
 /// No start takes more steps than this.
 pub(super) const MAX_STEPS: usize = 16;
 
@@ -24,7 +25,7 @@ fn url(machine: usize) -> Url {
     Url { scheme: Scheme::Http, authority: NAMES[machine].to_owned() }
 }
 
-fn listed(log: &Log) -> Vec<ListedMember> {
+pub(super) fn listed(log: &Log) -> Vec<ListedMember> {
     let member = |seat: &Seat| ListedMember {
         id: seat.id.0,
         peer_urls: vec![URLS[machine_of(seat.id)].to_owned()],
@@ -44,6 +45,7 @@ impl World {
                 origin: record.origin.clone(),
                 is_lost: record.lost,
                 exclusion: record.exclusion,
+                departure: record.departure.clone(),
                 damage,
             })
         };
@@ -326,6 +328,7 @@ impl World {
         let Stored { record, log, .. } = self.store_mut(machine);
         let others =
             Group::of(log.seats.iter().flatten().map(|it| machine_of(it.id))).without(machine);
+        let peers_to_leave = facts.peers_to_leave();
         let beginning = Beginning {
             identity: record.identity,
             is_new: log.line.is_none(),
@@ -333,6 +336,7 @@ impl World {
             is_sole_founder: log.line.is_none() && log.position == 1 && others.0 == 0,
             is_forced: forces,
             has_others: others.0 != 0,
+            peers_to_leave: peers_to_leave.as_deref(),
             has_applied: log.line.is_some(),
             committed: log.history,
             incarnation: number,

@@ -136,6 +136,20 @@ fn each_refusal_of_an_empty_member_prevents_a_loss() {
 }
 
 #[test]
+fn a_forced_member_stops_for_a_recovery_before_or_after_it_and_is_not_forced_again() {
+    let forced = strike(Accident::Force, 0);
+    let recovered = strike(Accident::Recover, 1);
+    for accidents in [[forced, recovered], [recovered, forced]] {
+        let split = after(after(World::new(Setup::Flags, 3), &[gather(0b111)]), &accidents);
+        let mut earlier = World { bug: Some(Bug::ForcedMemberAsksNobody), ..split.clone() };
+        assert_eq!(earlier.play(gather(0b011)), Err(Violation::OutlivesRecovery));
+        let met = after(split, &[gather(0b011), Event::Strike(Accident::Force, 0, Group(0b010))]);
+        assert!(!met.machines[0].runs && met.machines[1].runs);
+        assert_eq!(met.find_way_back(), Ok(()));
+    }
+}
+
+#[test]
 fn members_that_are_reset_one_by_one_form_a_new_cluster() {
     for count in 2..=5 {
         let mut world = World::new(Setup::Flags, count);

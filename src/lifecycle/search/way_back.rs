@@ -75,6 +75,7 @@ impl World {
                 let _ = self.start(machine, self.responding(self.all()));
             }
         }
+        let _ = self.give_way(self.all());
         for from in self.all().iter() {
             for to in self.all().without(from).iter() {
                 if self.machines[from].runs && self.machines[to].runs {

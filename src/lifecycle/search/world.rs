@@ -40,6 +40,7 @@ pub(super) enum Bug {
     EmptyRecordConfirms,
     RestoreWaitsForNobody,
     FirstCopyRefills,
+    ForcedMemberAsksNobody,
     RefusalOutlastsData,
     ServedMemberBeginsAnew,
     SilenceCountsAsEmpty,
@@ -120,6 +121,10 @@ pub(super) struct Log {
     pub(super) snapshot: Option<Snapshot>,
     pub(super) has_write: bool,
     pub(super) history: Option<HistoryId>,
+    /// A bit for each history that it has had since the last recovery or restore, and the history
+    /// that such a recovery has given up. The product never sees these.
+    pub(super) histories: u128,
+    pub(super) recovered_from: Option<HistoryId>,
     pub(super) seats: [Option<Seat>; MAX_MACHINES],
     pub(super) removed: Vec<MemberId>,
 }
@@ -390,6 +395,8 @@ impl World {
             record.origin = None;
         }
         log.history = None;
+        log.histories = 0;
+        log.recovered_from = None;
         log.seats.iter_mut().flatten().for_each(|seat| seat.publisher = None);
         Disk::Store(Stored { record, log, knows_of_data: false })
     }

@@ -73,6 +73,7 @@ fn store(
         origin: record.origin,
         is_lost: record.lost,
         exclusion: record.exclusion,
+        departure: record.departure,
         damage: is_damaged.then(|| damaged::describe(layout, fatal)),
     }))
 }

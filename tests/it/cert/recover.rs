@@ -129,6 +129,31 @@ fn a_backup_replaces_a_cluster_only_by_force_and_the_former_members_serve_nothin
 }
 
 #[test]
+fn a_forced_member_stops_for_a_recovery_elsewhere_even_if_the_setting_is_forgotten() {
+    let [mut forced, mut second, mut third] = Machine::three(&[]);
+    second.wait_for_value("k", "1");
+    for machine in [&mut forced, &mut second, &mut third] {
+        machine.stop_member();
+    }
+    second.etcd("recover --yes").good();
+    let settings = forced.settings();
+    fs::write(forced.file("etcd.conf.yml"), format!("{settings}force-new-cluster: true\n"))
+        .unwrap();
+    forced.start();
+    forced.ensure_put("k", "forced");
+    second.start();
+    forced.exits_with("has replaced the history");
+    forced.start();
+    assert!(!forced.exits_with("has replaced the history").contains("ready to serve"));
+
+    fs::write(forced.file("etcd.conf.yml"), settings).unwrap();
+    second.wait_for_value("k", "1");
+    forced.rejoin();
+    forced.wait_for_voters(2);
+    forced.wait_for_value("k", "1");
+}
+
+#[test]
 fn a_recovery_that_is_killed_at_any_step_is_repeated_and_acts_once() {
     let mut first = Machine::first();
     let mut survivor = Machine::new("m2");
