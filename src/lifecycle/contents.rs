@@ -51,6 +51,8 @@ pub struct Store {
     pub exclusion: Option<Exclusion>,
     pub damage: Option<Damage>,
     pub departure: Departure,
+    /// Whether it counts as lost because `etcd recover` has replaced its history.
+    pub is_replaced: bool,
 }
 
 impl Store {

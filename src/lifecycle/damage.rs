@@ -29,11 +29,14 @@ pub fn automatic_repair(facts: &Facts, survey: &Survey<Standing>) -> Result<Repa
     let repair = diagnose(facts, survey)?;
     let mends_all = facts.flags.auto_rejoin || facts.pod.is_some();
     let exclusion = facts.contents.store().and_then(|store| store.exclusion);
+    let is_replaced = facts.contents.data().is_some_and(|store| store.is_replaced);
     match &repair {
         // It would remove the original while that reboots. A pod is the only one with its name.
         _ if exclusion == Some(Exclusion::SecondProcess) && facts.pod.is_none() => {
             Ok(Repair::Nothing)
         }
+        // It has lost nothing, and may have writes that the rest of the replaced history lacks.
+        Repair::Rejoin { cause: Cause::LostData, .. } if is_replaced => Ok(Repair::Nothing),
         // Only an operator takes a vote away.
         Repair::Rejoin { cause: Cause::Demoted, .. } => Ok(Repair::Nothing),
         // The cluster has agreed to this one already, before an interruption.
@@ -136,6 +139,7 @@ mod tests {
             is_lost: false,
             exclusion: None,
             departure: Default::default(),
+            is_replaced: false,
             damage: Some(damage.clone()),
         };
         let flags = Flags { peer_urls: vec![url(1)], rejoins_on_damage: true, ..Flags::default() };

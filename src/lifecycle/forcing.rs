@@ -20,8 +20,7 @@ pub(super) fn resumes_beside(facts: &Facts) -> Rule<Option<Vec<MemberId>>> {
     let store = open_store(facts)?;
     let own = store.identity.member;
     // A store that has stopped for a recovery must not be forced again by a forgotten setting.
-    let has_given_way =
-        facts.contents.store().is_some_and(|it| it.is_lost && !it.departure.is_empty());
+    let has_given_way = facts.contents.store().is_some_and(|it| it.is_replaced);
     let is_alone = store.members.iter().all(|member| member.id == own.0) && !has_given_way;
     // A store with peer URLs of its own takes nothing from the other members.
     if is_alone || has_moved(facts, store) {

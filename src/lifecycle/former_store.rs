@@ -6,13 +6,14 @@
 
 use std::ops::ControlFlow::Continue;
 
+use super::contents::Store;
 use super::decide::{Rule, known};
 use super::facts::Facts;
 use super::incarnation::supersedes;
 use super::peers::{ListedMember, Standing, Starting, Survey};
 use super::record::Witness;
 use super::refusal::{JoinError, Refusal};
-use super::step::{Step, Wait};
+use super::step::{Note, Step, Wait};
 use etcd_base::types::history::History;
 use etcd_base::types::identity::Identity;
 
@@ -20,7 +21,7 @@ use etcd_base::types::identity::Identity;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Dispensable,
-    /// The member has served, or no other member can be asked.
+    /// The member has served or was removed, or no other member can be asked.
     Refused,
     Undecided(Wait),
 }
@@ -37,6 +38,11 @@ pub(super) fn guard(facts: &Facts, mut step: Step) -> Rule<Step> {
         }
         _ => return Continue(step),
     };
+    // Such a store has lost nothing, and ends with its own reason when it is resumed.
+    if facts.contents.store().is_some_and(|store| store.identity == identity && is_excluded(store))
+    {
+        return Continue(Step::Resume(Note::None));
+    }
     let former = former_incarnation(facts, identity, witness.as_ref());
     if former.is_none() && facts.contents.lost() != Some(identity) {
         return Continue(step);
@@ -55,8 +61,14 @@ pub(super) fn guard(facts: &Facts, mut step: Step) -> Rule<Step> {
 /// The newest incarnation of another store that a member knows under this ID.
 fn former_incarnation(facts: &Facts, own: Identity, witness: Option<&Witness>) -> Option<u64> {
     let lists = facts.lists.iter().flat_map(|lists| &lists.views);
-    let listed = lists.filter(|(_, it)| it.id == own.cluster).flat_map(|(_, it)| &it.witness);
-    let standings = facts.standings.iter().flat_map(|survey| fellows(survey, own));
+    let listed = lists
+        .filter(|(_, it)| it.id == own.cluster && it.get(own.member).is_some())
+        .flat_map(|(_, it)| &it.witness);
+    let standings = facts
+        .standings
+        .iter()
+        .flat_map(|survey| fellows(survey, own))
+        .filter(|it| it.get(own.member).is_some());
     let lineages = witness.into_iter().chain(listed).map(|witness| &witness.lineage);
     let newest = lineages
         .chain(standings.map(|standing| &standing.lineage))
@@ -70,9 +82,13 @@ fn former_incarnation(facts: &Facts, own: Identity, witness: Option<&Witness>) -
 pub(super) fn judge(facts: &Facts, own: Identity) -> Rule<Verdict> {
     let survey = known(facts.standings.as_ref(), Step::SurveyStandings)?;
     let fellows = fellows(survey, own);
-    let is_excluded = facts.contents.store().is_some_and(|store| store.exclusion.is_some());
-    let objects = |it: &Standing| it.member == own.member.0 || it.has_served(own.member);
-    if is_excluded || heard(survey).next().is_none() || fellows.clone().any(objects) {
+    let objects = |it: &Standing| {
+        it.member == own.member.0 || it.has_served(own.member) || it.removed.contains(&own.member.0)
+    };
+    if facts.contents.store().is_some_and(is_excluded)
+        || heard(survey).next().is_none()
+        || fellows.clone().any(objects)
+    {
         return Continue(Verdict::Refused);
     }
     // A member that reports a quorum has applied every committed entry.
@@ -81,7 +97,7 @@ pub(super) fn judge(facts: &Facts, own: Identity) -> Rule<Verdict> {
         let history = view.lineage.history;
         let is_current =
             |id| current.clone().any(|it| it.member == id && it.lineage.history == history);
-        view.has_majority_without(own.member, is_current)
+        view.get(own.member).is_some() && view.has_majority_without(own.member, is_current)
     };
     // The new store votes for no empty log, so a single member with data is the next leader.
     let mut holders = fellows.filter(|it| it.lineage.history != History::Blank && it.is_voter());
@@ -91,6 +107,10 @@ pub(super) fn judge(facts: &Facts, own: Identity) -> Rule<Verdict> {
         return Continue(Verdict::Dispensable);
     }
     Continue(Verdict::Undecided(Wait::FormerStore { identity: own, silent }))
+}
+
+fn is_excluded(store: &Store) -> bool {
+    store.exclusion.is_some() || store.is_replaced
 }
 
 fn fellows(survey: &Survey<Standing>, own: Identity) -> impl Iterator<Item = &Standing> + Clone {

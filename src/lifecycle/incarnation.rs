@@ -1,19 +1,17 @@
 //! The order of the stores that one member has had.
 //!
-//! An incarnation is random. A store that may continue for a lost one takes that store's incarnation
-//! and counts up its highest 16 bits, so every member can tell without being asked first.
+//! An incarnation is random. A store that begins once nothing depends on the member's former stores
+//! counts instead, from [`FIRST_COUNTED`], so that every member accepts it without being asked first.
 
-/// The difference between an incarnation and the next one.
-pub(super) const GENERATION: u64 = 1 << 48;
+pub(super) const FIRST_COUNTED: u64 = 0xffff_ffff_ff00_0000;
 
 pub(super) fn after(incarnation: u64) -> u64 {
-    incarnation.wrapping_add(GENERATION)
+    incarnation.saturating_add(1).max(FIRST_COUNTED)
 }
 
 /// Whether the store `newer` was allowed to continue for the store `older`.
 pub fn supersedes(newer: u64, older: u64) -> bool {
-    let distance = newer.wrapping_sub(older);
-    distance.is_multiple_of(GENERATION) && distance.cast_signed() > 0
+    newer >= FIRST_COUNTED && newer > older
 }
 
 #[cfg(test)]
@@ -21,12 +19,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_incarnations_after_one_supersede_it() {
-        for first in [0, 7, u64::MAX / 2, u64::MAX] {
-            let third = after(after(first));
-            assert!(supersedes(after(first), first) && supersedes(third, first));
-            assert!(!supersedes(first, first) && !supersedes(first, third));
-            assert!(!supersedes(third ^ 1, first));
-        }
+    fn a_counted_incarnation_supersedes_all_random_ones_and_those_before_it() {
+        let stores = [7, u64::MAX / 2, after(7), after(after(7))];
+        let superseded = |newer| stores.iter().filter(|older| supersedes(newer, **older)).count();
+        assert_eq!(stores.map(superseded), [0, 0, 2, 3]);
     }
 }

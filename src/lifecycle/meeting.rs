@@ -139,14 +139,15 @@ impl Party<'_> {
         if is_blank && witness.origin.is_some_and(|origin| origin.has_served(self.member)) {
             return Some(Conflict::LostData(self.member));
         }
-        if let Some(known) = witness.lineage.incarnations.get(&self.member) {
+        let present = self.lineage.incarnations.get(&self.member);
+        if let Some(known) = witness.lineage.incarnations.get(&self.member)
+            && !present.is_some_and(|it| supersedes(*it, *known))
+        {
             // A store with data of its own, such as a restored one, has lost nothing.
             let has_lost = is_blank || own.id().is_some() && own == theirs;
             let conflict =
                 if has_lost { Conflict::LostData(self.member) } else { Conflict::OtherHistory };
-            let present = self.lineage.incarnations.get(&self.member);
-            let is_accepted = present.is_some_and(|it| it == known || supersedes(*it, *known));
-            return (!is_accepted).then_some(conflict);
+            return (Some(known) != present).then_some(conflict);
         }
         let is_odd = if witness.saw_other_publish {
             !self.has_published

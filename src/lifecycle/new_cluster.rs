@@ -38,6 +38,7 @@ mod tests {
                 is_lost: false,
                 exclusion: None,
                 departure: Default::default(),
+                is_replaced: false,
                 damage: None,
             });
             assert_eq!(is_new_cluster(&store, None, false), is_new, "{origin}");

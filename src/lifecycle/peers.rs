@@ -58,7 +58,12 @@ impl ListedCluster {
     /// ID keeps the new one from electing an empty log.
     pub(super) fn witness_for(&self, member: MemberId) -> Option<Witness> {
         let mut witness = self.witness.clone()?;
-        if self.get(member).is_none() && witness.origin.as_ref().is_some_and(Origin::has_data) {
+        if self.get(member).is_some() {
+            return Some(witness);
+        }
+        // Such a history cannot let the store supersede a former one.
+        witness.lineage.incarnations.remove(&member);
+        if witness.origin.as_ref().is_some_and(Origin::has_data) {
             witness.lineage.history = History::Blank;
         }
         Some(witness)

@@ -202,7 +202,7 @@ impl<'a> Inquiry<'a> {
         let stored = self.facts.open.iter().flat_map(|store| &store.members);
         urls.extend(parse(stored.flat_map(|member| &member.peer_urls)));
         // A forced store that has stopped for a recovery finds its cluster among those that it left.
-        let stopped = self.facts.contents.store().filter(|store| store.is_lost);
+        let stopped = self.facts.contents.store().filter(|store| store.is_replaced);
         urls.extend(parse(stopped.iter().flat_map(|store| &store.departure.peer_urls)));
         probe::distinct(config, urls)
     }

@@ -86,7 +86,7 @@ mod tests {
         let acknowledged = Acknowledged::default();
         let member = MemberId(7);
         acknowledged.record(2, member, 10);
-        let stores = [5, 6, 5 + (1 << 48)];
+        let stores = [5, 6, u64::MAX];
         assert_eq!(stores.map(|store| acknowledged.get(2, member, Some(store))), [10, 10, 0]);
     }
 

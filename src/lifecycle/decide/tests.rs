@@ -37,6 +37,7 @@ fn all_contents() -> Vec<Contents> {
             is_lost,
             exclusion: None,
             departure: Default::default(),
+            is_replaced: false,
             damage: None,
         })
     };

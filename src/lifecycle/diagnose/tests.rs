@@ -49,6 +49,7 @@ fn machine(lineage: Option<&str>) -> Facts {
         is_lost: false,
         exclusion: None,
         departure: Default::default(),
+        is_replaced: false,
         damage: None,
     };
     let file = Remembered {

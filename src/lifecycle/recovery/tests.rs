@@ -74,6 +74,7 @@ fn machine(record: &HistoryRecord, has_store: bool) -> Facts {
         is_lost: false,
         exclusion: None,
         departure: Default::default(),
+        is_replaced: false,
         damage: None,
     };
     let file = Remembered {

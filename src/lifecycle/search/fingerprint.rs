@@ -7,7 +7,7 @@ use super::entries::Entries;
 use super::properties::Exception;
 use super::world::{Disk, Line, Log, MAX_MACHINES, Machine, Setup, World, machine_of, member_id};
 use crate::Recovery;
-use crate::incarnation::GENERATION;
+use crate::incarnation::FIRST_COUNTED;
 use etcd_base::types::history::{History, Lineage};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
@@ -129,8 +129,10 @@ impl Writer {
     }
 
     fn incarnation(&mut self, incarnation: Option<u64>) {
-        self.number_of_kind(3, incarnation.map(|it| it % GENERATION));
-        self.bytes.extend(incarnation.map(|it| (it / GENERATION) as u8));
+        match incarnation.and_then(|it| it.checked_sub(FIRST_COUNTED)) {
+            Some(count) => self.bytes.extend([u8::MAX - 1, count as u8]),
+            None => self.number_of_kind(3, incarnation),
+        }
     }
 
     fn index(&mut self, machine: usize) {

@@ -2,6 +2,7 @@
 
 use super::events::Accident;
 use super::world::{Disk, Group, Line, Log, Setup, World};
+use crate::incarnation::FIRST_COUNTED;
 
 pub(super) type Checked<T = ()> = Result<T, Violation>;
 
@@ -109,7 +110,14 @@ impl World {
         // Nobody in such a quorum can know of the write. The other checks keep the store that has it.
         let has_gone_back = quorum.iter().any(|it| self.machines[it].has_gone_back);
         if self.lacks_the_write(log) && !has_gone_back {
-            let is_witnessed = quorum.iter().any(|it| self.has_witness_against(it, quorum));
+            // No exception covers a loss for which only stores that were let in again can be blamed.
+            let mut new_stores = quorum
+                .iter()
+                .map(|it| self.store(it))
+                .filter(|it| self.forgetful.contains(&it.id()));
+            let is_witnessed = quorum.iter().any(|it| self.has_witness_against(it, quorum))
+                || new_stores.clone().next().is_some()
+                    && new_stores.all(|it| it.incarnation() >= Some(FIRST_COUNTED));
             return Err(if is_witnessed {
                 Violation::LostWrite
             } else {

@@ -30,7 +30,8 @@ impl World {
         let number = self.next_number();
         let identity = plan.identity.unwrap();
         let record = plan.record(identity, HistoryId(number), BUMPED_REVISION);
-        log.recovered_from = log.history.take();
+        let members = log.seats.iter().flatten().map(|seat| seat.id).collect();
+        log.recovered_from = log.history.take().zip(Some(members));
         log.histories = 0;
         log.seats = Default::default();
         log.seats[machine] = Some(Seat { id: identity.member, is_learner: false, publisher: None });
@@ -79,8 +80,9 @@ impl World {
         let [former, recovered] = [former, recovered].map(|machine| self.store(machine));
         let were_acquainted = former.log.seat(recovered.id()).is_some()
             || former.log.removed.contains(&recovered.id());
+        let Some((history, members)) = &recovered.log.recovered_from else { return false };
         were_acquainted
-            && recovered.log.removed.contains(&former.id())
-            && recovered.log.recovered_from.is_some_and(|id| former.log.histories & 1 << id.0 != 0)
+            && members.contains(&former.id())
+            && former.log.histories & 1 << history.0 != 0
     }
 }

@@ -1,8 +1,9 @@
 //! Machines whose start waits or is refused, and what such a refusal must protect.
 
 use super::properties::{Checked, Violation};
-use super::world::{Bug, Disk, Group, World};
+use super::world::{Bug, Disk, Group, Setup, World};
 use crate::Starting;
+use etcd_base::types::history::History;
 use etcd_base::types::ids::MemberId;
 
 /// A member may learn of its former store in one round, and see the others' quorum in the next.
@@ -26,7 +27,11 @@ impl World {
 
     /// The machines of `up` that run, or wait without data.
     pub(super) fn responding(&self, up: Group) -> Group {
-        Group::of(up.iter().filter(|it| self.machines[*it].runs || self.refused(*it).is_some()))
+        let rejoins = self.setup == Setup::AutoRejoin && !self.accidents.is_empty();
+        let waits = |machine| {
+            self.refused(machine).is_some() || rejoins && !self.contents(machine).holds_data()
+        };
+        Group::of(up.iter().filter(|it| self.machines[*it].runs || waits(*it)))
     }
 
     /// What a start hears from a machine that gives it no member list.
@@ -41,7 +46,8 @@ impl World {
     }
 
     /// With all machines up, a member without data is refused only while another disk has a history
-    /// that it has served in or was removed from, or has data that it cannot ask about.
+    /// that it has served in or was removed from, or has data that it cannot ask about, or while its
+    /// vote would decide between different stores.
     pub(super) fn check_refusals(&self) -> Checked {
         if !self.has_needless_refusal() {
             return Ok(());
@@ -64,7 +70,20 @@ impl World {
             return !self.facts(machine).has_nothing();
         }
         let store = self.store(machine);
-        store.log.has_published(member)
+        let is_rival = |other: usize| {
+            let other = self.store(other);
+            other.record.lineage.history != History::Blank
+                && (other.log != store.log || !other.is_fellow_of(store))
+        };
+        let could_admit = |other: usize| {
+            self.store(other).log.seat(member).is_some()
+                && self.quorum_of(other, self.running()).is_some()
+        };
+        let has_rival = store.record.lineage.history != History::Blank
+            && !self.running().iter().any(could_admit)
+            && self.running().iter().any(is_rival);
+        has_rival
+            || store.log.has_published(member)
             || store.log.removed.contains(&member)
             || store.record.origin.as_ref().is_some_and(|origin| origin.has_served(member))
     }

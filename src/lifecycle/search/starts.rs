@@ -46,6 +46,7 @@ impl World {
                 is_lost: record.lost,
                 exclusion: record.exclusion,
                 departure: record.departure.clone(),
+                is_replaced: record.replaced_by.is_some(),
                 damage,
             })
         };
@@ -239,14 +240,14 @@ impl World {
     ) -> Checked<bool> {
         let reached = Group(reached.0 & self.known_to(machine, facts).0);
         match step {
-            Step::Resume(_) => self.run(machine, facts, None, false)?,
+            Step::Resume(_) => self.run(machine, facts, None, step)?,
             Step::ForceNew => {
                 self.check_force(machine, Group(reached.0 & self.running().0))?;
-                self.run(machine, facts, None, true)?;
+                self.run(machine, facts, None, step)?;
             }
             Step::Bootstrap { identity, witness } => {
                 self.begin_store(*identity, Log::of_founders(self.initial_size(machine)), reached);
-                self.run(machine, facts, witness.as_ref(), false)?;
+                self.run(machine, facts, witness.as_ref(), step)?;
             }
             Step::Join { member, cluster, .. } => {
                 let mut log = Log::default();
@@ -255,7 +256,7 @@ impl World {
                         Some(Seat { id, is_learner: true, publisher: None });
                 }
                 self.begin_store(Identity { member: *member, cluster: cluster.id }, log, reached);
-                self.run(machine, facts, cluster.witness.as_ref(), false)?;
+                self.run(machine, facts, cluster.witness.as_ref(), step)?;
             }
             Step::Refuse(_) | Step::Wait(_) => {
                 if let Some(lost) = step.lost() {
@@ -321,7 +322,7 @@ impl World {
         machine: usize,
         facts: &Facts,
         witness: Option<&Witness>,
-        forces: bool,
+        step: &Step,
     ) -> Checked {
         let number = self.next_number();
         let has_no_origin = self.has_bug(machine, Bug::StoresHaveNoOrigin);
@@ -331,10 +332,10 @@ impl World {
         let peers_to_leave = facts.peers_to_leave();
         let beginning = Beginning {
             identity: record.identity,
-            is_new: log.line.is_none(),
+            is_new: matches!(step, Step::Bootstrap { .. } | Step::Join { .. }),
             witness: witness.filter(|_| !has_no_origin),
             is_sole_founder: log.line.is_none() && log.position == 1 && others.0 == 0,
-            is_forced: forces,
+            is_forced: *step == Step::ForceNew,
             has_others: others.0 != 0,
             peers_to_leave: peers_to_leave.as_deref(),
             has_applied: log.line.is_some(),

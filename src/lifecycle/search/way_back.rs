@@ -140,15 +140,17 @@ impl World {
         let _ = self.force(survivor, Group(0));
     }
 
-    /// Forces the store with the newest log, or begins empty on purpose if there is none.
+    /// Forces the store with the newest log, or begins empty on purpose if there is none. A store
+    /// that a recovery has replaced comes last.
     fn recover_quorum(&mut self) {
         let rank = |machine: usize| {
             let disk = &self.machines[machine].disk;
             let log = disk.log().filter(|log| log.line.is_some())?;
             log.seat(disk.member()?)?;
-            Some((log.rank(), machine))
+            let is_replaced = self.contents(machine).store().is_some_and(|store| store.is_replaced);
+            Some((!is_replaced, log.rank(), machine))
         };
-        let survivor = self.all().iter().filter_map(rank).max().map(|(_, machine)| machine);
+        let survivor = self.all().iter().filter_map(rank).max().map(|(.., machine)| machine);
         match survivor {
             Some(machine) => self.go_on_with(machine),
             None => {

@@ -122,9 +122,9 @@ pub(super) struct Log {
     pub(super) has_write: bool,
     pub(super) history: Option<HistoryId>,
     /// A bit for each history that it has had since the last recovery or restore, and the history
-    /// that such a recovery has given up. The product never sees these.
+    /// and the members that such a recovery has given up. The product never sees these.
     pub(super) histories: u128,
-    pub(super) recovered_from: Option<HistoryId>,
+    pub(super) recovered_from: Option<(HistoryId, Vec<MemberId>)>,
     pub(super) seats: [Option<Seat>; MAX_MACHINES],
     pub(super) removed: Vec<MemberId>,
 }

@@ -74,6 +74,7 @@ fn store(
         is_lost: record.lost,
         exclusion: record.exclusion,
         departure: record.departure,
+        is_replaced: record.replaced_by.is_some(),
         damage: is_damaged.then(|| damaged::describe(layout, fatal)),
     }))
 }
