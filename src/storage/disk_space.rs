@@ -18,15 +18,20 @@ use tokio::sync::watch;
 
 use super::filesystem_quota::{Available, Capacity, Quotas};
 
-/// Bytes kept free in addition to the memtables: about what a fjall compaction writes before it
-/// frees anything, plus two WAL segments.
-const MARGIN: u64 = 256 << 20;
+/// Bytes kept free in addition to the memtables and a merge: a WAL segment, and the staged changes.
+const MARGIN: u64 = 32 << 20;
+/// About what a fjall compaction writes before it frees anything. It cannot write more than the
+/// tables hold.
+const MAX_MERGE: u64 = 224 << 20;
+/// Writes to the state database stop below this many free bytes.
+const MIN_FREE: u64 = 1 << 20;
 /// On a small disk the free space kept in reserve is the disk's size divided by this.
 const MARGIN_DIVISOR: u64 = 10;
 /// Inodes kept free for fjall's tables and WAL segments. Scaled down on small file systems, like
 /// the byte margin.
 const FILES: u64 = 512;
-/// Writes to the state database stop when free space is below the reserve divided by this.
+/// Writes to the state database stop when the free inodes, or the free bytes of a tiny disk, are
+/// below their reserve divided by this.
 const FULL_DIVISOR: u64 = 8;
 /// Polling interval while waiting for disk space.
 pub(super) const STEP: Duration = Duration::from_millis(100);
@@ -65,9 +70,19 @@ struct Inner {
     /// Whether a disk quota, rather than the file system, limits the free space.
     quota: AtomicBool,
     buffered: AtomicU64,
+    stored: AtomicU64,
     log_is_short: AtomicBool,
     log_is_stalled: watch::Sender<bool>,
     state_is_stalled: AtomicBool,
+}
+
+/// The sizes of the state database from which its need for free space follows.
+#[derive(Clone, Copy, Default)]
+struct Sizes {
+    /// Bytes in memtables.
+    buffered: u64,
+    /// Bytes in tables.
+    stored: u64,
 }
 
 /// A directory on a monitored disk, with the quotas of that disk.
@@ -103,12 +118,10 @@ impl Volume {
     /// Tries to allocate the minimum space that writes need, in a temporary file. Returns `ENOSPC`
     /// or `EDQUOT` if the disk refuses.
     fn refusal(&self) -> Option<Errno> {
-        let total = self.left().map(|left| left.bytes.total).min()?;
         let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
         // Not every file system supports `O_TMPFILE` and `fallocate`; then the probe is skipped.
         let file = open(&self.folder, flags, Mode::RUSR | Mode::WUSR).ok()?;
-        let size = MARGIN.min(total / MARGIN_DIVISOR) / FULL_DIVISOR;
-        let granted = retry_on_intr(|| fallocate(&file, FallocateFlags::empty(), 0, size));
+        let granted = retry_on_intr(|| fallocate(&file, FallocateFlags::empty(), 0, MIN_FREE));
         granted.err().filter(|error| matches!(*error, Errno::NOSPC | Errno::DQUOT))
     }
 }
@@ -133,6 +146,7 @@ impl Space {
             free: AtomicU64::new(u64::MAX),
             quota: AtomicBool::new(false),
             buffered: AtomicU64::new(0),
+            stored: AtomicU64::new(0),
             log_is_short: AtomicBool::new(false),
             log_is_stalled: watch::Sender::new(false),
             state_is_stalled: AtomicBool::new(false),
@@ -205,13 +219,26 @@ impl Space {
         !self.inner.volumes.is_empty()
     }
 
+    /// Records the size of the state database's tables.
+    pub(super) fn set_stored(&self, bytes: u64) {
+        self.inner.stored.store(bytes, Ordering::Relaxed);
+    }
+
+    fn sizes(&self) -> Sizes {
+        Sizes {
+            buffered: self.inner.buffered.load(Ordering::Relaxed),
+            stored: self.inner.stored.load(Ordering::Relaxed),
+        }
+    }
+
     /// Whether the disk of the state database would still have ample space after `bytes` more.
     pub fn takes(&self, bytes: u64) -> bool {
-        let buffered = self.inner.buffered.load(Ordering::Relaxed);
+        let mut sizes = self.sizes();
+        sizes.stored = sizes.stored.saturating_add(bytes);
         let mut left = self.inner.volumes.iter().take(1).flat_map(Volume::left);
         left.all(|Available { bytes: Capacity { free, total }, files }| {
             let bytes = Capacity { free: free.saturating_sub(bytes), total };
-            classify(bytes, buffered, false).min(classify_inodes(files, false)) == FreeSpace::Ample
+            classify(bytes, sizes, false).min(classify_inodes(files, false)) == FreeSpace::Ample
         })
     }
 
@@ -225,14 +252,13 @@ impl Space {
     /// database writes are stalled, so that the two never wait for each other.
     pub(super) fn poll_disks(&self) -> FreeSpace {
         let inner = &*self.inner;
-        let buffered = inner.buffered.load(Ordering::Relaxed);
         let was_ample = self.room() == FreeSpace::Ample;
         let mut room = FreeSpace::Ample;
         let mut least = u64::MAX;
         let mut by_quota = false;
-        for (volume, buffered) in inner.volumes.iter().zip([buffered, 0]) {
+        for (volume, sizes) in inner.volumes.iter().zip([self.sizes(), Sizes::default()]) {
             for (number, Available { bytes, files }) in volume.left().enumerate() {
-                room = room.min(classify(bytes, buffered, was_ample));
+                room = room.min(classify(bytes, sizes, was_ample));
                 room = room.min(classify_inodes(files, was_ample));
                 if bytes.free < least {
                     // Item 0 is the file system's free space; later items are disk quotas.
@@ -283,8 +309,9 @@ impl Space {
 
 /// Classifies free bytes. Returning to `Ample` takes more space than staying there, so that writes
 /// do not flap.
-fn classify(bytes: Capacity, buffered: u64, was_ample: bool) -> FreeSpace {
-    measure(bytes.free, MARGIN.min(bytes.total / MARGIN_DIVISOR), buffered, was_ample)
+fn classify(bytes: Capacity, sizes: Sizes, was_ample: bool) -> FreeSpace {
+    let margin = (MARGIN + sizes.stored.min(MAX_MERGE)).min(bytes.total / MARGIN_DIVISOR);
+    measure(bytes.free, margin, sizes.buffered, was_ample)
 }
 
 /// Classifies free inodes, which can run out while bytes are still free.
@@ -295,10 +322,16 @@ fn classify_inodes(files: Capacity, was_ample: bool) -> FreeSpace {
 fn measure(free: u64, margin: u64, buffered: u64, was_ample: bool) -> FreeSpace {
     let enough = buffered + if was_ample { margin } else { margin + margin / 8 };
     match free {
-        free if free < margin / FULL_DIVISOR => FreeSpace::Full,
+        free if free < MIN_FREE.min(margin / FULL_DIVISOR) => FreeSpace::Full,
         free if free < enough => FreeSpace::Low,
         _ => FreeSpace::Ample,
     }
+}
+
+/// Whether the file system of `folder` would be full, or all but full, after `bytes` more.
+pub(super) fn is_filled_by(folder: &Path, bytes: u64) -> bool {
+    let volume = Volume { folder: folder.to_path_buf(), quotas: None };
+    volume.left().any(|left| left.bytes.total > 0 && left.bytes.free < bytes + 4 * MIN_FREE)
 }
 
 /// Whether an I/O error is `ENOSPC` or `EDQUOT`, so that a retry may succeed later.
@@ -316,16 +349,23 @@ mod tests {
     fn what_is_buffered_must_fit_and_something_must_stay_free() {
         let large = 1 << 40;
         let classify = |free, total, buffered, was_ample| {
-            classify(Capacity { free, total }, buffered, was_ample)
+            classify(Capacity { free, total }, Sizes { buffered, stored: large }, was_ample)
         };
         assert_eq!(classify(256 * MIB, large, 0, true), FreeSpace::Ample);
         assert_eq!(classify(256 * MIB, large, MIB, true), FreeSpace::Low);
         assert_eq!(classify(257 * MIB, large, MIB, false), FreeSpace::Low);
         assert_eq!(classify(289 * MIB, large, MIB, false), FreeSpace::Ample);
-        assert_eq!(classify(32 * MIB, large, 0, true), FreeSpace::Low);
-        assert_eq!(classify(32 * MIB - 1, large, 0, true), FreeSpace::Full);
+        assert_eq!(classify(MIB, large, 0, true), FreeSpace::Low);
+        assert_eq!(classify(MIB - 1, large, 0, true), FreeSpace::Full);
         assert_eq!(classify(10 * MIB, 100 * MIB, 0, true), FreeSpace::Ample);
-        assert_eq!(classify(MIB, 100 * MIB, 0, true), FreeSpace::Full);
+    }
+
+    #[test]
+    fn no_more_is_kept_free_for_a_merge_than_the_tables_hold() {
+        let sizes = Sizes { buffered: 0, stored: 10 * MIB };
+        let room = |free| classify(Capacity { free, total: 1 << 40 }, sizes, true);
+        assert_eq!(room(42 * MIB), FreeSpace::Ample);
+        assert_eq!(room(41 * MIB), FreeSpace::Low);
     }
 
     #[test]

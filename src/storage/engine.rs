@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use fjall::Keyspace;
 use parking_lot::{Mutex, RwLock};
 
 use super::damage::DamageRecord;
@@ -301,8 +300,7 @@ impl Engine {
     /// Size of all tables and memtables. Journals are left out, because they are preallocated.
     pub fn disk_bytes(&self) -> u64 {
         let Ok(database) = self.database() else { return 0 };
-        let tables: u64 = database.spaces.iter().map(Keyspace::disk_space).sum();
-        tables.saturating_add(database.db.write_buffer_size())
+        database.table_bytes().saturating_add(database.db.write_buffer_size())
     }
 }
 

@@ -60,6 +60,10 @@ impl Database {
         }
     }
 
+    pub(super) fn table_bytes(&self) -> u64 {
+        self.spaces.iter().map(Keyspace::disk_space).sum()
+    }
+
     /// The highest sequence number in any table.
     pub(super) fn newest_in_tables(&self) -> Option<u64> {
         self.spaces.iter().filter_map(|space| space.tree.get_highest_persisted_seqno()).max()

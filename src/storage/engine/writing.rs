@@ -29,6 +29,7 @@ impl Engine {
     /// Commits `changes` to fjall as one batch. Must not be called concurrently.
     pub(super) fn write(&self, changes: &Changes) -> Result<(), StorageError> {
         let buffered = self.database()?.db.write_buffer_size();
+        self.inner.options.space.set_stored(self.database()?.table_bytes());
         self.inner.options.space.wait(buffered);
         self.retry_while_full(|database| self.commit(database, changes))
     }

@@ -20,7 +20,7 @@ use super::map::Segment;
 use super::prefill::{chunk_bytes, write_zeros};
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION, segment_name};
 use super::shared::Failure;
-use crate::disk_space::is_full;
+use crate::disk_space::{is_filled_by, is_full};
 use etcd_base::failpoint::{self, Point};
 
 /// Bytes of zeros written to a new WAL segment between two syncs.
@@ -317,6 +317,10 @@ impl SegmentPool {
     }
 
     fn make(&self) -> io::Result<()> {
+        // Even an allocation that fails takes the last space from the state database for a moment.
+        if is_filled_by(&self.dir, self.segment_bytes) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let tmp = self.dir.join(SPARE_UNDER_CONSTRUCTION);
         let file = self.disk.create(&tmp).map_err(named("create", &tmp))?;
         let reserved = file.allocate(self.segment_bytes).map_err(named("reserve", &tmp));

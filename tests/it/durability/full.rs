@@ -35,6 +35,10 @@ pub(crate) struct SmallDisk {
 impl SmallDisk {
     /// Returns `None` if mount namespaces are not permitted here.
     pub(crate) fn mount(home: &Path) -> Option<Self> {
+        Self::of_size(home, "200m")
+    }
+
+    fn of_size(home: &Path, size: &str) -> Option<Self> {
         if !own_disk() {
             return None;
         }
@@ -42,7 +46,7 @@ impl SmallDisk {
         fs::create_dir(&data).unwrap();
         let mut command = Command::new("unshare");
         let script = format!(
-            "mount -t tmpfs -o size=200m,nr_inodes={FILES},mode=700 full data && echo mounted && \
+            "mount -t tmpfs -o size={size},nr_inodes={FILES},mode=700 full data && echo mounted && \
              exec sleep infinity"
         );
         command.current_dir(home).args(["--mount", "sh", "-c", &script]);
@@ -175,6 +179,16 @@ async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
     drop(process);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_store_takes_writes_with_less_space_than_a_segment_of_the_go_etcd() {
+    let subject = Subject::new(&[]);
+    let Some(disk) = SmallDisk::of_size(subject.home(), "600m") else { return };
+    disk.leave_free(50 << 20);
+    let (_process, url) = disk.start(&subject);
+    let mut session = Session::connect(&url).await;
+    within("a put", session.kv.put(put_request("key/0", "v"))).await.unwrap();
+}
+
 /// Running out of inodes must be handled like running out of bytes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_without_room_for_another_file_is_a_full_one() {
@@ -217,7 +231,7 @@ async fn a_quota_that_is_used_up_is_a_full_disk() {
     let mut session = Session::connect(&url).await;
     within("a put", session.kv.put(put_request("key/before", "v"))).await.unwrap();
 
-    subject.set_rules("quota / left 40");
+    subject.set_rules("quota / left 20");
     let held = 1 + within("the writer", write_until_full(url.clone())).await;
     assert_eq!(read_all(&mut session, false).await, held);
     assert!(!process.has_ended());
