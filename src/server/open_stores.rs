@@ -23,7 +23,7 @@ use etcd_storage::disk_space::{FreeSpace, Space};
 use etcd_storage::encryption::MasterKeys;
 use etcd_storage::engine::{self, Engine};
 use etcd_storage::location_mark;
-use etcd_storage::wal::{Recovered, Synced, Wal, WalOptions};
+use etcd_storage::wal::{self, Recovered, Synced, Wal, WalOptions};
 
 /// A WAL sync that takes longer is logged, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
@@ -91,6 +91,11 @@ impl StoreOpener<'_> {
         let opened = async {
             data_dir.prepare_log()?;
             let space = Space::new(&data_dir.state(), &data_dir.wal());
+            if space.refresh() < FreeSpace::Ample
+                && let Err(error) = wal::release_unused(&data_dir.wal())
+            {
+                tracing::warn!(%error, "the start cannot use the space that the log has reserved");
+            }
             wait_for_space(&space, self.reporter).await;
             encryption::apply(&mut data_dir, self.reporter, self.registry)?;
             self.reporter.set_phase(Phase::Working("opening the log"));

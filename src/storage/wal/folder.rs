@@ -1,8 +1,11 @@
 //! Operations on the files of a WAL that is not open. Other files in its directory are left alone.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate};
 
 use super::frame::{HEAD, Head, Kind, is_zero};
 use super::header::{BLOCK, Header, Marks};
@@ -10,6 +13,9 @@ use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION};
 use crate::StorageError;
 use crate::datadir::list;
 use etcd_base::files;
+
+/// One in this many of a segment's unused bytes stays allocated, for the entries of a start.
+const KEPT_SHARE: u64 = 16;
 
 /// The segments in a directory; none if it does not exist.
 pub fn segments(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
@@ -48,6 +54,38 @@ fn is_segment_used(path: &Path) -> io::Result<bool> {
             _ => return Ok(!is_zero(&head)),
         }
     }
+}
+
+/// Returns most of the space that the segments have allocated ahead to the file system. Their sizes
+/// and contents stay the same, and a write that later finds no space waits for it.
+pub fn release_unused(folder: &Path) -> Result<(), StorageError> {
+    segments(folder)?.iter().try_for_each(|path| {
+        release_zeros(path).map_err(StorageError::io("release the unused space of", path))
+    })
+}
+
+fn release_zeros(path: &Path) -> io::Result<()> {
+    let file = File::options().read(true).write(true).open(path)?;
+    let size = file.metadata()?.len();
+    let mut block = [0; BLOCK];
+    let mut used = size;
+    while let Some(offset) = used.checked_sub(BLOCK as u64) {
+        file.read_exact_at(&mut block, offset)?;
+        if !is_zero(&block) {
+            break;
+        }
+        used = offset;
+    }
+    let kept = (used + (size - used) / KEPT_SHARE).next_multiple_of(BLOCK as u64);
+    if kept < size {
+        fallocate(
+            &file,
+            FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+            kept,
+            size - kept,
+        )?;
+    }
+    Ok(())
 }
 
 /// Removes the log in a directory.

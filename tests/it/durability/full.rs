@@ -10,10 +10,12 @@ use rustix::fs::{FallocateFlags, fallocate, major, stat, statvfs};
 use tokio::task::JoinSet;
 use tonic::Code;
 
+use super::damage::stop;
 use super::subject::{self, Subject};
 use crate::support::allowed::{own_disk, skip};
 use crate::support::http;
 use crate::support::process::Process;
+use crate::support::server::client_address;
 use crate::support::session::{Session, put_request};
 use crate::support::wait::{eventually, within};
 
@@ -167,16 +169,37 @@ async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
     });
     within("a put", session.kv.put(put_request("key/after", "v"))).await.unwrap();
     assert_eq!(read_all(&mut session, false).await, held + 1);
+}
 
-    // A member that is killed on a full disk waits for space, and then serves what it had.
-    process.kill();
-    let ballast = disk.leave_free(0);
-    let (process, url) = disk.start_when(&subject, "the start waits for space", || {
-        fs::remove_file(&ballast).unwrap();
-    });
-    let mut session = Session::connect(&url).await;
-    assert_eq!(read_all(&mut session, false).await, held + 1);
-    drop(process);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_needs_no_free_space_whether_it_is_forced_or_not() {
+    for (is_orderly, is_forced) in [(true, "true"), (false, "true"), (false, "false")] {
+        let subject = Subject::new(&[]);
+        let Some(disk) = SmallDisk::mount(subject.home()) else { return };
+        let mut command = disk.command(&subject);
+        command.env_remove("STORAGE_SCALE");
+        let (process, url) = subject::settle(Process::start(&mut command)).serving("a start");
+        let mut session = Session::connect(&url).await;
+        within("a put", session.kv.put(put_request("key/before", "v"))).await.unwrap();
+        drop(session);
+        stop(process, is_orderly);
+
+        let ballast = disk.fill_at_once();
+        let mut process = Process::start(command.env("ETCD_FORCE_NEW_CLUSTER", is_forced));
+        let address = process.wait_line("a start on a full disk", |line| {
+            assert!(!line.contains("waits for space"), "{line}");
+            client_address(line)
+        });
+        let mut session = Session::connect(&format!("http://{address}")).await;
+        assert_eq!(read_all(&mut session, false).await, 1);
+
+        fs::remove_file(ballast).unwrap();
+        let waits = async { while session.kv.put(put_request("key/after", "v")).await.is_err() {} };
+        within("a put with room again", waits).await;
+        process.kill();
+        let (_process, url) = disk.start(&subject);
+        assert_eq!(read_all(&mut Session::connect(&url).await, false).await, 2);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
