@@ -90,6 +90,7 @@ impl StoreOpener<'_> {
         let damage = DamageRecord::of(data_dir.root());
         let opened = async {
             data_dir.prepare_log()?;
+            data_dir.check_for_leftovers()?;
             let space = Space::new(&data_dir.state(), &data_dir.wal());
             if space.refresh() < FreeSpace::Ample
                 && let Err(error) = wal::release_unused(&data_dir.wal())

@@ -18,7 +18,16 @@ pub struct AppliedMark {
 
 impl AppliedMark {
     pub fn of(data_dir: &Path) -> Self {
-        Self { path: data_dir.join(MEMBER).join("applied"), file: None }
+        Self::in_member(&data_dir.join(MEMBER))
+    }
+
+    pub(super) fn in_member(member: &Path) -> Self {
+        Self { path: member.join("applied"), file: None }
+    }
+
+    /// The index of the entry, with which its log ID ends.
+    pub(super) fn index(&self) -> Option<u64> {
+        Some(u64::from_be_bytes(*self.read()?.last_chunk()?))
     }
 
     /// `None` if the file is missing, torn or damaged.

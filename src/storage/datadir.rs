@@ -8,6 +8,7 @@ mod inspect;
 mod key_change;
 mod keys;
 mod layout;
+mod leftovers;
 mod log_owner;
 mod owner;
 mod read_only;
@@ -204,6 +205,12 @@ impl DataDir {
             format::sync_dir(folder)?;
         }
         Ok(Self { layout, generations, header, keys, _locks: locks })
+    }
+
+    /// Refuses a copy that was unpacked over newer files. Call it before the WAL is opened, which
+    /// would delete the copy's segments as purged ones.
+    pub fn check_for_leftovers(&self) -> Result<(), StorageError> {
+        leftovers::check(&self.layout)
     }
 
     /// What the WAL and the state database are encrypted with.

@@ -108,6 +108,14 @@ pub enum StorageError {
     /// A file fails its checksum or cannot be parsed.
     #[error("{} is damaged ({why}): {REPAIR}", path.display())]
     Damaged { path: PathBuf, why: String },
+    /// It counts as damage, so that a member of a cluster is repaired in the same way.
+    #[error(
+        "an older copy was unpacked over this store, and newer files are left over ({}): for a sole \
+         member, stop its service, run `{command}`, unpack the copy again, and start it; in a \
+         cluster, replace this member with `etcd rejoin`",
+        listed(files)
+    )]
+    LeftOver { files: Vec<PathBuf>, command: String },
     #[error("{} is not part of the state database: move the folder away", path.display())]
     Stray { path: PathBuf },
     #[error(
@@ -152,7 +160,7 @@ impl StorageError {
     /// that refuses writes.
     pub fn is_damage(&self) -> bool {
         match self {
-            Self::Damaged { .. } => true,
+            Self::Damaged { .. } | Self::LeftOver { .. } => true,
             Self::Engine { source, .. } => is_damage(source),
             Self::Io { what, source, .. } => *what == "read" && is_unreadable(source),
             _ => false,
@@ -179,6 +187,10 @@ impl StorageError {
         let dir = dir.to_path_buf();
         move |source| Self::Engine { what, dir, source }
     }
+}
+
+fn listed(files: &[PathBuf]) -> String {
+    files.iter().map(|file| file.to_string_lossy()).collect::<Vec<_>>().join(", ")
 }
 
 fn missing_log_note(wal: Option<&Path>) -> String {

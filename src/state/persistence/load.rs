@@ -1,5 +1,6 @@
 //! Loads the whole state from storage.
 
+use std::fs;
 use std::ops::{Bound, ControlFlow};
 use std::panic::resume_unwind;
 use std::path::Path;
@@ -24,8 +25,10 @@ use crate::mvcc::record::Records;
 use crate::mvcc::write::{Start, Writer};
 use crate::persistence::progress;
 use crate::persistence::progress::{Compactions, Progress, V2Trim};
+use etcd_base::files;
 use etcd_base::types::ids::LeaseId;
 use etcd_base::types::range::KeyRange;
+use etcd_storage::StorageError;
 use etcd_storage::encryption::Cipher;
 use etcd_storage::engine::{Engine, Space, View};
 
@@ -78,6 +81,11 @@ impl Loaded {
         });
         let engine = engine?;
         let loaded = Self::around(&engine, |progress, compactions, v2_trim| {
+            let is_ahead =
+                index.as_ref().is_some_and(|(_, chain)| chain.stamp.revision > progress.revision);
+            if let Some(path) = checkpoint.filter(|_| is_ahead) {
+                remove_checkpoint(path)?;
+            }
             rebuild_index::reopen(&engine, index, progress, compactions, v2_trim)
         })?;
         Ok((engine, loaded))
@@ -179,6 +187,14 @@ impl Loaded {
         };
         (self.log_state, tables)
     }
+}
+
+/// Removes an index checkpoint that is ahead of the records, as one that is left over beside an older
+/// copy of them. It would seem to fit once other writes have reached its revision.
+fn remove_checkpoint(path: &Path) -> Result<(), StorageError> {
+    let removed =
+        fs::remove_file(path).and_then(|()| path.parent().map_or(Ok(()), files::sync_dir));
+    removed.map_err(StorageError::io("remove", path))
 }
 
 fn leases(view: &View) -> Result<Leases, StateError> {

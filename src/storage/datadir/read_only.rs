@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf, absolute};
 
 use super::keys::{Key, Keys};
 use super::layout::Layout;
-use super::{LOCK, Lock, MEMBER, StorageError, headers, lock_file, log_owner, no_member};
+use super::{
+    LOCK, Lock, MEMBER, StorageError, headers, leftovers, lock_file, log_owner, no_member,
+};
 use crate::encryption::{Cipher, Keyring, MasterKeys};
 use crate::format;
 use crate::generations::{CURRENT, has_copy_under_other_key, valid_state};
@@ -124,13 +126,15 @@ impl StoppedMember {
         valid_state(&self.layout.states())
     }
 
-    /// The WAL directory. Fails if it holds no WAL, or the WAL of another store.
+    /// The WAL directory. Fails if it holds no WAL or that of another store, or if a copy was
+    /// unpacked over newer files.
     pub fn wal(&self) -> Result<&Path, StorageError> {
         log_owner::check(&self.layout, self.store)?;
         let Layout { member, wal, .. } = &self.layout;
         if segments(wal)?.is_empty() {
             return Err(StorageError::NoLog { member: member.clone(), wal: wal.clone() });
         }
+        leftovers::check(&self.layout)?;
         Ok(wal)
     }
 }

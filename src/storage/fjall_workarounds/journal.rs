@@ -39,6 +39,8 @@ const END: u8 = 3;
 const CLEAR: u8 = 4;
 /// Max length of a key or value in a fjall journal. Ours are far shorter, so more means damage.
 const MAX_VALUE: u64 = 1 << 30;
+/// fjall begins the next journal only when one holds more than this.
+const ROTATION_BYTES: u64 = 64_000_000;
 
 /// No real sequence number reaches this; fjall panics on numbers from 2^63 on.
 const LIMIT: u64 = 1 << 62;
@@ -159,6 +161,18 @@ fn read(path: &Path, last: Option<u64>) -> Result<End, StorageError> {
             why: format!("the batch at byte {} has number {number} after {last}", end.offset),
         }),
     }
+}
+
+/// The journals in `dir` from the first one that cannot be the successor of the one before it.
+pub(crate) fn after_break(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
+    let journals = list(dir)?;
+    for ((number, path), (next, _)) in journals.iter().zip(journals.iter().skip(1)) {
+        if number + 1 != *next || read(path, None)?.offset <= ROTATION_BYTES {
+            let later = journals.iter().filter(|(other, _)| other > number);
+            return Ok(later.map(|(_, path)| path.clone()).collect());
+        }
+    }
+    Ok(Vec::new())
 }
 
 /// The journals in a directory, the newest last.

@@ -3,7 +3,7 @@
 //!
 //! | module | what fjall does | what the workaround relies on |
 //! |---|---|---|
-//! | `journal` | refuses a torn batch, and takes damage for the end | journal encoding, `N.jnl`, `version` |
+//! | `journal` | refuses a torn batch, and takes damage for the end | journal encoding, `N.jnl`, `version`, rotation at 64 MB |
 //! | `journal_repair` | trusts a journal after a failed fsync | foreign files in its directory are ignored |
 //! | `table_archive` | allocates before it verifies a section list | the `sfa` trailer, the manifest's `tables` section |
 //! | `verify` | does not verify manifests, names no damaged file | `keyspaces/N/{current,vN,tables}`, error variants |

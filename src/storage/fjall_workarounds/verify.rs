@@ -52,9 +52,24 @@ pub(crate) fn manifests(dir: &Path) -> Result<(), StorageError> {
 
 /// Whether a keyspace directory holds a manifest, that is, has been used.
 fn has_versions(keyspace: &Path) -> Result<bool, StorageError> {
-    let number =
-        |path: &PathBuf| path.file_name()?.to_str()?.strip_prefix('v')?.parse::<u64>().ok();
-    Ok(list(keyspace)?.iter().any(|path| number(path).is_some()))
+    Ok(list(keyspace)?.iter().any(|path| manifest_number(path).is_some()))
+}
+
+fn manifest_number(path: &Path) -> Option<u64> {
+    path.file_name()?.to_str()?.strip_prefix('v')?.parse().ok()
+}
+
+/// Whether a keyspace in `dir` has an intact `current` file that is older than its manifests. A
+/// crash leaves it no more than one behind.
+pub(crate) fn is_put_back(dir: &Path) -> bool {
+    let is_behind = |keyspace: &PathBuf| {
+        let current = keyspace.join(CURRENT);
+        let bytes = fs::read(&current).ok()?;
+        let named = u64::from_le_bytes(*bytes.first_chunk()?);
+        let newest = list(keyspace).ok()?.iter().filter_map(|path| manifest_number(path)).max()?;
+        Some(newest.saturating_sub(named) > 1 && manifest(keyspace, current, &bytes).is_ok())
+    };
+    list(&dir.join(KEYSPACES)).unwrap_or_default().iter().any(|it| is_behind(it) == Some(true))
 }
 
 pub(crate) fn manifest(

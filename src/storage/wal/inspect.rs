@@ -4,13 +4,13 @@
 
 use std::fs::File;
 use std::io;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile, RealDisk};
 use super::error::WalError;
-use super::header::{BLOCK, Header};
+use super::header::{BLOCK, Header, Marks};
 use super::map::{Map, Segment};
 use super::scan::Replay;
 use super::types::{Frame, Torn, WalOptions};
@@ -69,6 +69,37 @@ impl Inspection {
         }
         Ok(frames)
     }
+}
+
+/// The segments in `dir` that follow a segment which is intact, but ends before they begin. That is
+/// an older copy of the segment if `may_end` accepts the index of its last entry, and otherwise damage.
+///
+/// `may_end` gets a range of indexes, so that only the segments in question are read.
+pub(crate) fn after_break(
+    dir: &Path,
+    may_end: impl Fn(RangeInclusive<u64>) -> bool,
+) -> Result<Vec<PathBuf>, WalError> {
+    let last = |marks: &Marks| marks.extent.live().end.saturating_sub(1);
+    let used = recover::used(&DryRun, dir)?;
+    for ((segment, header), (next, next_header)) in used.iter().zip(used.iter().skip(1)) {
+        if !may_end(last(&header.marks)..=last(&next_header.marks)) {
+            continue;
+        }
+        let mut replay = Replay::new(header.marks.clone(), header.first_seq);
+        replay.map.push(Arc::clone(segment));
+        let mut window = Window::new(segment);
+        let end = replay.frames(segment, &mut window)?;
+        if replay.seq != next_header.first_seq
+            && window.used_end(end.offset)? == end.offset
+            && may_end(last(&replay.marks)..=last(&replay.marks))
+        {
+            let mut later = DryRun.list(dir).map_err(WalError::io("list", dir))?;
+            later.retain(|path| path.extension() == next.path.extension() && *path >= next.path);
+            later.sort();
+            return Ok(later);
+        }
+    }
+    Ok(Vec::new())
 }
 
 /// Replays the segments up to and including `last`, as far as their frames are valid.

@@ -62,6 +62,7 @@ pub use error::WalError;
 pub(super) use folder::{is_used, remove};
 pub use folder::{release_unused, segments};
 pub use inspect::Inspection;
+pub(super) use inspect::after_break;
 use log::Log;
 use recover::Opened;
 use segment_pool::SegmentPool;

@@ -153,6 +153,11 @@ pub(crate) fn recover(
     }))
 }
 
+/// The segments in `dir` that have a header, oldest first.
+pub(super) fn used(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Arc<Segment>, Header)>, WalError> {
+    Ok(find(disk, dir)?.iter().filter_map(Found::with_header).collect())
+}
+
 pub(super) fn missing(dir: &Path, id: u64, why: &str) -> WalError {
     WalError::Missing { dir: dir.to_path_buf(), id, why: why.to_owned() }
 }

@@ -13,6 +13,7 @@ mod full_in_a_cluster;
 mod history;
 mod killed;
 mod large_batches;
+mod leftovers;
 pub(crate) mod power;
 mod released;
 mod replay;
