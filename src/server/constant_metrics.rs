@@ -31,6 +31,10 @@ pub(super) fn register_settings(config: &Config, compacts_near_quota: bool, regi
     if config.cluster.standby {
         registry.gauge("etcd_rs_standby", "1 on a member with --standby.").set(1);
     }
+    if config.cluster.force_new {
+        let help = "1 on a member that was started with --force-new-cluster.";
+        registry.gauge("etcd_rs_force_new_cluster", help).set(1);
+    }
     if config.statefulset.is_on() {
         settings.with_label_values(&["statefulset", &config.statefulset.name]).set(1);
     }

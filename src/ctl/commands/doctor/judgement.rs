@@ -6,8 +6,8 @@ use super::report::Report;
 use super::service::{Examination, LocalService};
 use super::survey::{Probe, Survey};
 use super::{
-    addresses, applications, clocks, data, members, peer_port, pods, security, service_findings,
-    standbys, storage,
+    addresses, applications, clocks, data, forced_start, members, peer_port, pods, security,
+    service_findings, standbys, storage,
 };
 
 #[derive(Default)]
@@ -27,6 +27,8 @@ pub(super) fn judge(facts: &Facts) -> Report {
     let mut report = Report::default();
     if survey.pods.is_none() {
         service_findings::check(facts.service.as_ref(), survey, &mut report);
+        let service = facts.service.as_ref().map(|(service, _)| service);
+        forced_start::check(service, survey, &mut report);
         ca_keys::check(facts.ca_keys.as_ref(), survey, &mut report);
     }
     members::check(survey, &mut report);

@@ -8,6 +8,7 @@ mod bundle;
 mod ca_keys;
 mod clocks;
 mod data;
+mod forced_start;
 mod former_members;
 mod hashes;
 mod judgement;

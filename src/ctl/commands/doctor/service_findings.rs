@@ -9,8 +9,6 @@ use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
 use etcd_cli::checklist::{Finding, Severity};
 
-const UNSET_FORCE: &str = "sed -i '/^ETCD_FORCE_NEW_CLUSTER=/d' /etc/etcd/etcd.conf";
-
 pub(super) fn check(
     service: Option<&(LocalService, Examination)>,
     survey: &Survey,
@@ -54,14 +52,6 @@ fn settings(service: &LocalService, report: &mut Report) {
         let summary = "This machine's service has a setting that does not exist, and ignores it.";
         let finding = Finding::new(Severity::Warning, "setting-unknown", summary).evidence(unknown);
         report.add(finding.remedy("Correct or remove it, and restart the member:", RESTART));
-    }
-    if service.config.as_ref().is_some_and(|config| config.cluster.force_new) {
-        let summary = "This machine's service has --force-new-cluster, so a start while the other members are down removes them.";
-        let settings = service.loaded.iter().flat_map(|loaded| &loaded.provenance);
-        let origins = settings.filter(|it| it.name == "force-new-cluster");
-        let finding = Finding::new(Severity::Warning, "force-new-cluster", summary)
-            .evidence(origins.map(|it| format!("it is set by: {}", it.origin)));
-        report.add(finding.remedy("Remove the setting; that needs no restart:", UNSET_FORCE));
     }
 }
 

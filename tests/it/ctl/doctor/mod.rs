@@ -2,6 +2,7 @@
 //! waits for the findings to go.
 
 mod backups;
+mod forced_start;
 mod go_etcd;
 mod machine;
 mod members;
