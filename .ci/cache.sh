@@ -55,10 +55,13 @@ clean_own_crates() { # ARGUMENT-OF-CARGO...
   cargo clean --locked --quiet --package=etcd "${packages[@]}" "$@"
 }
 
-# Cargo tells by file times whether our crates are fresh, so it could take another checkout's build for this one's.
+# Cargo keeps the builds of each version and of each set of dependencies side by side.
 remove_own_builds() {
   local profile
   for profile in dev bench; do clean_own_crates --profile "$profile"; done
+}
+
+remove_test_files() {
   rm -rf "$cache/cargo/tmp"
   [[ ! -d $cache/clients ]] || find "$cache/clients" -maxdepth 1 -type f ! -name '.*' -delete
 }
