@@ -246,15 +246,18 @@ get_postgres() {
   apt_install "${libraries[@]}" && "$postgres/postgres" --version
 }
 
-# Builds the daemon of COMMIT with its own crate unoptimised. Cargo tells two checkouts of a crate apart only by their
+# Builds the daemon of COMMIT with its own crates unoptimised. Cargo tells two checkouts of a crate apart only by their
 # versions; if those differ, it shares this checkout's compiled dependencies.
 build_commit() { # FOLDER COMMIT
   local sources=$target/earlier
   local build_dir=${CARGO_BUILD_BUILD_DIR:-$target}
   rm -rf "$sources" && mkdir -p "$sources" && git archive "$2" | tar -xm -C "$sources" || return 1
   if grep -qxF "$(grep -m 1 '^version = ' Cargo.toml)" "$sources/Cargo.toml"; then build_dir=$sources/target; fi
+  local unoptimised
+  mapfile -t unoptimised < <(sed -n 's/^\(etcd-[a-z-]*\) = { path = .*/--config=profile.dev.package.\1.opt-level=0/p' "$sources/Cargo.toml")
   env --chdir="$sources" ETCD_GIT_SHA="${2:0:12}" CARGO_INCREMENTAL=0 CARGO_TARGET_DIR="$sources/target" \
-    CARGO_BUILD_BUILD_DIR="$build_dir" cargo build --locked --bin etcd --config profile.dev.package.etcd.opt-level=0 &&
+    CARGO_BUILD_BUILD_DIR="$build_dir" cargo build --locked --bin etcd "${unoptimised[@]}" \
+    --config profile.dev.package.etcd.opt-level=0 &&
     install -D --strip --target-directory="$1" "$sources/target/debug/etcd" && rm -rf "$sources"
 }
 
