@@ -2,7 +2,8 @@
 //!
 //! The copy replaces the files that it has, and those with later numbers stay. fjall deletes such
 //! tables and manifests, but segments and journals would be read as if they continued the copy.
-//! A break in either could be damage too. So it counts only if another file has gone back as well.
+//! A break in either could be damage too. So it counts only if another file has gone back as well, or
+//! the times of the files show that a segment was replaced.
 
 use std::path::{Path, absolute};
 

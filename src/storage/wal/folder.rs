@@ -36,7 +36,7 @@ pub(crate) fn is_used(folder: &Path) -> Result<bool, StorageError> {
 
 /// Whether a WAL segment holds anything but sync marker frames, which closing writes even to an
 /// empty WAL. Undecodable data also makes it true.
-fn is_segment_used(path: &Path) -> io::Result<bool> {
+pub(super) fn is_segment_used(path: &Path) -> io::Result<bool> {
     let mut file = files::open(path)?;
     let mut read = |offset: u64, bytes: usize| {
         let mut found = Vec::new();

@@ -5,11 +5,13 @@
 use std::fs::File;
 use std::io;
 use std::ops::{Range, RangeInclusive};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile, RealDisk};
 use super::error::WalError;
+use super::folder::is_segment_used;
 use super::header::{BLOCK, Header, Marks};
 use super::map::{Map, Segment};
 use super::scan::Replay;
@@ -72,7 +74,8 @@ impl Inspection {
 }
 
 /// The segments in `dir` that follow a segment which is intact, but ends before they begin. That is
-/// an older copy of the segment if `may_end` accepts the index of its last entry, and otherwise damage.
+/// an older copy of the segment if its file was replaced or `may_end` accepts the index of its last
+/// entry, and otherwise damage.
 ///
 /// `may_end` gets a range of indexes, so that only the segments in question are read.
 pub(crate) fn after_break(
@@ -82,7 +85,8 @@ pub(crate) fn after_break(
     let last = |marks: &Marks| marks.extent.live().end.saturating_sub(1);
     let used = recover::used(&DryRun, dir)?;
     for ((segment, header), (next, next_header)) in used.iter().zip(used.iter().skip(1)) {
-        if !may_end(last(&header.marks)..=last(&next_header.marks)) {
+        let is_replaced = is_replaced(dir, segment, next);
+        if !is_replaced && !may_end(last(&header.marks)..=last(&next_header.marks)) {
             continue;
         }
         let mut replay = Replay::new(header.marks.clone(), header.first_seq);
@@ -91,7 +95,8 @@ pub(crate) fn after_break(
         let end = replay.frames(segment, &mut window)?;
         if replay.seq != next_header.first_seq
             && window.used_end(end.offset)? == end.offset
-            && may_end(last(&replay.marks)..=last(&replay.marks))
+            && replay.seq > header.first_seq
+            && (is_replaced || may_end(last(&replay.marks)..=last(&replay.marks)))
         {
             let mut later = DryRun.list(dir).map_err(WalError::io("list", dir))?;
             later.retain(|path| path.extension() == next.path.extension() && *path >= next.path);
@@ -100,6 +105,19 @@ pub(crate) fn after_break(
         }
     }
     Ok(Vec::new())
+}
+
+/// Whether the file of `segment` was created or changed later than that of `next`, which a failing
+/// disk does not cause. Only prepared segments may lie between them.
+fn is_replaced(dir: &Path, segment: &Segment, next: &Segment) -> bool {
+    let (Ok(older), Ok(newer)) = (segment.path.metadata(), next.path.metadata()) else {
+        return false;
+    };
+    let is_later = older.created().ok() > newer.created().ok()
+        || (older.ctime(), older.ctime_nsec()) > (newer.ctime(), newer.ctime_nsec());
+    let is_prepared =
+        |id: u64| is_segment_used(&dir.join(recover::segment_name(id))).is_ok_and(|used| !used);
+    is_later && (segment.id + 1..next.id).all(is_prepared)
 }
 
 /// Replays the segments up to and including `last`, as far as their frames are valid.
