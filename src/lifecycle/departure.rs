@@ -1,5 +1,7 @@
 //! What a forced store remembers of the cluster that it has left. It lists none of those members any
 //! more, and has to stop all the same once `etcd recover` has replaced that cluster on one of them.
+//!
+//! A refused directory without data keeps only the peer URLs: its refusal lasts until those respond.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +21,7 @@ pub struct Departure {
 
 impl Departure {
     pub fn is_empty(&self) -> bool {
-        self.histories.is_empty()
+        self.histories.is_empty() && self.peer_urls.is_empty()
     }
 
     /// Notes that the store leaves `history`, whose other members have these peer URLs.

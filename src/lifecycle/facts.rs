@@ -25,6 +25,8 @@ pub struct Facts {
     pub is_called: Option<bool>,
     /// The stores that differed from the cluster, and that this machine has set aside and still keeps.
     pub differing_kept: usize,
+    /// The peer URLs of the other members of the cluster that has refused an earlier start.
+    pub former_peers: Vec<String>,
     /// `None` outside a StatefulSet.
     pub pod: Option<PodFacts>,
     pub initial: Option<Initial>,
@@ -123,6 +125,7 @@ impl Facts {
             is_relocated: false,
             is_called: None,
             differing_kept: 0,
+            former_peers: Vec::new(),
             pod: None,
             initial: None,
             lists: None,

@@ -47,6 +47,10 @@ pub(super) fn guard(facts: &Facts, mut step: Step) -> Rule<Step> {
     if former.is_none() && facts.contents.lost() != Some(identity) {
         return Continue(step);
     }
+    // The verdict relies on the standings, so the new store must know what they show of data.
+    let standings = facts.standings.iter().flat_map(|survey| fellows(survey, identity));
+    let witnesses = standings.filter_map(|it| it.listed().witness_for(identity.member));
+    *witness = witnesses.chain(witness.take()).max_by_key(Witness::weight);
     // `HistoryRecord::at_start` derives the new incarnation from the witness.
     if let Some((witness, former)) = witness.as_mut().zip(former) {
         witness.lineage.incarnations.insert(identity.member, former);
@@ -86,7 +90,7 @@ pub(super) fn judge(facts: &Facts, own: Identity) -> Rule<Verdict> {
         it.member == own.member.0 || it.has_served(own.member) || it.removed.contains(&own.member.0)
     };
     if facts.contents.store().is_some_and(is_excluded)
-        || heard(survey).next().is_none()
+        || heard(survey, own).next().is_none()
         || fellows.clone().any(objects)
     {
         return Continue(Verdict::Refused);
@@ -102,11 +106,26 @@ pub(super) fn judge(facts: &Facts, own: Identity) -> Rule<Verdict> {
     // The new store votes for no empty log, so a single member with data is the next leader.
     let mut holders = fellows.filter(|it| it.lineage.history != History::Blank && it.is_voter());
     let has_one_log = holders.next().is_none_or(|one| holders.all(|it| it.member == one.member));
-    let silent = silent(survey, own);
+    let silent = silent(facts, survey, own);
     if current.clone().any(has_majority) || silent.is_empty() && has_one_log {
         return Continue(Verdict::Dispensable);
     }
     Continue(Verdict::Undecided(Wait::FormerStore { identity: own, silent }))
+}
+
+impl Facts {
+    /// A peer URL of each other member that has served in a cluster in which `own` has. They include
+    /// added members, which `--initial-cluster` may lack.
+    pub fn peers_with_data(&self, own: Identity) -> Option<Vec<String>> {
+        let lists = self.lists.iter().flat_map(|survey| &survey.views).map(|(_, it)| it.clone());
+        let standings = self.standings.iter().flat_map(|survey| fellows(survey, own));
+        let cluster = lists
+            .chain(standings.map(Standing::listed))
+            .find(|it| it.get(own.member).is_some_and(|member| it.has_served(member)))?;
+        let others =
+            cluster.members.iter().filter(|it| it.id != own.member.0 && cluster.has_served(it));
+        Some(others.filter_map(|member| member.peer_urls.first().cloned()).collect())
+    }
 }
 
 fn is_excluded(store: &Store) -> bool {
@@ -117,16 +136,21 @@ fn fellows(survey: &Survey<Standing>, own: Identity) -> impl Iterator<Item = &St
     survey.views.iter().map(|(_, it)| it).filter(move |it| it.cluster == own.cluster.0)
 }
 
-/// The peer URLs at which a member has said what it holds.
-fn heard(survey: &Survey<Standing>) -> impl Iterator<Item = String> {
+/// The peer URLs at which a member has said what it holds. Data under another cluster ID may be a
+/// restore of the data in question.
+fn heard(survey: &Survey<Standing>, own: Identity) -> impl Iterator<Item = String> {
     let empty = survey.failures.iter().filter(|(_, it)| it.starting == Some(Starting::Empty));
-    let running = survey.views.iter().map(|(url, _)| url);
+    let running = survey
+        .views
+        .iter()
+        .filter(move |(_, it)| it.cluster == own.cluster.0 || it.lineage.history == History::Blank)
+        .map(|(url, _)| url);
     running.chain(empty.map(|(url, _)| url)).map(ToString::to_string)
 }
 
-/// The peer URLs of the other voters that have not said what they hold.
-fn silent(survey: &Survey<Standing>, own: Identity) -> Vec<String> {
-    let heard: Vec<String> = heard(survey).collect();
+/// The peer URLs of the other voters, and of the former peers, that have not said what they hold.
+fn silent(facts: &Facts, survey: &Survey<Standing>, own: Identity) -> Vec<String> {
+    let heard: Vec<String> = heard(survey, own).collect();
     let is_silent = |member: &&ListedMember| {
         member.id != own.member.0
             && !member.is_learner
@@ -140,6 +164,7 @@ fn silent(survey: &Survey<Standing>, own: Identity) -> Vec<String> {
         let failed = survey.failures.iter().map(|(url, _)| url.to_string());
         failed.filter(|url| !heard.contains(url)).collect()
     };
+    urls.extend(facts.former_peers.iter().filter(|url| !heard.contains(url)).cloned());
     urls.sort_unstable();
     urls.dedup();
     urls

@@ -389,11 +389,17 @@ impl<'a> Steps<'a> {
     }
 
     fn remember_loss(&self, step: &Step) -> Result<(), ServerError> {
-        let contents = &self.inquiry.facts.contents;
-        match (step.lost().filter(|lost| contents.lost() != Some(*lost)), &self.log) {
-            (Some(lost), Some(log)) => mark_lost(&log.data_dir, lost),
-            (Some(lost), None) => mark_lost(&self.opener.open_data_dir(contents)?, lost),
-            (None, _) => {}
+        let facts = &self.inquiry.facts;
+        let marked = facts.contents.lost();
+        let is_still_refused = matches!(step, Step::Resume(_)) && facts.has_nothing();
+        let Some(lost) = step.lost().or(marked.filter(|_| is_still_refused)) else { return Ok(()) };
+        let peers = facts.peers_with_data(lost);
+        if marked == Some(lost) && peers.as_ref().is_none_or(|urls| *urls == facts.former_peers) {
+            return Ok(());
+        }
+        match &self.log {
+            Some(log) => mark_lost(&log.data_dir, lost, peers),
+            None => mark_lost(&self.opener.open_data_dir(&facts.contents)?, lost, peers),
         }
         Ok(())
     }

@@ -7,14 +7,14 @@ use super::founders::{PlanError, founders};
 use super::peer_urls::peer_url_mismatch;
 use super::probe::{self, Dialer};
 use super::repair_messages::STANDING_PATH;
-use super::{awaited_recovery, join, member_file};
+use super::{awaited_recovery, join, lost_data, member_file};
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;
 use etcd_config::{ClusterState, Config, Discovery, ProxyMode};
 use etcd_consensus::Member;
 use etcd_lifecycle::{
     Contents, Facts, Flags, Initial, ListedCluster, ListedMember, Moved, OpenStore, PodFacts,
-    Standing, Step, Survey, decide,
+    Standing, Starting, Step, Survey, decide,
 };
 use etcd_net::transport::Credentials;
 use etcd_storage::{StorageError, datadir, go_etcd_data, location_mark};
@@ -89,6 +89,7 @@ impl<'a> Inquiry<'a> {
         };
         self.fatal_damage.take_if(|_| self.facts.contents.store().is_none());
         self.facts.differing_kept = datadir::differing_stores_set_aside(&member.data_dir);
+        self.facts.former_peers = lost_data::former_peers(&member.data_dir);
         self.facts.is_relocated =
             self.facts.contents.store().is_some() && location_mark::is_relocated(&member.data_dir);
         self.facts.hides_go_data =
@@ -201,9 +202,7 @@ impl<'a> Inquiry<'a> {
         urls.extend(self.recorded.iter().cloned());
         let stored = self.facts.open.iter().flat_map(|store| &store.members);
         urls.extend(parse(stored.flat_map(|member| &member.peer_urls)));
-        // A forced store that has stopped for a recovery finds its cluster among those that it left.
-        let stopped = self.facts.contents.store().filter(|store| store.is_replaced);
-        urls.extend(parse(stopped.iter().flat_map(|store| &store.departure.peer_urls)));
+        urls.extend(parse(self.facts.former_peers.iter()));
         probe::distinct(config, urls)
     }
 
@@ -220,7 +219,7 @@ impl<'a> Inquiry<'a> {
                 Survey { views: vec![(url.clone(), cluster.clone())], failures: Vec::new() };
             match decide(&Facts { lists: Some(lists), ..self.facts.clone() }) {
                 Step::Join { .. } => true,
-                Step::Bootstrap { .. } => cluster.exists(),
+                Step::Bootstrap { .. } | Step::SurveyStandings => cluster.exists(),
                 _ => false,
             }
         };
@@ -282,7 +281,11 @@ impl<'a> Inquiry<'a> {
         listed.retain(|url| !known.contains(url));
         let listed = probe::distinct(self.config, listed);
         let standing = |url| probe::get::<Standing>(url, STANDING_PATH, dialer, limit);
-        survey.views.extend(probe::survey(&listed, standing, |_, _| false).await.views);
+        let more = probe::survey(&listed, standing, |_, _| false).await;
+        survey.views.extend(more.views);
+        survey.failures.extend(
+            more.failures.into_iter().filter(|(_, it)| it.starting == Some(Starting::Empty)),
+        );
         let own = self.facts.contents.store().map(|store| store.identity.member.0);
         let members = survey.views.iter().flat_map(|(_, standing)| &standing.members);
         let mut entries: Vec<&ListedMember> = members.filter(|it| Some(it.id) == own).collect();

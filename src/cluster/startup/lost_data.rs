@@ -1,17 +1,29 @@
 //! Remembers in an empty data directory that its member has lost data, so that the refusal holds at
 //! a later start which reaches no other member.
 
+use std::path::Path;
+
 use etcd_base::types::history::History;
 use etcd_base::types::identity::Identity;
 use etcd_lifecycle::HistoryRecord;
 use etcd_storage::datadir::DataDir;
 use etcd_storage::history_file::HistoryFile;
 
-pub fn mark_lost(data_dir: &DataDir, identity: Identity) {
+/// `peer_urls` are those of the members that have the data, if this start has found them out.
+pub fn mark_lost(data_dir: &DataDir, identity: Identity, peer_urls: Option<Vec<String>>) {
     let file = HistoryFile::of(data_dir.root());
     let stored = file.read().ok().flatten().filter(|record| record.identity == identity);
-    let record = stored.unwrap_or_else(|| HistoryRecord::new(identity, History::Blank));
+    let mut record = stored.unwrap_or_else(|| HistoryRecord::new(identity, History::Blank));
+    if let Some(peer_urls) = peer_urls {
+        record.departure.peer_urls = peer_urls;
+    }
     if let Err(error) = file.write(&HistoryRecord { lost: true, ..record }) {
         tracing::warn!(%error, "failed to record that this member has lost data");
     }
+}
+
+/// The peer URLs that a refused or replaced directory remembers.
+pub(super) fn former_peers(data_dir: &Path) -> Vec<String> {
+    let record = HistoryFile::of(data_dir).verified().ok().flatten().filter(|record| record.lost);
+    record.map(|record| record.departure.peer_urls).unwrap_or_default()
 }

@@ -51,6 +51,23 @@ async fn a_founder_that_is_emptied_before_any_quorum_joins_once_the_others_have_
     write(&cluster, 1, "with its vote").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refusal_lasts_while_an_added_member_that_the_flags_do_not_name_is_silent() {
+    let mut cluster = Cluster::start(Plan::of(2).flags(&[NO_RECONFIG_CHECK])).await;
+    let added = cluster.grow(0).await;
+    write(&cluster, 1, "kept").await;
+    cluster.kill(0);
+    cluster.members[0].wipe();
+    exits_with(&mut cluster, 0, &[], "has already been bootstrapped");
+    cluster.kill(added);
+    cluster.kill(1);
+    cluster.members[1].wipe();
+    cluster.launch(1);
+    logs(&cluster, 1, RAFT_RUNS);
+    cluster.launch(0);
+    logs(&cluster, 0, &format!("waits for the members at {}.", cluster.members[added].peer_url()));
+}
+
 /// The joining member dies twice after it has acknowledged a part of the log.
 async fn joins_after_it_was_killed_and_emptied(plan: Plan) {
     let mut cluster = Cluster::start(plan.flags(&[NO_RECONFIG_CHECK])).await;
