@@ -204,7 +204,7 @@ impl Node {
 
     /// What `--force-new-cluster` has made this member leave, while that matters.
     pub fn departure(&self) -> Departure {
-        self.history.departure().among(self.reach().voters)
+        self.history.departure(self.reach().voters)
     }
 
     /// Ends this member for good, because `etcd recover` has replaced its history.

@@ -169,12 +169,14 @@ impl HistoryRecord {
             record.fill(History::Blank);
             record.name(beginning.history);
         }
+        if beginning.is_forced && beginning.peers_to_leave.is_none() {
+            record.departure = Departure::default();
+        }
         // The operator declares this store's data to be all there is.
         if record.leaves_others(beginning) {
             record.previous = record.lineage.history.id();
-            match record.previous.zip(beginning.peers_to_leave) {
-                Some((left, peer_urls)) => record.departure.add(left, peer_urls),
-                None => record.departure = Departure::default(),
+            if let Some((left, peer_urls)) = record.previous.zip(beginning.peers_to_leave) {
+                record.departure.add(left, peer_urls);
             }
             record.lineage.history = History::Named(beginning.history);
             record.lost = false;

@@ -116,8 +116,14 @@ impl HistoryGuard {
         self.0.kept.lock().record.witness()
     }
 
-    pub(crate) fn departure(&self) -> Departure {
-        self.0.kept.lock().record.departure.clone()
+    /// Forgets the departure for good once the cluster has enough voters.
+    pub(crate) fn departure(&self, voters: usize) -> Departure {
+        let mut kept = self.0.kept.lock();
+        let departure = kept.record.departure.clone().among(voters);
+        if departure != kept.record.departure {
+            self.update(&mut kept, |record| record.departure = departure.clone());
+        }
+        departure
     }
 
     pub(crate) fn history(&self) -> History {
