@@ -42,7 +42,9 @@ impl MemberId {
         format!(
             "A member cannot rejoin without all its data: run `etcd rejoin` on its machine; or stop it, run \
              `etcdctl member replace {self} --peer-urls=URL` with its peer URL or a new one, and start it with an \
-             empty data directory"
+             empty data directory. Both need a quorum of the other members. If they cannot have one, first start a \
+             member that has the data once with --force-new-cluster, and then this one with an empty data directory \
+             and --auto-rejoin"
         )
     }
 
