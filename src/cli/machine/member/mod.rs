@@ -281,6 +281,25 @@ impl<'a> Member<'a> {
         }
     }
 
+    /// Puts `contact` into `initial-cluster` if only the store knows it, as after a forced start.
+    fn keep_contact(&mut self, wanted: &Config, contact: &Url) {
+        let file =
+            wanted.member.member_file.as_ref().and_then(|path| MemberFile::read(path).ok()?);
+        let is_recorded = file.is_some_and(|file| file.others().next().is_some());
+        let is_named =
+            wanted.cluster.initial_members.iter().any(|(_, urls)| urls.contains(contact));
+        if !is_recorded && !is_named && self.token.is_none() {
+            let name = &wanted.member.name;
+            let own = wanted.member.initial_advertise_peer_urls.iter().map(ToString::to_string);
+            let members = [
+                issuer::Member { id: 1, name: String::new(), peer_urls: vec![contact.to_string()] },
+                issuer::Member { id: 0, name: name.clone(), peer_urls: own.collect() },
+            ];
+            self.settings.set(INITIAL_CLUSTER, issuer::initial_cluster(&members, 0, name));
+            self.settings.set(INITIAL_STATE, "existing");
+        }
+    }
+
     /// Has the issuer add the member as a learner, retrying until the timeout.
     fn register(&mut self, token: &Token) -> Result<(), CommandError> {
         let client = EnrolClient::of(&IssuerAddress::of(token));
@@ -330,6 +349,9 @@ impl<'a> Member<'a> {
         self.lines.push(repair.to_string());
         if !is_managed && matches!(repair, Repair::Rejoin { .. }) {
             check_stopped(&wanted)?;
+        }
+        if let Repair::Rejoin { contact, .. } = &repair {
+            self.keep_contact(&wanted, &contact.url);
         }
         let changed = self.machine.changed(&self.settings)?;
         let restarts = repair.is_needed()
