@@ -164,7 +164,7 @@ fn peer_credentials(
     let named = config.cluster.initial_members.iter().flat_map(|(_, urls)| urls);
     let encrypted = listen.iter().chain(named).any(|url| url.scheme.is_tls());
     let tls = &config.peer_tls;
-    let given = tls.cert_file.is_some() || tls.trusted_ca_file.is_some();
+    let given = tls.auto || tls.cert_file.is_some() || tls.trusted_ca_file.is_some();
     if !encrypted && !given {
         return Ok(None);
     }

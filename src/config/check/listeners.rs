@@ -175,7 +175,7 @@ fn plaintext(side: &str, url: &Url, tls: &Tls, found: &mut Diagnostics) {
     }
     if tls.auto {
         found.warn(format!(
-            "scheme is HTTP while auto TLS is enabled; no certificate is generated ({side} url \
+            "scheme is HTTP while auto TLS is enabled; this listener has no TLS ({side} url \
              {url})"
         ));
     }

@@ -8,6 +8,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
 use super::{logs, update, write};
+use crate::support::cluster::requests::move_leader;
 use crate::support::cluster::{Cluster, Plan, accepted};
 use crate::support::relay::Relay;
 use crate::support::wait::{comes_true, within};
@@ -59,13 +60,13 @@ async fn with_a_short_log() -> Cluster {
 async fn catches_up(mut cluster: Cluster, proxy: Relay) {
     list_at(&cluster, 0, &format!("http://{}", proxy.address)).await;
     cluster.stop(0);
+    let follower = cluster.follower().await;
     for _ in 0..60 {
         write(&cluster, 1, "missed").await;
     }
-    // A new leader has no append in flight, which would keep it from purging its log.
+    // An append in flight may have kept the leader from purging its log, but not the follower.
     let leader = cluster.leader().await;
-    cluster.stop(leader);
-    cluster.restart(leader).await;
+    move_leader(&cluster.client(leader), cluster.id(follower).await).await.unwrap();
     cluster.restart(0).await;
     logs(&cluster, 0, "receiving database snapshot");
     cluster.same_everywhere().await;
