@@ -90,7 +90,11 @@ impl Changes {
             };
             match decided {
                 Some(Ok(changed)) => {
-                    self.inner.wait_applied(changed.index).await;
+                    // The leader sends a removed member no further entries.
+                    let is_removed = matches!(change, Change::Remove(id) if *id == self.inner.id);
+                    if !is_removed || now.leader == Some(self.inner.id) {
+                        self.inner.wait_applied(changed.index).await;
+                    }
                     return Ok(changed.id);
                 }
                 Some(Err(ChangeError::NotLeader)) => {}

@@ -19,7 +19,7 @@ use super::history::HistoryGuard;
 use super::metrics::PeerMetrics;
 use super::tunnel::Tunnel;
 use crate::raft::types::{Membership, Peer};
-use etcd_base::tasks::Supervisor;
+use etcd_base::tasks::{Stage, Stop, Supervisor};
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::opaque::Opaque;
 
@@ -106,6 +106,11 @@ impl Links {
     /// Whether this member knows of no other.
     pub(super) fn is_empty(&self) -> bool {
         self.inner.links.lock().is_empty()
+    }
+
+    /// Ends calls at shutdown, which would otherwise wait for a member that hangs.
+    pub(super) fn stop_token(&self) -> Stop {
+        self.inner.supervisor.stop_token(Stage::Consensus)
     }
 
     pub(super) fn metrics(&self) -> &PeerMetrics {

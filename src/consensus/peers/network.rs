@@ -254,7 +254,9 @@ impl PeerClient {
         limit: Duration,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Failed> {
-        match tokio::time::timeout(limit, call).await {
+        let stop = self.network.links.stop_token();
+        let ended = stop.until(tokio::time::timeout(limit, call)).await;
+        match ended.ok_or_else(|| self.unreachable("this member is stopping"))? {
             Ok(reply) => reply.map_err(|status| self.failed(&status)),
             Err(_) => Err(self.timed_out(action, limit)),
         }
@@ -284,6 +286,8 @@ impl PeerClient {
         let call = client.append(requests);
         let ping_timeout = self.network.links.identity().ping_timeout;
         let replies = self.within(RPCTypes::AppendEntries, ping_timeout, call).await?.into_inner();
+        let stop = self.network.links.stop_token();
+        let replies = replies.take_until(async move { stop.stopped().await });
         let replies = until_error(replies).map(move |reply| {
             let reply = reply.map_err(|status| self.failed(&status))?;
             let response = wire::to_appended(reply).map_err(|error| self.malformed(&error))?;

@@ -71,7 +71,9 @@ pub(crate) async fn remove(
     _: CallCredentials,
     request: MemberRemoveRequest,
 ) -> Result<MemberRemoveResponse, Status> {
-    let (_, members) = change(&shared, Change::Remove(MemberId(request.id))).await?;
+    let (_, mut members) = change(&shared, Change::Remove(MemberId(request.id))).await?;
+    // A member that has removed itself may never receive that entry.
+    members.retain(|member| member.id != request.id);
     Ok(MemberRemoveResponse { header: header::at(&shared.backend, 0), members })
 }
 
