@@ -54,6 +54,9 @@ const CONVERTED: &str = "format-1-conversion/two.tgz";
 /// A sole member that has recorded where it ran.
 const LOCATED: &str = "format-1-location/stopped.tgz";
 
+/// A member that was forced out of a cluster of two.
+const FORCED: &str = "format-1-departure/forced.tgz";
+
 const ONE: &str = "revision 166 compacted at 60, 102 keys with hash 56839531; leases \
                    [\"619fa29f2bd04201 of 86400 s with 1 keys\", \"619fa29f2bd04202 of 864000000 s with 0 keys\"]; \
                    users [\"ann\", \"root\"], roles [\"reader\"], enabled: true";
@@ -237,6 +240,14 @@ fn a_released_recovery_still_replaces_the_former_history() {
         assert_eq!(record(name).witness().succeeds(replaced.lineage.history), replaced.replaced_by);
         assert!(held(&unpacked.path().join(name)).starts_with("revision 1000000003 "));
     }
+}
+
+#[test]
+fn a_released_forced_store_still_knows_the_cluster_that_it_has_left() {
+    let unpacked = unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(STORES).join(FORCED));
+    let record = HistoryFile::of(&unpacked.path().join("data")).verified().unwrap().unwrap();
+    assert_eq!(record.departure.histories, [record.previous.unwrap()]);
+    assert_eq!(record.departure.peer_urls, ["http://127.0.0.1:22380"]);
 }
 
 #[test]
