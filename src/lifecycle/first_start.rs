@@ -131,6 +131,10 @@ fn join(facts: &Facts, lists: &Lists) -> Rule<Step> {
     if cluster.get(member).is_some_and(|own| cluster.has_served(own)) {
         return refuse(JoinError::LostData(Identity { member, cluster: cluster.id }));
     }
+    // Founders that wait for each other do not know the ID under which this store has joined a cluster.
+    if !cluster.exists() && has_joined(facts, Identity { member, cluster: cluster.id }) {
+        return refuse(JoinError::NoResponse);
+    }
     let mut cluster = cluster.clone();
     // Founders that wait for each other may not have heard of the data that another member has.
     if !cluster.exists() {

@@ -81,7 +81,11 @@ impl World {
         let were_acquainted = former.log.seat(recovered.id()).is_some()
             || former.log.removed.contains(&recovered.id());
         let Some((history, members)) = &recovered.log.recovered_from else { return false };
+        // A store keeps the first ID that it hears, even if a reverted leader commits another.
+        let has_that_id = former.record.previous.is_some()
+            || former.record.lineage.history.id() == Some(*history);
         were_acquainted
+            && has_that_id
             && members.contains(&former.id())
             && former.log.histories & 1 << history.0 != 0
     }

@@ -47,7 +47,8 @@ impl World {
 
     /// With all machines up, a member without data is refused only while another disk has a history
     /// that it has served in or was removed from, or has data that it cannot ask about, or while its
-    /// vote would decide between different stores.
+    /// vote would decide between different stores. A store that has only heard of data counts too,
+    /// because no empty cluster may form beside it.
     pub(super) fn check_refusals(&self) -> Checked {
         if !self.has_needless_refusal() {
             return Ok(());
@@ -61,7 +62,10 @@ impl World {
     }
 
     fn has_needless_refusal(&self) -> bool {
-        let mut refused = self.all().iter().filter_map(|machine| self.refused(machine));
+        // A member that no store lists has to be added first, as in etcd.
+        let is_listed = |member: &MemberId| self.logs().any(|log| log.seat(*member).is_some());
+        let mut refused =
+            self.all().iter().filter_map(|machine| self.refused(machine)).filter(is_listed);
         refused.any(|member| !self.all().iter().any(|other| self.is_protected_from(other, member)))
     }
 
@@ -82,7 +86,9 @@ impl World {
         let has_rival = store.record.lineage.history != History::Blank
             && !self.running().iter().any(could_admit)
             && self.running().iter().any(is_rival);
+        let knows_of_data = store.log.line.is_none() && !store.record.may_elect_an_empty_log();
         has_rival
+            || knows_of_data
             || store.log.has_published(member)
             || store.log.removed.contains(&member)
             || store.record.origin.as_ref().is_some_and(|origin| origin.has_served(member))

@@ -294,7 +294,9 @@ impl World {
         };
         // A member that hears of its former store has to reckon with the data of every machine.
         let has_met = |other: usize| {
-            self.store(other).record.lineage.incarnations.contains_key(&identity.member)
+            let known = self.store(other).record.lineage.incarnations.get(&identity.member);
+            known.is_some()
+                && !matches!(&self.machines[index].disk, Disk::Store(own) if own.incarnation() == known.copied())
         };
         let had_store = self.contents(index).lost() == Some(identity)
             || Group(reached.0 & self.running().0).iter().any(has_met);
