@@ -66,7 +66,7 @@ impl World {
     fn successor(&self, machine: usize, other: usize) -> Option<HistoryId> {
         let Stored { record, log, .. } = self.store(machine);
         let departure = match self.bug {
-            Some(Bug::ForcedMemberAsksNobody) => Departure::default(),
+            Some(Bug::ForcedMemberPollsNobody) => Departure::default(),
             _ => record.departure.clone().among(log.voters().count()),
         };
         let is_known =

@@ -141,7 +141,7 @@ fn a_forced_member_stops_for_a_recovery_before_or_after_it_and_is_not_forced_aga
     let recovered = strike(Accident::Recover, 1);
     for accidents in [[forced, recovered], [recovered, forced]] {
         let split = after(after(World::new(Setup::Flags, 3), &[gather(0b111)]), &accidents);
-        let mut earlier = World { bug: Some(Bug::ForcedMemberAsksNobody), ..split.clone() };
+        let mut earlier = World { bug: Some(Bug::ForcedMemberPollsNobody), ..split.clone() };
         assert_eq!(earlier.play(gather(0b011)), Err(Violation::OutlivesRecovery));
         let met = after(split, &[gather(0b011), Event::Strike(Accident::Force, 0, Group(0b010))]);
         assert!(!met.machines[0].runs && met.machines[1].runs);

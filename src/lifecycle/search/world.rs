@@ -40,7 +40,7 @@ pub(super) enum Bug {
     EmptyRecordConfirms,
     RestoreWaitsForNobody,
     FirstCopyRefills,
-    ForcedMemberAsksNobody,
+    ForcedMemberPollsNobody,
     RefusalOutlastsData,
     ServedMemberBeginsAnew,
     SilenceCountsAsEmpty,
