@@ -42,9 +42,9 @@ fn refusal(subject: &Subject) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_that_are_left_over_are_named_with_a_cure_that_works() {
-    // The smaller number of writes hardly changes the tables. The larger one purges
-    // the segments of the copy.
-    for (flags, newer) in [(&["--wal-dir=log"], 10), (&["--snapshot-count=10"], 300)] {
+    // The smaller number of writes just passes the prepared segments, which the copy may have too
+    // and then replaces. The larger one purges the segments of the copy.
+    for (flags, newer) in [(&["--wal-dir=log"], 40), (&["--snapshot-count=10"], 300)] {
         let subject = Subject::new(flags);
         write(&subject, "old", 2, true).await;
         shell(&subject, PACK);
