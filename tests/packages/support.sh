@@ -65,7 +65,7 @@ serve_web() {
 # Packages are installed a dozen times, and dnf syncs at every step: in memory it takes seconds.
 make_work() {
   work=$(mktemp -d /var/tmp/etcd-packages.XXXXXX)
-  mount -t tmpfs -o size=10g,mode=755 etcd-packages "$work" 2>/dev/null || say "working on disk, which takes longer"
+  mount -t tmpfs -o size=14g,mode=755 etcd-packages "$work" 2>/dev/null || say "working on disk, which takes longer"
 }
 
 make_key() {
