@@ -268,7 +268,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: etcd-label-606b56b1
+  name: etcd-label-384fbecf
   labels:
     app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd-label
