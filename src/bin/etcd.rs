@@ -34,7 +34,8 @@ fn run() -> ExitCode {
     }
     match arguments.split_first() {
         Some((first, rest)) if first == "config" => {
-            return print_exit(&cli::config::run(rest, environment()));
+            return cli::config::change(rest, environment())
+                .unwrap_or_else(|| print_exit(&cli::config::run(rest, environment())));
         }
         Some((first, rest)) if first == "preflight" => {
             return print_exit(&cli::preflight::run(rest, environment()));

@@ -1,6 +1,8 @@
 //! What a command has checked, skipped and found. `etcdctl doctor`, `etcd preflight` and
 //! `etcd cert verify` each print it in a format of their own.
 
+use etcd_installation::{Advice, Installation};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     Note,
@@ -50,6 +52,14 @@ impl Finding {
     pub fn remedy(mut self, text: impl Into<String>, command: impl Into<String>) -> Self {
         self.remedies.push((text.into(), command.into()));
         self
+    }
+
+    /// Adds `text`, which ends with a colon, and then the advice's command or else its instruction.
+    pub fn advise(self, text: impl Into<String>, advice: &Advice, on: &Installation) -> Self {
+        match advice.command(on) {
+            Some(command) => self.remedy(text, command),
+            None => self.advice(format!("{} {}.", text.into(), advice.instruction(on))),
+        }
     }
 
     pub fn advice(self, text: impl Into<String>) -> Self {

@@ -1,15 +1,21 @@
 //! `etcd config show` prints the effective settings, and `etcd config check FILE` validates a file.
 //! Neither starts a server or writes anything.
 
+pub(crate) mod change;
+
 use std::ffi::OsString;
 use std::fmt::Write as _;
+use std::process::ExitCode;
 
+use crate::cert::execute;
+use crate::command::dispatch::finish;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::phrase::Phrase;
 use etcd_config::key_sources;
 use etcd_config::{
-    self as config, Checked, Config, Encryption, Exit, KeySource, Launch, Loaded, Service, Tls,
+    self as config, Checked, Config, Encryption, Exit, KeySource, Launch, Loaded, Tls,
 };
+use etcd_installation::{Installation, Starter};
 use etcd_net::transport::Material;
 
 const USAGE: &str = "\
@@ -21,7 +27,21 @@ Usage:
 
   etcd config check FILE
     List every error of a configuration file, and every variable that weakens its TLS or selects an empty data directory.
+
+  etcd config set NAME=VALUE... [--config-file FILE]
+  etcd config unset NAME... [--config-file FILE]
+    Change settings in the file that the member takes them from.
 ";
+
+/// Runs `etcd config set` or `etcd config unset`. `None` if `args` name another subcommand.
+pub fn change(
+    args: &[OsString],
+    env: impl IntoIterator<Item = (String, String)>,
+) -> Option<ExitCode> {
+    let (name, rest) = args.split_first()?;
+    let command = [&change::SET, &change::UNSET].into_iter().find(|it| name == it.name())?;
+    Some(finish(execute("etcd config", command, rest, env)))
+}
 
 /// Runs the subcommand in `args`, the arguments after `etcd config`. The exit code is 0 for a valid
 /// configuration, 1 for an invalid one, and 2 for a usage error.
@@ -39,24 +59,28 @@ fn end(code: i32, stdout: String, stderr: String) -> Exit {
     Exit { code, stdout, stderr }
 }
 
-pub(super) fn service(current: &Launch) -> Option<Service> {
-    Service::find(current.variable("SYSTEMD_UNIT_PATH"))
+pub(super) fn service(current: &Launch) -> Result<Option<Installation>, String> {
+    Installation::of_service(current.variable("SYSTEMD_UNIT_PATH"))
 }
 
 /// Shows the settings of the installed service, unless there is none or `current` has settings of
 /// its own.
 fn show(current: &Launch) -> Result<Exit, Exit> {
-    let Some(service) = service(current) else { return Ok(table(&current.load()?)) };
-    let unit = service.unit.display();
+    let service = service(current);
     if let Some(setting) = current.first_setting() {
         let mut loaded = current.load()?;
-        loaded
-            .notes
-            .push(format!("the settings of {unit} are left out, because {setting} is given"));
+        let unit = service.iter().flatten().filter_map(Installation::unit);
+        loaded.notes.extend(unit.map(|unit| {
+            let unit = unit.service.unit.display();
+            format!("the settings of {unit} are left out, because {setting} is given")
+        }));
         return Ok(table(&loaded));
     }
-    let (launch, warning) =
-        service.launch().map_err(|reason| end(1, String::new(), format!("{reason}\n")))?;
+    let service = service.map_err(|reason| end(1, String::new(), format!("{reason}\n")))?;
+    let Some(Installation { starter: Starter::Unit(settings), launch, .. }) = service else {
+        return Ok(table(&current.load()?));
+    };
+    let unit = settings.service.unit.display();
     let mut loaded = launch.load().map_err(|exit| Exit {
         stderr: format!("{unit} does not start with its settings:\n{}", exit.stderr),
         ..exit
@@ -65,7 +89,7 @@ fn show(current: &Launch) -> Result<Exit, Exit> {
     loaded
         .notes
         .push(format!("these are the settings of {unit}; {} {directory}", Phrase::RelativePaths));
-    loaded.warnings.extend(warning);
+    loaded.warnings.extend(settings.wrapper);
     Ok(table(&loaded))
 }
 
@@ -94,12 +118,12 @@ fn check(path: &str, current: &Launch) -> Exit {
         errors.extend(key_file_error(config.encryption));
     }
     errors.extend(current.risky_overrides(path));
-    match service(current).map(|service| service.launch()) {
-        Some(Ok((launch, _))) if launch.reads(path) => {
+    match service(current) {
+        Ok(Some(Installation { launch, .. })) if launch.reads(path) => {
             errors.extend(launch.risky_overrides(path));
             warnings.extend(launch.warnings);
         }
-        Some(Err(reason)) => {
+        Err(reason) => {
             warnings.push(format!("the variables of the service are not checked: {reason}"))
         }
         _ => {}

@@ -69,6 +69,8 @@ static COMMANDS: &[&Command] = &[
         takes_server_flags: true,
         ..command("config show", "Shows every setting, its value and its origin")
     },
+    &super::config::change::SET,
+    &super::config::change::UNSET,
     &command("discovery", "Runs the discovery service"),
     &Command {
         takes_server_flags: true,

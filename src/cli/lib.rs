@@ -14,6 +14,7 @@ pub mod command;
 pub mod config;
 pub mod daemon;
 pub mod grpc_proxy_flags;
+pub mod guard;
 pub mod label_pods;
 pub mod machine;
 pub mod preflight;

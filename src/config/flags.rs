@@ -41,6 +41,25 @@ pub fn server_flags() -> impl Iterator<Item = Spec> {
     })
 }
 
+/// Separates the server's flags with their values from the positional arguments among them.
+pub fn split_server_flags(words: &[String]) -> (Vec<String>, Vec<String>) {
+    let mut flags = Vec::new();
+    let mut arguments = Vec::new();
+    let mut words = words.iter().cloned();
+    while let Some(word) = words.next() {
+        if !word.starts_with('-') || word == "-" {
+            arguments.push(word);
+            continue;
+        }
+        let setting = settings::by_flag(word.trim_start_matches('-'));
+        flags.push(word);
+        if setting.is_some_and(|setting| !ServerFlags::is_bool(&setting)) {
+            flags.extend(words.next());
+        }
+    }
+    (flags, arguments)
+}
+
 /// Parses flags up to the first positional argument. The error is the first one, in Go's wording.
 pub(super) fn parse(args: &[OsString]) -> Result<CommandLine, String> {
     let mut line = CommandLine::default();

@@ -71,7 +71,7 @@ pub use settings::tls::{Tls, TlsLimits, TlsVersion};
 #[doc(hidden)]
 pub use env::misspelt_protections;
 #[doc(hidden)]
-pub use flags::server_flags;
+pub use flags::{server_flags, split_server_flags};
 #[doc(hidden)]
 pub use load::Launch;
 #[doc(hidden)]
@@ -81,4 +81,4 @@ pub use pki::near_quota_file;
 #[doc(hidden)]
 pub use settings::cipher_suites::supported as supported_suite;
 #[doc(hidden)]
-pub use systemd_unit::Service;
+pub use systemd_unit::{Service, UnitSettings};

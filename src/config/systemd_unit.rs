@@ -16,10 +16,26 @@ const UNIT_PATH: &str = "/etc/systemd/system:/run/systemd/system:/usr/local/lib/
                          /usr/lib/systemd/system:/lib/systemd/system";
 
 /// An installed unit: `etcd.service`, unless another is named.
+#[derive(Clone, Debug)]
 pub struct Service {
     /// The path of the unit file.
     pub unit: PathBuf,
     directories: Vec<PathBuf>,
+}
+
+/// What a unit says besides the server's arguments and environment.
+#[derive(Clone, Debug)]
+pub struct UnitSettings {
+    /// The unit's files.
+    pub service: Service,
+    /// The user that runs the server.
+    pub user: String,
+    /// The environment files in rising precedence. An optional file may be missing.
+    pub environment_files: Vec<PathBuf>,
+    /// The unit or drop-in that has `ExecStart`.
+    pub command_file: Option<PathBuf>,
+    /// A warning if `ExecStart` runs another program, whose flags for etcd are not known.
+    pub wrapper: Option<String>,
 }
 
 /// An assignment in the section `[Service]`, and its `PATH:LINE`.
@@ -55,17 +71,32 @@ impl Service {
         self.directories.iter().any(|at| wants.iter().any(|of| at.join(of).join(name).exists()))
     }
 
+    /// Whether the unit `name` is installed too, and is not masked.
+    pub fn has_sibling(&self, name: &str) -> bool {
+        let mut units = self.directories.iter().map(|directory| directory.join(name));
+        units.find(|unit| unit.exists()).is_some_and(|unit| unit.is_file())
+    }
+
+    /// The path for an administrator's drop-in.
+    pub fn drop_in(&self, name: &str) -> PathBuf {
+        let unit = self.unit.file_name().unwrap_or_default().display();
+        self.directories.first().cloned().unwrap_or_default().join(format!("{unit}.d/{name}"))
+    }
+
     /// The server's arguments and environment, with a warning if `ExecStart` runs another program.
     pub fn launch(&self) -> Result<(Launch, Option<String>), String> {
-        let mut directives = Vec::new();
-        for path in std::iter::once(self.unit.clone()).chain(self.drop_ins()) {
-            directives.extend(directives_of(&path, &read(&path, false)?));
-        }
-        // In a unit file, an empty assignment resets a list.
-        let list = |key: &str| {
-            let all: Vec<&Directive> = directives.iter().filter(|one| one.key == key).collect();
-            all.rsplit(|one| one.value.is_empty()).next().unwrap_or_default().to_vec()
-        };
+        self.read().map(|(launch, unit)| (launch, unit.wrapper))
+    }
+
+    /// The unit's settings for a server that has its variables already. Reads no environment file.
+    pub fn settings_for(&self, launch: &Launch) -> Result<UnitSettings, String> {
+        Ok(self.settings(&self.directives()?, &mut launch.clone()))
+    }
+
+    /// Reads the unit, its drop-ins and its environment files.
+    pub fn read(&self) -> Result<(Launch, UnitSettings), String> {
+        let directives = self.directives()?;
+        let list = |key: &str| list(&directives, key);
         let mut launch = Launch::default();
         for Directive { value, source, .. } in list("Environment") {
             for word in words(value) {
@@ -86,20 +117,46 @@ impl Service {
         }
         let directory = list("WorkingDirectory").pop();
         launch.directory = directory.map_or("/", |one| one.value.trim_start_matches('-')).into();
-        let Some(command) = list("ExecStart").pop() else { return Ok((launch, None)) };
+        let settings = self.settings(&directives, &mut launch);
+        Ok((launch, settings))
+    }
+
+    fn directives(&self) -> Result<Vec<Directive>, String> {
+        let mut directives = Vec::new();
+        for path in std::iter::once(self.unit.clone()).chain(self.drop_ins()) {
+            directives.extend(directives_of(&path, &read(&path, false)?));
+        }
+        Ok(directives)
+    }
+
+    /// Also gives `launch` the arguments of `ExecStart`.
+    fn settings(&self, directives: &[Directive], launch: &mut Launch) -> UnitSettings {
+        let files = list(directives, "EnvironmentFile").into_iter();
+        let files =
+            files.flat_map(|it| environment_file::matching(it.value.trim_start_matches('-')));
+        let mut settings = UnitSettings {
+            service: self.clone(),
+            user: list(directives, "User").pop().map_or("root", |it| &it.value).to_owned(),
+            environment_files: files.collect(),
+            command_file: None,
+            wrapper: None,
+        };
+        let Some(command) = list(directives, "ExecStart").pop() else { return settings };
+        settings.command_file = command.source.rsplit_once(':').map(|(path, _)| path.into());
         let mut words = words(&command.value).into_iter();
         let program = words.next().unwrap_or_default();
-        let args = words.flat_map(|word| expand(&word, &launch)).collect();
-        let Some(args) = server_arguments(&program, args) else {
-            let warning = format!(
-                "{}: {}; flags that it gives to etcd are not shown",
-                command.source,
-                Phrase::AnotherProgram
-            );
-            return Ok((launch, Some(warning)));
-        };
-        launch.args = args.into_iter().map(Into::into).collect();
-        Ok((launch, None))
+        let args = words.flat_map(|word| expand(&word, launch)).collect();
+        match server_arguments(&program, args) {
+            Some(args) => launch.args = args.into_iter().map(Into::into).collect(),
+            None => {
+                settings.wrapper = Some(format!(
+                    "{}: {}; flags that it gives to etcd are not shown",
+                    command.source,
+                    Phrase::AnotherProgram
+                ));
+            }
+        }
+        settings
     }
 
     /// The drop-in files sorted by name. Of two with the same name, the earlier directory wins.
@@ -117,6 +174,12 @@ impl Service {
             .filter(|path| path.extension().is_some_and(|end| end == "conf"))
             .collect()
     }
+}
+
+/// The assignments to `key`. In a unit file, an empty assignment resets a list.
+fn list<'a>(directives: &'a [Directive], key: &str) -> Vec<&'a Directive> {
+    let all: Vec<&Directive> = directives.iter().filter(|one| one.key == key).collect();
+    all.rsplit(|one| one.value.is_empty()).next().unwrap_or_default().to_vec()
 }
 
 /// The arguments that `program` gives to etcd, if it is etcd or a shell that only runs etcd, as in

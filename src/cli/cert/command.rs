@@ -10,6 +10,7 @@ use crate::command::failure::Failure;
 use crate::command::output::show_exit;
 use crate::command::{Command, Environment, variables};
 use crate::daemon::ETCD;
+use crate::guard::{Consent, Decision, Plan};
 use etcd_base::args::{
     Dialect, Flag, HELP, Kind, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values, flags,
     secret,
@@ -182,6 +183,42 @@ impl From<Parsed> for Args {
 impl Args {
     pub(crate) fn get(&self, flag: &Flag<String>) -> Option<&str> {
         self.values.non_empty(flag)
+    }
+
+    /// The words that are neither flags of the server nor their values.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        etcd_config::split_server_flags(&self.rest).1
+    }
+
+    /// The server's flags. If there are any, they include those that the command has itself.
+    pub(crate) fn server_flags(&self) -> Vec<String> {
+        let mut flags = etcd_config::split_server_flags(&self.rest).0;
+        if !flags.is_empty() {
+            let shared = etcd_config::server_flags()
+                .filter(|flag| flag.name != "config-file" && self.values.declares(flag));
+            flags.extend(
+                shared.filter_map(|flag| {
+                    Some(format!("--{}={}", flag.name, self.values.given(&flag)?))
+                }),
+            );
+        }
+        flags
+    }
+
+    /// Submits the plan to the guard. For a dry run it returns the command's whole report.
+    pub(crate) fn guard(&self, plan: &Plan) -> Result<Option<Report>, CommandError> {
+        if plan.decide(&self.consent()?)? == Decision::Proceed {
+            return Ok(None);
+        }
+        let mut report = Report::default();
+        report.say(format!("{}\nNothing was changed.", plan.text()).trim_start());
+        report.set("plan", plan.json());
+        report.set("changed", false.into());
+        Ok(Some(report))
+    }
+
+    pub(crate) fn consent(&self) -> Result<Consent, CommandError> {
+        Ok(Consent::of(&self.values)?)
     }
 
     pub(crate) fn is_given(&self, flag: &Spec) -> bool {

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
 
+use crate::guard::GuardError;
 use etcd_config::Exit;
 use etcd_pki::certs::{Action, Step};
 
@@ -189,7 +190,27 @@ impl From<etcd_cluster::startup::RejoinError> for CommandError {
     }
 }
 
+impl From<etcd_installation::EditError> for CommandError {
+    fn from(error: etcd_installation::EditError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<GuardError> for CommandError {
+    fn from(error: GuardError) -> Self {
+        match error {
+            GuardError::UnknownHarm(_) => Self::Usage(error.to_string()),
+            GuardError::Refused(_) | GuardError::Declined => Self::Failed(error.to_string()),
+        }
+    }
+}
+
 impl CommandError {
+    /// The `outcome` of a command, followed by why the server refuses the settings.
+    pub(crate) fn of_settings(outcome: &str, exit: &Exit) -> Self {
+        Self::Failed(format!("{outcome}: {}", config_errors(&exit.stderr)))
+    }
+
     pub(crate) fn finish(self, program: &str, output: Output) -> Exit {
         let (code, message) = match self {
             Self::Ended(exit) if output == Output::Text || exit.code == 0 => return exit,

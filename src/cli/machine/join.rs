@@ -80,7 +80,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
 
 /// The token of the command line, of standard input, or of a file.
 pub(super) fn token(args: &Args) -> Result<Option<Token>, CommandError> {
-    let text = match (args.rest.as_slice(), args.get(&TOKEN_FILE)) {
+    let text = match (args.arguments().as_slice(), args.get(&TOKEN_FILE)) {
         ([], None) => return Ok(None),
         ([word], None) if word != "-" => Ok(word.clone()),
         ([_], None) | ([], Some("-")) => first_line(io::stdin()),

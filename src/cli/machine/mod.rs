@@ -24,10 +24,10 @@ use crate::cert::execute;
 use crate::cert::report::CommandError;
 use crate::command::dispatch::finish;
 use etcd_base::files::{Access, Replacement, parent, replace};
-use etcd_base::types::shell::shell_path;
 use etcd_cluster::startup::stored_identity;
 use etcd_config::stack::Layer;
-use etcd_config::{Config, Launch, Loaded, Service};
+use etcd_config::{Config, Launch, Loaded};
+use etcd_installation::{Advice, Certificates, Change, Installation, Syntax};
 use etcd_pki::certs::{Action, Layout, Side, Step, read};
 use settings::{DATA_DIR, NEAR_QUOTA, STANDBY, Settings};
 
@@ -48,25 +48,23 @@ pub(crate) struct Machine {
     pub(crate) file: PathBuf,
     /// Whether `etcd.service` uses that file and the certificate directory.
     pub(crate) is_service: bool,
-    launch: Launch,
+    pub(crate) installation: Installation,
+    /// Whether the operator keeps the settings and certificates, so that none of ours are added.
+    pub(crate) is_foreign: bool,
 }
 
-/// How `etcd.service` starts the server; `None` if it is not installed.
-pub(crate) fn service_launch(context: &Context) -> Result<Option<Launch>, CommandError> {
-    let service = Service::find(context.variable("SYSTEMD_UNIT_PATH"));
-    let launch = service.map(|service| service.launch()).transpose();
-    Ok(launch.map_err(CommandError::Failed)?.map(|(launch, _)| launch))
+/// `None` if `etcd.service` is not installed.
+pub(crate) fn service(context: &Context) -> Result<Option<Installation>, CommandError> {
+    Installation::of_service(context.variable("SYSTEMD_UNIT_PATH")).map_err(CommandError::Failed)
 }
 
-/// Loads the configuration, and makes its directories absolute.
-pub(crate) fn load(launch: &Launch) -> Result<Loaded, CommandError> {
-    let mut loaded = launch.load().map_err(CommandError::Ended)?;
-    let absolute =
-        |path: &Path| context::absolute(&launch.directory.join(path).display().to_string());
-    let member = &mut loaded.config.member;
-    member.data_dir = absolute(&member.data_dir)?;
-    member.wal_dir = member.wal_dir.as_deref().map(absolute).transpose()?;
-    Ok(loaded)
+fn by_hand(flags: impl IntoIterator<Item = String>, context: &Context) -> Installation {
+    let flags: Vec<OsString> = flags.into_iter().map(Into::into).collect();
+    Installation::by_hand(Launch::new(&flags, context.env.iter().cloned()))
+}
+
+fn file_flag(file: &Path) -> String {
+    format!("--config-file={}", file.display())
 }
 
 impl Machine {
@@ -80,40 +78,67 @@ impl Machine {
         let beside = settings::config_path(None, &layout)?;
         let file = settings::config_path(given, &layout)?;
         // A user who may not read the service's files is not setting up the service.
-        let service = service_launch(context).ok().flatten();
+        let service = service(context).ok().flatten();
         let service = service
-            .filter(|launch| launch.variable("ETCD_PKI_DIR").map(Path::new) == Some(layout.dir()));
-        if let Some(launch) = service {
-            let used = launch.file().map_or(beside, PathBuf::from);
+            .filter(|it| it.launch.variable("ETCD_PKI_DIR").map(Path::new) == Some(layout.dir()));
+        if let Some(installation) = service {
+            let used = installation.launch.file().map_or(beside, PathBuf::from);
             if given.is_none() || used == file {
-                return Ok(Self { layout, file: used, is_service: true, launch });
+                return Ok(Self::new(layout, used, installation));
             }
         }
-        let named = file.exists().then(|| format!("--config-file={}", file.display()));
-        let flags: Vec<_> = init::flags(&layout).into_iter().chain(named).map(Into::into).collect();
-        let launch = Launch::new(&flags, context.env.iter().cloned());
-        Ok(Self { layout, file, is_service: false, launch })
+        let named = file.exists().then(|| file_flag(&file));
+        let installation = by_hand(init::flags(&layout).into_iter().chain(named), context);
+        Ok(Self::new(layout, file, installation))
     }
 
-    /// Like [`Self::find`], but also takes a service that uses no certificate directory.
-    pub(crate) fn to_mend(
+    fn new(layout: Layout, file: PathBuf, installation: Installation) -> Self {
+        let is_service = installation.unit().is_some();
+        Self { layout, file, is_service, installation, is_foreign: false }
+    }
+
+    /// A member that exists, however it is installed. The first of these describes it: the server's
+    /// `flags`, the file `given`, `etcd.service`, the file beside `layout`, the variables.
+    pub(crate) fn to_repair(
         layout: Layout,
         given: Option<&str>,
+        flags: &[String],
         context: &Context,
     ) -> Result<Self, CommandError> {
-        let machine = Self::find(layout, given, context)?;
-        if machine.is_service || given.is_some() || !context::dir_flag(&machine.layout).is_empty() {
-            return Ok(machine);
-        }
-        Ok(match service_launch(context)? {
-            Some(launch) => Self {
-                file: launch.file().map_or(machine.file, PathBuf::from),
-                is_service: true,
-                launch,
-                ..machine
-            },
-            None => machine,
-        })
+        let usual = Self::find(layout, given, context)?;
+        let named = given.map(|_| file_flag(&usual.file));
+        let unit = match given {
+            _ if !flags.is_empty() => None,
+            _ if usual.is_service => Some(usual.installation.clone()),
+            Some(file) => service(context).ok().flatten().filter(|it| it.launch.reads(file)),
+            None if context::dir_flag(&usual.layout).is_empty() => service(context)?,
+            None => None,
+        };
+        let has_variables = context.variable("ETCD_DATA_DIR").is_some()
+            || context.variable("ETCD_CONFIG_FILE").is_some();
+        let installation = match unit {
+            Some(unit) if unit.has_known_settings() => unit,
+            Some(_) if given.is_none() => {
+                return Err(CommandError::Usage(
+                    "etcd.service runs another program, so the member's settings are not known; \
+                     stop the service, and give the member's --config-file or its flags"
+                        .to_owned(),
+                ));
+            }
+            _ if given.is_some() || !flags.is_empty() => {
+                by_hand(named.into_iter().chain(flags.iter().cloned()), context)
+            }
+            _ if usual.file.exists() => by_hand([file_flag(&usual.file)], context),
+            _ if has_variables => by_hand([], context),
+            _ => return Ok(usual),
+        };
+        let file = installation.launch.file().map(PathBuf::from);
+        let has_our_file = flags.is_empty() && (file.is_some() || usual.is_service);
+        let (layout, is_foreign) = match installation.certificates() {
+            Certificates::Ours(dir) => (Layout::of(&dir), !has_our_file),
+            _ => (usual.layout, true),
+        };
+        Ok(Self { is_foreign, ..Self::new(layout, file.unwrap_or(usual.file), installation) })
     }
 
     /// Like [`Self::find`], for a command that writes the file. With `force`, a file with which no
@@ -135,12 +160,8 @@ impl Machine {
         Self::find(machine.layout, given, context)
     }
 
-    /// Without the service, takes the certificates from the file too, and not from the layout.
-    pub(crate) fn by_file_alone(mut self) -> Self {
-        if !self.is_service {
-            self.launch.args = vec![format!("--config-file={}", self.file.display()).into()];
-        }
-        self
+    fn load(&self) -> Result<Loaded, CommandError> {
+        self.installation.load().map_err(CommandError::Ended)
     }
 
     pub(crate) fn config(&self) -> Result<Config, CommandError> {
@@ -152,15 +173,15 @@ impl Machine {
         &self,
         flags: impl IntoIterator<Item = String>,
     ) -> Result<Config, CommandError> {
-        let mut launch = self.launch.clone();
-        launch.args.extend(flags.into_iter().map(Into::into));
-        Ok(load(&launch)?.config)
+        let mut installation = self.installation.clone();
+        installation.launch.args.extend(flags.into_iter().map(Into::into));
+        Ok(installation.load().map_err(CommandError::Ended)?.config)
     }
 
     /// Whether a store in the present data directory can be this member's. Otherwise that directory
     /// is only the default below wherever the command was run.
     pub(crate) fn is_set_up(&self) -> bool {
-        self.is_service || self.file.exists()
+        self.is_service || self.is_foreign || self.file.exists()
     }
 
     /// Sets the data directory for the member `name`. One that is configured or holds a store stays.
@@ -187,7 +208,7 @@ impl Machine {
     pub(crate) fn sets(&self, name: &str) -> Result<bool, CommandError> {
         let is_given =
             |layer| matches!(layer, Some(Layer::Flag | Layer::Environment | Layer::File));
-        let provenance = load(&self.launch)?.provenance;
+        let provenance = self.load()?.provenance;
         Ok(provenance.iter().any(|setting| setting.name == name && is_given(setting.layer())))
     }
 
@@ -202,7 +223,7 @@ impl Machine {
     }
 
     /// Writes the settings into the configuration file, and into the lines of the service's
-    /// environment files that would override them.
+    /// other files that would override them.
     ///
     /// Certificates that the operator has configured stay, except those for peers if `force` is set.
     pub(crate) fn write(
@@ -211,20 +232,24 @@ impl Machine {
         command: &str,
         force: bool,
     ) -> Result<Vec<Step>, CommandError> {
-        self.edits(settings, command, force)?
-            .iter()
-            .map(|(path, text)| write_keeping_access(path, text))
-            .collect()
+        let files = self.edits(settings, command, force)?;
+        let steps = files.iter().map(|(path, text)| write_keeping_access(path, text));
+        let steps = steps.collect::<Result<_, _>>()?;
+        if self.is_managed() && files.iter().any(|(path, _)| *path != self.file) {
+            systemctl::reload_units()?;
+        }
+        Ok(steps)
     }
 
-    /// Removes a boolean setting from the configuration file, and makes it false in the service's
-    /// environment files.
+    /// Removes a setting from all files of the member.
     pub(crate) fn switch_off(&self, key: &'static str) -> Result<(), CommandError> {
-        let mut files =
-            self.overriding_files(&Settings(vec![(key, "false".to_owned())]), &[key])?;
-        let text = read(&self.file)?.and_then(|text| settings::without(&text, key));
-        files.extend(text.map(|text| (self.file.clone(), text)));
-        files.iter().try_for_each(|(path, text)| write_keeping_access(path, text).map(drop))
+        for edit in self.installation.edits(&[(key, None)])? {
+            write_keeping_access(&edit.path, &edit.text)?;
+            if edit.syntax == Syntax::Unit && self.is_managed() {
+                systemctl::reload_units()?;
+            }
+        }
+        Ok(())
     }
 
     /// The new text of each file that [`Self::write`] writes.
@@ -236,11 +261,8 @@ impl Machine {
     ) -> Result<Vec<(PathBuf, String)>, CommandError> {
         let changed = self.changed(settings)?;
         let config = self.config()?;
-        if self.is_service && self.launch.file().is_none() && config.pki_dir.is_none() {
-            let keys = changed.join(", ");
-            return Err(CommandError::Failed(format!(
-                "etcd.service reads no configuration file; set {keys} in /etc/etcd/etcd.conf"
-            )));
+        if self.is_foreign {
+            return self.edits_in_place(settings, &changed);
         }
         let tls = |side, has_section: bool| {
             let used = if side == Side::Client { &config.client_tls } else { &config.peer_tls };
@@ -251,7 +273,11 @@ impl Machine {
                         .as_ref()
                         .is_some_and(|file| !file.starts_with(self.layout.dir())))
         };
-        let mut files = self.overriding_files(settings, &changed)?;
+        let mut overriding = self.load()?.provenance;
+        overriding.retain(|it| matches!(it.layer(), Some(Layer::Environment | Layer::Flag)));
+        let mut overridden = changed.clone();
+        overridden.retain(|key| self.is_service && overriding.iter().any(|it| it.name == *key));
+        let mut files = self.edits_in_place(settings, &overridden)?;
         let existing = read(&self.file)?.unwrap_or_default();
         let merged = settings.merge(&existing, &changed, &self.layout, tls, command);
         if let Err(error) = etcd_config::yaml::parse(&merged) {
@@ -265,61 +291,39 @@ impl Machine {
         Ok(files)
     }
 
-    /// The new text of each environment file that sets one of the `changed` keys.
-    fn overriding_files(
+    /// The new text of the files from which the member takes the settings `keys`.
+    fn edits_in_place(
         &self,
         settings: &Settings,
-        changed: &[&str],
+        keys: &[&str],
     ) -> Result<Vec<(PathBuf, String)>, CommandError> {
-        let mut files: Vec<(PathBuf, String)> = Vec::new();
-        for setting in load(&self.launch)?.provenance {
-            let overrides = matches!(setting.layer(), Some(Layer::Environment | Layer::Flag));
-            if !self.is_service || !overrides || !changed.contains(&setting.name) {
-                continue;
-            }
-            let variable = format!("ETCD_{}", setting.name.to_uppercase().replace('-', "_"));
-            let value = settings.get(setting.name).unwrap_or_default();
-            let refused = || {
-                let name = setting.name;
-                let origin = &setting.origin;
-                CommandError::Failed(format!(
-                    "{name} has to become {value}, but etcd.service sets it ({origin}); remove that \
-                     (systemctl edit etcd), and repeat the command"
-                ))
-            };
-            let source = self
-                .launch
-                .sources
-                .get(&variable)
-                .filter(|_| setting.layer() == Some(Layer::Environment));
-            let (path, number) =
-                source.and_then(|source| source.rsplit_once(':')).ok_or_else(refused)?;
-            let edited = files.iter().position(|(known, _)| known == Path::new(path));
-            let text = match edited {
-                Some(at) => files.remove(at).1,
-                None => read(Path::new(path))?.unwrap_or_default(),
-            };
-            let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
-            let line = number
-                .parse::<usize>()
-                .ok()
-                .and_then(|number| lines.get_mut(number.checked_sub(1)?));
-            let line = line
-                .filter(|line| line.trim_start().starts_with(&variable) && !line.ends_with('\\'));
-            let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
-            *line.ok_or_else(refused)? = format!("{variable}=\"{escaped}\"");
-            files.push((path.into(), lines.join("\n") + "\n"));
+        if keys.is_empty() {
+            return Ok(Vec::new());
         }
-        Ok(files)
+        let changes: Vec<Change<'_>> = keys.iter().map(|key| (*key, settings.get(key))).collect();
+        let edits = self.installation.edits(&changes).map_err(|error| {
+            let flags =
+                changes.iter().map(|(key, it)| format!("--{key}={}", it.unwrap_or_default()));
+            let flags = flags.collect::<Vec<_>>().join(" ");
+            CommandError::Failed(format!("the member needs {flags}, but {error}, and try again"))
+        })?;
+        Ok(edits.into_iter().map(|edit| (edit.path, edit.text)).collect())
     }
 
-    /// The advice on how to start the member with its new settings.
+    /// How to start the member with its new settings: a command, or else an instruction.
     pub(crate) fn how_to_start(&self) -> String {
-        match (self.is_service, self.is_service && systemctl::is_active()) {
-            (true, true) => "systemctl restart etcd".to_owned(),
-            (true, false) => "systemctl enable --now etcd".to_owned(),
-            (false, _) => format!("etcd --config-file {}", shell_path(&self.file)),
+        let runs = self.is_service && systemctl::is_active();
+        let advice = if runs { Advice::Restart } else { Advice::Start };
+        let installation = self.as_written();
+        advice.command(&installation).unwrap_or_else(|| advice.instruction(&installation))
+    }
+
+    /// The installation after [`Self::write`], from which on our file alone describes the member.
+    pub(crate) fn as_written(&self) -> Installation {
+        if self.is_service || self.is_foreign {
+            return self.installation.clone();
         }
+        Installation::by_hand(Launch::new(&[file_flag(&self.file).into()], []))
     }
 
     /// Whether the member is `etcd.service` under a running systemd.
@@ -330,7 +334,8 @@ impl Machine {
     /// Whether the service is active, and was started after its settings were last changed.
     pub(crate) fn runs_with_present_settings(&self) -> bool {
         let Some(started) = systemctl::started_at() else { return false };
-        let sources = self.launch.sources.values().filter_map(|source| source.rsplit_once(':'));
+        let sources =
+            self.installation.launch.sources.values().filter_map(|source| source.rsplit_once(':'));
         let files = sources.map(|(path, _)| Path::new(path)).chain([self.file.as_path()]);
         files
             .filter_map(|path| path.metadata().ok()?.modified().ok())
@@ -356,7 +361,7 @@ fn cannot_write(path: &Path, error: &std::io::Error) -> CommandError {
 }
 
 /// Replaces a file, which keeps its mode and owner since it may hold secrets.
-fn write_keeping_access(path: &Path, text: &str) -> Result<Step, CommandError> {
+pub(crate) fn write_keeping_access(path: &Path, text: &str) -> Result<Step, CommandError> {
     let step = |action| Step {
         path: path.to_owned(),
         action,

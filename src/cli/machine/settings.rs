@@ -10,6 +10,7 @@ use crate::cert::report::CommandError;
 use etcd_base::types::url::{Scheme, Url};
 use etcd_config::yaml::{self, Content};
 use etcd_config::{ClusterState, Config};
+use etcd_installation::{YamlLines, yaml_string};
 use etcd_pki::certs::{Layout, Purpose, Side, read};
 
 /// The start of the first line of a configuration file that `etcd cert` has written to.
@@ -192,21 +193,23 @@ impl Settings {
         tls: impl Fn(Side, bool) -> bool,
         command: &str,
     ) -> String {
-        let mut file = File::of(text);
+        let mut file = YamlLines::of(text);
         if !text.starts_with(MARK) {
-            file.lines.insert(
-                0,
-                format!("{MARK}{command}`, which keeps other settings that are added here."),
-            );
+            file.prepend(format!(
+                "{MARK}{command}`, which keeps other settings that are added here."
+            ));
         }
         for (key, value) in &self.0 {
             if changed.contains(key) || file.find(key).is_none() {
-                let value =
-                    if [NEAR_QUOTA, STANDBY].contains(key) { value.clone() } else { quoted(value) };
+                let value = if [NEAR_QUOTA, STANDBY].contains(key) {
+                    value.clone()
+                } else {
+                    yaml_string(value)
+                };
                 file.set(key, &format!("{key}: {value}"));
             }
         }
-        let path = |path: &Path| quoted(&path.display().to_string());
+        let path = |path: &Path| yaml_string(&path.display().to_string());
         if file.find("member-file").is_none() {
             file.set("member-file", &format!("member-file: {}", path(&layout.member_file())));
         }
@@ -230,51 +233,7 @@ impl Settings {
             file.set(section, &format!("{block}  trusted-ca-file: {}", path(&layout.ca(side))));
             file.set(crl, &format!("{crl}:\n  CRLFile: {}", path(&layout.revocations(side))));
         }
-        file.lines.join("\n") + "\n"
-    }
-}
-
-/// The configuration file `text` without `key`; `None` if it has no such key.
-pub(crate) fn without(text: &str, key: &str) -> Option<String> {
-    let mut file = File::of(text);
-    file.find(key)?;
-    while let Some(lines) = file.find(key) {
-        file.lines.drain(lines);
-    }
-    Some(file.lines.join("\n") + "\n")
-}
-
-/// The lines of a YAML file whose top level is a block mapping.
-struct File {
-    lines: Vec<String>,
-}
-
-impl File {
-    fn of(text: &str) -> Self {
-        Self { lines: text.trim_start_matches('\u{feff}').lines().map(str::to_owned).collect() }
-    }
-
-    /// The lines of a top-level key and its value. Of repeated keys the last one counts.
-    fn find(&self, key: &str) -> Option<std::ops::Range<usize>> {
-        let names = |line: &String| {
-            line.split_once(':')
-                .is_some_and(|(name, _)| name.trim_end().trim_matches(['"', '\'']) == key)
-        };
-        let start = self.lines.iter().rposition(names)?;
-        let mut end = start + 1;
-        for (at, line) in self.lines.iter().enumerate().skip(end) {
-            match line.trim_start() {
-                rest if rest.is_empty() || rest.starts_with('#') => {}
-                _ if line.starts_with([' ', '\t']) || line.starts_with("- ") => end = at + 1,
-                _ => break,
-            }
-        }
-        Some(start..end)
-    }
-
-    fn set(&mut self, key: &str, block: &str) {
-        let range = self.find(key).unwrap_or(self.lines.len()..self.lines.len());
-        self.lines.splice(range, block.lines().map(str::to_owned));
+        file.text()
     }
 }
 
@@ -328,11 +287,6 @@ pub(crate) fn client_urls(layout: &Layout) -> String {
         }
     };
     configured().unwrap_or_else(|| "https://localhost:2379".to_owned())
-}
-
-/// A single-quoted YAML scalar, in which only the quote itself needs escaping.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 #[cfg(test)]

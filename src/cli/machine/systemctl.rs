@@ -78,6 +78,10 @@ pub(crate) fn enable_now(unit: &str) -> Result<(), CommandError> {
     run("systemctl", &["start", unit]).map(drop)
 }
 
+pub(crate) fn reload_units() -> Result<(), CommandError> {
+    run("systemctl", &["daemon-reload"]).map(drop)
+}
+
 pub(crate) fn restart_issuer() -> Result<(), CommandError> {
     run("systemctl", &["restart", "etcd-issuer.service"]).map(drop)
 }

@@ -1,13 +1,12 @@
 //! Finds how the Go etcd is started: from the command line, its systemd unit, or its process.
 
-use std::ffi::{OsStr, OsString};
 use std::fs;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::config::service;
 use etcd_config::Launch;
+use etcd_installation::{Installation, Starter, server_processes};
 
 pub(super) struct Source {
     pub(super) launch: Launch,
@@ -23,17 +22,17 @@ impl Source {
             let description = "the given flags and variables".to_owned();
             return Ok(Self { launch: current.clone(), description, process: None });
         }
-        let mut without_unit = "there is no etcd.service".to_owned();
-        if let Some(service) = service(current) {
-            match service.launch()? {
-                (launch, None) => {
-                    let description = service.unit.display().to_string();
-                    return Ok(Self { launch, description, process: None });
-                }
-                (_, Some(_)) => without_unit = "etcd.service runs another program".to_owned(),
+        let without_unit = match service(current)? {
+            Some(Installation { starter: Starter::Unit(unit), launch, .. })
+                if unit.wrapper.is_none() =>
+            {
+                let description = unit.service.unit.display().to_string();
+                return Ok(Self { launch, description, process: None });
             }
-        }
-        match servers().as_slice() {
+            Some(_) => "etcd.service runs another program",
+            None => "there is no etcd.service",
+        };
+        match server_processes().as_slice() {
             [process] => Self::of_process(*process),
             [] => Err(format!("{without_unit}, and no etcd runs: give the server's flags")),
             several => Err(format!(
@@ -48,14 +47,7 @@ impl Source {
                 "cannot read the settings of process {process}: {error}; if it runs, run this as root"
             )
         };
-        let args = strings(process, "cmdline").map_err(unreadable)?;
-        let variables = strings(process, "environ").map_err(unreadable)?;
-        let variables = variables.iter().filter_map(|variable| {
-            let (name, value) = variable.to_str()?.split_once('=')?;
-            Some((name.to_owned(), value.to_owned()))
-        });
-        let mut launch = Launch::new(args.get(1..).unwrap_or_default(), variables);
-        launch.directory = fs::read_link(format!("/proc/{process}/cwd")).map_err(unreadable)?;
+        let launch = Installation::of_process(process).map_err(unreadable)?.launch;
         Ok(Self { launch, description: format!("process {process}"), process: Some(process) })
     }
 
@@ -85,22 +77,4 @@ impl Source {
             own.display()
         ))
     }
-}
-
-/// The strings of a file in `/proc/PID`, each of which ends with a zero byte.
-fn strings(process: u32, file: &str) -> std::io::Result<Vec<OsString>> {
-    let bytes = fs::read(format!("/proc/{process}/{file}"))?;
-    let all = bytes.split_inclusive(|byte| *byte == 0);
-    Ok(all.map(|one| OsStr::from_bytes(one.strip_suffix(&[0]).unwrap_or(one)).into()).collect())
-}
-
-/// The processes named `etcd` that run no subcommand.
-fn servers() -> Vec<u32> {
-    let is_server = |process: &u32| {
-        let words = strings(*process, "cmdline").unwrap_or_default();
-        words.first().is_some_and(|program| Path::new(program).ends_with("etcd"))
-            && words.get(1).is_none_or(|word| word.as_bytes().starts_with(b"-"))
-    };
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(is_server).collect()
 }

@@ -34,8 +34,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
             "etcd.service is not installed; without it use `etcd cert init`".to_owned(),
         )
     };
-    let launch = machine::service_launch(context)?.ok_or_else(missing)?;
-    let of_service = Context { now: context.now, env: launch.variables.clone() };
+    let service = machine::service(context)?.ok_or_else(missing)?;
+    let of_service = Context { now: context.now, env: service.launch.variables.clone() };
     let dir = context::service_layout(args, &of_service)?.dir().to_owned();
     let mut report = Report::default();
     report.set("changed", false.into());
@@ -49,7 +49,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if let Some(step) = separate_cas(&dir)? {
         report.steps(&[step]);
     }
-    let config = machine::load(&launch)?.config;
+    let config = service.load().map_err(CommandError::Ended)?.config;
     let layout = Layout::of(&dir);
     Addresses::of_member(&config).write(&layout)?;
     if config.pki_dir.as_ref() == Some(&dir) {

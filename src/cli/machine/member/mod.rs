@@ -66,7 +66,7 @@ impl<'a> Member<'a> {
                         .to_owned(),
                 ));
             }
-            None => Machine::to_mend(layout, given, context)?,
+            None => Machine::to_repair(layout, given, &args.server_flags(), context)?,
         };
         machine.check_now(args.on(&NOW))?;
         let present = machine.config()?;

@@ -67,11 +67,15 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let bump =
         bump.ok_or_else(|| CommandError::Usage(format!("--bump-revision is 1 to {MAX_BUMP}")))?;
     let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-    let machine =
-        Machine::to_mend(context::readable_layout(args)?, args.get(&CONFIG_FILE), context)?;
+    let machine = Machine::to_repair(
+        context::readable_layout(args)?,
+        args.get(&CONFIG_FILE),
+        &args.server_flags(),
+        context,
+    )?;
     let _inherited = umask(Mode::from_raw_mode(0o077));
 
-    let mut recovery = Recovery::prepare(machine.by_file_alone(), source, args, context)?;
+    let mut recovery = Recovery::prepare(machine, source, args, context)?;
     let (facts, plan) = recovery.examine()?;
     let mut report = Report::default();
     preview::show(&recovery, &facts, &plan, bump, args, &mut report);

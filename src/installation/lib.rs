@@ -1,0 +1,17 @@
+//! How a member is installed: what starts it, as which user, where its settings come from and whose
+//! certificates it has. The daemon and every command find that out here, and word their advice here.
+
+mod advice;
+mod description;
+mod edit;
+mod process;
+mod selection;
+#[cfg(test)]
+mod tests;
+mod yaml_lines;
+
+pub use advice::Advice;
+pub use description::{Certificates, Installation, Starter};
+pub use edit::{Change, Edit, EditError, Syntax};
+pub use process::server_processes;
+pub use yaml_lines::{YamlLines, yaml_string};

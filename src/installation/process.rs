@@ -1,0 +1,78 @@
+//! Describes a member that runs, from `/proc`.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::{fs, io};
+
+use crate::{Installation, Starter};
+use etcd_config::{Launch, Service};
+
+impl Installation {
+    pub fn of_process(process: u32) -> io::Result<Self> {
+        let args = strings(process, "cmdline")?;
+        let variables = strings(process, "environ")?;
+        let variables = variables.iter().filter_map(|variable| {
+            let (name, value) = variable.to_str()?.split_once('=')?;
+            Some((name.to_owned(), value.to_owned()))
+        });
+        let mut launch = Launch::new(args.get(1..).unwrap_or_default(), variables);
+        launch.directory = fs::read_link(format!("/proc/{process}/cwd"))?;
+        Ok(Self { starter: Starter::Hand { process: Some(process) }, launch, user: user(process) })
+    }
+
+    /// The servers whose settings this user may read, and whose paths and ports mean the same here.
+    pub fn running() -> Vec<Self> {
+        let inode = |path: String| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+        let is_beside = |process: &u32| {
+            let is_shared = |name| {
+                inode(format!("/proc/self/{name}")) == inode(format!("/proc/{process}/{name}"))
+            };
+            is_shared("root") && is_shared("ns/net")
+        };
+        let processes = server_processes().into_iter().filter(is_beside);
+        processes.filter_map(|process| Self::of_process(process).ok()).collect()
+    }
+
+    /// The daemon's description of itself. Its user need not be able to read the environment files.
+    pub fn of_this_process(mut launch: Launch) -> Self {
+        launch.directory = std::env::current_dir().unwrap_or_default();
+        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let is_in_unit = groups.lines().any(|line| line.ends_with("/etcd.service"));
+        let service = Service::find(launch.variable("SYSTEMD_UNIT_PATH")).filter(|_| is_in_unit);
+        let process = std::process::id();
+        match service.and_then(|service| service.settings_for(&launch).ok()) {
+            Some(unit) if unit.wrapper.is_none() => Self::of_unit(launch, unit),
+            _ => {
+                let starter = Starter::Hand { process: Some(process) };
+                Self { starter, launch, user: user(process) }
+            }
+        }
+    }
+}
+
+/// The processes named `etcd` that run no subcommand.
+pub fn server_processes() -> Vec<u32> {
+    let is_server = |process: &u32| {
+        let words = strings(*process, "cmdline").unwrap_or_default();
+        words.first().is_some_and(|program| Path::new(program).ends_with("etcd"))
+            && words.get(1).is_none_or(|word| word.as_bytes().starts_with(b"-"))
+    };
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(is_server).collect()
+}
+
+/// The effective user ID.
+fn user(process: u32) -> Option<String> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let ids = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
+    ids.split_whitespace().nth(1).map(str::to_owned)
+}
+
+/// The strings of a file in `/proc/PID`, each of which ends with a zero byte.
+fn strings(process: u32, file: &str) -> io::Result<Vec<OsString>> {
+    let bytes = fs::read(format!("/proc/{process}/{file}"))?;
+    let all = bytes.split_inclusive(|byte| *byte == 0);
+    Ok(all.map(|one| OsStr::from_bytes(one.strip_suffix(&[0]).unwrap_or(one)).into()).collect())
+}
