@@ -187,7 +187,9 @@ fn without_others(facts: &Facts, reasons: Option<String>) -> Result<Repair, Obst
     let can_start = facts.contents.store().is_some_and(|store| !store.is_lost);
     match (can_start, reasons, facts.remembered().filter(|file| file.others == 0)) {
         (true, None, Some(_)) => Ok(Repair::Nothing),
-        (true, None, None) => Ok(Repair::Unchecked("no other member is known".to_owned())),
+        (true, None, None) => Ok(Repair::Unchecked(
+            "no other member is known; --initial-cluster names them".to_owned(),
+        )),
         (true, Some(reasons), _) => Ok(Repair::Unchecked(reasons)),
         (false, None, Some(file)) => Err(file.only_member().into()),
         (false, None, None) => Err(Obstacle::NoOthers),

@@ -87,10 +87,9 @@ impl Repair {
 impl fmt::Display for Repair {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Nothing => write!(
-                out,
-                "This member has its store and its membership, so there is nothing to repair."
-            ),
+            Self::Nothing => {
+                write!(out, "This member keeps its store and its membership, which need no change.")
+            }
             Self::Expected { member: id, .. } => write!(
                 out,
                 "The cluster expects this machine as member {id}, so it only needs to start."

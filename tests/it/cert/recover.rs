@@ -220,7 +220,7 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
     second.start();
     let id = standby.id_in(&first.wait_for_learners(2, 1));
     assert!(first.as_admin(&format!("member promote {id}")).stderr.contains("is a standby"));
-    assert_says(&standby.etcd("rejoin").good(), &["nothing to repair"]);
+    assert_says(&standby.etcd("rejoin").good(), &["need no change"]);
     standby.stop_member();
     fs::remove_dir_all(standby.file("far.etcd")).unwrap();
     assert_refused(&standby.etcd("recover --force --yes"), "holds no data");
