@@ -5,6 +5,7 @@ pub(crate) mod applications;
 pub(crate) mod enrolment;
 pub(crate) mod join;
 pub(crate) mod leave;
+pub(crate) mod local_member;
 pub(crate) mod member;
 pub mod new_cluster;
 #[cfg(feature = "tools")]
@@ -12,6 +13,7 @@ pub(crate) mod recovery;
 pub mod rejoin;
 pub(crate) mod settings;
 pub(crate) mod systemctl;
+pub(crate) mod voters;
 
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;

@@ -113,6 +113,19 @@ impl Holdings {
         (!marks.is_empty()).then_some(Holder(marks))
     }
 
+    /// The unrevoked peer certificates that a member may be using: none from before the one with
+    /// which it last polled. `None` if the records do not know the member.
+    pub fn peer_certificates(&self, name: &str, id: u64) -> Option<Vec<&CertificateInfo>> {
+        let holder = self.holder(name, Some(id))?;
+        let polled = self.reported.get(&id).filter(|peer| holder.holds(peer));
+        let is_current = |peer: &&CertificateInfo| {
+            holder.holds(peer)
+                && !self.revoked.contains(&peer.serial)
+                && polled.is_none_or(|polled| peer.not_before >= polled.not_before)
+        };
+        Some(self.peers().filter(is_current).collect())
+    }
+
     /// A member that would lose its certificates if those of `holder` were revoked.
     pub fn dependent<'a>(&self, holder: &Holder, members: &'a [Member]) -> Option<&'a Member> {
         members.iter().find(|member| {

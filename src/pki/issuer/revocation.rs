@@ -76,11 +76,17 @@ pub struct Revocation {
 }
 
 impl Target {
-    /// Revokes at this issuer. Also returns what the others are to be sent.
-    pub(super) fn apply(&self, pki: &Pki) -> Result<(Revocation, Revoked), CertError> {
+    /// The certificates that it covers, as far as this issuer knows them.
+    pub fn covered(&self, pki: &Pki) -> Result<Vec<CertificateInfo>, CertError> {
         let mut certificates = pki.held(|info| self.names.iter().any(|name| name.covers(info)))?;
         certificates.retain(|info| !self.certificates.contains(info));
         certificates.extend(self.certificates.iter().cloned());
+        Ok(certificates)
+    }
+
+    /// Revokes at this issuer. Also returns what the others are to be sent.
+    pub(super) fn apply(&self, pki: &Pki) -> Result<(Revocation, Revoked), CertError> {
+        let certificates = self.covered(pki)?;
         pki.check_room_for(&self.names, !certificates.is_empty())?;
         let steps = pki.revoke_all(&certificates)?;
         let tokens = revoke_names(pki, &self.names, &BTreeSet::new())?;

@@ -171,7 +171,7 @@ fn real_etcd_serves_with_the_same_files() {
     assert_ne!(put(&stranger.path("clients/admin")).code, Some(0));
     assert_ne!(put(&certs.path("peer")).code, Some(0), "a member passed for a client");
     assert_eq!(certs.run(&["verify", &server.url()]).good().code, Some(0));
-    certs.run(&["revoke", "admin"]).good();
+    certs.run(&["revoke", "admin", "--accept-loss=access"]).good();
     assert_ne!(put(&admin).code, Some(0), "a revoked client got in");
 }
 

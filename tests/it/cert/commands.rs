@@ -328,7 +328,7 @@ fn renewal_touches_only_what_is_due() {
     assert_eq!(status.code, Some(1));
     let others = certs.run(&["renew", "--all"]).good();
     assert!(others.stderr.contains("peer.crt: "), "{}", others.stderr);
-    certs.run(&["revoke", "admin"]).good();
+    certs.run(&["revoke", "admin", "--accept-loss=access"]).good();
     std::fs::write(&broken, good).unwrap();
     let unknown = certs.run(&["renew", "nobody"]);
     assert!(unknown.stderr.contains("there are server, peer, clients/admin"), "{}", unknown.stderr);

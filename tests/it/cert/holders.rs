@@ -36,7 +36,7 @@ fn a_member_that_already_has_a_false_mark_gets_an_admin_that_its_name_revokes() 
     let admin = first.certs.path("clients/admin.crt");
     std::fs::remove_file(&admin).unwrap();
     eventually("a new admin", || first.admits(&first.certs, "admin").then_some(()));
-    first.etcd("cert revoke m1").good();
+    first.etcd("cert revoke m1 --accept-loss=access").good();
     assert_refused(&first.etcd("cert renew admin"), "was revoked");
 }
 
@@ -48,6 +48,6 @@ fn the_first_members_name_covers_what_it_had_before_it_got_that_name() {
     certs.run(&["issue", "client", "admin", "--out=laptop"]).good();
     let count = |words: &[&str]| certs.run(words).good().stdout.lines().count() - 1;
     assert_eq!([count(&["list"]), count(&["list", "m1"])], [10, 9]);
-    certs.run(&["revoke", "m1"]).good();
+    certs.run(&["revoke", "m1", "--accept-loss=quorum,access"]).good();
     assert_eq!([count(&["list"]), count(&["list", "admin"])], [1, 1]);
 }

@@ -106,6 +106,8 @@ fn revocations_at_issuers_that_cannot_reach_each_other_are_merged() {
         (RevocationList::from_pem("", &text).unwrap().revoked.len() == 2).then_some(())
     });
     // The name of a member also covers the administrator's certificate that it got, and no other.
+    first.ensure_put("k", "3");
+    second.ensure_put("k", "3");
     first.etcd("cert revoke m3").good();
     eventually("the refusal", || (!first.admits(&third.certs, "admin")).then_some(()));
     eventually("the other administrator", || first.admits(&second.certs, "admin").then_some(()));

@@ -86,7 +86,9 @@ fn members_call_each_other_with_the_certificate_that_is_named_for_it() {
         let flags = [flag("cert", "crt"), flag("key", "key")];
         members.push(member_with(&dir, name, at, &cluster, &flags));
     }
-    eventually("a write through the cluster", || put_as_admin(&certs, addresses[0].0));
+    for (client, _) in &addresses {
+        eventually("a write through each member", || put_as_admin(&certs, *client));
+    }
 }
 
 #[test]
@@ -108,7 +110,9 @@ fn three_members_from_one_directory_and_a_client_is_none_of_them() {
         );
         members.push(member(&certs.path(&format!("nodes/{name}")), name, *at, &cluster));
     }
-    eventually("a write through the cluster", || put_as_admin(&certs, addresses[0].0));
+    for (client, _) in &addresses {
+        eventually("a write through each member", || put_as_admin(&certs, *client));
+    }
     // The peer port refuses a client certificate.
     let url = format!("https://{}", addresses[0].1);
     let result = certs.run(&["verify", &url, "--cacert", "pki/peer-ca.crt"]);

@@ -1,6 +1,7 @@
 //! `etcd cert csr`, `sign` and `export-trust`, which work without an issuer.
 
 use crate::cert::CertDir;
+use crate::cert::machines::assert_refused;
 
 #[test]
 fn a_request_is_signed_elsewhere_and_its_key_stays() {
@@ -34,7 +35,9 @@ fn a_request_is_signed_elsewhere_and_its_key_stays() {
     // Signing twice for one key gives two serial numbers, and revoking the name revokes both.
     let again = signer.run(&["sign", "peer", &csr, "--force", "--output=json"]).good().json();
     assert_ne!(again["serial"], signed["serial"]);
-    let revoked = signer.run(&["revoke", "db2", "--output=json"]).good().json();
+    assert_refused(&signer.run(&["revoke", "db2"]), "no member responds");
+    let revoked =
+        signer.run(&["revoke", "db2", "--accept-loss=quorum", "--output=json"]).good().json();
     assert_eq!(revoked["revoked"].as_array().unwrap().len(), 2, "{revoked}");
 }
 

@@ -92,7 +92,7 @@ fn no_mix_of_links_makes_root_read_or_write_for_the_daemon() {
         "issue peer m2",
         "csr client root",
         "renew --force",
-        "revoke admin",
+        "revoke admin --accept-loss=access",
         "export-trust",
     ];
     for seed in 0..12 {

@@ -28,7 +28,7 @@ fn wait_log(server: &mut Server, what: &str) {
 fn changed_files_are_reloaded_without_any_connection() {
     let certs = CertDir::ready();
     let mut server = certs.server();
-    certs.run(&["revoke", "admin"]).good();
+    certs.run(&["revoke", "admin", "--accept-loss=access"]).good();
     wait_log(&mut server, "TLS credentials reloaded");
 }
 

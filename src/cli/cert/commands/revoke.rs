@@ -1,5 +1,7 @@
 //! `etcd cert revoke`: puts certificates on a CRL.
 
+mod harms;
+
 use std::path::Path;
 
 use serde_json::json;
@@ -9,10 +11,13 @@ use crate::cert::commands::setup;
 use crate::cert::context::{self, Context, timestamp};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
-use crate::machine::Machine;
+use crate::guard::{ACCEPT_LOSS, DRY_RUN, YES};
+use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
 use etcd_base::types::hex::hex;
+use etcd_installation::Advice;
 use etcd_pki::certs::{Action, CertificateInfo, Layout, Pki, Purpose, RevokedName, Side, Step};
 use etcd_pki::issuer::Target;
+use harms::Impact;
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
@@ -21,7 +26,10 @@ client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server that uses
 when it changes, closes the connections of the certificate, and passes the list on to the other
 members of its cluster. The name of a member also covers the administrator's certificate that it got.
 A name covers its tokens too, and what any issuer has signed. An issuer that is not reached revokes
-its part when it is back.",
+its part when it is back.
+
+It needs --accept-loss if the quorum may depend on a certificate, or if that is this machine's `admin`.",
+    flags: &[CONFIG_FILE.spec, ENDPOINTS.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
     example: "cert revoke backup
 cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     run: Some(|_, parsed, env| perform(run, parsed, env)),
@@ -36,12 +44,21 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         let hint = "name the certificate: etcd cert revoke SERIAL|NAME|FILE";
         return Err(CommandError::Usage(hint.to_owned()));
     };
-    let layout = context::layout(args)?;
+    let machine = local_member::machine(args, context)?;
+    let layout = machine.layout.clone();
     let open = || Pki::open(layout.clone(), context.now);
-    let config = Machine::find(layout.clone(), None, context).and_then(|machine| machine.config());
-    setup::merge_revocations(&open()?, config.ok().as_ref())?;
-    let mut issuers = context::sync_issuers(&layout)?;
+    // Settings that are not valid must not keep a stolen key in use.
+    let config = local_member::config(&machine).ok().flatten();
+    let mut issuers = None;
+    if !args.consent()?.dry_run {
+        setup::merge_revocations(&open()?, config.as_ref())?;
+        issuers = Some(context::sync_issuers(&layout)?);
+    }
     let target = find(&open()?, which)?;
+    let mut impact = Impact::of(&open()?, &target)?;
+    let shut_out = impact.check_quorum(&machine, config.as_ref(), args)?;
+    let preview = args.guard(&impact.plan)?;
+    let Some(mut issuers) = issuers else { return Ok(preview.unwrap_or_default()) };
     let done = context::block_on(issuers.revoke(&target))??;
     let mut report = Report::default();
     if done.certificates.is_empty() && done.tokens == 0 {
@@ -54,6 +71,14 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         )));
     }
     issuers.warnings().into_iter().for_each(|warning| report.warn(warning));
+    for member in shut_out {
+        let name = member.label();
+        let leave = Advice::Leave { member: name.clone() }.instruction(&machine.installation);
+        report.warn(format!(
+            "{name} is still a member, and its peer certificate is revoked. To keep it, run `etcd \
+             rejoin TOKEN` there with a new token; to retire it, {leave}"
+        ));
+    }
     let pki = open()?;
     show(&done.certificates, |info| pki.purpose(info).ok().flatten(), &mut report);
     if done.tokens > 0 {
@@ -119,11 +144,11 @@ fn next(layout: &Layout, steps: &[Step]) -> Vec<String> {
     let lists = steps.iter().filter(changed).filter(|step| lists.contains(&step.path));
     let lists: Vec<String> = lists.map(|step| step.path.display().to_string()).collect();
     if lists.is_empty() {
-        return vec!["nothing to do: it was on the list already".to_owned()];
+        return vec!["it was on the list already".to_owned()];
     }
     if layout.is_separated() {
-        let done = "nothing to do if this machine's member runs: within seconds all members \
-            refuse it, and close its connections";
+        let done = "this machine's member passes the list on while it runs: within seconds the members \
+            that it reaches refuse the certificates, and close their connections";
         return vec![done.to_owned()];
     }
     vec![

@@ -1,30 +1,28 @@
-//! `etcd cert leave`: removes a member, and revokes what its machine holds.
+//! `etcd leave`: removes a member, and revokes what its machine holds.
 
 mod this_machine;
 
 use std::time::{Duration, Instant};
 
-use crate::cert::command::{Args, command, perform};
+use crate::cert::command::{Args, command, perform_as};
 use crate::cert::commands::{revoke, setup};
 use crate::cert::context::{self, Context, dir_flag};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
+use crate::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
 use crate::machine::Machine;
+use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
+use crate::machine::voters::Voters;
 use etcd_base::args::flags;
 use etcd_base::files::Stamp;
-use etcd_base::telemetry::metrics::Registry;
-use etcd_cluster::startup::standings;
 use etcd_config::Config;
-use etcd_net::transport::{Credentials, Metrics};
 use etcd_pki::certs::{Action, CertificateInfo, Layout, Pki, Purpose, Side, Step};
 use etcd_pki::issuer::{Cluster, EnrolClient, IssuerAddress, IssuerError, NotYet, dismiss};
 use etcd_proto::enrol::{DismissResponse, Dismissed};
 use etcd_proto::etcdserverpb::Member;
 
 flags! {
-    FLAGS;
-    ENDPOINTS: Vec<String> = "endpoints",
-        "Client URLs of the cluster. Default: those that this machine's member knows.", placeholder("URL,…");
+    FLAGS + [CONFIG_FILE, ENDPOINTS, DRY_RUN, YES, ACCEPT_LOSS];
     TIMEOUT: String = "timeout", "How long to repeat a request that the cluster cannot serve yet.", placeholder("1m");
     FORCE: bool = "force",
         "Remove a running member even if an earlier member of that name has left.";
@@ -34,15 +32,16 @@ pub(crate) static COMMAND: Command = Command {
 description: "\
 Removes the member NAME unless that was done before, revokes its certificates, and says whether the
 CAs must be replaced. It connects as `admin`, which needs the role root if authentication is enabled.
+It refuses if the members that stay and are up would not be a quorum.
 
 On the member's own machine it also stops and disables the services, and deletes the keys of the
 member and of the CAs. The data stays. The issuer of another machine must be running.
 
 For a lost machine, run it on any other member. That machine's issuer stops signing as soon as it is in
 contact with another. The exit code is 1 if the machine keeps some access, such as the CA keys.",
-example: "cert leave db3",
+example: "leave db3",
 flags: FLAGS,
-run: Some(|_, parsed, env| perform(run, parsed, env)),
+run: Some(|_, parsed, env| perform_as("etcd leave", run, parsed, env)),
 ..command("cert leave", "NAME [flags]", "Removes a member and revokes its certificates")
 };
 
@@ -52,56 +51,87 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let Some(name) = args.rest.first().filter(|name| args.rest.len() == 1 && !name.is_empty())
     else {
-        return Err(CommandError::Usage("name one member: etcd cert leave NAME".to_owned()));
+        return Err(CommandError::Usage("name one member: etcd leave NAME".to_owned()));
     };
     let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-    let machine = Machine::find(context::layout(args)?, None, context)?;
-    let config = machine.config()?;
-    let mut endpoints = args.list(&ENDPOINTS);
-    if endpoints.is_empty() && !machine.is_set_up() {
-        return Err(CommandError::Usage(format!(
-            "{} does not exist, so the cluster is not known; give --endpoints",
-            machine.file.display()
+    args.consent()?;
+    let machine = local_member::machine(args, context)?;
+    if matches!(machine.layout.root().try_exists(), Ok(false)) {
+        return Err(local_member::not_our_certificates(
+            &machine.layout.dir().display().to_string(),
+        ));
+    }
+    let config = local_member::config(&machine)?;
+    let voters = config.as_ref().map_or(Ok(None), Voters::around)?;
+    let without_quorum = voters.as_ref().filter(|voters| !voters.has_majority());
+    if let Some(outage) = without_quorum.and_then(|voters| voters.outage(&machine.installation)) {
+        return Err(CommandError::Failed(format!(
+            "nothing was changed, because a cluster without a quorum cannot remove a member. {outage}"
         )));
     }
-    if endpoints.is_empty() {
-        endpoints = client_urls(&config, name)?;
-    }
+    let endpoints = match (args.list(&ENDPOINTS), &config) {
+        (given, _) if !given.is_empty() => given,
+        (_, Some(config)) => client_urls(config, voters.as_ref(), name),
+        (_, None) => {
+            return Err(CommandError::Usage(format!(
+                "{} does not exist, so the cluster is not known; give --endpoints or --config-file",
+                machine.file.display()
+            )));
+        }
+    };
     let cluster = Cluster::as_admin(&machine.layout, endpoints);
-    let departure = Departure { name, cluster, timeout, force: args.on(&FORCE) };
-    if machine.is_set_up() && config.member.name == *name {
-        return departure.of_this_machine(&machine, &config);
+    let departure = Departure { name, machine: &machine, cluster, voters, timeout, args };
+    match &config {
+        Some(own) if machine.is_set_up() && own.member.name == *name => {
+            departure.of_this_machine(own)
+        }
+        _ => departure.of_another_machine(config.as_ref(), context),
     }
-    departure.of_another_machine(&machine.layout, &config, context)
 }
 
-/// Where the members that stay are reached. This machine's own may have been removed already.
-fn client_urls(config: &Config, leaving: &str) -> Result<Vec<String>, CommandError> {
-    let own: Vec<String> =
-        config.member.advertise_client_urls.iter().map(ToString::to_string).collect();
-    if config.member.name != leaving {
-        return Ok(own);
+/// Where the voters that stay are reached. This machine's own member may be down or removed.
+fn client_urls(config: &Config, voters: Option<&Voters>, leaving: &str) -> Vec<String> {
+    let up = voters.into_iter().flat_map(|voters| voters.up());
+    let staying: Vec<_> = up.filter(|member| member.name != leaving).collect();
+    if staying.is_empty() || staying.iter().any(|member| member.name == config.member.name) {
+        return config.member.advertise_client_urls.iter().map(ToString::to_string).collect();
     }
-    let metrics = Metrics::new(&Registry::new());
-    let credentials =
-        Credentials::open_for_peers(config.peer_tls.clone(), config.tls.clone(), metrics).ok();
-    let views = context::block_on(standings(config, credentials.as_ref()))?;
-    let members = views.into_iter().flat_map(|(_, standing)| standing.members);
-    let mut others: Vec<String> = members.flat_map(|member| member.client_urls).collect();
-    others.retain(|url| !own.contains(url));
-    others.sort_unstable();
-    others.dedup();
-    Ok(if others.is_empty() { own } else { others })
+    staying.into_iter().flat_map(|member| member.client_urls.clone()).collect()
 }
 
 struct Departure<'a> {
     name: &'a str,
+    machine: &'a Machine,
     cluster: Cluster,
+    /// `None` if this machine cannot call the peer ports.
+    voters: Option<Voters>,
     timeout: Duration,
-    force: bool,
+    args: &'a Args,
 }
 
 impl Departure<'_> {
+    /// `id` is that of the member, if it is still listed.
+    fn plan(&self, id: Option<u64>) -> Result<Plan, CommandError> {
+        let name = self.name;
+        let mut plan = Plan::default();
+        if let Some(id) = id {
+            plan.change(format!("remove member {id:x} {name:?}"));
+            let voters = match &self.voters {
+                Some(voters) => voters,
+                None => &Voters::as_client(&self.cluster, &self.members_without(None)?)?,
+            };
+            if let Some(cause) = voters.loss_by_removing(id, &self.machine.installation) {
+                plan.harm(Harm::Quorum, cause);
+            }
+        }
+        plan.change(format!("revoke the certificates and tokens of {name:?}"));
+        Ok(plan)
+    }
+
+    fn outage(&self) -> Option<String> {
+        self.voters.as_ref()?.outage(&self.machine.installation)
+    }
+
     fn members_without(&self, id: Option<u64>) -> Result<Vec<Member>, CommandError> {
         let deadline = Instant::now() + self.timeout;
         let result = context::block_on(async {
@@ -115,8 +145,16 @@ impl Departure<'_> {
             }
         })?;
         let task = id.map_or("list the members".to_owned(), |id| format!("remove member {id:x}"));
-        result.map_err(|error| CommandError::Failed(format!("cannot {task}: {error}; check that the cluster has a quorum and that the user admin \
-                 has the role root, and repeat the command. `etcd cert revoke` needs neither")))
+        result.map_err(|error| {
+            let remedy = match (&error, self.outage()) {
+                (NotYet::Wait(_), Some(outage)) => outage,
+                (NotYet::Wait(_), None) => {
+                    "`etcdctl doctor` says what the cluster lacks".to_owned()
+                }
+                (NotYet::Never(_), _) => "Check that the user admin has the role root".to_owned(),
+            };
+            CommandError::Failed(format!("cannot {task}: {error}. {remedy}"))
+        })
     }
 
     fn remove(&self, id: Option<u64>, report: &mut Report) -> Result<(), CommandError> {
@@ -173,17 +211,21 @@ _ => format!("{state}: {error}"),
 
     fn of_another_machine(
         &self,
-        layout: &Layout,
-        config: &Config,
+        config: Option<&Config>,
         context: &Context,
     ) -> Result<Report, CommandError> {
+        let layout = &self.machine.layout;
         let name = self.name;
         let mut members = self.members_without(None)?;
         let leaving = members.iter().find(|member| member.name == name).cloned();
         let id = leaving.as_ref().map(|member| member.id);
         members.retain(|member| Some(member.id) != id);
-        if let Ok(pki) = Pki::open(layout.clone(), context.now) {
-            setup::merge_revocations(&pki, Some(config))?;
+        // Before the issuers are called, since one on a machine that is down takes long to fail.
+        let preview = self.args.guard(&self.plan(id)?)?;
+        if preview.is_none()
+            && let Ok(pki) = Pki::open(layout.clone(), context.now)
+        {
+            setup::merge_revocations(&pki, config)?;
         }
         let dismissed = |dry_run| Dismissed {
             name: name.to_owned(),
@@ -191,7 +233,7 @@ _ => format!("{state}: {error}"),
             dry_run,
         };
         if self.dismiss(layout, dismissed(true), &members, context)?.is_repeated
-            && !self.force
+            && !self.args.on(&FORCE)
             && let Some(member) = &leaving
             && context::block_on(self.cluster.is_running(member))?
         {
@@ -200,6 +242,9 @@ _ => format!("{state}: {error}"),
                  {}; to remove that too, run the command there, or here with --force",
                 member.client_ur_ls.join(",")
             )));
+        }
+        if let Some(preview) = preview {
+            return Ok(preview);
         }
         let lists =
             Side::ALL.map(|side| layout.revocations(side)).map(|path| (Stamp::take([&path]), path));

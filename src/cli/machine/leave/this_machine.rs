@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use super::Departure;
 use crate::cert::context;
 use crate::cert::report::{CommandError, Report};
-use crate::machine::Machine;
 use crate::machine::systemctl;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
@@ -19,29 +18,37 @@ use etcd_pki::certs::{
 use etcd_pki::issuer::{EnrolClient, IssuerAddress, OtherIssuers, parse_issuers, shared_with};
 
 impl Departure<'_> {
-    pub(super) fn of_this_machine(
-        &self,
-        machine: &Machine,
-        config: &Config,
-    ) -> Result<Report, CommandError> {
+    pub(super) fn of_this_machine(&self, config: &Config) -> Result<Report, CommandError> {
+        let machine = self.machine;
         let layout = &machine.layout;
         let peer = layout.pair(Purpose::Peer, "");
         let issuers = other_issuers(layout)?;
-        let mut revoked = revoked_at(&issuers, layout)?;
+        let mut revoked = self.revoked_at(&issuers)?;
         check_ca_keys_can_go(layout)?;
+        let certificates = context::certificates(&peer.certificate)?;
+        let is_revoked = certificates.first().is_some_and(|info| revoked.contains(&info.serial));
+        let mut id = None;
+        if !is_revoked {
+            check_records_can_be_fetched(&issuers, layout)?;
+            id = self.own_id(config)?;
+        }
+        let mut plan = self.plan(id)?;
+        if machine.is_managed() {
+            plan.change("stop and disable etcd.service, its issuer and its backups");
+        }
+        plan.change("delete the keys of the member and of the CAs from this machine");
+        if let Some(preview) = self.args.guard(&plan)? {
+            return Ok(preview);
+        }
         let mut report = Report::default();
-        if context::certificates(&peer.certificate)?
-            .first()
-            .is_some_and(|info| revoked.contains(&info.serial))
-        {
+        if is_revoked {
             report.warn("this machine was revoked before, so it cannot read the member list; check on another \
                  that `etcdctl member list` no longer has it");
         } else {
-            check_records_can_be_fetched(&issuers, layout)?;
-            self.remove(self.own_id(config)?, &mut report)?;
+            self.remove(id, &mut report)?;
             context::block_on(EnrolClient::of(&issuers).leave(&peer))?.map_err(|error| CommandError::Failed(format!("the member is removed, but its certificates are not known to be revoked: {error}; \
                      run this command on another machine that can issue, and then here again")))?;
-            revoked = revoked_at(&issuers, layout)?;
+            revoked = self.revoked_at(&issuers)?;
         }
         let own = [Purpose::Client, Purpose::Server, Purpose::Peer]
             .map(|purpose| layout.pair(purpose, ADMIN));
@@ -60,6 +67,22 @@ impl Departure<'_> {
         report.say(format!("\nThe data stays in {}. The CAs can stay, unless this machine had their keys and its disk \
              or a copy of it gets into other hands.", config.member.data_dir.display()));
         Ok(report)
+    }
+
+    /// The serial numbers that these issuers have revoked. Fails unless one responds.
+    fn revoked_at(&self, issuers: &IssuerAddress) -> Result<BTreeSet<Vec<u8>>, CommandError> {
+        let poll =
+            context::block_on(TrustUpdater::anonymous(&self.machine.layout).poll(issuers, 0))??;
+        if poll.reached().is_empty() {
+            let remedy = self.outage().unwrap_or_else(|| {
+                "Start one, or let another member issue with a token that has --can-issue"
+                    .to_owned()
+            });
+            return Err(CommandError::Failed(format!(
+                "no issuer of another machine responds. {remedy}"
+            )));
+        }
+        Ok(poll.revoked_serials()?)
     }
 
     /// This machine's member by its peer URLs, since a successor may have its name.
@@ -87,17 +110,6 @@ fn other_issuers(layout: &Layout) -> Result<IssuerAddress, CommandError> {
         IssuerAddress::read(&layout.issuer())?.map(|known| known.issuers).unwrap_or_default()
     };
     Ok(IssuerAddress { issuers, root: context::pin(layout)?, generation: 0 })
-}
-
-/// The serial numbers that these issuers have revoked. Fails unless one responds.
-fn revoked_at(issuers: &IssuerAddress, layout: &Layout) -> Result<BTreeSet<Vec<u8>>, CommandError> {
-    let poll = context::block_on(TrustUpdater::anonymous(layout).poll(issuers, 0))??;
-    if poll.reached().is_empty() {
-        let text = "no issuer of another machine responds; start one, or let another member issue with a \
-                    token that has --can-issue, and repeat the command";
-        return Err(CommandError::Failed(text.to_owned()));
-    }
-    Ok(poll.revoked_serials()?)
 }
 
 /// Fails unless this machine's issuer responds where the `others` know it. They fetch its records
