@@ -53,13 +53,6 @@ impl<'a> Enrolment<'a> {
         context: &Context,
     ) -> Result<Self, CommandError> {
         let roots = certificates_in(&layout.root());
-        // A machine that has joined may only have missed a rotation, which the response will show.
-        // For any other, refuse before the token is spent.
-        let has_joined = layout.issuer().is_file() && !layout.has_ca();
-        let is_pinned = roots.iter().any(|root| sha256(&root.spki) == token.root);
-        if layout.root().exists() && !is_pinned && !has_joined && !force {
-            return Err(is_other_root(layout));
-        }
         let owner = context::make_dir(layout, layout.dir())?;
         if token.role == Role::Client {
             context::make_dir(layout, &layout.clients_dir())?;
@@ -113,9 +106,6 @@ impl<'a> Enrolment<'a> {
         let received = CertificateInfo::from_pem("the root", &enrolled.trust.root)?;
         let is_known = |root: &CertificateInfo| received.iter().any(|one| one.spki == root.spki);
         let leaves_ca = layout.root().exists() && !roots.iter().any(is_known);
-        if leaves_ca && !force {
-            return Err(is_other_root(layout));
-        }
         Ok(Self { token, layout, requests, owner, enrolled, leaves_ca })
     }
 
@@ -223,13 +213,42 @@ impl<'a> Enrolment<'a> {
     }
 }
 
-fn is_other_root(layout: &Layout) -> CommandError {
-    CommandError::Failed(format!(
-        "{} is from another CA, or from before the CAs were replaced. A service that was \
-         started here before has made a CA and a store of its own: --force replaces the CA, and \
-         sets another cluster's store aside. --pki-dir names another directory",
-        layout.root().display()
-    ))
+/// How the root of a token relates to the one in a certificate directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Root {
+    Missing,
+    Same,
+    /// The machine may only have missed a rotation, which the issuer's response will show.
+    MaybeRotated,
+    Other,
+}
+
+impl Root {
+    pub(crate) fn of(token: &Token, layout: &Layout) -> Self {
+        if !layout.root().exists() {
+            Self::Missing
+        } else if certificates_in(&layout.root()).iter().any(|it| sha256(&it.spki) == token.root) {
+            Self::Same
+        } else if layout.issuer().is_file() && !layout.has_ca() {
+            Self::MaybeRotated
+        } else {
+            Self::Other
+        }
+    }
+}
+
+/// `harm` says why the present CA is needed, if it is.
+pub(crate) fn other_root(layout: &Layout, harm: Option<&str>) -> CommandError {
+    let root = layout.root();
+    let root = root.display();
+    CommandError::Failed(match harm {
+        Some(harm) => format!("the token is from another CA than {root}, and {harm}"),
+        None => format!(
+            "{root} is from another CA, or from before the CAs were replaced. A service that was \
+             started here before has made a CA and a store of its own: --force replaces the CA, and \
+             sets another cluster's store aside. --pki-dir names another directory"
+        ),
+    })
 }
 
 fn pending(key: &Path, token: &Token) -> PathBuf {

@@ -1,31 +1,33 @@
-//! `etcd cert join TOKEN`: obtains certificates from the issuer and, for a member, joins the
+//! `etcd join TOKEN`: obtains certificates from the issuer and, for a member, joins the
 //! cluster.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
-use crate::cert::command::{ADDRESS, Args, KEY_TYPE, NOW, SAN, command, perform};
+use crate::cert::command::{ADDRESS, Args, KEY_TYPE, NOW, SAN, command, perform_as};
 use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
+use crate::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
 use crate::machine::applications::{self, Registration};
-use crate::machine::enrolment::{Enrolment, NewKeys};
+use crate::machine::enrolment::{Enrolment, NewKeys, Root, other_root};
+use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::member::Member;
 use crate::user_certificate::Login;
 use etcd_base::args::{Spec, flags};
 use etcd_base::files::Resolved;
 use etcd_base::types::url::Url;
+use etcd_config::MemberFile;
 use etcd_pki::certs::{Layout, Purpose, check_name};
 use etcd_pki::issuer::{Role, Token};
 
-flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE];
+flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
     TOKEN_FILE: String = "token-file",
         "Read the token from this file, which hides it from `ps`. The token `-` is standard input.", placeholder("FILE");
     CLIENT_URL: String = "client-url",
         "Client URLs of the member. Default: this machine's address, port 2379.", placeholder("URL,…");
     PEER_URL: String = "peer-url",
         "Peer URLs of the member. Default: this machine's address, port 2380.", placeholder("URL,…");
-    CONFIG_OUT: String = "config-out",
-        "Configuration file to write. Default: etcd.conf.yml beside --pki-dir.", placeholder("FILE");
+    CONFIG_OUT: String = "config-out", "The same as --config-file.", placeholder("FILE");
     DATA_DIR: String = "data-dir", "Where the member keeps its data.", placeholder("DIR");
     TIMEOUT: String = "timeout", "How long to wait for the cluster to admit the member.", placeholder("5m");
     FORCE: bool = "force",
@@ -50,20 +52,21 @@ just joining, and writes the configuration to start with. Other settings in that
 interrupted join can be repeated with the same token.
 
 A machine that is a member already keeps its data, and gets new certificates or the right to issue. No
-member can join while another is down; `etcd rejoin TOKEN` takes the place of a dead one.
+member can join while another is down; `etcd rejoin TOKEN` takes the place of a dead one. A voter of
+another cluster must first leave that. --dry-run does not call the issuer, and so spends no token.
 
 A client that is not root gets its certificate in ~/.config/etcdctl/pki, where etcdctl finds and renews it.",
-    example: "cert join etcd1.… --now
-cert join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379
-cert join etcd1.… --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemctl reload patroni'",
+    example: "join etcd1.… --now
+join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379
+join etcd1.… --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemctl reload patroni'",
     flags: ALL_FLAGS,
-    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    run: Some(|_, parsed, env| perform_as("etcd join", run, parsed, env)),
     ..command("cert join", "TOKEN [flags]", "Joins this machine to a cluster as a member or a client")
 };
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let Some(token) = token(args)? else {
-        let hint = "give the token: etcd cert join TOKEN; `etcd cert token create` makes one";
+        let hint = "give the token: etcd join TOKEN; `etcd cert token create` makes one";
         return Err(CommandError::Usage(hint.to_owned()));
     };
 
@@ -112,14 +115,33 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
             "--now starts a member, and the token is for a client".to_owned(),
         ));
     }
-    let unused = [*ADDRESS, *CLIENT_URL, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN, *TIMEOUT];
+    let unused =
+        [*ADDRESS, *CLIENT_URL, *CONFIG_FILE, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN, *TIMEOUT];
     args.warn_of(&unused, "with the token of a client");
     let home = context::home_layout(args, context);
     let layout = home.clone().map_or_else(|| context::layout(args), Ok)?;
+    let force = args.on(&FORCE);
+    let root = Root::of(token, &layout);
+    let harm = member_of_others(&layout).filter(|_| root != Root::Same);
+    if root == Root::Other && !force {
+        return Err(other_root(&layout, harm.as_deref()));
+    }
+    let mut plan = Plan::default();
+    let dir = layout.dir().display();
+    plan.change(format!("use the token to get a client certificate for {:?} in {dir}", token.name));
+    if let Some(cause) = harm.as_ref().filter(|_| force) {
+        plan.harm(Harm::Access, cause);
+    }
+    if let Some(preview) = args.guard(&plan)? {
+        return Ok(preview);
+    }
     let registration = Registration::prepare(&token.name, &layout, args)?;
     let wanted = [(Purpose::Client, Vec::new())];
-    let keys = NewKeys { force: args.on(&FORCE), key_type: args.key_type()? };
+    let keys = NewKeys { force, key_type: args.key_type()? };
     let enrolment = Enrolment::request(token, &layout, &wanted, keys, None, context)?;
+    if enrolment.leaves_ca && !force {
+        return Err(other_root(&layout, harm.as_deref()));
+    }
     let mut steps = enrolment.install(context)?;
     enrolment.finish()?;
     let endpoints = reached(token, enrolment.enrolled.client_urls);
@@ -147,6 +169,18 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
         report.next(&Vec::from_iter(renewal.into_iter().chain([usage])));
     }
     Ok(report)
+}
+
+/// Says so if the directory is that of a member of a cluster with others.
+fn member_of_others(layout: &Layout) -> Option<String> {
+    let file = MemberFile::read(&layout.member_file()).ok()??;
+    let is_needed = file.members.len() > 1 && layout.pair(Purpose::Peer, "").key.exists();
+    is_needed.then(|| {
+        format!(
+            "the member {} and its backups need the present CA. Give the client another --pki-dir.",
+            file.name
+        )
+    })
 }
 
 /// The client URLs for this machine: the advertised ones, without loopback URLs unless the issuer

@@ -5,6 +5,7 @@ use crate::cert::command::{Args, KEY_TYPE, command, perform_as};
 use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
+use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::member::Member;
 use etcd_pki::issuer::Role;
 
@@ -22,11 +23,16 @@ refused, and you start the member yourself.
   expired certificates   they are renewed, and the member keeps its data
   a new machine          it takes the place of the dead member that the token names
 
+It takes the member's settings from the server's flags, from --config-file or from etcd.service, and
+works with any CA and without TLS.
+
 New certificates need a token (`etcd cert token create`), unless this machine has the CA keys. No
 store is deleted. The command refuses if the old member still responds, or if the others have no quorum.",
     example: "rejoin
 rejoin --address 10.0.0.9
+rejoin --config-file /etc/etcd.yml
 rejoin etcd1.…",
+    takes_server_flags: true,
     flags: FLAGS,
     run: Some(|_, parsed, env| perform_as("etcd rejoin", run, parsed, env)),
     ..command("rejoin", "[TOKEN] [flags]", "Brings this member back after a lost disk, a new address or expired certificates")
@@ -42,6 +48,14 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if token.is_none() {
         args.warn_of(&[*KEY_TYPE], "without a token");
     }
-    context::readable_layout(args)?;
+    match args.server_flags().first() {
+        Some(flag) if token.is_some() => {
+            return Err(CommandError::Usage(format!(
+                "unknown flag {flag}; with a token, the server's settings come from --config-file"
+            )));
+        }
+        None if args.get(&CONFIG_FILE).is_none() => drop(context::readable_layout(args)?),
+        _ => {}
+    }
     Member::plan(token, args, context)?.rejoin()
 }

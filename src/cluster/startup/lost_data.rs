@@ -1,12 +1,18 @@
 //! Remembers in an empty data directory that its member has lost data, so that the refusal holds at
 //! a later start which reaches no other member.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use etcd_base::files::Reading;
 use etcd_base::types::history::History;
 use etcd_base::types::identity::Identity;
+use etcd_base::types::url::Url;
+use etcd_config::Config;
 use etcd_lifecycle::HistoryRecord;
-use etcd_storage::datadir::DataDir;
+use etcd_storage::StorageError;
+use etcd_storage::datadir::{DataDir, as_owner};
 use etcd_storage::history_file::HistoryFile;
 
 /// `peer_urls` are those of the members that have the data, if this start has found them out.
@@ -20,6 +26,23 @@ pub fn mark_lost(data_dir: &DataDir, identity: Identity, peer_urls: Option<Vec<S
     if let Err(error) = file.write(&HistoryRecord { lost: true, ..record }) {
         tracing::warn!(%error, "failed to record that this member has lost data");
     }
+}
+
+/// Lets a member whose store was set aside find its cluster at `contact`, instead of bootstrapping
+/// one by its `--initial-cluster`.
+pub fn remember_contact(
+    config: &Config,
+    former: Identity,
+    contact: &Url,
+) -> Result<(), StorageError> {
+    let root = &config.member.data_dir;
+    let _owner = as_owner(root, config.member.wal_dir.as_deref(), Reading::All)?;
+    let dir = root.join("member");
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+    created.map_err(StorageError::io("create", &dir))?;
+    let mut record = HistoryRecord { lost: true, ..HistoryRecord::new(former, History::Blank) };
+    record.departure.peer_urls = vec![contact.to_string()];
+    HistoryFile::of(root).write(&record)
 }
 
 /// The peer URLs that a refused or replaced directory remembers.

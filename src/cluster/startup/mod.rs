@@ -26,7 +26,7 @@ pub use etcd_base::types::identity::Identity;
 pub use founders::{PlanError, founders};
 pub use go_peers::{GO_LOG_PATH, GoLogEnd, go_log_ends, reach};
 pub use inquiry::Inquiry;
-pub use lost_data::mark_lost;
+pub use lost_data::{mark_lost, remember_contact};
 pub use member_file::keep_member_file;
 pub use peer_urls::{local_address, peer_url_mismatch};
 pub use probe::peer_credentials;

@@ -7,6 +7,7 @@ mod commands;
 mod diagnosis;
 mod enrol;
 mod flood;
+mod guard;
 mod holders;
 mod issuers;
 mod key_types;

@@ -6,10 +6,12 @@ use crate::cert::commands::init::named_host;
 use crate::cert::commands::renew;
 use crate::cert::context;
 use crate::cert::report::CommandError;
+use crate::guard::DRY_RUN;
 use crate::machine::settings::NAME;
 use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 use etcd_cluster::renewal::request_admin;
+use etcd_installation::Certificates;
 use etcd_pki::certs::{
     Action, Cas, CertError, Pki, Present, Purpose, Reason, Side, Step, TrustState, Verdict, Wanted,
     certificates_in, member_mark, own_names, verdict,
@@ -78,7 +80,8 @@ impl Member<'_> {
     }
 
     /// Renews certificates that have expired or lack the member's address. That takes the CA keys.
-    pub(super) fn renew_locally(&mut self) -> Result<(), CommandError> {
+    /// A dry run only returns the changes.
+    pub(super) fn renew_locally(&mut self) -> Result<Vec<String>, CommandError> {
         let layout = self.machine.layout.clone();
         let name = if layout.root().exists() {
             shell_word(&self.present.member.name)
@@ -86,21 +89,26 @@ impl Member<'_> {
             "NAME".to_owned()
         };
         let standby = if self.present.cluster.standby { " --standby" } else { "" };
+        let dir = context::dir_flag(&layout);
         let needs_token = |why: String| {
             CommandError::Failed(format!(
                 "{why}. On a machine that can issue, run `etcd cert token create --role member --name {name}{standby}`, \
-                 and here `etcd rejoin TOKEN`"
+                 and here `etcd rejoin TOKEN{dir}`"
             ))
         };
-        if self.present.peer_tls.cert_file != Some(layout.pair(Purpose::Peer, "").certificate) {
-            return Ok(());
+        let own = layout.pair(Purpose::Peer, "").certificate;
+        let is_foreign = self.machine.installation.certificates() == Certificates::Foreign;
+        if self.present.peer_tls.cert_file.as_ref() != Some(&own) || (is_foreign && own.exists()) {
+            return Ok(Vec::new());
         }
         if !self.machine.is_set_up() || !layout.root().exists() {
             return Err(needs_token(format!(
-                "this machine has no member's files in {}",
+                "this machine has no member's files in {}. If the member has its settings elsewhere, \
+                 give its --config-file or its flags. Otherwise it needs certificates",
                 layout.dir().display()
             )));
         }
+        let mut changes = Vec::new();
         for (purpose, hosts) in self.hosts()? {
             let files = layout.pair(purpose, "");
             let wanted = Wanted::hosts(hosts.clone());
@@ -120,6 +128,10 @@ impl Member<'_> {
             if !layout.has_ca() {
                 return Err(needs_token(format!("{problem}, and this machine has no CA keys")));
             }
+            changes.push(format!("renew {}, which {reason}", files.certificate.display()));
+            if self.args.on(&DRY_RUN) {
+                continue;
+            }
             let renewed = Pki::open(layout.clone(), self.context.now).and_then(|pki| {
                 // The server can write the CRLs that were read above.
                 if pki.judge(&files, &hosts)? == Verdict::Replace(Reason::Revoked) {
@@ -132,6 +144,6 @@ impl Member<'_> {
             self.steps
                 .extend(renewed.map_err(|error| needs_token(format!("{problem} ({error})")))?);
         }
-        Ok(())
+        Ok(changes)
     }
 }

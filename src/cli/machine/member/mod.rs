@@ -1,34 +1,33 @@
-//! Makes this machine a member, or a member again: the steps of `etcd cert join` and `etcd rejoin`.
+//! Makes this machine a member, or a member again: the steps of `etcd join` and `etcd rejoin`.
 
 mod certificates;
+mod harms;
+mod repair;
 
 use std::time::{Duration, Instant};
 
-use super::enrolment::{Enrolment, NewKeys};
+use super::enrolment::{Enrolment, NewKeys, Root, other_root};
 use crate::cert::command::{Args, NOW, SAN};
 use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
+use crate::guard::{DRY_RUN, Harm, Plan};
 use crate::machine::Machine;
 use crate::machine::join::{CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT};
+use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::settings::{
     self, INITIAL_CLUSTER, INITIAL_STATE, NAME, NEAR_QUOTA, STANDBY, Settings, is_foreign,
 };
 use crate::machine::systemctl;
-use etcd_base::types::hash::sha256;
 use etcd_base::types::url::{Scheme, Url};
 use etcd_cluster::startup::{self, stored_identity};
 use etcd_config::{Config, MemberFile};
-use etcd_lifecycle::Repair;
-use etcd_pki::certs::{Action, Side, Step, certificates_in, remove_file};
+use etcd_pki::certs::{Action, Side, Step, remove_file};
 use etcd_pki::issuer::{self, EnrolClient, IssuerAddress, IssuerError, Token};
 use etcd_proto::enrol::Applicant;
-use etcd_storage::StorageError;
-use etcd_storage::datadir::StoppedMember;
+use harms::Vote;
 
 /// How long to wait for the cluster to admit the member, and then for its promotion.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// How long to wait for a member whose cluster has no quorum, since other machines need repair too.
-const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Member<'a> {
@@ -44,6 +43,7 @@ pub(crate) struct Member<'a> {
     steps: Vec<Step>,
     /// What was done besides writing files.
     lines: Vec<String>,
+    has_changed_membership: bool,
     report: Report,
 }
 
@@ -56,9 +56,14 @@ impl<'a> Member<'a> {
     ) -> Result<Self, CommandError> {
         args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
         let layout = context::layout(args)?;
-        let given = args.get(&CONFIG_OUT);
+        let dry_run = args.consent()?.dry_run;
+        let given = args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT));
+        if args.get(&CONFIG_FILE).is_some() {
+            args.warn_of(&[*CONFIG_OUT], "beside --config-file");
+        }
         let force = args.on(&FORCE);
         let machine = match token {
+            Some(_) if dry_run && force => Machine::find(layout, given, context)?,
             Some(_) => Machine::to_configure(layout, given, force, context)?,
             None if force => {
                 return Err(CommandError::Usage(
@@ -84,9 +89,20 @@ impl<'a> Member<'a> {
             None => {}
         }
         let source = source_address(token.as_ref(), &present, &machine);
-        let (steps, lines, report) = Default::default();
-        let mut member =
-            Self { machine, present, settings, token, source, args, context, steps, lines, report };
+        let (steps, lines, has_changed_membership, report) = Default::default();
+        let mut member = Self {
+            machine,
+            present,
+            settings,
+            token,
+            source,
+            args,
+            context,
+            steps,
+            lines,
+            has_changed_membership,
+            report,
+        };
         member.choose_addresses()?;
         Ok(member)
     }
@@ -142,8 +158,11 @@ impl<'a> Member<'a> {
         if self.token.is_some() {
             return self.with_token(true);
         }
-        self.renew_locally()?;
-        self.mend(true)?;
+        let renewals = self.renew_locally()?;
+        if self.args.on(&DRY_RUN) {
+            return self.preview_repair(renewals);
+        }
+        self.repair(true)?;
         Ok(self.finish())
     }
 
@@ -152,15 +171,14 @@ impl<'a> Member<'a> {
         let layout = self.machine.layout.clone();
         let force = self.args.on(&FORCE);
         let store = stored_identity(&self.present).filter(|_| self.machine.is_set_up());
-        let is_same_ca =
-            certificates_in(&layout.root()).iter().any(|root| sha256(&root.spki) == token.root);
-        if store.is_some() && is_same_ca && self.present.member.name != token.name && !force {
-            return Err(CommandError::Failed(format!(
-                "this machine is the member {:?}, and the token is for {:?}; use it on that \
-                 machine, or make one with this name. --force joins as a new member, and sets \
-                 this member's store aside",
-                self.present.member.name, token.name
-            )));
+        let root = Root::of(&token, &layout);
+        let is_for_this_member = root == Root::Same && self.present.member.name == token.name;
+        let vote = if is_for_this_member { None } else { self.vote(&token)? };
+        if !force {
+            self.check_token(&token, root, store.is_some(), vote.as_ref())?;
+        }
+        if let Some(preview) = self.args.guard(&self.plan_with(&token, vote.as_ref())?)? {
+            return Ok(preview);
         }
         let hosts = self.requested_hosts(&token)?;
         let wanted = self.wanted()?.member;
@@ -176,6 +194,9 @@ impl<'a> Member<'a> {
         let keys = NewKeys { force, key_type: self.args.key_type()? };
         let enrolment =
             Enrolment::request(&token, &layout, &hosts, keys, Some(applicant), self.context)?;
+        if enrolment.leaves_ca && !force {
+            return Err(other_root(&layout, vote.as_ref().map(|vote| vote.explanation.as_str())));
+        }
         for name in enrolment.lost_names(&self.args.list(&SAN)) {
             self.report.warn(format!("the new certificates are not valid for {name:?}; if clients use that name, see `etcd cert names --help`"));
         }
@@ -188,6 +209,10 @@ impl<'a> Member<'a> {
         let has_others = recorded.is_some_and(|file| file.others().next().is_some());
         let may_belong = has_others && self.present.member.name == token.name;
         let leaves = force && (is_stranger || (enrolment.leaves_ca && !may_belong));
+        // Only the issuer's response shows another cluster that has the same CA.
+        if leaves && is_for_this_member {
+            self.args.guard(&self.plan_with(&token, self.vote(&token)?.as_ref())?)?;
+        }
         let was_here =
             members.iter().any(|one| one.name == token.name && one.peer_urls == own_urls);
         self.list_members(members, &enrolment.enrolled.issuers, own_urls, leaves);
@@ -205,7 +230,7 @@ impl<'a> Member<'a> {
         self.steps.extend(enrolment.install(self.context)?);
         self.request_admin(&enrolment.issuers()?)?;
         if may_replace || was_here || (store.is_some() && !leaves) {
-            self.mend(may_replace)?;
+            self.repair(may_replace)?;
         } else {
             // Should the join break off, a start must not bootstrap a cluster with these certificates.
             self.settings.set(INITIAL_STATE, "existing");
@@ -219,6 +244,56 @@ impl<'a> Member<'a> {
         }
         enrolment.finish()?;
         Ok(self.finish())
+    }
+
+    /// Refuses the token of another CA or member, before it is spent.
+    fn check_token(
+        &self,
+        token: &Token,
+        root: Root,
+        has_store: bool,
+        vote: Option<&Vote>,
+    ) -> Result<(), CommandError> {
+        let harm = vote.map(|vote| vote.explanation.as_str());
+        let name = &self.present.member.name;
+        match root {
+            Root::Other => Err(other_root(&self.machine.layout, harm)),
+            Root::MaybeRotated if vote.is_some_and(|vote| vote.is_live) => {
+                Err(other_root(&self.machine.layout, harm))
+            }
+            Root::Same if has_store && *name != token.name => Err(CommandError::Failed(format!(
+                "this machine is the member {name:?}, and the token is for {:?}; use it on that \
+                 machine, or make one with this name. {}",
+                token.name,
+                harm.unwrap_or("--force joins as a new member, and sets this member's store aside")
+            ))),
+            Root::Missing | Root::Same | Root::MaybeRotated => Ok(()),
+        }
+    }
+
+    fn plan_with(&self, token: &Token, vote: Option<&Vote>) -> Result<Plan, CommandError> {
+        let mut plan = Plan::default();
+        let dir = self.machine.layout.dir().display();
+        plan.change(format!("use the token to get certificates for {:?} in {dir}", token.name));
+        if self.args.on(&FORCE) {
+            plan.change("set the CA keys and the store aside, if they are another cluster's");
+            if let Some(vote) = vote {
+                plan.harm(Harm::Quorum, &vote.explanation);
+            }
+        }
+        self.plan_settings(&mut plan)?;
+        plan.change("add this machine to the token's cluster, or repair its membership there");
+        Ok(plan)
+    }
+
+    fn plan_settings(&self, plan: &mut Plan) -> Result<(), CommandError> {
+        for key in self.machine.changed(&self.settings)? {
+            // The cluster decides this one.
+            if key != INITIAL_CLUSTER {
+                plan.change(format!("set {key} to {}", self.settings.get(key).unwrap_or_default()));
+            }
+        }
+        Ok(())
     }
 
     /// Stops the member of another cluster, and sets its store aside.
@@ -281,25 +356,6 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Puts `contact` into `initial-cluster` if only the store knows it, as after a forced start.
-    fn keep_contact(&mut self, wanted: &Config, contact: &Url) {
-        let file =
-            wanted.member.member_file.as_ref().and_then(|path| MemberFile::read(path).ok()?);
-        let is_recorded = file.is_some_and(|file| file.others().next().is_some());
-        let is_named =
-            wanted.cluster.initial_members.iter().any(|(_, urls)| urls.contains(contact));
-        if !is_recorded && !is_named && self.token.is_none() {
-            let name = &wanted.member.name;
-            let own = wanted.member.initial_advertise_peer_urls.iter().map(ToString::to_string);
-            let members = [
-                issuer::Member { id: 1, name: String::new(), peer_urls: vec![contact.to_string()] },
-                issuer::Member { id: 0, name: name.clone(), peer_urls: own.collect() },
-            ];
-            self.settings.set(INITIAL_CLUSTER, issuer::initial_cluster(&members, 0, name));
-            self.settings.set(INITIAL_STATE, "existing");
-        }
-    }
-
     /// Has the issuer add the member as a learner, retrying until the timeout.
     fn register(&mut self, token: &Token) -> Result<(), CommandError> {
         let client = EnrolClient::of(&IssuerAddress::of(token));
@@ -339,80 +395,13 @@ impl<'a> Member<'a> {
         Ok(())
     }
 
-    /// Brings the member and the cluster to agree. The service is stopped only if that needs it, and
-    /// started if it ran or `start` is set.
-    fn mend(&mut self, start: bool) -> Result<(), CommandError> {
-        let wanted = self.wanted()?;
-        let is_managed = self.machine.is_managed();
-        let credentials = startup::peer_credentials(&wanted)?;
-        let repair = context::block_on(startup::diagnose(&wanted, credentials.as_ref()))??;
-        self.lines.push(repair.to_string());
-        if !is_managed && matches!(repair, Repair::Rejoin { .. }) {
-            check_stopped(&wanted)?;
-        }
-        if let Repair::Rejoin { contact, .. } = &repair {
-            self.keep_contact(&wanted, &contact.url);
-        }
-        let changed = self.machine.changed(&self.settings)?;
-        let restarts = repair.is_needed()
-            || changed.iter().any(|key| ![INITIAL_CLUSTER, INITIAL_STATE].contains(key));
-        let was_active = is_managed && systemctl::is_active();
-        let is_checked = repair.is_checked();
-        if restarts && !is_checked {
-            if was_active {
-                let hint = "Its settings stay as they are; repeat the command when the others have a quorum.";
-                return Err(CommandError::Failed(format!("{repair} {hint}")));
-            }
-            self.report.code = 1;
-            self.report.warn("the member list was not changed; run `etcd rejoin` again when the other members have a quorum");
-        }
-        let writes = self.token.is_some() || !changed.is_empty();
-        if writes {
-            self.machine.edits(&self.settings, "join", self.args.on(&FORCE))?;
-        }
-        let starts = is_managed && (start || was_active || self.args.on(&NOW));
-        if is_managed && (restarts || (starts && !was_active)) {
-            systemctl::stop()?;
-        }
-        let repaired = context::block_on(startup::repair(&wanted, credentials.as_ref(), repair))?;
-        if repaired.is_err() && was_active {
-            systemctl::start()?;
-        }
-        self.lines.extend(repaired?);
-        if writes {
-            self.write_settings()?;
-        }
-        if !starts {
-            self.report.code = i32::from(!is_checked);
-            return Ok(());
-        }
-        if was_active && !restarts && self.token.as_ref().is_some_and(|token| token.can_issue) {
-            systemctl::restart_issuer()?;
-        }
-        systemctl::start()?;
-        if is_checked {
-            self.lines
-                .push(systemctl::await_voter(self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?)?);
-            return Ok(());
-        }
-        match systemctl::wait_until_voter(NO_QUORUM_TIMEOUT)? {
-            Ok(status) => self.lines.push(format!("etcd.service is {status}")),
-            Err(status) => {
-                self.report.code = 1;
-                self.report.warn(format!(
-                    "etcd.service runs, but does not vote ({status}). If the other members are \
-                     down, start or repair them; if they refuse this machine's certificate, \
-                     repeat the command with a token"
-                ));
-            }
-        }
-        Ok(())
-    }
-
     fn finish(self) -> Report {
         let is_standby = self.wanted().is_ok_and(|config| config.cluster.standby);
-        let Self { machine, settings, steps, lines, mut report, .. } = self;
+        let Self { machine, settings, steps, lines, has_changed_membership, mut report, .. } = self;
         report.steps(&steps);
+        if has_changed_membership {
+            report.set("changed", true.into());
+        }
         if !lines.is_empty() {
             report.say(format!("{}{}", if steps.is_empty() { "" } else { "\n" }, lines.join("\n")));
         }
@@ -421,7 +410,8 @@ impl<'a> Member<'a> {
             report.set(field, settings.get(key).into());
         }
         report.set("role", "member".into());
-        report.set("config", machine.file.display().to_string().into());
+        let has_file = !machine.is_foreign || machine.installation.launch.file().is_some();
+        report.set("config", has_file.then(|| machine.file.display().to_string()).into());
         if !(machine.is_managed() && systemctl::is_started()) {
             let start = machine.how_to_start();
             let then = if is_standby {
@@ -432,18 +422,6 @@ impl<'a> Member<'a> {
             report.next(&[format!("start the member, unless it runs; {then}:\n{start}")]);
         }
         report
-    }
-}
-
-/// A store in use cannot be set aside, which would only show after the member list has changed.
-fn check_stopped(config: &Config) -> Result<(), CommandError> {
-    match StoppedMember::open(&config.member.data_dir, None) {
-        Err(StorageError::Locked { path }) => Err(CommandError::Failed(format!(
-            "the member must be added again, but another process has locked {}; stop the member, \
-             and repeat the command",
-            path.display()
-        ))),
-        _ => Ok(()),
     }
 }
 

@@ -19,6 +19,7 @@ mod origins;
 mod quorum;
 mod recovery;
 mod refusals;
+mod rejoin;
 mod removal;
 mod replace;
 mod tunnels;

@@ -1,0 +1,202 @@
+//! Repairs the membership of this machine's member.
+
+use std::time::Duration;
+
+use super::{DEFAULT_TIMEOUT, Member};
+use crate::cert::command::NOW;
+use crate::cert::context;
+use crate::cert::report::{CommandError, Report};
+use crate::guard::{Harm, Plan};
+use crate::machine::join::{FORCE, TIMEOUT};
+use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE};
+use crate::machine::systemctl;
+use crate::machine::voters::member_file;
+use etcd_base::types::url::Url;
+use etcd_cluster::startup;
+use etcd_config::Config;
+use etcd_lifecycle::{Cause, Repair};
+use etcd_pki::issuer;
+use etcd_storage::StorageError;
+use etcd_storage::datadir::{StoppedMember, inspect};
+
+/// How long to wait for a member whose cluster has no quorum, since other machines need repair too.
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Member<'_> {
+    /// The report of a dry run. `renewals` must be made before the other members accept a call.
+    pub(super) fn preview_repair(&self, renewals: Vec<String>) -> Result<Report, CommandError> {
+        let mut plan = Plan { changes: renewals, ..Plan::default() };
+        let mut repair = None;
+        if plan.changes.is_empty() {
+            let wanted = self.wanted()?;
+            let found = diagnose(&wanted)?;
+            plan = self.plan_of(&wanted, &found)?;
+            repair = Some(found);
+        } else {
+            plan.change("then check the membership, and repair it");
+        }
+        self.plan_settings(&mut plan)?;
+        if self.machine.is_managed() {
+            plan.change("enable and start etcd.service");
+        }
+        let mut report = self.args.guard(&plan)?.unwrap_or_default();
+        if let Some(repair) = repair {
+            report.note(repair.to_string());
+            report.set("diagnosis", repair.to_string().into());
+            report.code = i32::from(!repair.is_checked());
+        }
+        Ok(report)
+    }
+
+    fn plan_of(&self, wanted: &Config, repair: &Repair) -> Result<Plan, CommandError> {
+        let mut plan = Plan::default();
+        match repair {
+            Repair::Nothing | Repair::Expected { .. } | Repair::Unchecked(_) => {}
+            Repair::Move { id, peer_urls, .. } => {
+                plan.change(format!("give member {id} the peer URLs {}", peer_urls.join(",")));
+            }
+            Repair::Promote { id, .. } => plan.change(format!("have member {id} promoted")),
+            Repair::Rejoin { cause, entry, .. } => {
+                plan.change(format!("have this machine {entry}"));
+                if *cause != Cause::NoStore {
+                    plan.change(format!(
+                        "set the store in {} aside",
+                        wanted.member.data_dir.display()
+                    ));
+                }
+            }
+        }
+        if let Some(cause) = self.loss_of_data(wanted, repair)? {
+            plan.harm(Harm::Data, cause);
+        }
+        Ok(plan)
+    }
+
+    /// Brings the member and the cluster to agree. The service is stopped only if that needs it, and
+    /// started if it ran or `start` is set.
+    pub(super) fn repair(&mut self, start: bool) -> Result<(), CommandError> {
+        let wanted = self.wanted()?;
+        let is_managed = self.machine.is_managed();
+        let credentials = startup::peer_credentials(&wanted)?;
+        let repair = diagnose(&wanted)?;
+        self.args.guard(&self.plan_of(&wanted, &repair)?).inspect_err(|_| {
+            if !self.steps.is_empty() {
+                eprintln!("the new certificates stay in {}", self.machine.layout.dir().display());
+            }
+        })?;
+        self.lines.push(repair.to_string());
+        if !is_managed && matches!(repair, Repair::Rejoin { .. }) {
+            check_stopped(&wanted)?;
+        }
+        let mut former = None;
+        match unrecorded_contact(&wanted, &repair).filter(|_| self.token.is_none()) {
+            Some(contact) if self.machine.is_foreign => {
+                let contents = inspect(&wanted.member.data_dir, wanted.member.wal_dir.as_deref())?;
+                former = contents.lost().zip(Some(contact));
+            }
+            Some(contact) => self.keep_contact(&wanted, &contact),
+            None => {}
+        }
+        let changed = self.machine.changed(&self.settings)?;
+        let restarts = repair.is_needed()
+            || changed.iter().any(|key| ![INITIAL_CLUSTER, INITIAL_STATE].contains(key));
+        let was_active = is_managed && systemctl::is_active();
+        let is_checked = repair.is_checked();
+        if restarts && !is_checked {
+            if was_active {
+                let hint = "Its settings stay as they are; repeat the command when the others have a quorum.";
+                return Err(CommandError::Failed(format!("{repair} {hint}")));
+            }
+            self.report.code = 1;
+            self.report.warn("the member list was not changed; repeat the command when the other members have a quorum");
+        }
+        let writes = self.token.is_some() || !changed.is_empty();
+        if writes {
+            self.machine.edits(&self.settings, "join", self.args.on(&FORCE))?;
+        }
+        let starts = is_managed && (start || was_active || self.args.on(&NOW));
+        if is_managed && (restarts || (starts && !was_active)) {
+            systemctl::stop()?;
+        }
+        self.has_changed_membership = repair.is_needed();
+        let repaired = context::block_on(startup::repair(&wanted, credentials.as_ref(), repair))?;
+        if repaired.is_err() && was_active {
+            systemctl::start()?;
+        }
+        self.lines.extend(repaired?);
+        if let Some((identity, contact)) = former {
+            startup::remember_contact(&wanted, identity, &contact)?;
+        }
+        if writes {
+            self.write_settings()?;
+        }
+        if !starts {
+            self.report.code = i32::from(!is_checked);
+            return Ok(());
+        }
+        if was_active && !restarts && self.token.as_ref().is_some_and(|token| token.can_issue) {
+            systemctl::restart_issuer()?;
+        }
+        systemctl::start()?;
+        if is_checked {
+            self.lines
+                .push(systemctl::await_voter(self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?)?);
+            return Ok(());
+        }
+        match systemctl::wait_until_voter(NO_QUORUM_TIMEOUT)? {
+            Ok(status) => self.lines.push(format!("etcd.service is {status}")),
+            Err(status) => {
+                let remedy = if self.machine.is_foreign {
+                    "replace that"
+                } else {
+                    "repeat the command with a token"
+                };
+                self.report.code = 1;
+                self.report.warn(format!(
+                    "etcd.service runs, but does not vote ({status}). If the other members are \
+                     down, start or repair them; if they refuse this machine's certificate, \
+                     {remedy}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts `contact` into `initial-cluster`.
+    fn keep_contact(&mut self, wanted: &Config, contact: &Url) {
+        let name = &wanted.member.name;
+        let own = wanted.member.initial_advertise_peer_urls.iter().map(ToString::to_string);
+        let members = [
+            issuer::Member { id: 1, name: String::new(), peer_urls: vec![contact.to_string()] },
+            issuer::Member { id: 0, name: name.clone(), peer_urls: own.collect() },
+        ];
+        self.settings.set(INITIAL_CLUSTER, issuer::initial_cluster(&members, 0, name));
+        self.settings.set(INITIAL_STATE, "existing");
+    }
+}
+
+fn diagnose(config: &Config) -> Result<Repair, CommandError> {
+    let credentials = startup::peer_credentials(config)?;
+    Ok(context::block_on(startup::diagnose(config, credentials.as_ref()))??)
+}
+
+/// The member to join through, if only the old store may know it, as after a forced start.
+fn unrecorded_contact(config: &Config, repair: &Repair) -> Option<Url> {
+    let Repair::Rejoin { contact, .. } = repair else { return None };
+    let is_recorded = member_file(config).is_some_and(|file| file.others().next().is_some());
+    let is_named =
+        config.cluster.initial_members.iter().any(|(_, urls)| urls.contains(&contact.url));
+    (!is_recorded && !is_named).then(|| contact.url.clone())
+}
+
+/// A store in use cannot be set aside, which would only show after the member list has changed.
+fn check_stopped(config: &Config) -> Result<(), CommandError> {
+    match StoppedMember::open(&config.member.data_dir, None) {
+        Err(StorageError::Locked { path }) => Err(CommandError::Failed(format!(
+            "the member must be added again, but another process has locked {}; stop the member, \
+             and repeat the command",
+            path.display()
+        ))),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,91 @@
+//! `leave`, `revoke` and `join --force` keep the quorum and the caller's access without a consent.
+
+use crate::cert::machines::{Machine, assert_refused};
+use crate::cert::{CertDir, enrol};
+use crate::support::command::CommandOutput;
+use crate::support::wait::eventually;
+
+/// Runs the command in backticks that contains `words`, in the directory of `certs`.
+fn follow(refusal: &CommandOutput, words: &str, certs: &CertDir) -> String {
+    let line = refusal.stderr.split('`').skip(1).step_by(2).find(|line| line.contains(words));
+    certs.home.ok(line.unwrap_or_else(|| panic!("no {words:?} in {}", refusal.stderr)))
+}
+
+#[test]
+fn a_member_that_the_quorum_needs_is_revoked_only_with_consent() {
+    let [first, mut second, mut third] = Machine::three(&[]);
+    third.ensure_put("k", "1");
+    let lists = first.certs.read("peer.crl");
+    for (machine, words) in [(&first, "leave"), (&second, "leave"), (&first, "cert revoke")] {
+        let line = format!("etcd {words} m2 --dry-run --config-file=etcd.conf.yml --output=json");
+        let shown = CommandOutput::run(&mut machine.certs.home.command(&line)).good().json();
+        assert!(shown["plan"]["changes"][0].to_string().contains("m2"), "{shown}");
+        assert_eq!(shown["changed"], false);
+    }
+    third.power_off();
+    second.ensure_put("k", "2");
+    for refusal in [
+        first.etcd("leave m2 --yes --force"),
+        second.etcd("cert leave m2"),
+        first.etcd("cert revoke m2 --yes --accept-loss=data"),
+        first.etcd(&format!("cert revoke {}", second.certs.path("peer.crt").display())),
+        first.etcd(&format!("cert revoke m2 --endpoints=https://{}", first.at.0)),
+    ] {
+        assert_refused(&refusal, "m3 is down");
+        assert!(!refusal.stderr.contains("cert revoke"), "{}", refusal.stderr);
+    }
+    first.etcd("cert revoke m3 --dry-run").good();
+    assert_eq!(first.certs.read("peer.crl"), lists);
+    second.wait_for_voters(3);
+
+    second.power_off();
+    assert_refused(&first.etcd("leave m2"), "m2 and m3 are down");
+    let revoked = first.etcd("cert revoke m2 --accept-loss=quorum").good();
+    assert!(revoked.stderr.contains("m2 is still a member"), "{}", revoked.stderr);
+    assert!(!revoked.stdout.contains("nothing to do"), "{}", revoked.stdout);
+    eventually("the new list", || (first.certs.read("peer.crl") != lists).then_some(()));
+}
+
+#[test]
+fn the_callers_own_certificate_is_replaced_before_it_is_revoked() {
+    let certs = CertDir::ready();
+    let key = certs.read("clients/admin.key");
+    let refusal = certs.run(&["revoke", "admin", "--yes"]);
+    assert_refused(&refusal, "Loss of access");
+    follow(&refusal, "cert renew", &certs);
+    assert!(follow(&refusal, "cert revoke", &certs).contains("revoked"));
+    assert_ne!(certs.read("clients/admin.key"), key);
+    certs.run(&["status"]).good();
+}
+
+#[test]
+fn a_voter_does_not_follow_a_reinstalled_machine_and_says_how_that_returns() {
+    let [mut first, second, third] = Machine::three(&["--can-issue"]);
+    first.power_off();
+    second.ensure_put("k", "2");
+    let mut new = Machine { at: first.at, ..Machine::new("m1") };
+    new.certs.run(&["init", &format!("--issuer=https://{}", new.issuer_at)]).good();
+    new.member = Some(enrol::found(&new.certs, new.at));
+    new.ensure_put("k", "empty");
+
+    let token = new.token("m2", &[]);
+    let root = second.certs.read("ca.crt");
+    for command in ["join", "cert join --force --yes", "rejoin --force"] {
+        let refusal = second.enter(command, &token);
+        assert_refused(&refusal, "m2 votes in a live cluster");
+        assert_refused(&refusal, "token create --role member --name m1");
+        assert_refused(&refusal, "etcd rejoin TOKEN --force");
+    }
+    second.enter("join --force --accept-loss=quorum --dry-run", &token).good();
+    assert_eq!(second.certs.read("ca.crt"), root);
+
+    let token = second.token("m1", &["--can-issue"]);
+    let spare = Machine::new("m1");
+    spare.enter("join --dry-run", &token).good();
+    assert!(!spare.certs.path("").exists());
+    new.power_off();
+    new.etcd(&format!("rejoin {token} --force")).good();
+    new.start();
+    new.wait_for_value("k", "2");
+    third.wait_for_voters(3);
+}

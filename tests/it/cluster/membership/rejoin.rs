@@ -1,0 +1,92 @@
+//! `etcd rejoin` for members without a unit and without our CA.
+
+use std::fs;
+
+use super::{NO_RECONFIG_CHECK, exits_with, votes, write};
+use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::CommandOutput;
+use crate::support::server::Kind;
+
+/// A standing says that there is a quorum only if a read succeeds within the election timeout.
+fn plan(size: usize) -> Plan {
+    Plan::of(size).paced(100, 2_000).flags(&[NO_RECONFIG_CHECK])
+}
+
+fn rejoin(cluster: &Cluster, member: usize, more: &[&str]) -> CommandOutput {
+    let member = &cluster.members[member];
+    let mut command = Kind::Ours.command("etcd");
+    CommandOutput::run(
+        command.current_dir(member.home()).arg("rejoin").args(member.arguments(more)),
+    )
+}
+
+async fn returns_with(cluster: &mut Cluster, member: usize, key: &str) {
+    cluster.restart(member).await;
+    votes(cluster, member).await;
+    assert!(cluster.has_key(member, key).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_of_another_ca_rejoins_by_its_flags_after_a_forced_start() {
+    let mut cluster = Cluster::start(plan(2).with_mutual_tls()).await;
+    write(&cluster, 0, "before").await;
+    (0..2).for_each(|member| cluster.kill(member));
+    cluster.launch_with(0, &["--force-new-cluster"]);
+    cluster.wait_ready(0).await;
+    write(&cluster, 0, "after").await;
+
+    let shown = rejoin(&cluster, 1, &["--dry-run"]).good().stdout;
+    assert!(shown.contains("aside") && shown.contains("Nothing was changed"), "{shown}");
+    assert!(!cluster.members[1].data().join("set-aside").exists());
+    assert_eq!(cluster.list(0).await.len(), 1);
+    assert_eq!(rejoin(&cluster, 1, &["--output=json"]).good().json()["changed"], true);
+    returns_with(&mut cluster, 1, "after").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_names_no_other_member_stays_as_it_is() {
+    let mut cluster = Cluster::start(plan(3)).await;
+    write(&cluster, 0, "kept").await;
+    cluster.same_everywhere().await;
+    cluster.kill(0);
+    cluster.members[0].wipe();
+    write(&cluster, 1, "kept").await;
+    exits_with(&mut cluster, 0, &[], "has already been bootstrapped");
+
+    let member = &cluster.members[0];
+    let entry = member.entry();
+    let file = member.home().join("own.yml");
+    let text = format!(
+        "name: m0\ndata-dir: {}\ninitial-advertise-peer-urls: {}\ninitial-cluster: {entry}\n",
+        member.data().display(),
+        member.peer_url()
+    );
+    fs::write(&file, &text).unwrap();
+    CommandOutput::run(Kind::Ours.command("etcd").args(["rejoin", "--config-file"]).arg(&file))
+        .good();
+    assert_eq!(fs::read_to_string(&file).unwrap(), text);
+    cluster.launch_with(0, &[&format!("--initial-cluster={entry}")]);
+    cluster.wait_ready(0).await;
+    votes(&cluster, 0).await;
+    assert!(cluster.has_key(0, "kept").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_copy_of_the_data_is_set_aside_only_with_consent() {
+    let mut cluster = Cluster::start(plan(3)).await;
+    write(&cluster, 2, "old").await;
+    (0..3).for_each(|member| cluster.kill(member));
+    for member in 0..2 {
+        cluster.members[member].wipe();
+        cluster.launch(member);
+    }
+    for member in 0..2 {
+        cluster.wait_ready(member).await;
+        write(&cluster, member, "new").await;
+    }
+    let refusal = rejoin(&cluster, 2, &["--yes"]);
+    assert!(refusal.stderr.contains("may hold the last copy"), "{}", refusal.stderr);
+    assert!(!cluster.members[2].data().join("set-aside").exists());
+    rejoin(&cluster, 2, &["--accept-loss=data"]).good();
+    returns_with(&mut cluster, 2, "new").await;
+}
