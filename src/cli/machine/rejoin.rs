@@ -35,7 +35,7 @@ rejoin etcd1.…",
     takes_server_flags: true,
     flags: FLAGS,
     run: Some(|_, parsed, env| perform_as("etcd rejoin", run, parsed, env)),
-    ..command("rejoin", "[TOKEN] [flags]", "Brings this member back after a lost disk, a new address or expired certificates")
+    ..command("rejoin", "[TOKEN] [flags]", "Repairs this member, and brings it back into its cluster")
 };
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
