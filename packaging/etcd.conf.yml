@@ -439,10 +439,6 @@ PeerTLSInfo:
 # --pki-dir.
 #compact-near-quota: false
 
-# Turn --compact-near-quota on, unless that is set, in a cluster that release 0.8.0 or a later one
-# has bootstrapped or restored.
-#compact-near-quota-if-new: false
-
 # Maximum revisions deleted in one batch of a compaction: 0 is 1000, negative no limit.
 #compaction-batch-limit: 0
 

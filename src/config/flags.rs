@@ -33,7 +33,7 @@ impl FlagSet for ServerFlags {
 
 /// The server's flags that have an effect, for shell completion. Their values are not typed.
 pub fn server_flags() -> impl Iterator<Item = Spec> {
-    let flags = settings::all().filter(|flag| flag.no_effect.is_none() && !flag.is_gate());
+    let flags = settings::all().filter(|flag| flag.is_documented_flag());
     flags.map(|flag| {
         let kind = if ServerFlags::is_bool(&flag) { args::Kind::Bool } else { args::Kind::String };
         let Setting { name, default, help, .. } = *flag;

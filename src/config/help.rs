@@ -50,8 +50,7 @@ fn describe(setting: &Setting) -> String {
 
 /// The flags that have an effect, under their headings.
 pub(super) fn topics() -> Vec<(&'static str, Vec<&'static Setting>)> {
-    let flags: Vec<&Setting> =
-        settings::all().filter(|flag| flag.no_effect.is_none() && !flag.is_gate()).collect();
+    let flags: Vec<&Setting> = settings::all().filter(|flag| flag.is_documented_flag()).collect();
     let topics = flags.chunk_by(|one, next| one.topic == next.topic);
     topics.map(|flags| (flags[0].topic.title(), flags.to_vec())).collect()
 }
@@ -78,11 +77,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_setting_is_in_the_help() {
+    fn every_setting_is_in_the_help_unless_it_is_hidden() {
         let text = help();
-        for Setting { name, .. } in settings::all() {
+        for Setting { name, is_hidden, .. } in settings::all() {
             let is_listed = [" ", "--"].iter().any(|lead| text.contains(&format!("{lead}{name}")));
-            assert!(is_listed, "{name}");
+            assert_eq!(is_listed, !is_hidden, "{name}");
         }
         assert!(text.lines().all(|line| line.chars().count() <= 125), "lines for a terminal");
     }

@@ -157,6 +157,8 @@ pub(crate) struct Setting {
     pub(super) topic: Topic,
     /// Why the setting has no effect on this server, if it has none.
     pub(super) no_effect: Option<&'static str>,
+    /// Whether the help, the completion and the manual leave the setting out.
+    pub(super) is_hidden: bool,
     /// Older names of the setting, accepted as flag, environment variable and YAML key.
     pub(super) aliases: &'static [&'static str],
     /// The setting's key paths in the YAML file; `None` if its name is its key.
@@ -173,6 +175,7 @@ impl Setting {
             help: "",
             topic,
             no_effect: None,
+            is_hidden: false,
             aliases: &[],
             file_keys: None,
         }
@@ -184,6 +187,15 @@ impl Setting {
 
     pub(super) const fn under(self, topic: Topic) -> Self {
         Self { topic, ..self }
+    }
+
+    pub(super) const fn hidden(self) -> Self {
+        Self { is_hidden: true, ..self }
+    }
+
+    /// Whether this is a flag that has an effect, and is offered to operators.
+    pub(super) fn is_documented_flag(&self) -> bool {
+        self.no_effect.is_none() && !self.is_gate() && !self.is_hidden
     }
 
     pub(super) const fn one_of(self, choices: &'static [&'static str]) -> Self {

@@ -79,7 +79,7 @@ settings! {
         pub near_quota: bool = Bool("compact-near-quota", "false") as NEAR_QUOTA;
         /// Turn --compact-near-quota on, unless that is set, in a cluster that release 0.8.0 or a
         /// later one has bootstrapped or restored.
-        pub near_quota_if_new: bool = Bool("compact-near-quota-if-new", "false");
+        pub near_quota_if_new: bool = Bool("compact-near-quota-if-new", "false").hidden();
         /// Maximum revisions deleted in one batch of a compaction: 0 is 1000, negative no limit.
         pub batch_limit: usize = Int("compaction-batch-limit", "0")
             .aliases(&["experimental-compaction-batch-limit"])
