@@ -124,7 +124,7 @@ impl Renewal<'_> {
             }
             (Signer::Remote { .. }, Reason::Revoked | Reason::OtherKey) => Some(
                 "run `etcd cert token create` on a machine that can issue, and then \
-                 `etcd cert join TOKEN --force` here, with the flags of the first join",
+                 `etcd join TOKEN --force` here, with the flags of the first join",
             ),
             _ => None,
         }

@@ -149,7 +149,7 @@ impl Follower {
             let found = self.updater.poll(&self.beside_members(&known), generation).await?;
             poll.responses.extend(found.responses.into_iter().filter(|(_, one)| one.is_ok()));
         }
-        self.show(&poll);
+        self.show(&poll, known.is_optional(&self.updater.layout));
         if poll.reached().is_empty() {
             return Ok(false);
         }
@@ -188,7 +188,7 @@ impl Follower {
     }
 
     /// Publishes which issuers responded, and logs the changes.
-    fn show(&self, poll: &Poll) {
+    fn show(&self, poll: &Poll, is_optional: bool) {
         let errors = poll
             .responses
             .iter()
@@ -202,6 +202,10 @@ impl Follower {
         for (url, error) in &now {
             self.up_gauge.with_label_values(&[&url.to_string()]).set(i64::from(error.is_none()));
             match (error, before.get(url).and_then(Option::as_ref)) {
+                (Some(_), None) if is_optional && !before.contains_key(url) => tracing::info!(
+                    issuer = %url,
+                    "no issuer runs; `etcd cert renew` renews the certificates without one"
+                ),
                 (Some(error), None) => {
                     tracing::warn!(issuer = %url, error, "an issuer is not reachable")
                 }

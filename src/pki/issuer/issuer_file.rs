@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::Trust;
-use crate::certs::{CertError, CertificateInfo, New, Owner, read};
+use crate::certs::{CertError, CertificateInfo, Layout, New, Owner, read};
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::{hex, unhex};
 use etcd_base::types::url::Url;
@@ -32,6 +32,12 @@ struct Text {
 }
 
 impl IssuerAddress {
+    /// Whether nothing is wrong if the issuer does not run: it is the only one, no service starts it,
+    /// and the CA keys are in `layout`, so that `etcd cert renew` works without it.
+    pub fn is_optional(&self, layout: &Layout) -> bool {
+        layout.has_ca() && !layout.is_separated() && self.issuers.len() == 1
+    }
+
     /// A copy of the issuer's address with the version and the root CA pin of this trust bundle.
     pub fn pinned_to(&self, trust: &Trust) -> Result<Self, CertError> {
         let roots = CertificateInfo::from_pem("the root", &trust.root)?;
