@@ -17,7 +17,7 @@ use etcd_pki::issuer::{IssuerAddress, IssuerError, parse_issuers};
 
 flags! { FLAGS + [APPLICATIONS_DIR, KEY_TYPE];
     APPLICATIONS: bool = "applications",
-        "Renew the certificates of `etcd cert join --owner` instead, and run their commands.";
+        "Renew the certificates of `etcd join --owner` instead, and run their commands.";
     ALL: bool = "all", "Check all certificates, as when no name is given.";
     SAN: Vec<String> = "san", "Add these host names or addresses, and renew now.", placeholder("NAME,…");
     TTL: String = "ttl", "Validity of the new certificate. Default: that of the old one.", placeholder("90d");
@@ -267,13 +267,23 @@ impl Results {
         report.set("skipped", json!(skipped));
         let changed = || steps.iter().filter(|step| step.action != Action::Kept);
         if changed().next().is_some() {
-            let mut next = after_renewal(layout, &steps);
+            let mut next = Vec::new();
+            if !skipped.is_empty() {
+                let names = skipped.join(", ");
+                next.push(format!("not renewed: {names}; the warnings say why, and what to do"));
+            }
+            next.extend(reload_advice(layout, &steps));
             let nodes = layout.nodes_dir();
             if changed().any(|step| step.path.starts_with(&nodes)) {
                 next.push(format!(
                     "copy the changed files below {} to their machines",
                     nodes.display()
                 ));
+            }
+            if next.is_empty() {
+                next.push(
+                    "nothing to do here: a running server sees the new files by itself".to_owned(),
+                );
             }
             report.next(&next);
         } else if skipped.is_empty() {
@@ -283,22 +293,20 @@ impl Results {
     }
 }
 
-/// The advice that `etcd cert renew` prints after renewing certificates.
-fn after_renewal(layout: &Layout, steps: &[Step]) -> Vec<String> {
+/// `None` if no client's certificate was renewed.
+fn reload_advice(layout: &Layout, steps: &[Step]) -> Option<String> {
     let changed = steps.iter().filter(|step| step.action != Action::Kept);
     let renewed = changed.filter(|step| step.path.starts_with(layout.clients_dir()));
     let renewed = renewed.filter(|step| step.path.extension().is_some_and(|end| end == "crt"));
     let renewed: Vec<String> = renewed.map(|step| step.path.display().to_string()).collect();
     if renewed.is_empty() {
-        return vec![
-            "nothing to do here: a running server sees the new files by itself".to_owned(),
-        ];
+        return None;
     }
-    vec![format!(
+    Some(format!(
         "reload or restart the clients that use {}, after copying certificate and key to them if they \
          run elsewhere: many read these files once, and are refused when the old certificate expires",
         renewed.join(", ")
-    )]
+    ))
 }
 
 /// The certificates that the arguments name, by path or name; all of them without arguments.
@@ -367,6 +375,17 @@ mod tests {
         let output = report.finish(Output::Json).stdout;
         let output: serde_json::Value = serde_json::from_str(&output).unwrap();
         Ok(output["changed"].as_bool().unwrap())
+    }
+
+    #[test]
+    fn a_certificate_that_was_not_renewed_leaves_something_to_do() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::of(dir.path());
+        let step = Step { path: layout.root(), action: Action::Replaced, what: String::new() };
+        let results =
+            Results { steps: vec![step], skipped: vec!["peer".to_owned()], ..Results::default() };
+        let text = results.finish(&layout).finish(Output::Text).stdout;
+        assert!(text.contains("not renewed: peer") && !text.contains("nothing to do"), "{text}");
     }
 
     #[test]
