@@ -52,7 +52,9 @@ pub enum Objection {
          recover again there"
     )]
     Recovered(String),
-    #[error("a quorum still serves, and {0} is part of that cluster")]
+    #[error(
+        "a quorum still serves, and {0} is part of that cluster; `etcdctl doctor` says what it needs"
+    )]
     Serves(String),
     #[error(
         "a majority of the voters is left, so they can have a quorum: start those that are stopped, \
@@ -75,7 +77,8 @@ pub enum Objection {
     #[error("a member may still run, and refuses the call ({0})")]
     Refuses(String),
     #[error(
-        "this machine's store was not read, so it cannot be compared: stop its member, if that runs"
+        "cannot check whether the local data is newer, because it was not read; if etcd runs on this \
+         machine, stop it and try again"
     )]
     Unread,
     #[error(

@@ -84,6 +84,11 @@ fn a_backup_replaces_a_cluster_only_by_force_and_the_former_members_serve_nothin
             "the member m3",
         ],
     );
+    assert!(!refused.stderr.contains("--"), "a way around the guard: {}", refused.stderr);
+    let accepting =
+        |losses| first.etcd(&format!("recover {backup} --dry-run --accept-loss={losses}"));
+    assert_refused(&accepting("data"), "Loss of quorum");
+    assert_says(&accepting("data,quorum").good(), &["Loss of data", "Nothing was changed"]);
     let forced = format!("recover {backup} --force");
     first.etcd(&format!("{forced} --dry-run")).good();
     assert_refused(&first.etcd(&forced), "confirm with --yes");
@@ -241,6 +246,10 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
         (!refused.stderr.contains("quorum")).then_some(())
     });
     first.stop_member();
+    assert_says(
+        &standby.etcd("recover --dry-run").good(),
+        &["Production stops", "no other member with data was reached"],
+    );
     assert_says(&standby.etcd("recover --yes").good(), &["last known to be up to date"]);
     assert!(!standby.settings().contains("standby"));
     standby.start();
@@ -286,7 +295,7 @@ fn after_all_machines_are_lost_clients_keep_their_certificates_and_their_revocat
     let warned = new.etcd(&format!("{recover} --force --trust={ca}")).good();
     assert!(warned.stderr.contains("accepted again"), "{}", warned.stderr);
     assert_eq!(new.etcd(&format!("{recover} --force --trust={ca},{crl}")).good().stderr, "");
-    assert_refused(&new.etcd(&format!("recover {backup} --yes")), "etcd cert init");
+    assert_refused(&new.etcd(&format!("recover {backup} --yes")), "etcd init");
     assert_says(&new.etcd("cert init --config-out=etcd.conf.yml").good(), &["etcd recover BACKUP"]);
     new.start();
     new.exits_with("lacks that cluster's data");

@@ -1,5 +1,8 @@
 //! `etcd recover`: makes this machine the cluster. `lifecycle::plan_recovery` has its rules.
 
+mod consent;
+mod disk_space;
+mod member_settings;
 mod preview;
 mod sources;
 mod steps;
@@ -14,25 +17,24 @@ use crate::cert::command::{Args, command, perform_as};
 use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
+use crate::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use etcd_base::args::flags;
 use sources::Source;
 use steps::Recovery;
 
-flags! { FLAGS;
+flags! { FLAGS + [DRY_RUN, YES, ACCEPT_LOSS];
     ARCHIVE: String = "archive", "Recover from this archive: a directory, or s3://BUCKET/PREFIX.", placeholder("ARCHIVE");
     TO_TIME: String = "to-time",
         "The archive's time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'.", placeholder("TIME");
     TO_REVISION: String = "to-revision", "The archive's revision to go back to.", placeholder("N");
     TIMELINE: String = "timeline", "The archive's timeline to read.", placeholder("NAME");
     IDENTITY: Vec<String> = "identity", "Files with the age private keys of an encrypted backup.", placeholder("FILE,…");
-    KEY_FILE: String = "master-key-file",
+    ENCRYPTION_KEY: String = "encryption-key",
         "The member's master key, if the service gets it as a systemd credential.", placeholder("FILE");
+    KEY_FILE: String = "master-key-file", "An older name for --encryption-key.", placeholder("FILE");
     BUMP: String = "bump-revision",
         "Number to add to the highest known revision.", placeholder("1000000000");
-    DRY_RUN: bool = "dry-run", "Only show what would be used and discarded.";
-    YES: bool = "yes", "Do not prompt for confirmation.";
-    FORCE: bool = "force",
-        "Recover even if the cluster still serves, or if newer data would be lost.";
+    FORCE: bool = "force", "Accept every loss. The recovery must still be confirmed, at the prompt or by --yes.";
     CONFIG_FILE: String = "config-file",
         "The member's configuration file. Default: that of etcd.service.", placeholder("FILE");
     TIMEOUT: String = "timeout", "How long to wait for the member to serve.", placeholder("5m");
@@ -43,17 +45,21 @@ pub(crate) static COMMAND: Command = Command {
 Makes this machine the only member of its cluster, and starts etcd.service. Run it on one machine, and
 then `etcd rejoin` on each of the others. The data comes from this machine's store, from BACKUP (a
 snapshot file, or a copy of a data directory), or from --archive.
+Without etcd.service, stop the member, and give its --config-file or all of its flags.
 
-It first shows what it will use and what will be discarded. Without --force, it refuses while a quorum
-serves or a member that it reaches has newer data. The former store is set aside, and an interrupted
-run can be repeated. The revision moves ahead, so that watchers and caches resynchronize. Former members
-stop as soon as they reach this one.",
+It first shows what it will use and what will be discarded, and needs a confirmation or --yes. If a
+quorum serves, or a member that it reaches has newer data, that loss must be accepted. The former store
+is set aside, and an interrupted run can be repeated. The revision moves ahead, so that watchers and
+caches resynchronize. Former members stop as soon as they reach this one, so never rehearse on a
+member or a standby.",
     example: "recover
 recover /root/backup.db
-recover --archive /var/lib/etcd-archive --to-time '10m ago' --force",
+recover --archive /var/lib/etcd-archive --to-time '10m ago'
+recover --config-file etcd.conf.yml --dry-run",
     flags: FLAGS,
+    takes_server_flags: true,
     run: Some(|_, parsed, env| perform_as("etcd recover", run, parsed, env)),
-    ..command("recover", "[BACKUP] [flags]", "Recovers a cluster on this machine, from its store or from a backup")
+    ..command("recover", "[BACKUP] [flags]", "Recovers a cluster on this machine, from its store or a backup")
 };
 
 const DEFAULT_BUMP: i64 = 1_000_000_000;
@@ -79,22 +85,22 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let (facts, plan) = recovery.examine()?;
     let mut report = Report::default();
     preview::show(&recovery, &facts, &plan, bump, args, &mut report);
-    steps::check_is_allowed(&plan, args.on(&FORCE))?;
-    if args.on(&DRY_RUN) {
-        report.say("Nothing was changed.");
+    let mut losses = consent::losses(&plan)?;
+    let accepted = consent::obtain(&plan, args)?;
+    if accepted.is_none() {
+        report.say(format!("{}\nNothing was changed.", losses.text()).trim_start());
         report.set("changed", false.into());
-        return Ok(report);
     }
-    if !plan.is_done && !args.on(&YES) {
-        preview::confirm()?;
-    }
-    let plan = recovery.replace_store(plan, bump, args.on(&FORCE), &mut report)?;
+    losses.changes = preview::changes(&recovery, &facts, &plan);
+    report.set("plan", losses.json());
+    let Some(accepted) = accepted else { return Ok(report) };
+    let plan = recovery.replace_store(plan, bump, &accepted, &mut report)?;
     recovery.start(&plan, timeout, &mut report)?;
     if plan.is_done && facts.backup.is_some() && facts.is_written_since_recovery() {
         report.code = 1;
         report.warn(
             "an interrupted run had already recovered this source, and the writes since \
-            then were kept; to discard them, repeat the command with --force",
+            then were kept; to discard them, repeat the command",
         );
     }
     Ok(report)

@@ -1,17 +1,18 @@
-//! Shows what a recovery will use and give up, and has the operator confirm it.
-
-use std::io::{IsTerminal, stdin};
+//! Shows what a recovery will use and give up.
 
 use serde_json::json;
 
-use super::FORCE;
 use super::sources::Date;
 use super::steps::Recovery;
 use crate::cert::command::{Args, OUTPUT};
 use crate::cert::context::{short_duration, timestamp};
-use crate::cert::report::{CommandError, Report};
+use crate::cert::report::Report;
 use etcd_base::types::clock::unix_time;
-use etcd_lifecycle::{ListedMember, Objection, Position, RecoveryFacts, RecoveryPlan, Standing};
+use etcd_lifecycle::{ListedMember, Position, RecoveryFacts, RecoveryPlan, Standing};
+
+const STANDBY_WARNING: &str = "\
+This machine is a standby. Production stops: every member of the primary site shuts down as soon as it \
+reaches the recovered standby. Never rehearse here; see \"Rehearse a recovery\" in recovery.md.";
 
 pub(super) fn show(
     recovery: &Recovery,
@@ -42,16 +43,20 @@ pub(super) fn show(
         lines.push(format!(
             "Result:   {name} is the only member, from revision {revision} or later"
         ));
+        let member = &recovery.config.member;
+        let urls: Vec<_> =
+            member.initial_advertise_peer_urls.iter().map(ToString::to_string).collect();
+        lines.push(format!(
+            "Member:   at {}, with its data in {}",
+            urls.join(","),
+            member.data_dir.display()
+        ));
         lines.push("Given up:".to_owned());
         lines.extend(losses(recovery, facts, plan).iter().map(|loss| format!("  - {loss}")));
         lines.push(reservation(facts, plan).to_owned());
-    }
-    if args.on(&FORCE)
-        && plan.objections.iter().all(Objection::can_be_forced)
-        && !plan.objections.is_empty()
-    {
-        lines.push("Overruled by --force:".to_owned());
-        lines.extend(plan.objections.iter().map(|objection| format!("  - {objection}")));
+        if recovery.config.cluster.standby {
+            lines.push(STANDBY_WARNING.to_owned());
+        }
     }
     // The report is printed only at the end, and JSON has standard output to itself.
     if args.get(&OUTPUT) == Some("json") {
@@ -63,6 +68,25 @@ pub(super) fn show(
     let revision = position.map(|position| position.revision);
     report.set("source", json!({"name": source, "revision": revision, "time": time}));
     report.set("removed", plan.removed.iter().map(ListedMember::label).collect());
+}
+
+/// The preview as the guard's list of changes, for JSON output.
+pub(super) fn changes(
+    recovery: &Recovery,
+    facts: &RecoveryFacts,
+    plan: &RecoveryPlan,
+) -> Vec<String> {
+    if plan.is_done {
+        return Vec::new();
+    }
+    let name = &facts.start.flags.name;
+    let mut changes =
+        vec![format!("make {name} the only member, from {}", recovery.source.describe())];
+    changes.extend(losses(recovery, facts, plan).iter().map(|loss| format!("give up {loss}")));
+    if recovery.config.cluster.standby {
+        changes.push("stop the primary site as soon as it reaches this standby".to_owned());
+    }
+    changes
 }
 
 /// What the survey cannot show.
@@ -109,6 +133,10 @@ fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Ve
             source.revision + 1,
             plan.highest.revision
         ),
+        None if facts.others().next().is_none() => {
+            "any later writes; no other member with data was reached, so there may be some"
+                .to_owned()
+        }
         None => {
             "any later writes; no member that was reached is known to have applied one".to_owned()
         }
@@ -117,7 +145,7 @@ fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Ve
         "the earlier revisions of all keys; watchers get a compaction error and resynchronize"
             .to_owned(),
     );
-    if let Some(error) = &recovery.unreadable {
+    if let Some(error) = &recovery.read_error {
         losses.push(format!("this machine's store, which is set aside unread: {error}"));
     } else if facts.backup.is_some() && facts.start.contents.data().is_some() {
         losses.push(format!(
@@ -138,17 +166,4 @@ fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Ve
         ));
     }
     losses
-}
-
-pub(super) fn confirm() -> Result<(), CommandError> {
-    let declined = |text: &str| Err(CommandError::Failed(text.to_owned()));
-    if !stdin().is_terminal() {
-        return declined("nothing was changed; without a terminal, confirm with --yes");
-    }
-    eprint!("Recover? [y/N] ");
-    let mut line = String::new();
-    match stdin().read_line(&mut line) {
-        Ok(_) if matches!(line.trim().to_lowercase().as_str(), "y" | "yes") => Ok(()),
-        _ => declined("nothing was changed"),
-    }
 }

@@ -9,6 +9,7 @@ use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
+use super::disk_space::DiskSpace;
 use super::{ARCHIVE, IDENTITY, TIMELINE, TO_REVISION, TO_TIME};
 use crate::cert::command::Args;
 use crate::cert::context::{self, Context};
@@ -65,7 +66,7 @@ impl Source {
             .skip(1)
             .filter_map(|flag| Some(format!("--{}={}", flag.name, args.get(flag)?)));
         let moment: Vec<String> = moment.collect();
-        match (args.rest.as_slice(), args.get(&ARCHIVE), moment.first()) {
+        match (args.arguments().as_slice(), args.get(&ARCHIVE), moment.first()) {
             ([], Some(archive), _) => Ok(Self::Archive(archive.to_owned(), moment)),
             (_, None, Some(flag)) => usage(format!("{flag} needs --archive")),
             ([], None, None) if args.is_given(&IDENTITY) => {
@@ -95,6 +96,7 @@ pub(super) struct SourceReader<'a> {
     pub(super) config: &'a Config,
     pub(super) keys: &'a MasterKeys,
     pub(super) dir: &'a RecoveryDir,
+    pub(super) space: &'a DiskSpace,
 }
 
 impl SourceReader<'_> {
@@ -116,7 +118,8 @@ impl SourceReader<'_> {
                 let member = &self.config.member;
                 let name = path.strip_prefix(&member.data_dir).ok();
                 let wal_dir = member.wal_dir.as_ref().zip(name).map(|(dir, name)| dir.join(name));
-                self.store(path, wal_dir.as_deref().filter(|dir| dir.is_dir()))?
+                self.store(path, wal_dir.as_deref().filter(|dir| dir.is_dir()))
+                    .map_err(|error| self.space.explain(&error))?
             }
             Source::Backup(path) if path.is_dir() => {
                 return Err(CommandError::Failed(format!(
@@ -189,7 +192,7 @@ impl SourceReader<'_> {
             .for_each(|line| eprintln!("{line}"));
         let printed = String::from_utf8_lossy(&output.stdout);
         let time = printed.split(' ').find_map(|word| OffsetDateTime::parse(word, &Rfc3339).ok());
-        let data = self.store(&target, None)?;
+        let data = self.store(&target, None).map_err(|error| self.space.explain(&error))?;
         Resolved::remove_dir_all(&target).map_err(StorageError::io("remove", &target))?;
         Ok(Data {
             date: time.map(|time| Date::Exact(time.unix_timestamp())),

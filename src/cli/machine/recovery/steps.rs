@@ -3,21 +3,25 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::KEY_FILE;
+use super::consent;
+use super::disk_space::{DiskSpace, is_disk_full};
+use super::member_settings::{take_master_key, usable_config};
 use super::sources::{Data, Date, Source, SourceReader, date_of_store};
 use crate::cert::command::Args;
 use crate::cert::context::{self, Context, dir_flag};
 use crate::cert::report::{CommandError, Report};
-use crate::machine::settings::{STANDBY, is_foreign};
+use crate::guard::Harm;
+use crate::machine::settings::STANDBY;
 use crate::machine::{Machine, systemctl};
 use etcd_backup::status::live_keys;
-use etcd_backup::{Founding, Member, recovery};
+use etcd_backup::{BackupError, Founding, Member, recovery};
 use etcd_base::files::Resolved;
 use etcd_base::types::history::HistoryId;
 use etcd_base::types::ids::{ClusterId, MemberId};
 use etcd_cluster::startup::{self, Identity, Inquiry};
+use etcd_config::Config;
 use etcd_config::key_sources;
-use etcd_config::{Config, KeySource};
+use etcd_installation::{Advice, Certificates};
 use etcd_lifecycle::{Contents, ListedMember, RecoveryFacts, RecoveryPlan, plan_recovery};
 use etcd_net::transport::{Credentials, random};
 use etcd_storage::StorageError;
@@ -31,14 +35,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Recovery {
     machine: Machine,
-    config: Config,
+    pub(super) config: Config,
     credentials: Option<Credentials>,
     keys: MasterKeys,
     pub(super) source: Source,
     backup: Option<Data>,
-    /// This machine's store, or why it cannot be read. Neither is known while its member runs.
+    /// This machine's store, or why it was not read. Neither is known while its member runs.
     stored: Option<Data>,
-    pub(super) unreadable: Option<String>,
+    pub(super) read_error: Option<BackupError>,
+    /// Whether a backup may replace the store even if there is no space to compare the two.
+    accepts_data_loss: bool,
+    space: DiskSpace,
     dir: RecoveryDir,
 }
 
@@ -46,60 +53,15 @@ fn failed(error: &impl ToString) -> CommandError {
     CommandError::Failed(error.to_string())
 }
 
-pub(super) fn check_is_allowed(plan: &RecoveryPlan, force: bool) -> Result<(), CommandError> {
-    if let Some(objection) = plan.objections.iter().find(|it| !it.can_be_forced()) {
-        return Err(failed(objection));
+/// Whether the store itself is at fault, and not the machine or the settings.
+fn is_damage(error: &BackupError) -> bool {
+    match error {
+        BackupError::Storage(StorageError::Headless { .. }) => true,
+        BackupError::Storage(error) => error.is_damage(),
+        BackupError::State(error) => error.is_damage(),
+        BackupError::Consensus(error) => error.is_damage(),
+        _ => false,
     }
-    if force || plan.objections.is_empty() {
-        return Ok(());
-    }
-    let reasons: Vec<String> = plan.objections.iter().map(|it| format!("  - {it}\n")).collect();
-    Err(CommandError::Failed(format!(
-        "nothing was changed, because\n{}To accept that and recover anyway, add --force.",
-        reasons.concat()
-    )))
-}
-
-/// The settings of the member. Fails if it could not start with them.
-fn usable_config(machine: &Machine, args: &Args) -> Result<Config, CommandError> {
-    if !machine.is_set_up() {
-        return Err(CommandError::Failed(format!(
-            "neither etcd.service nor {} has the member's settings; name its file with --config-file",
-            machine.file.display()
-        )));
-    }
-    let mut config = machine.config()?;
-    if let Some(url) = config.member.listen_peer_urls.iter().find(|url| is_foreign(url)) {
-        return Err(CommandError::Failed(format!(
-            "this machine no longer has the address of {url}; first run `etcd rejoin --address ADDRESS`, \
-             which updates the settings also without a quorum"
-        )));
-    }
-    // The service's first start would make new CAs, which no client trusts.
-    if let Some(file) = config.peer_tls.cert_file.as_ref().filter(|file| !file.exists()) {
-        let cas = if machine.layout.has_ca() {
-            ""
-        } else {
-            "`etcd cert recover ROOT-KEY`, if clients are to keep their certificates, and then "
-        };
-        return Err(CommandError::Failed(format!(
-            "{} does not exist; first run {cas}`etcd cert init --name NAME --address ADDRESS`",
-            file.display()
-        )));
-    }
-    match (&config.encryption.key, args.get(&KEY_FILE)) {
-        (Some(KeySource::Credential(_)), Some(file)) => {
-            config.encryption.key = Some(KeySource::File(file.into()))
-        }
-        (Some(KeySource::Credential(name)), None) => {
-            return Err(CommandError::Usage(format!(
-                "the member's master key is the systemd credential {name}; name its file with --master-key-file"
-            )));
-        }
-        _ => args.warn_of(&[*KEY_FILE], "unless the member's --encryption-key is a credential"),
-    }
-    config.encryption.old_keys.retain(|key| !matches!(key, KeySource::Credential(_)));
-    Ok(config)
 }
 
 impl Recovery {
@@ -110,7 +72,10 @@ impl Recovery {
         args: &Args,
         context: &Context,
     ) -> Result<Self, CommandError> {
-        let config = usable_config(&machine, args)?;
+        let accepts_data_loss = consent::given(args)?.accepted.contains(&Harm::Data);
+        let mut config = usable_config(&machine)?;
+        let is_key_unchecked = take_master_key(&mut config, &machine, args)?;
+        let space = DiskSpace::measure(&config, &source);
         let credentials = startup::peer_credentials(&config)?;
         let keys = key_sources::load(&config.encryption).map_err(|error| failed(&error))?;
         let dir =
@@ -118,16 +83,16 @@ impl Recovery {
                 Err(StorageError::Locked { .. }) => {
                     return Err(failed(&"another `etcd recover` runs on this machine"));
                 }
-                claimed => claimed?,
+                claimed => claimed.map_err(|error| space.explain(&error))?,
             };
         // With another master key, the member could not open the new store either.
         let (root, wal_dir) = dir.store();
         if let Ok(files) = StoreFiles::read(&root, wal_dir)
-            && args.is_given(&KEY_FILE)
+            && is_key_unchecked
         {
             files.cipher(&keys)?;
         }
-        let reader = SourceReader { config: &config, keys: &keys, dir: &dir };
+        let reader = SourceReader { config: &config, keys: &keys, dir: &dir, space: &space };
         let backup = reader.backup(&source, args, context)?;
         Ok(Self {
             machine,
@@ -137,7 +102,9 @@ impl Recovery {
             source,
             backup,
             stored: None,
-            unreadable: None,
+            read_error: None,
+            accepts_data_loss,
+            space,
             dir,
         })
     }
@@ -167,7 +134,7 @@ impl Recovery {
     fn read_store(&mut self) -> Result<Contents, CommandError> {
         let (root, wal_dir) = self.dir.store();
         self.stored = None;
-        self.unreadable = None;
+        self.read_error = None;
         if self.backup.is_none() && root.join("member").join(V2_PENDING).exists() {
             return Err(failed(
                 &"this member's conversion from the Go etcd has keys of API version 2 left to store; start it \
@@ -185,16 +152,27 @@ impl Recovery {
             Ok(contents) => contents,
             Err(StorageError::Unfilled { .. }) => Contents::EMPTY,
             Err(error @ (StorageError::Damaged { .. } | StorageError::Headless { .. })) => {
-                self.unreadable = Some(error.to_string());
+                self.read_error = Some(error.into());
                 Contents::EMPTY
             }
             Err(error) => return Err(error.into()),
         };
         if contents.data().is_some() && self.dir.check_is_stopped().is_ok() {
-            let reader = SourceReader { config: &self.config, keys: &self.keys, dir: &self.dir };
+            let reader = SourceReader {
+                config: &self.config,
+                keys: &self.keys,
+                dir: &self.dir,
+                space: &self.space,
+            };
             match reader.store(&root, wal_dir) {
                 Ok(data) => self.stored = Some(data),
-                Err(error) => self.unreadable = Some(error.to_string()),
+                Err(error)
+                    if is_disk_full(&error)
+                        && !(self.backup.is_some() && self.accepts_data_loss) =>
+                {
+                    return Err(self.space.explain(&error));
+                }
+                Err(error) => self.read_error = Some(error),
             }
         }
         Ok(contents)
@@ -228,7 +206,7 @@ impl Recovery {
         }
         let is_empty = facts.start.contents.data().is_none()
             || facts.own_position().is_some_and(|own| own.index == 0);
-        if self.backup.is_none() && (is_empty || self.unreadable.is_some()) {
+        if self.backup.is_none() && (is_empty || self.read_error.is_some()) {
             return Err(self.no_data());
         }
         Ok((facts, plan))
@@ -236,8 +214,13 @@ impl Recovery {
 
     fn no_data(&self) -> CommandError {
         let dir = self.config.member.data_dir.display();
-        let advice = "run the command on another member, or name a backup: etcd recover FILE";
-        CommandError::Failed(match &self.unreadable {
+        let backup = Advice::RecoverBackup.instruction(&self.machine.as_written());
+        let advice = format!("run the command on another member, or {backup}");
+        CommandError::Failed(match &self.read_error {
+            Some(error) if !is_damage(error) => format!(
+                "no copy of the store in {dir} could be opened: {error}. The store is unchanged, \
+                 and no damage was found in it; fix the cause, and repeat the command"
+            ),
             Some(error) => format!(
                 "the store in {dir} cannot be read ({error}). If only its WAL is damaged, `etcdutl snapshot \
                  save --skip-wal` saves the rest; otherwise {advice}"
@@ -252,12 +235,12 @@ impl Recovery {
         &mut self,
         shown: RecoveryPlan,
         bump: i64,
-        force: bool,
+        accepted: &[Harm],
         report: &mut Report,
     ) -> Result<RecoveryPlan, CommandError> {
         let was_started = self.machine.is_managed() && systemctl::is_started();
         if !shown.is_done {
-            self.dir.begin()?;
+            self.dir.begin().map_err(|error| self.space.explain(&error))?;
             eprintln!("Recovering. If this is interrupted, repeat the command.");
         }
         // This also ends the restarts of a service that fails.
@@ -268,7 +251,7 @@ impl Recovery {
         let replaced = if shown.is_done {
             Ok((self.dir.exchange()?, shown))
         } else {
-            self.build(&shown, bump, force, report)
+            self.build(&shown, bump, accepted, report)
         };
         if replaced.is_err() && was_started {
             systemctl::start()?;
@@ -286,17 +269,17 @@ impl Recovery {
         &mut self,
         shown: &RecoveryPlan,
         bump: i64,
-        force: bool,
+        accepted: &[Harm],
         report: &mut Report,
     ) -> Result<(Option<PathBuf>, RecoveryPlan), CommandError> {
         if self.dir.check_is_stopped().is_err() {
             return Err(failed(
-                &"the member runs outside of etcd.service; stop it, and repeat the command",
+                &"the member runs, and not as etcd.service; stop it, and repeat the command",
             ));
         }
         // Members may have returned while the prompt waited.
         let (_, mut plan) = self.examine()?;
-        check_is_allowed(&plan, force)?;
+        consent::check_again(&plan, accepted)?;
         plan.highest = plan.highest.highest(shown.highest);
         let request = self.request();
         // With this setting, a reboot during the exchange would start the former store.
@@ -323,8 +306,10 @@ impl Recovery {
         let bump = bump.saturating_add(plan.highest.revision - data.position.revision);
         let target = self.dir.scratch().join("new");
         let _owner = self.dir.as_owner()?;
-        let new = NewDataDir::begin_with(&target, None, &self.keys)?;
-        let revision = recovery::build(&data.contents, &plan, founding, history, bump, new)?;
+        let new = NewDataDir::begin_with(&target, None, &self.keys)
+            .map_err(|error| self.space.explain(&error))?;
+        let revision = recovery::build(&data.contents, &plan, founding, history, bump, new)
+            .map_err(|error| self.space.explain(&error))?;
         let kept = self.dir.install(&target, history, &request)?;
         report.say(format!(
             "Recovered the data of revision {}; the cluster continues from revision {revision}.",
@@ -372,8 +357,9 @@ impl Recovery {
     fn switch_off(&self, key: &'static str, report: &mut Report) {
         match self.machine.switch_off(key) {
             Ok(()) => report.say(format!("The setting {key} is now off.")),
-            Err(_) => report
-                .warn(format!("remove the setting {key}; `etcd config show` says where it is")),
+            Err(_) => report.warn(format!(
+                "remove the setting {key} from the member's flags, variables or file"
+            )),
         }
     }
 
@@ -399,15 +385,19 @@ impl Recovery {
     fn advice(&self, plan: &RecoveryPlan) -> Vec<String> {
         let layout = &self.machine.layout;
         let dir = dir_flag(layout);
+        let installation = self.machine.as_written();
         let mut advice = Vec::new();
         let names: Vec<String> = plan.removed.iter().map(ListedMember::label).collect();
         let names =
             if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
         if plan.identity.is_some() {
-            advice
-                .push(format!("on each former member that still exists{names}:\netcd rejoin{dir}"));
+            let others = installation.for_other_machines();
+            let rejoin = Advice::Rejoin.command(&others);
+            let rejoin = rejoin.unwrap_or_else(|| Advice::Rejoin.instruction(&others));
+            advice.push(format!("on each former member that still exists{names}:\n{rejoin}"));
         }
-        if layout.issuer().exists() {
+        if matches!(installation.certificates(), Certificates::Ours(_)) && layout.issuer().exists()
+        {
             if !layout.has_ca() {
                 advice.push(format!(
                     "if no machine with the CA keys is left:\netcd cert recover ROOT-KEY{dir}"
@@ -416,10 +406,8 @@ impl Recovery {
             advice.push(format!("for each new machine:\netcd cert token create --role member --name NAME --can-issue{dir}"));
         }
         // A backup now could push out the one that the operator needs for a second attempt.
-        if self.machine.is_service {
-            advice.push(
-                "once the data is right, back it up:\nsystemctl start etcd-backup".to_owned(),
-            );
+        if let Some(backup) = Advice::MakeBackup.command(&installation) {
+            advice.push(format!("once the data is right, back it up:\n{backup}"));
         }
         advice.push("check the result:\netcdctl doctor".to_owned());
         advice

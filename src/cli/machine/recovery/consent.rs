@@ -1,0 +1,64 @@
+//! Submits a recovery to the guard, and has the operator confirm it.
+
+use std::io::{IsTerminal, stdin};
+
+use super::FORCE;
+use crate::cert::command::Args;
+use crate::cert::report::CommandError;
+use crate::guard::{Consent, Decision, GuardError, Harm, Plan, prompt};
+use etcd_lifecycle::{Objection, RecoveryPlan};
+
+/// What the command line accepts. `--force` accepts every loss, but confirms nothing.
+pub(super) fn given(args: &Args) -> Result<Consent, CommandError> {
+    let consent = args.consent()?;
+    Ok(if args.on(&FORCE) { Consent { accepted: Harm::ALL.to_vec(), ..consent } } else { consent })
+}
+
+/// The objections to a recovery as losses. Fails for one that no consent overrules.
+pub(super) fn losses(recovery: &RecoveryPlan) -> Result<Plan, CommandError> {
+    let mut plan = Plan::default();
+    for objection in &recovery.objections {
+        if !objection.can_be_forced() {
+            return Err(CommandError::Failed(objection.to_string()));
+        }
+        let stops_a_cluster = matches!(objection, Objection::Serves(_) | Objection::Majority);
+        plan.harm(if stops_a_cluster { Harm::Quorum } else { Harm::Data }, objection.to_string());
+    }
+    Ok(plan)
+}
+
+/// Returns the losses that the operator has accepted, or `None` for a dry run.
+pub(super) fn obtain(
+    recovery: &RecoveryPlan,
+    args: &Args,
+) -> Result<Option<Vec<Harm>>, CommandError> {
+    let plan = losses(recovery)?;
+    let consent = given(args)?;
+    if plan.decide(&consent)? == Decision::DryRun {
+        return Ok(None);
+    }
+    // Every recovery gives up the members that it does not reach, so each needs a confirmation.
+    let was_typed = !plan.harms.is_empty() && consent.accepted.is_empty();
+    if !(recovery.is_done || consent.yes || was_typed || !args.consent()?.accepted.is_empty()) {
+        confirm()?;
+    }
+    Ok(Some(plan.harms.iter().map(|(harm, _)| *harm).chain(consent.accepted).collect()))
+}
+
+/// Refuses a loss that has appeared since the operator gave their consent.
+pub(super) fn check_again(recovery: &RecoveryPlan, accepted: &[Harm]) -> Result<(), CommandError> {
+    let mut plan = losses(recovery)?;
+    plan.harms.retain(|(harm, _)| !accepted.contains(harm));
+    if plan.harms.is_empty() { Ok(()) } else { Err(GuardError::Refused(plan.text()).into()) }
+}
+
+fn confirm() -> Result<(), CommandError> {
+    if !stdin().is_terminal() {
+        let text = "nothing was changed; without a terminal, confirm with --yes";
+        return Err(CommandError::Failed(text.to_owned()));
+    }
+    match prompt("Recover? [y/N]").as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(GuardError::Declined.into()),
+    }
+}

@@ -1,0 +1,81 @@
+//! The settings and the master key of the member that is recovered.
+
+use super::{ENCRYPTION_KEY, KEY_FILE};
+use crate::cert::command::Args;
+use crate::cert::context::dir_flag;
+use crate::cert::report::CommandError;
+use crate::machine::Machine;
+use crate::machine::settings::is_foreign;
+use etcd_config::{Config, KeySource};
+use etcd_installation::Certificates;
+
+/// The settings of the member. Fails if it could not start with them.
+pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
+    if !machine.is_set_up() {
+        return Err(CommandError::Failed(format!(
+            "neither etcd.service nor {} has the member's settings; give its --config-file or its flags",
+            machine.file.display()
+        )));
+    }
+    let config = machine.config()?;
+    if let Some(url) = config.member.listen_peer_urls.iter().find(|url| is_foreign(url)) {
+        return Err(CommandError::Failed(format!(
+            "this machine no longer has the address of {url}; first run `etcd rejoin --address ADDRESS`, \
+             which updates the settings also without a quorum"
+        )));
+    }
+    // The service's first start would make new CAs, which no client trusts.
+    if let Some(file) = config.peer_tls.cert_file.as_ref().filter(|file| !file.exists()) {
+        if machine.installation.certificates() == Certificates::Foreign
+            && !file.starts_with(machine.layout.dir())
+        {
+            return Err(CommandError::Failed(format!(
+                "{} does not exist; first put the member's certificates in place",
+                file.display()
+            )));
+        }
+        let dir = dir_flag(&machine.layout);
+        let cas = if machine.layout.has_ca() {
+            String::new()
+        } else {
+            format!(
+                "`etcd cert recover ROOT-KEY{dir}`, if clients are to keep their certificates, and then "
+            )
+        };
+        return Err(CommandError::Failed(format!(
+            "{} does not exist; first run {cas}`etcd init --name NAME --address ADDRESS{dir}`",
+            file.display()
+        )));
+    }
+    Ok(config)
+}
+
+/// Applies the master key of the command line. Returns whether it stands in for a credential.
+pub(super) fn take_master_key(
+    config: &mut Config,
+    machine: &Machine,
+    args: &Args,
+) -> Result<bool, CommandError> {
+    let given = match args.get(&KEY_FILE) {
+        Some(file) => Some(KeySource::File(file.into())),
+        None => KeySource::parse_current(args.get(&ENCRYPTION_KEY).unwrap_or_default())
+            .map_err(CommandError::Usage)?,
+    };
+    let is_credential = |key: &KeySource| matches!(key, KeySource::Credential(_));
+    let encryption = &mut config.encryption;
+    encryption.old_keys.retain(|key| !is_credential(key));
+    let stands_in = encryption.key.as_ref().is_some_and(is_credential);
+    // Without a unit, --encryption-key is one of the flags with which the member is started.
+    if stands_in || (!machine.is_service && args.is_given(&ENCRYPTION_KEY)) {
+        encryption.key = given.or(encryption.key.take());
+    } else if given != encryption.key {
+        args.warn_of(&[*ENCRYPTION_KEY, *KEY_FILE], "unless the member's key is a credential");
+    }
+    if let Some(KeySource::Credential(name)) = &encryption.key {
+        return Err(CommandError::Usage(format!(
+            "the member's master key is the systemd credential {name}; name its file with \
+             --encryption-key"
+        )));
+    }
+    Ok(stands_in)
+}
