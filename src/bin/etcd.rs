@@ -1,5 +1,4 @@
-//! The daemon, and the commands that share its name: `etcd config …`, `etcd cert …`, `etcd rejoin`,
-//! `etcd recover`, `etcd preflight`, `etcd gateway …`, `etcd grpc-proxy …`, `etcd completion …`.
+//! The daemon, and the commands that share its name, which `etcd help` lists.
 
 mod allocator;
 mod entrypoint;
@@ -26,9 +25,21 @@ fn run() -> ExitCode {
     }
     allocator::tune();
     etcd::types::version::set_commit(option_env!("ETCD_GIT_SHA"));
-    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let mut arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let environment = tls_environment::operator_variables;
-    let commands = ["cert", "config", "preflight", "recover", "rejoin"];
+    if let Some((_, topic)) = arguments.split_first().filter(|(first, _)| *first == "help") {
+        match cli::daemon_help::resolve(topic) {
+            Ok(resolved) => arguments = resolved,
+            Err(exit) => return print_exit(&exit),
+        }
+    }
+    if let Some((first, rest)) = arguments.split_first()
+        && let Some(command) = cli::daemon::member_commands().find(|it| first == it.path)
+    {
+        etcd::files::distrust_other_users();
+        return cli::daemon::run(command, rest, environment());
+    }
+    let commands = ["cert", "config", "preflight"];
     if arguments.first().is_some_and(|first| commands.iter().any(|command| first == command)) {
         etcd::files::distrust_other_users();
     }
@@ -43,15 +54,10 @@ fn run() -> ExitCode {
         Some((first, rest)) if first == "label-pods" => {
             return print_exit(&cli::label_pods::run(rest));
         }
-        Some((first, rest)) if first == "reload" => return print_exit(&cli::reload::run(rest)),
+        Some((first, rest)) if first == "reload" => {
+            return print_exit(&cli::reload::run(rest, environment()));
+        }
         Some((first, rest)) if first == "cert" => return cli::cert::run(rest, environment()),
-        Some((first, rest)) if first == "rejoin" => {
-            return cli::machine::rejoin(rest, environment());
-        }
-        #[cfg(feature = "tools")]
-        Some((first, rest)) if first == "recover" => {
-            return cli::machine::recover(rest, environment());
-        }
         Some((first, _)) if first == "completion" => return cli::daemon::completion(&arguments),
         Some((first, rest)) if first == "gateway" => {
             return print_exit(&cli::tcp_gateway::run(rest));
@@ -71,6 +77,7 @@ fn run() -> ExitCode {
     });
     match ending {
         Err(mut exit) => {
+            exit.stderr.extend(cli::daemon_help::hint(&arguments));
             // As in etcd the usage goes to standard error, and must come before the long list of flags.
             print_stderr(&exit);
             exit.stderr.clear();

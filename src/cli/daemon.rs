@@ -1,12 +1,13 @@
-//! The command tree of `etcd`, from which its shell completion and `etcd-cert(1)` are generated.
+//! The command tree of `etcd`, from which its help, shell completion and manual pages are generated.
 //!
-//! Only `recover`, `rejoin` and the subcommands of `cert` and `completion` have handlers here. The others parse
-//! their own command lines, with the syntax and the error messages of the Go etcd or of the server.
+//! A command without a handler here parses its own command line, with the syntax and the error
+//! messages of the Go etcd or of the server.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use super::cert::commands as cert;
+use super::cert::execute;
 use super::command::completion::{Shell, script};
 use super::command::dispatch::{finish, resolve};
 use super::command::{Arguments, Command, Environment, Tool, help};
@@ -25,9 +26,15 @@ pub(crate) static ETCD: Tool = Tool {
     hint: |_| None,
 };
 
-/// `etcd cert --help` lists its subcommands in this order.
+/// `etcd help` and `etcd cert --help` list the commands in this order.
 static COMMANDS: &[&Command] = &[
     &Command { takes_server_flags: true, ..command("", "Starts a server") },
+    &Command { path: "init", ..cert::init::COMMAND },
+    &Command { path: "join", ..machine::join::COMMAND },
+    &Command { path: "leave", ..machine::leave::COMMAND },
+    &machine::rejoin::COMMAND,
+    #[cfg(feature = "tools")]
+    &machine::recovery::COMMAND,
     &cert::GROUP,
     &cert::init::COMMAND,
     &cert::serve::COMMAND,
@@ -63,7 +70,7 @@ static COMMANDS: &[&Command] = &[
         example: "completion zsh > /usr/share/zsh/site-functions/_etcd",
         ..script(&ETCD, Shell::Zsh)
     },
-    &command("config", "Shows and checks settings"),
+    &command("config", "Shows, checks, sets and unsets settings"),
     &command("config check", "Lists the errors of a configuration file"),
     &Command {
         takes_server_flags: true,
@@ -83,20 +90,33 @@ static COMMANDS: &[&Command] = &[
         flags: grpc_proxy_flags::FLAGS,
         ..command("grpc-proxy start", "Starts the gRPC proxy")
     },
-    &command("label-pods", "Labels the pods of an earlier Helm chart"),
+    &command("help", "Lists the commands, or explains one"),
+    &Command { hidden: true, ..command("label-pods", "Labels the pods of an earlier Helm chart") },
     &Command {
         flags: preflight::FLAGS,
         takes_server_flags: true,
         ..command("preflight", "Checks whether this program can replace a Go etcd")
     },
-    #[cfg(feature = "tools")]
-    &machine::recovery::COMMAND,
-    &machine::rejoin::COMMAND,
-    &command("reload", "Sends SIGHUP to a server or an issuer"),
+    &command("reload", "Makes a server reread its certificates and reopen its logs"),
 ];
 
 const fn command(path: &'static str, about: &'static str) -> Command {
     Command::new(&ETCD, path, "", about)
+}
+
+/// The commands that change this machine's part in a cluster: `init`, `join`, `leave`, `rejoin` and
+/// `recover`.
+pub fn member_commands() -> impl Iterator<Item = &'static Command> {
+    COMMANDS.iter().copied().filter(|command| command.run.is_some() && command.parent().is_none())
+}
+
+/// Runs one of the [`member_commands`]. `args` are the words after its name.
+pub fn run(
+    command: &Command,
+    args: &[OsString],
+    env: impl IntoIterator<Item = (String, String)>,
+) -> ExitCode {
+    finish(execute(&format!("etcd {}", command.path), command, args, env))
 }
 
 /// Runs `etcd completion …`. `arguments` begins with the word `completion`.

@@ -13,6 +13,7 @@ pub mod checklist;
 pub mod command;
 pub mod config;
 pub mod daemon;
+pub mod daemon_help;
 pub mod grpc_proxy_flags;
 pub mod guard;
 pub mod label_pods;

@@ -37,35 +37,8 @@ Usage:
   etcd --config-file FILE
     Start a server with the configuration file FILE; variables and flags override it.
 
-  etcd config show [flags]
-    Show every setting, its value, and where that comes from; without flags, those of the service.
-
-  etcd config check FILE
-    Check a configuration file and list all its errors.
-
-  etcd preflight [flags]
-    Check, without changing anything, whether this program can replace a Go etcd.
-
-  etcd cert COMMAND
-    Issue, check, renew and revoke certificates; `etcd cert --help` lists the commands.
-
-  etcd recover [BACKUP]
-    Make this machine the cluster after a lost quorum, from its own data or from a backup.
-
-  etcd rejoin [TOKEN]
-    Bring this machine's member back after a lost disk, a new address or expired certificates.
-
-  etcd reload PID
-    Run by `systemctl reload`: make that server read its certificates again and reopen its logs.
-
-  etcd label-pods STATEFULSET
-    Run by the Helm chart before an upgrade: give older pods the label that its Services select.
-
-  etcd completion bash|zsh|fish
-    Print the completion script for a shell.
-
-  etcd discovery serve [flags]
-    Run the discovery service, through which the members of a new cluster find each other.
+  etcd help [COMMAND]
+    List all commands, such as init, join, leave, rejoin, recover, cert and config, or explain one.
 
   etcd gateway start [flags]
     Run the TCP proxy that forwards connections to the members; `etcd gateway` lists the flags.

@@ -85,7 +85,7 @@ five_commands() {
   local block process
   check "the manual has five commands" test "$(cat "$blocks"/cluster/* | wc -l)" = 5
   check "a node on localhost makes no token for a member" \
-    fails_with 'cert init --address' on 1 etcd cert token create --role member --name db2
+    fails_with 'etcd init --address' on 1 etcd cert token create --role member --name db2
   for block in "$blocks"/cluster/*; do play_on "${block##*db}" "$block"; done
   check "the last command returns with three voters" has_voters 1 3
   is_whole 1 2 3

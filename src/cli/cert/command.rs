@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::context::Context;
-use super::report::{CommandError, Output, Report};
+use super::report::{CommandError, Output, Report, with_format_separated};
 use crate::command::failure::Failure;
 use crate::command::output::show_exit;
 use crate::command::{Command, Environment, variables};
@@ -23,7 +23,8 @@ use etcd_pki::certs::KeyType;
 flags! { pub(crate) COMMON;
     PKI_DIR: String = "pki-dir", "Directory of certificates and keys; ETCD_PKI_DIR or /etc/etcd/pki if not given.",
         placeholder("DIR");
-    OUTPUT: String = "output", "Output format.", placeholder("text|json");
+    WRITE_OUT: String = "write-out", "Output format.", placeholder("text|json"), short('w');
+    OUTPUT: String = "output", "Another name for --write-out.", placeholder("text|json");
 }
 
 pub(crate) const FORCE: Flag<bool> = Flag::new("force", "Replace existing files.");
@@ -98,7 +99,11 @@ pub(crate) fn perform_as(
 /// them: `ETCD_*` variables belong to the server, whose units run these commands.
 pub(crate) fn warn_of_variables(command: &Command, values: &Values, env: &Environment) {
     // `--data-dir` defaults to the server's setting.
-    let is_read = |flag: &Spec| [PKI_DIR.name, "data-dir"].contains(&flag.name);
+    let is_read = |flag: &Spec| {
+        [PKI_DIR.name, "data-dir"].contains(&flag.name)
+            || (command.takes_server_flags
+                && etcd_config::server_flags().any(|it| it.name == flag.name))
+    };
     for flag in command.flags.iter().chain(command.inherited).filter(|flag| !is_read(flag)) {
         let name = variables::name("etcd", flag.name);
         let long = flag.name;
@@ -113,9 +118,13 @@ pub(crate) fn warn_of_variables(command: &Command, values: &Values, env: &Enviro
 pub(crate) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, String> {
     let flags = [command.flags, command.inherited, &[HELP.spec]].concat();
     let mut parsed = Parsed { values: Values::new(&flags), ..Parsed::default() };
-    let mut tokens = Tokenizer::new(Dialect::Go, words);
+    let words = with_format_separated(words);
+    let mut tokens = Tokenizer::new(Dialect::Go, &words);
     while let Some(token) = tokens.next_token(flags.as_slice()) {
         match token {
+            Ok(Token::Flag { flag, value, .. }) if flag.name == WRITE_OUT.name => {
+                parsed.values.set(&OUTPUT, &value)?
+            }
             Ok(Token::Flag { flag, value, .. }) => {
                 secret::check(flag.name, &value)?;
                 // Only boolean flags can fail validation: the others are strings or lists.
@@ -130,8 +139,9 @@ pub(crate) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, Str
             }
             Err(error) if error.kind == SyntaxErrorKind::MissingValue => {
                 let flag = flags.iter().find(|flag| flag.name == error.name);
-                let expected = flag.map_or("", |flag| flag.placeholder);
-                return Err(format!("--{} needs a value: {expected}", error.name));
+                let needs =
+                    |flag: &Spec| format!("--{} needs a value: {}", flag.name, flag.placeholder);
+                return Err(flag.map_or(error.message, needs));
             }
             Err(error) if command.takes_server_flags => parsed.arguments.push(error.word),
             Err(error) => {
@@ -159,8 +169,9 @@ pub(crate) fn help(command: &Command) -> String {
             "" | "false" => String::new(),
             default => format!(" Default: {default}"),
         };
+        let short = flag.short.map(|letter| format!("-{letter}, ")).unwrap_or_default();
         // Writing to a `String` cannot fail.
-        let _ = writeln!(out, "  --{name}{gap}{placeholder}\n    {help}{default}");
+        let _ = writeln!(out, "  {short}--{name}{gap}{placeholder}\n    {help}{default}");
     }
     out + "  --help\n    Show this help.\n"
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::command::{ADDRESS, Args, PKI_DIR};
 use super::report::CommandError;
 use crate::command::runtime;
+use crate::machine::Machine;
 use crate::machine::settings::is_foreign;
 use crate::user_certificate;
 use etcd_base::args::Flag;
@@ -15,6 +16,7 @@ use etcd_base::types::hash::sha256;
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_base::types::url::Url;
+use etcd_installation::Installation;
 use etcd_pki::certs::{
     CertError, CertificateInfo, Files, Layout, Lifetimes, Owner, Purpose,
     make_dir as make_cert_dir, read,
@@ -86,6 +88,12 @@ pub(crate) fn service_layout(args: &Args, context: &Context) -> Result<Layout, C
     let dir = args.get(&PKI_DIR).or(context.variable("ETCD_PKI_DIR"));
     let dir = dir.filter(|dir| !dir.is_empty()).unwrap_or(DEFAULT_DIR);
     Ok(Layout::of(&absolute(dir)?))
+}
+
+/// The installation that uses the certificates of `layout`, for which advice is rendered.
+pub(crate) fn installation(layout: &Layout, context: &Context) -> Installation {
+    let machine = Machine::find(layout.clone(), None, context);
+    machine.map_or_else(|_| Installation::unknown(), |machine| machine.installation)
 }
 
 /// Creates a certificate directory if it is missing, and returns the owner for files in it. The top

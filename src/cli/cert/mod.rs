@@ -26,7 +26,7 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     // Usage errors honour `--output=json` even though the command line could not be parsed.
     let usage_error = |message: String| {
-        show_exit(&CommandError::Usage(message).finish("etcd cert", Output::requested(&words)))
+        show_exit(&CommandError::Usage(message).finish("etcd cert", Output::requested(args)))
     };
     finish(match words.split_first() {
         None => show_exit(&Exit {
@@ -62,9 +62,7 @@ pub(crate) fn execute(
         }
         (Ok(_), _) => show_help(&help(command)),
         (Err(message), _) => {
-            let words: Vec<_> =
-                args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-            show_exit(&CommandError::Usage(message).finish(program, Output::requested(&words)))
+            show_exit(&CommandError::Usage(message).finish(program, Output::requested(args)))
         }
     }
 }
@@ -76,6 +74,7 @@ pub fn described(bytes: &[u8]) {
 }
 
 fn unknown(name: &str) -> String {
-    let known: Vec<&str> = GROUP.subcommands().iter().map(|command| command.name()).collect();
+    let known: Vec<&str> =
+        GROUP.visible_subcommands().iter().map(|command| command.name()).collect();
     format!("there is no command {name:?}; there are {}", known.join(", "))
 }

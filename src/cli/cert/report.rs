@@ -1,10 +1,13 @@
 //! The output of an `etcd cert` command, as text or as JSON.
 
+use std::ffi::OsString;
 use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
 
+use super::command::{OUTPUT, WRITE_OUT};
 use crate::guard::GuardError;
+use etcd_base::args::{Dialect, SyntaxErrorKind, Token, Tokenizer};
 use etcd_config::Exit;
 use etcd_pki::certs::{Action, Step};
 
@@ -20,21 +23,44 @@ pub(crate) enum Output {
 impl Output {
     pub(crate) fn of(value: Option<&str>) -> Result<Self, String> {
         match value {
-            None | Some("text") => Ok(Self::Text),
+            None | Some("text" | "simple") => Ok(Self::Text),
             Some("json") => Ok(Self::Json),
             Some(other) => Err(format!("--output is text or json, not {other:?}")),
         }
     }
 
-    /// Finds `--output=json` in a command line that may not parse.
-    pub(crate) fn requested(words: &[String]) -> Self {
-        let next = words.iter().skip(1).map(String::as_str).chain([""]);
-        let is_json = |(word, next): (&String, &str)| {
-            let word = word.trim_start_matches('-');
-            word == "output=json" || (word == "output" && next == "json")
-        };
-        if words.iter().zip(next).any(is_json) { Self::Json } else { Self::Text }
+    /// Takes `--output`, `--write-out` and `-w` out of a command line that may not parse. Returns the
+    /// format and the other words.
+    pub(crate) fn split(words: &[OsString]) -> Result<(Self, Vec<OsString>), String> {
+        let mut output = Self::Text;
+        let mut others = Vec::new();
+        let words = with_format_separated(words);
+        let mut tokens = Tokenizer::new(Dialect::Go, &words);
+        while let Some(token) = tokens.next_token([OUTPUT.spec, WRITE_OUT.spec].as_slice()) {
+            match token {
+                Ok(Token::Flag { value, .. }) => output = Self::of(Some(&value))?,
+                Ok(Token::Argument(word)) => others.push(word),
+                Ok(Token::Separator) => others.push("--".into()),
+                Err(error) if error.kind == SyntaxErrorKind::MissingValue => {
+                    return Err(error.message);
+                }
+                Err(error) => others.push(error.word),
+            }
+        }
+        Ok((output, others))
     }
+
+    /// The format for a usage error.
+    pub(crate) fn requested(words: &[OsString]) -> Self {
+        Self::split(words).map_or(Self::Text, |(output, _)| output)
+    }
+}
+
+/// Rewrites etcdctl's `-wjson`, which in the server's syntax would be the name of a flag.
+pub(crate) fn with_format_separated(words: &[OsString]) -> Vec<OsString> {
+    let separated =
+        |word: &OsString| if word == "-wjson" { "-w=json".into() } else { word.clone() };
+    words.iter().map(separated).collect()
 }
 
 /// A command's output. Commands fill in both the text and the JSON form.

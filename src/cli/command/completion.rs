@@ -93,8 +93,7 @@ fn nodes(tool: &Tool) -> Vec<Node> {
 
 /// The visible direct subcommands, in alphabetical order.
 fn words_after(command: &Command) -> Vec<&'static Command> {
-    let mut next = command.subcommands();
-    next.retain(|command| !command.hidden);
+    let mut next = command.visible_subcommands();
     next.sort_by_key(|command| command.path);
     next
 }
@@ -115,6 +114,11 @@ fn value_flags(tool: &Tool) -> Vec<String> {
     all.sort();
     all.dedup();
     all
+}
+
+/// The values of `--write-out`.
+fn formats(tool: &Tool) -> &'static str {
+    if tool.name == "etcd" { "json text" } else { "fields json protobuf simple table" }
 }
 
 fn names(commands: &[&'static Command]) -> String {
@@ -169,7 +173,7 @@ _{program}() {{
   [[ $cur == = ]] && cur='' && prev==
   [[ $prev == = ]] && prev=${{COMP_WORDS[COMP_CWORD-2]}}
   case $prev in
-    -w|--write-out) COMPREPLY=($(compgen -W 'fields json protobuf simple table' -- \"$cur\")); return ;;
+    -w|--write-out) COMPREPLY=($(compgen -W '{formats}' -- \"$cur\")); return ;;
     --cacert|--cert|--key|--dest-cacert|--dest-cert|--dest-key|--*-file|--*-dir) COMPREPLY=($(compgen -f -- \"$cur\")); return ;;
     {value_flags}) return ;;
   esac
@@ -188,6 +192,7 @@ _{program}() {{
 complete -F _{program} {program}
 ",
         program = tool.name,
+        formats = formats(tool),
         follow = follow(tool),
         value_flags = value_flags(tool).join("|"),
         next = cases(tool, |node| format!("next='{}'", names(&node.next))),
@@ -225,7 +230,7 @@ _{program}() {{
   done
   if [[ -n $skip ]]; then
     case $words[CURRENT-1] in
-      -w|--write-out) compadd fields json protobuf simple table ;;
+      -w|--write-out) compadd {formats} ;;
       *) _files ;;
     esac
     return
@@ -249,6 +254,7 @@ else
 fi
 ",
         program = tool.name,
+        formats = formats(tool),
         follow = follow(tool).replace("path", "typed"),
     )
     .replace("local path=''", "local typed=''")

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use super::failure::{ExitKind, Failure};
 use super::find::{Found, find, unknown};
 use super::output::show_help;
-use super::{Command, Run, Tool};
+use super::{Command, Run, Tool, other_programs};
 use etcd_base::args::{self, HELP, Parsed};
 use etcd_base::telemetry::logging::{Severity, journal_stream};
 use etcd_base::types::url::mask_logins;
@@ -24,7 +24,10 @@ pub fn resolve(
         Found::Unknown(word) => {
             let text = unknown(tool, &word);
             eprintln!("Error: {text}\nRun '{} --help' for usage.", tool.name);
-            (tool.hint)(&word).iter().for_each(|hint| eprintln!("{hint}"));
+            let hint = (tool.hint)(&word).map(str::to_owned);
+            if let Some(hint) = hint.or_else(|| other_programs::hint(tool.name, &word)) {
+                eprintln!("{hint}");
+            }
             return Err(Failure::new(ExitKind::Error, text));
         }
     };

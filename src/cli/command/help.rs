@@ -29,7 +29,7 @@ pub fn usage(command: &Command) -> String {
         sections.push(format!("Examples:\n{}", lines.collect::<String>()));
     }
     if is_group {
-        let visible = command.subcommands().into_iter().filter(|sub| !sub.hidden);
+        let visible = command.visible_subcommands().into_iter();
         let rows = visible.map(|sub| (format!("{:MIN_NAME_WIDTH$}", sub.name()), sub.about.into()));
         sections.push(format!("Available Commands:\n{}", columns("  ", Padding::Spaces(1), rows)));
     }

@@ -6,6 +6,7 @@ pub mod failure;
 pub mod find;
 pub mod help;
 pub mod ignored_flags;
+pub mod other_programs;
 pub mod output;
 pub mod runtime;
 pub mod variables;
@@ -162,6 +163,10 @@ impl Command {
         let group = |path: &'static str| path.rsplit_once(' ').map_or("", |(group, _)| group);
         let below = |other: &&Self| !other.path.is_empty() && group(other.path) == self.path;
         self.tool.commands.iter().copied().filter(below).collect()
+    }
+
+    pub fn visible_subcommands(&self) -> Vec<&'static Self> {
+        self.subcommands().into_iter().filter(|command| !command.hidden).collect()
     }
 
     /// All visible runnable commands below this one, at any depth, in alphabetical order.

@@ -30,7 +30,8 @@ const OWN: [&str; 20] = [
 
 /// The flags that choose what is restored, or consent to a loss. A variable outlives the command
 /// that it was meant for, so theirs are refused.
-const COMMAND_LINE_ONLY: [&str; 12] = [
+const COMMAND_LINE_ONLY: [&str; 13] = [
+    "accept-loss",
     "all-keys",
     "cluster-id",
     "drop-v2",

@@ -18,13 +18,10 @@ pub(crate) mod voters;
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use crate::cert::commands::init;
 use crate::cert::context::{self, Context};
-use crate::cert::execute;
 use crate::cert::report::CommandError;
-use crate::command::dispatch::finish;
 use etcd_base::files::{Access, Replacement, parent, replace};
 use etcd_cluster::startup::stored_identity;
 use etcd_config::stack::Layer;
@@ -32,17 +29,6 @@ use etcd_config::{Config, Launch, Loaded};
 use etcd_installation::{Advice, Certificates, Change, Installation, Syntax};
 use etcd_pki::certs::{Action, Layout, Side, Step, read};
 use settings::{DATA_DIR, NEAR_QUOTA, STANDBY, Settings};
-
-/// Runs `etcd rejoin`, which shares the flags and most steps of `etcd cert join`.
-pub fn rejoin(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> ExitCode {
-    finish(execute("etcd rejoin", &rejoin::COMMAND, args, env))
-}
-
-/// Runs `etcd recover`.
-#[cfg(feature = "tools")]
-pub fn recover(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> ExitCode {
-    finish(execute("etcd recover", &recovery::COMMAND, args, env))
-}
 
 pub(crate) struct Machine {
     pub(crate) layout: Layout,

@@ -11,13 +11,17 @@ mod source;
 
 use std::ffi::OsString;
 
+use serde_json::json;
+
 use self::report::Report;
 use self::running::Access;
 use self::source::Source;
+use crate::cert::command::{OUTPUT, WRITE_OUT};
+use crate::cert::report::Output;
 use etcd_base::args::flags;
 use etcd_config::{Exit, Launch, misspelt_protections};
 
-flags! { pub(super) FLAGS;
+flags! { pub(super) FLAGS + [WRITE_OUT, OUTPUT];
     PID: String = "pid", "take the settings of this running process";
 }
 
@@ -38,25 +42,38 @@ are those of etcd.service or, if there is none or it runs a script, of the one p
 A running member is reached with ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_CACERT, ETCDCTL_USER and
 ETCDCTL_PASSWORD, if they are set.
 
+With -w json, --write-out json or --output json, the report is a JSON object.
+
 The exit code is 0 if nothing that was checked would be refused, 2 for a usage error, and otherwise 1.
 ";
 
 /// Runs the command. `args` are the arguments after `etcd preflight`.
 pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -> Exit {
-    let failure = |code, stderr| Exit { code, stdout: String::new(), stderr };
     if args.iter().any(|word| ["-h", "-help", "--help"].iter().any(|help| word == help)) {
         return Exit { code: 0, stdout: USAGE.into(), stderr: String::new() };
     }
-    let current = Launch::new(args, env);
-    let source = match process_id(args) {
+    let (output, args) = match Output::split(args) {
+        Ok(split) => split,
+        Err(reason) => return failure(2, &reason, USAGE, Output::Text),
+    };
+    let current = Launch::new(&args, env);
+    let source = match process_id(&args) {
         Ok(Some(process)) => Source::of_process(process),
         Ok(None) => Source::find(&current),
-        Err(reason) => return failure(2, format!("{reason}\n{USAGE}")),
+        Err(reason) => return failure(2, &reason, USAGE, output),
     };
     match source.and_then(|source| check(&source, &current)) {
-        Ok(report) => report.into_exit(),
-        Err(reason) => failure(1, format!("nothing was checked: {reason}\n")),
+        Ok(report) => report.into_exit(output),
+        Err(reason) => failure(1, &format!("nothing was checked: {reason}"), "", output),
     }
+}
+
+fn failure(code: i32, reason: &str, usage: &str, output: Output) -> Exit {
+    let stdout = match output {
+        Output::Text => String::new(),
+        Output::Json => format!("{:#}\n", json!({ "error": reason })),
+    };
+    Exit { code, stdout, stderr: format!("{reason}\n{usage}") }
 }
 
 /// Why a start would refuse the settings of `launch` or the files that they name, and the

@@ -2,6 +2,9 @@
 
 use std::fmt::{Display, Write as _};
 
+use serde_json::json;
+
+use crate::cert::report::Output;
 use crate::checklist::{Checklist, Finding, Severity};
 use etcd_config::Exit;
 
@@ -34,7 +37,30 @@ impl Report {
         findings.map(|finding| finding.summary.clone()).collect()
     }
 
-    pub(super) fn into_exit(self) -> Exit {
+    pub(super) fn into_exit(self, output: Output) -> Exit {
+        let stdout = match output {
+            Output::Text => self.text(),
+            Output::Json => self.json(),
+        };
+        Exit { code: i32::from(self.is_refused()), stdout, stderr: String::new() }
+    }
+
+    fn is_refused(&self) -> bool {
+        self.0.worst() == Some(Severity::Critical)
+    }
+
+    fn json(&self) -> String {
+        let facts = self.0.passed().map(|(name, value)| json!({ "name": name, "value": value }));
+        let report = json!({
+            "facts": facts.collect::<Vec<_>>(),
+            "refused": self.refusals(),
+            "different": self.summaries(Severity::Note),
+            "not_checked": self.0.skipped().collect::<Vec<_>>(),
+        });
+        format!("{report:#}\n")
+    }
+
+    fn text(&self) -> String {
         let mut stdout = String::new();
         for (name, value) in self.0.passed() {
             let _ = writeln!(stdout, "{:10}{value}", format!("{name}:"));
@@ -48,12 +74,11 @@ impl Report {
                 let _ = writeln!(stdout, "\n{heading}:\n  - {}", lines.join("\n  - "));
             }
         }
-        let is_refused = self.0.worst() == Some(Severity::Critical);
-        stdout.push_str(if is_refused {
+        stdout.push_str(if self.is_refused() {
             "\nDo not replace the Go etcd before the refusals are resolved.\n"
         } else {
             "\nNothing that was checked would be refused.\n"
         });
-        Exit { code: i32::from(is_refused), stdout, stderr: String::new() }
+        stdout
     }
 }

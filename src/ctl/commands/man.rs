@@ -12,6 +12,7 @@ use etcd_cli::cert::GROUP as CERT;
 use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_cli::command::output::show_help;
 use etcd_cli::command::{Command, Tool};
+use etcd_cli::daemon::member_commands;
 use etcd_cli::utl::ETCDUTL;
 
 pub(crate) static COMMAND: Command = Command {
@@ -30,7 +31,7 @@ fn man(arguments: &[OsString]) -> Result<(), Failure> {
         [dir] => {
             let dir = Path::new(dir);
             let pages = [
-                ("etcd.1", plain("etcd", "distributed key-value store", &etcd_config::help())),
+                ("etcd.1", etcd_page()),
                 ("etcd-cert.1", cert_page()),
                 ("etcdctl.1", page(&ETCDCTL)),
                 ("etcdutl.1", page(&ETCDUTL)),
@@ -121,6 +122,15 @@ fn page(tool: &Tool) -> String {
     out
 }
 
+fn etcd_page() -> String {
+    let mut out = plain("etcd", "distributed key-value store", &etcd_config::help());
+    out.push_str(".SH COMMANDS\n.B etcd help\nlists these and the other commands.\n");
+    for command in member_commands() {
+        section(&mut out, command);
+    }
+    out + ".SH SEE ALSO\n.BR etcd\\-cert (1),\n.BR etcd (8),\n.BR etcdctl (1)\n"
+}
+
 fn cert_page() -> String {
     let mut out = head("etcd-cert", "certificates for etcd, its members and its clients");
     // The help indents its list of files by two spaces, and a literal block needs four.
@@ -130,7 +140,7 @@ fn cert_page() -> String {
         ".SH SYNOPSIS\n.B etcd cert\n{}\n.SH DESCRIPTION\n{}.\n.PP\n{description}\n.SH COMMANDS",
         CERT.usage, CERT.about
     );
-    for command in CERT.subcommands() {
+    for command in CERT.visible_subcommands() {
         section(&mut out, command);
     }
     out + ".SH SEE ALSO\n.BR etcd (1),\n.BR etcd (8),\n.BR etcdctl (1)\n"
@@ -228,8 +238,9 @@ mod tests {
     fn every_command_has_its_section_and_every_flag_its_entry() {
         let commands = [&ETCDCTL, &ETCDUTL].map(|tool| tool.find("").unwrap().children());
         let tools = commands.into_iter().flatten().map(|command| (command, page(command.tool)));
-        let cert = CERT.subcommands().into_iter().map(|command| (command, cert_page()));
-        for (command, page) in tools.chain(cert) {
+        let cert = CERT.visible_subcommands().into_iter().map(|command| (command, cert_page()));
+        let member = member_commands().map(|command| (command, etcd_page()));
+        for (command, page) in tools.chain(cert).chain(member) {
             assert!(page.contains(&format!(".SS {}\n", escape(command.path))), "{}", command.path);
             for flag in command.flags {
                 let entry = format!("\\-\\-{}", escape(flag.name));

@@ -273,7 +273,7 @@ fn setup_makes_the_first_cas_in_the_issuers_directory() {
     machine.etcd("cert verify --pair pki/server.crt pki/server.key").good();
     assert_refused(
         &machine.etcd("cert token create --role=member --name=m2"),
-        "cert init --address",
+        "etcd init --address",
     );
 }
 
@@ -327,7 +327,7 @@ fn setup_moves_the_cas_and_renews_only_expired_certificates_that_are_genuine() {
     assert_ne!(certs.read("client.crl"), list);
     // A server that deletes its files gets no others, once revoking is in use.
     std::fs::remove_file(certs.path("server.crt")).unwrap();
-    assert_refused(&setup(&machine), "`etcd cert init` makes it");
+    assert_refused(&setup(&machine), "`etcd init` makes it");
 }
 
 #[test]

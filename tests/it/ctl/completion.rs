@@ -77,13 +77,21 @@ fn bash_completes_the_flags_and_subcommands_of_the_daemon() {
                 "discovery",
                 "gateway",
                 "grpc-proxy",
-                "label-pods",
+                "help",
+                "init",
+                "join",
+                "leave",
                 "preflight",
                 "recover",
                 "rejoin",
                 "reload",
             ][..],
         ),
+        (&["config", ""], &["check", "set", "show", "unset"]),
+        (&["cert", "se"], &["serve"]),
+        (&["--compact-n"], &["--compact-near-quota"]),
+        (&["init", "--dry"], &["--dry-run"]),
+        (&["leave", "-w", ""], &["json", "text"]),
         (&["--data-d"], &["--data-dir"]),
         (&["--name", "ce"], &[]),
         (&["--config-file", &stem], &[script.to_str().unwrap()]),
@@ -129,4 +137,33 @@ fn manual_pages_are_written_for_every_program() {
     let nowhere = Command::new(&program).args(["man", "/nonexistent"]).output().unwrap();
     assert_eq!(nowhere.status.code(), Some(1));
     assert!(err(&nowhere).contains("/nonexistent/etcd.1"), "{}", err(&nowhere));
+}
+
+#[test]
+fn a_command_typed_at_the_wrong_program_gets_a_hint_after_the_error_of_etcd() {
+    let home = tempfile::tempdir().unwrap();
+    let run = |program: &str, words: &[&str]| {
+        Kind::Ours.command(program).current_dir(home.path()).args(words).output().unwrap()
+    };
+    let [etcd, etcdctl, etcdutl] = ["etcd", "etcdctl", "etcdutl"].map(|program| {
+        let script = home.path().join(format!("{program}.bash"));
+        fs::write(&script, run(program, &["completion", "bash"]).stdout).unwrap();
+        (program, completed(&script, &[""]))
+    });
+    for ((typed_at, own), (owner, commands), error) in [
+        (&etcd, &etcdctl, "is not a valid flag"),
+        (&etcd, &etcdutl, "is not a valid flag"),
+        (&etcdctl, &etcd, "unknown command"),
+        (&etcdutl, &etcd, "unknown command"),
+    ] {
+        for command in commands.iter().filter(|command| !own.contains(command)) {
+            let ended = run(typed_at, &[command]);
+            let right = match command.as_str() {
+                "version" => "`etcd --version`".to_owned(),
+                _ => format!("`{owner} {command}`"),
+            };
+            assert_eq!(ended.status.code(), Some(1), "{typed_at} {command}");
+            assert!(err(&ended).contains(error) && err(&ended).contains(&right), "{}", err(&ended));
+        }
+    }
 }

@@ -9,6 +9,7 @@ use std::process::{Command, Output};
 use crate::support::allowed::skip;
 use crate::support::backup_unit;
 use crate::support::cluster::address;
+use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 
 const UNITS: [&str; 12] = [
@@ -434,6 +435,10 @@ fn the_reload_command_signals_one_process_and_never_a_group() {
     let reload = |pid: &str| Kind::Ours.command("etcd").args(["reload", pid]).output().unwrap();
     assert!(reload(&server.process.pid().to_string()).status.success());
     server.process.wait_line("the reload", |line| line.contains("reload").then_some(()));
+    let mut other = Process::start(Command::new("sleep").arg("600"));
+    let refused = reload(&other.pid().to_string());
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("not etcd") && !other.has_ended());
     for not_a_process in ["0", "", "etcd"] {
         assert_eq!(reload(not_a_process).status.code(), Some(2), "{not_a_process:?}");
     }

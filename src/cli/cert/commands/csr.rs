@@ -25,7 +25,7 @@ pub(crate) static CSR: Command = Command {
         "\
 Use this to keep a private key on the machine that uses it. The CSR is signed on the machine with the
 CA (`etcd cert sign`); only public files travel between the machines. An existing key is used again.
-The CSR of a server or peer has this machine's names as SANs, found as `etcd cert init` finds them.",
+The CSR of a server or peer has this machine's names as SANs, found as `etcd init` finds them.",
     example: "cert csr peer db2 --san 10.0.0.6",
     flags: CSR_FLAGS,
     run: Some(|_, parsed, env| perform(request, parsed, env)),

@@ -37,6 +37,7 @@ One directory (--pki-dir, else ETCD_PKI_DIR, else /etc/etcd/pki) holds everythin
 
 The package keeps ca/ in /etc/etcd/pki-issuer instead, where only root and the issuer can read it.
 
+`etcd cert init`, `join` and `leave` are other names for `etcd init`, `etcd join` and `etcd leave`.
 No command replaces a file unless its help says so, and every command may be run again.
 `etcd cert COMMAND --help` explains a command. Exit codes: 0 success, 1 failed or needs attention,
 2 expired (status), or a wrong command line.",
@@ -44,7 +45,7 @@ No command replaces a file unless its help says so, and every command may be run
         &ETCD,
         "cert",
         "COMMAND [flags]",
-        "Issues, checks, renews and revokes certificates for etcd, its members and its clients",
+        "Issues, checks, renews and revokes certificates",
     )
 };
 
@@ -56,7 +57,7 @@ pub(super) fn find(name: &str) -> Option<&'static Command> {
 pub(super) fn overview() -> String {
     let Command { about, usage, description, .. } = GROUP;
     let mut out = format!("{about}.\n\nUsage:\n\n  etcd cert {usage}\n\nCommands:\n\n");
-    for command in GROUP.subcommands() {
+    for command in GROUP.visible_subcommands() {
         // Writing to a string cannot fail.
         let _ = writeln!(out, "  {:13} {}.", command.name(), command.about);
     }

@@ -13,6 +13,7 @@ use etcd_base::types::origin::Origin;
 use etcd_cluster::renewal::TrustUpdater;
 use etcd_cluster::startup::awaited_recovery_file;
 use etcd_config::MemberFile;
+use etcd_installation::Advice;
 use etcd_pki::certs::{
     CertError, CertificateInfo, Key, Layout, New, Pki, Purpose, RevocationList, Side, Step,
     certificates_in, read, rename, set_cas_aside, write_all,
@@ -37,7 +38,7 @@ Use this when every machine with the CA keys is lost. It makes new issuing CAs b
 starts the packaged issuer. The old CAs stay trusted, so clients keep their certificates and ca.crt, and the
 other members find the new issuer by themselves. The root's key is only read.
 
-On a machine that is not a member, pass --trust, and then run `etcd cert init` and `etcd recover`. The
+On a machine that is not a member, pass --trust, and then run `etcd init` and `etcd recover`. The
 records of the old CAs are lost: until a certificate has been renewed, it is
 revoked by its file and not by its name.",
     example: "cert recover /mnt/safe/root.key",
@@ -72,7 +73,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         if let Some((url, _)) = poll.reached().first() {
             return Err(CommandError::Failed(format!(
                 "the issuer at {url} runs, so nothing needs recovering; for this machine to issue too, run \
-                 `etcd cert token create --role member --name NAME --can-issue` there, and `etcd cert join TOKEN` here"
+                 `etcd cert token create --role member --name NAME --can-issue` there, and `etcd join TOKEN` here"
             )));
         }
     }
@@ -106,16 +107,17 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         warn_of_gaps(&layout, &lists, &mut report);
         let dir = dir_flag(&layout);
         next.push(format!(
-            "make this machine's certificates: etcd cert init --name NAME --address ADDRESS{dir}"
+            "make this machine's certificates: etcd init --name NAME --address ADDRESS{dir}"
         ));
         next.push(format!("restore the data and start: etcd recover BACKUP{dir}"));
     } else if machine.is_managed() && systemctl::is_active() {
         systemctl::restart_issuer()?;
         report.say("\netcd-issuer.service runs.");
     } else if machine.is_service {
-        next.push("start the member and its issuer: systemctl restart etcd".to_owned());
+        let restart = Advice::Restart.instruction(&machine.installation);
+        next.push(format!("to start the member and its issuer, {restart}"));
     } else {
-        next.push(format!("start the issuer: etcd cert serve{}", dir_flag(&layout)));
+        next.push(Advice::StartIssuer.instruction(&machine.installation));
     }
     next.push("let another member issue too: etcd cert token create --role member --name NAME --can-issue".to_owned());
     next.push(
@@ -174,10 +176,15 @@ fn set_own_cas_aside(layout: &Layout, context: &Context) -> Result<Option<Step>,
                 .to_owned(),
         ));
     }
-    let config = Machine::find(layout.clone(), None, context)?.config()?;
+    let machine = Machine::find(layout.clone(), None, context)?;
+    let config = machine.config()?;
     if let Err(StorageError::Locked { .. }) = StoppedMember::open(&config.member.data_dir, None) {
-        return Err(CommandError::Failed("this machine's member runs with the CAs that --force sets aside; if no client depends on them, \
-             stop it (systemctl stop etcd), and repeat the command".to_owned()));
+        let stop = Advice::Stop.command(&machine.installation).map(|it| format!(" ({it})"));
+        return Err(CommandError::Failed(format!(
+            "this machine's member runs with the CAs that --force sets aside; if no client depends \
+             on them, stop it{}, and repeat the command",
+            stop.unwrap_or_default()
+        )));
     }
     let step = set_cas_aside(layout, context.now)?;
     let pairs = [layout.pair(Purpose::Server, ""), layout.pair(Purpose::Peer, ""), layout.admin()];

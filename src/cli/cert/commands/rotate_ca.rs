@@ -227,7 +227,7 @@ impl Rotation {
         for url in if was_replaced { OtherIssuers::read(&self.layout)? } else { Vec::new() } {
             next.push(format!(
                 "the issuer at {url} has only the old keys; if that machine is still trusted: `etcd cert token \
-                 create --role member --name NAME --can-issue` here, and `etcd cert join TOKEN` there"
+                 create --role member --name NAME --can-issue` here, and `etcd join TOKEN` there"
             ));
         }
         report.next(&next);

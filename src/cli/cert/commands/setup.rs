@@ -16,6 +16,7 @@ etcd-pki.service runs this as root before each start of etcd.service, whose sett
 moves the CA keys from DIR/ca to DIR-issuer/ca, where the server cannot read them; makes the CAs and
 certificates at the first start; renews expired certificates if the CA keys are here; and tells the
 issuer the member's addresses. Without the directory DIR-issuer it does nothing.",
+    hidden: true,
     example: "cert setup",
     run: Some(|_, parsed, env| perform(run, parsed, env)),
     ..command(
@@ -30,9 +31,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         return Err(CommandError::Usage(format!("unexpected argument {word:?}")));
     }
     let missing = || {
-        CommandError::Failed(
-            "etcd.service is not installed; without it use `etcd cert init`".to_owned(),
-        )
+        CommandError::Failed("etcd.service is not installed; without it use `etcd init`".to_owned())
     };
     let service = machine::service(context)?.ok_or_else(missing)?;
     let of_service = Context { now: context.now, env: service.launch.variables.clone() };

@@ -13,6 +13,7 @@ use crate::command::Command;
 use etcd_base::args::flags;
 use etcd_base::types::hex::hex;
 use etcd_cluster::renewal::TrustUpdater;
+use etcd_installation::Advice;
 use etcd_net::transport::{ChainError, TlsError, verify_chain};
 use etcd_pki::certs::{CertError, CertificateInfo, Files, Layout, Pki, RevocationList, Side, read};
 use etcd_pki::issuer::{IssuerAddress, IssuerError};
@@ -91,15 +92,14 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     Ok(report)
 }
 
-/// Adds the state of each issuer. One that is down needs attention, except where it is started by
-/// hand and the CA keys are here, since `etcd cert renew` then works without it.
+/// Adds the state of each issuer. One that is down needs attention, unless it is optional.
 fn check_issuers(
     layout: &Layout,
     context: &Context,
     report: &mut Report,
 ) -> Result<(), CommandError> {
     let Some(known) = IssuerAddress::read(&layout.issuer())? else { return Ok(()) };
-    let is_optional = layout.has_ca() && !layout.is_separated() && known.issuers.len() == 1;
+    let is_optional = known.is_optional(layout);
     let poll = context::block_on(TrustUpdater::anonymous(layout).poll(&known, known.generation))??;
     let mut entries = Vec::new();
     for (url, response) in &poll.responses {
@@ -109,7 +109,9 @@ fn check_issuers(
             Some(_) if is_optional => report
                 .note(format!("issuer {url} does not run; `etcd cert renew` works without it")),
             Some(error) => {
-                report.warn(format!("issuer {url} is not reachable ({error}); there, see `systemctl status etcd-issuer`"));
+                let there = context::installation(layout, context).for_other_machines();
+                let start = Advice::StartIssuer.instruction(&there);
+                report.warn(format!("issuer {url} is not reachable ({error}); there, {start}"));
                 report.code = report.code.max(WARN);
             }
         }
@@ -305,7 +307,7 @@ fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, CommandE
     if rows.is_empty() {
         let dir = layout.dir().display();
         return Err(CommandError::Failed(format!(
-            "there are no certificates in {dir}; `etcd cert init` makes them, --pki-dir names \
+            "there are no certificates in {dir}; `etcd init` makes them, --pki-dir names \
              another directory"
         )));
     }

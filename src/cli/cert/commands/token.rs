@@ -14,8 +14,9 @@ use etcd_base::types::go_formats;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 use etcd_base::types::shell::shell_word;
+use etcd_installation::{Advice, Installation};
 use etcd_net::transport::{TlsError, random};
-use etcd_pki::certs::{Layout, Pki, Side, check_name, full_name, host_name};
+use etcd_pki::certs::{Pki, Side, check_name, full_name, host_name};
 use etcd_pki::issuer::{Addresses, PORT, Record, Role, Token, Tokens};
 
 flags! { FLAGS;
@@ -126,11 +127,11 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     tokens.sweep(&pki, context.now)?;
     tokens.write(&pki, &record)?;
     let token = Token { issuers, root, id, secret, role, name, can_issue, standby };
-    Ok(describe(&token, &record, pki.layout(), packaged.is_some()))
+    Ok(describe(&token, &record, &context::installation(pki.layout(), context)))
 }
 
 /// The report of a new token, with what to do next.
-fn describe(token: &Token, record: &Record, layout: &Layout, is_packaged: bool) -> Report {
+fn describe(token: &Token, record: &Record, installation: &Installation) -> Report {
     let Token { issuers, id, role, can_issue, .. } = token;
     let text = token.to_text();
     let role = *role;
@@ -156,13 +157,12 @@ fn describe(token: &Token, record: &Record, layout: &Layout, is_packaged: bool) 
         record.name,
         timestamp(expires.cast_signed())
     ));
-    let now = if is_packaged && role == Role::Member { " --now" } else { "" };
-    let by_hand = format!("etcd cert serve{}", dir_flag(layout));
-    let issuer = if is_packaged { "systemctl status etcd-issuer" } else { &by_hand };
+    let now = if installation.is_packaged() && role == Role::Member { " --now" } else { "" };
+    let start = Advice::StartIssuer.instruction(installation);
     report.note_next(&[
-        format!("on the new machine:  etcd cert join {text}{now}"),
+        format!("on the new machine:  etcd join {text}{now}"),
         format!(
-            "the issuer must run, and be reachable from that machine at {}:  {issuer}",
+            "the issuer must be reachable from that machine at {}; if it does not run, {start}",
             urls.join(", ")
         ),
     ]);
@@ -175,7 +175,7 @@ fn own_url(packaged: Option<&Addresses>, role: Role) -> Result<String, CommandEr
         Some(Some(url)) => Ok(url.clone()),
         Some(None) if role == Role::Member => Err(CommandError::Failed(
             "this member runs on localhost, where no other machine can reach it; give it an address, \
-             which keeps its data: etcd cert init --address ADDRESS --now"
+             which keeps its data: etcd init --address ADDRESS --now"
                 .to_owned(),
         )),
         Some(None) => Ok(format!("https://127.0.0.1:{PORT}")),

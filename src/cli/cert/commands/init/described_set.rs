@@ -1,4 +1,4 @@
-//! `etcd cert init --set FILE`: a set of certificates for development, described in YAML.
+//! `etcd init --set FILE`: a set of certificates for development, described in YAML.
 
 use std::time::Duration;
 

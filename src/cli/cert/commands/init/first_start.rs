@@ -1,4 +1,4 @@
-//! `etcd cert init --if-needed`, which the systemd unit runs before each start. It creates the
+//! `etcd init --if-needed`, which the systemd unit runs before each start. It creates the
 //! missing files that the server's settings name, and marks a new cluster as such.
 
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use etcd_config::{ClusterState, Tls};
 use etcd_pki::certs::{Layout, Lifetimes, Pki};
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let mut flags: Vec<_> = args.rest.iter().map(Into::into).collect();
+    let mut flags: Vec<_> = super::server_flags(args, None).into_iter().map(Into::into).collect();
     let dir = args.get(&PKI_DIR).filter(|_| args.is_given(&PKI_DIR));
     flags.extend(dir.map(|dir| format!("--pki-dir={dir}").into()));
     let loaded = config::load(&flags, context.env.iter().cloned()).map_err(CommandError::Ended)?;
@@ -46,8 +46,8 @@ pub(crate) fn prepare(
         return Err(CommandError::Failed(format!(
             "this member's cluster has other members, and {dir_name} has no certificates of \
              their CA: issue them on the machine with the CA keys (`etcd cert issue`, then copy \
-             nodes/NAME here), or run `etcd cert join TOKEN`; if there is no CA yet, `etcd cert \
-             init` makes one"
+             nodes/NAME here), or run `etcd join TOKEN`; if there is no CA yet, \
+             `etcd init` makes one"
         )));
     }
     let may_write_cas = rustix::process::geteuid().is_root()
@@ -68,7 +68,7 @@ pub(crate) fn prepare(
     if pki.layout().is_separated() && pki.has_revocations()? {
         let file = missing.first().map(|path| path.display().to_string()).unwrap_or_default();
         let hint = "certificates have been revoked, so it is not made automatically; \
-             `etcd cert init` makes it";
+             `etcd init` makes it";
         return Err(CommandError::Failed(format!("{file} is missing; {hint}")));
     }
     let steps = super::make(&pki, config, args, Lifetimes::default(), false, report)?;

@@ -1,27 +1,24 @@
-//! `etcd cert init`: creates the CAs and all certificates that one node needs.
+//! `etcd init`: creates the CAs and all certificates that one node needs.
 
 pub(crate) mod described_set;
 pub(crate) mod first_start;
+mod plan;
+mod summary;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
-use crate::cert::command::{ADDRESS, Args, FORCE, KEY_TYPE, NOW, SAN, TTL, command, perform};
+use crate::cert::command::{ADDRESS, Args, FORCE, KEY_TYPE, NOW, SAN, TTL, command, perform_as};
 use crate::cert::commands::init::described_set::Set;
-use crate::cert::context::{self, Context, dir_flag, root_key_advice};
+use crate::cert::context::{self, Context, dir_flag};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
+use crate::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use crate::machine::Machine;
-use crate::machine::settings::{
-    DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, Settings, initial_cluster, secure,
-};
+use crate::machine::settings::{self, DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, Settings};
 use crate::machine::{new_cluster, systemctl};
 use etcd_base::args::{Flag, flags};
-use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
-use etcd_cluster::startup::awaited_recovery_file;
 use etcd_config::{self as config, Config};
 use etcd_pki::certs::{
     ADMIN, Action, Layout, Leaf, Lifetimes, Pki, Purpose, Side, Step, full_name, host_name, no_ca,
@@ -29,7 +26,7 @@ use etcd_pki::certs::{
 };
 use etcd_pki::issuer::{IssuerAddress, PORT};
 
-flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE];
+flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE, DRY_RUN, YES, ACCEPT_LOSS];
     CA_TTL: String = "ca-ttl", "Validity of the CAs.", placeholder("10y");
     SET: String = "set",
         "Also make what this file describes: more members, clients, and clients of another\n    \
@@ -39,9 +36,12 @@ flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE];
         "Owner of the keys, which should be the user that the server runs as. Default: the owner\n    \
              of the directory.",
         placeholder("USER");
+    CONFIG_FILE: String = "config-file",
+        "The member's configuration file. It is written if it is new or from an earlier run, and otherwise\n    \
+             only read. With --address or --now the default is etcd.conf.yml beside the directory.",
+        placeholder("FILE");
     CONFIG_OUT: String = "config-out",
-        "Also write the configuration the server needs to start. With --address or --now it is\n    \
-             etcd.conf.yml beside the directory.", placeholder("FILE");
+        "Write the configuration to this file instead.", placeholder("FILE");
     IF_NEEDED: bool = "if-needed",
         "Do nothing unless files are missing from the server's own --pki-dir. A service uses this\n    \
              to make them at its first start.";
@@ -64,17 +64,18 @@ new cluster gets --compact-near-quota.
 
 Existing files are kept, so the command may be run again: it completes what is missing, or says that
 nothing is. --force replaces everything, including the CAs; certificates issued before are then no
-longer trusted.",
-    example: "cert init --name db1 --address 10.0.0.5 --now
-cert init --listen-client-urls https://0.0.0.0:2379 \\
+longer trusted. If a member has run with them, that loss must be accepted.",
+    example: "init --name db1 --address 10.0.0.5 --now
+init --pki-dir pki --config-file etcd.conf.yml
+init --listen-client-urls https://0.0.0.0:2379 \\
   --advertise-client-urls https://10.0.0.5:2379 --san db1.example.org",
     flags: FLAGS,
     takes_server_flags: true,
-    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    run: Some(|_, parsed, env| perform_as("etcd init", run, parsed, env)),
     ..command(
         "cert init",
         "[flags]",
-        "Makes a certificate authority and the certificates of this machine",
+        "Sets up a first member: its CA, certificates and configuration",
     )
 };
 
@@ -83,17 +84,24 @@ const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&IF_NEEDED) {
+        if args.on(&DRY_RUN) {
+            let text = "--dry-run cannot be combined with --if-needed; leave the latter out";
+            return Err(CommandError::Usage(text.to_owned()));
+        }
         let unused = [*ADDRESS, *CA_TTL, *CONFIG_OUT, *KEY_TYPE, *NOW, *SET, *TTL];
         args.warn_of(&unused, "with --if-needed");
         return first_start::run(args, context);
     }
     let set = Set::of(args)?;
     let layout = context::layout(args)?;
-    if args.on(&FORCE) && !layout.is_separated() {
+    let with_suffix = |layout: Layout| if set.insecure { layout.insecure() } else { layout };
+    let mut plan = plan::of_certificates(&with_suffix(layout.clone()), args);
+    let is_dry_run = args.guard(&plan)?.is_some();
+    if args.on(&FORCE) && !layout.is_separated() && !is_dry_run {
         separate_cas(layout.dir())?;
     }
     let layout = if args.on(&FORCE) || !layout.has_ca() { layout.for_new_cas() } else { layout };
-    let layout = if set.insecure { layout.insecure() } else { layout };
+    let layout = with_suffix(layout);
     let force = args.on(&FORCE);
     check_has_keys(&layout, force)?;
     let configured = Configured::of(&layout, args, context)?;
@@ -111,7 +119,14 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         leaf: life(&TTL, set.leaf_ttl, usual.leaf)?,
     };
     let key_type = args.key_type()?;
-    let mut pki = Pki::create(layout, context::owner(args.get(&OWNER))?, context.now)?;
+    let owner = context::owner(args.get(&OWNER))?;
+    if is_dry_run {
+        if let Some(configured) = &configured {
+            plan::add_settings(&mut plan, configured, &config, args)?;
+        }
+        return Ok(args.guard(&plan)?.unwrap_or_default());
+    }
+    let mut pki = Pki::create(layout, owner, context.now)?;
     pki.set_key_type(key_type);
     let mut report = Report::default();
     let mut steps = make(&pki, &config, args, lives, configured.is_some(), &mut report)?;
@@ -132,7 +147,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         steps.extend(machine.write(settings, "init", force)?);
         report.set("config", machine.file.display().to_string().into());
     }
-    report_files(&layout, &steps, &mut report)?;
+    summary::report_files(&layout, &steps, &mut report)?;
     let machine = configured.map(|configured| configured.machine);
     if args.on(&NOW) {
         // An earlier run may have written settings that the running member does not have.
@@ -145,8 +160,29 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         systemctl::start()?;
         report.say(systemctl::await_voter(START_TIMEOUT)?);
     }
-    report_next(&layout, &config, machine.as_ref(), args, is_roots, &mut report);
+    let installation = context::installation(&layout, context);
+    summary::report_next(
+        &layout,
+        &config,
+        machine.as_ref(),
+        &installation,
+        args,
+        is_roots,
+        &mut report,
+    );
     Ok(report)
+}
+
+/// A `--config-file` that the operator has written is only read.
+fn file_to_write(args: &Args) -> Option<&str> {
+    let is_new_or_ours = |file: &&str| settings::check(file.as_ref(), false).is_ok();
+    args.get(&CONFIG_OUT).or(args.get(&CONFIG_FILE).filter(is_new_or_ours))
+}
+
+/// The server's flags, including `--config-file` unless that is the file to be `written`.
+fn server_flags(args: &Args, written: Option<&str>) -> Vec<String> {
+    let file = args.get(&CONFIG_FILE).filter(|file| Some(*file) != written);
+    file.map(|file| format!("--config-file={file}")).into_iter().chain(args.rest.clone()).collect()
 }
 
 /// Ties this machine's certificates to the member's name, if it has been given one.
@@ -172,14 +208,18 @@ struct Configured {
 impl Configured {
     /// `None` if only certificates are wanted.
     fn of(layout: &Layout, args: &Args, context: &Context) -> Result<Option<Self>, CommandError> {
-        let given = args.get(&CONFIG_OUT);
+        let given = file_to_write(args);
         let address = context::address(args)?;
         if given.is_none() && address.is_none() && !args.on(&NOW) {
             return Ok(None);
         }
-        let machine = Machine::to_configure(layout.clone(), given, args.on(&FORCE), context)?;
+        let machine = if args.on(&FORCE) && args.on(&DRY_RUN) {
+            Machine::find(layout.clone(), given, context)?
+        } else {
+            Machine::to_configure(layout.clone(), given, args.on(&FORCE), context)?
+        };
         machine.check_now(args.on(&NOW))?;
-        let config = machine.config_with(args.rest.iter().cloned())?;
+        let config = machine.config_with(server_flags(args, given))?;
         let names = |flag: &str| {
             args.rest
                 .iter()
@@ -270,7 +310,7 @@ fn short(name: &str) -> &str {
 
 /// Loads the configuration that the server would have with these certificate files.
 fn configuration(layout: &Layout, args: &Args, context: &Context) -> Result<Config, CommandError> {
-    let flags = flags(layout).into_iter().chain(args.rest.iter().cloned());
+    let flags = flags(layout).into_iter().chain(server_flags(args, None));
     let flags: Vec<_> = flags.map(Into::into).collect();
     let loaded = config::load(&flags, context.env.iter().cloned()).map_err(CommandError::Ended)?;
     Ok(loaded.config)
@@ -334,64 +374,6 @@ fn check_kept(
     Ok(())
 }
 
-fn report_files(layout: &Layout, steps: &[Step], report: &mut Report) -> Result<(), CommandError> {
-    report.steps(steps);
-    if steps.iter().all(|step| step.action == Action::Kept) {
-        report.say("\nEverything is there already; nothing was changed.");
-    }
-    report.say("");
-    for (word, purpose) in [("server", Purpose::Server), ("peer", Purpose::Peer)] {
-        let info = context::certificates(&layout.pair(purpose, "").certificate)?;
-        let hosts = info.first().map(|info| info.hosts.join(", ")).unwrap_or_default();
-        report.say(format!("{word}.crt is valid for {hosts}"));
-    }
-    Ok(())
-}
-
-fn report_next(
-    layout: &Layout,
-    config: &Config,
-    machine: Option<&Machine>,
-    args: &Args,
-    is_roots: bool,
-    report: &mut Report,
-) {
-    let all: Vec<String> = flags(layout).into_iter().chain(url_flags(config)).collect();
-    let url = config.member.advertise_client_urls.first().map(|url| secure(url).to_string());
-    let ctl = context::etcdctl(&url.unwrap_or_default(), &layout.root(), &layout.admin())
-        + " put foo bar";
-    let quote = |flag: &String| flag.split('=').map(shell_word).collect::<Vec<_>>().join("=");
-    let words: Vec<String> = all.iter().map(quote).collect();
-    let start =
-        machine.map_or_else(|| format!("etcd {}", words.join(" \\\n  ")), Machine::how_to_start);
-    let first = if awaited_recovery_file(&layout.member_file()).exists() {
-        format!("restore the data:\netcd recover BACKUP{}", dir_flag(layout))
-    } else {
-        format!("start the server:\n{start}")
-    };
-    let mut next = Vec::from_iter((!args.on(&NOW)).then_some(first));
-    if machine.is_some_and(|machine| machine.is_service) {
-        next.push(
-            "add a member:\netcd cert token create --role member --name NAME --can-issue"
-                .to_owned(),
-        );
-    } else {
-        next.push(format!("use it:\n{ctl}"));
-    }
-    next.extend(root_key_advice(layout));
-    if is_roots {
-        next.push(
-            "keys belong to root; a server that runs as another user cannot read them: give \
-             them to it with --owner USER, or make that user the owner of the directory"
-                .to_owned(),
-        );
-    }
-    report.next(&next);
-    report.set("flags", all.clone().into());
-    report.set("environment", environment(&all));
-    report.set("etcdctl", ctl.into());
-}
-
 /// The server's TLS flags (`--cert-file` and so on) for the files that `etcd cert` created.
 pub(crate) fn flags(layout: &Layout) -> Vec<String> {
     let mut flags = Vec::new();
@@ -407,36 +389,4 @@ pub(crate) fn flags(layout: &Layout) -> Vec<String> {
         flags.push(format!("--{crl}={}", layout.revocations(side).display()));
     }
     flags
-}
-
-/// The server's URL flags, with every scheme changed to TLS.
-fn url_flags(config: &Config) -> Vec<String> {
-    let member = &config.member;
-    let lists = [
-        ("listen-client-urls", &member.listen_client_urls),
-        ("advertise-client-urls", &member.advertise_client_urls),
-        ("listen-peer-urls", &member.listen_peer_urls),
-        ("initial-advertise-peer-urls", &member.initial_advertise_peer_urls),
-    ];
-    let text = |urls: &[Url]| {
-        let urls: Vec<String> = urls.iter().map(|url| secure(url).to_string()).collect();
-        urls.join(",")
-    };
-    let mut flags: Vec<String> =
-        lists.iter().map(|(name, urls)| format!("--{name}={}", text(urls))).collect();
-    flags.push(format!("--initial-cluster={}", initial_cluster(config)));
-    if member.name != "default" {
-        flags.insert(0, format!("--name={}", member.name));
-    }
-    flags
-}
-
-fn environment(flags: &[String]) -> Value {
-    let mut lines = serde_json::Map::new();
-    for flag in flags {
-        let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));
-        let name = name.trim_start_matches('-').replace('-', "_").to_uppercase();
-        lines.insert(format!("ETCD_{name}"), json!(value));
-    }
-    Value::Object(lines)
 }

@@ -1,0 +1,73 @@
+//! What `etcd init` is about to change, for the guard and for `--dry-run`.
+
+use std::path::Path;
+
+use super::{Configured, OWNER, SET, wanted};
+use crate::cert::command::{Args, FORCE, NOW, SAN};
+use crate::cert::context::{self, dir_flag};
+use crate::cert::report::CommandError;
+use crate::guard::{Harm, Plan};
+use etcd_config::{Config, MemberFile};
+use etcd_pki::certs::{ADMIN, Layout, Purpose, Side, certificates_in, read};
+
+/// The files that are made or replaced, and what that costs. The settings play no part in it.
+pub(super) fn of_certificates(layout: &Layout, args: &Args) -> Plan {
+    let mut plan = Plan::default();
+    let force = args.on(&FORCE);
+    let cas = Side::ALL.into_iter().flat_map(|side| [layout.ca(side), layout.revocations(side)]);
+    let leaves = [Purpose::Server, Purpose::Peer, Purpose::Client]
+        .map(|purpose| layout.pair(purpose, ADMIN).certificate);
+    let files = [layout.root()].into_iter().chain(cas).chain(leaves).chain([layout.issuer()]);
+    plan.changes.extend(files.filter(|path| force || !path.exists()).map(|path| write(&path)));
+    if let Some(file) = args.get(&SET) {
+        plan.change(format!("complete the certificates that {file} describes"));
+    }
+    if let Some(owner) = args.get(&OWNER) {
+        plan.change(format!("give {} to {owner}", layout.dir().display()));
+    }
+    let member = MemberFile::read(&layout.member_file());
+    if !force || !layout.root().exists() || matches!(member, Ok(None)) {
+        return plan;
+    }
+    let access = format!(
+        "a member has run with these CAs, and would refuse all its clients. To replace the CAs \
+         while it serves, run `etcd cert rotate-ca start{}` on a machine with the CA keys",
+        dir_flag(layout)
+    );
+    plan.harm(Harm::Access, access);
+    if !matches!(member, Ok(Some(file)) if file.others().next().is_none()) {
+        plan.harm(Harm::Quorum, "the other members would refuse this one, and lose its vote");
+    }
+    plan
+}
+
+/// Adds what a run that writes the member's configuration changes besides.
+pub(super) fn add_settings(
+    plan: &mut Plan,
+    Configured { machine, settings }: &Configured,
+    config: &Config,
+    args: &Args,
+) -> Result<(), CommandError> {
+    let force = args.on(&FORCE);
+    for (purpose, mut hosts) in wanted(config, &context::sans(args, &SAN)?) {
+        let path = machine.layout.pair(purpose, ADMIN).certificate;
+        let Some(present) = certificates_in(&path).into_iter().next() else { continue };
+        hosts.retain(|host| !present.is_for(host));
+        if !force && !hosts.is_empty() {
+            plan.change(format!("renew {} to add {}", path.display(), hosts.join(", ")));
+        }
+    }
+    for (path, text) in machine.edits(settings, "init", force)? {
+        if read(&path)? != Some(text) {
+            plan.change(write(&path));
+        }
+    }
+    if args.on(&NOW) {
+        plan.change("enable and start etcd.service, or restart it if its settings have changed");
+    }
+    Ok(())
+}
+
+fn write(path: &Path) -> String {
+    format!("{} {}", if path.exists() { "replace" } else { "make" }, path.display())
+}
