@@ -1,4 +1,4 @@
-# What `etcd cert init --set certs-dev/set.yml --pki-dir certs-dev/pki` makes beside the certificates
+# What `etcd init --set certs-dev/set.yml --pki-dir certs-dev/pki` makes beside the certificates
 # every directory has. Everything is short-lived, and every file name ends in the suffix, so that none
 # is mistaken for a real one.
 suffix: .insecure

@@ -3,7 +3,7 @@
 //!
 //!     cargo run --example client -- PKI_DIR ENDPOINT...
 //!
-//! `PKI_DIR` is a directory that `etcd cert init` made.
+//! `PKI_DIR` is a directory that `etcd init` made.
 
 use std::error::Error;
 use std::path::Path;

@@ -90,7 +90,7 @@ five_commands() {
   check "the last command returns with three voters" has_voters 1 3
   is_whole 1 2 3
   process=$(on 1 systemctl show --property MainPID etcd)
-  run_on 1 "$(grep -h 'cert init' "$blocks"/cluster/*)"
+  run_on 1 "$(grep -h 'etcd init' "$blocks"/cluster/*)"
   check "the first command, repeated, restarts nothing" test "$(on 1 systemctl show --property MainPID etcd)" = "$process"
   run_on 1 'mv /etc/etcd/pki-issuer/ca/root.key /root/'
   check "the root's key was not passed on" test -z "$(on 3 find /etc/etcd -name root.key)"
@@ -132,7 +132,7 @@ users_on() {
 as_operator() { on 3 runuser -u operator -- env HOME=/home/operator USER=operator "$@"; }
 administer_without_root() {
   run_on 3 'useradd --create-home --no-user-group operator'
-  check "a user without a certificate is told the command" fails_with 'cert join' as_operator etcdctl --command-timeout=1s get first
+  check "a user without a certificate is told the command" fails_with 'etcd join' as_operator etcdctl --command-timeout=1s get first
   run_on 3 "USER=operator; $(sed 's/.*(sudo \(.*\))"$/\1/' "$blocks/not-root")"
   check "a user joins with one command" as_operator sh -c "$(sed "s|\"\$(sudo .*|$token|" "$blocks/not-root")"
   check "and needs no flags" as_operator etcdctl member list

@@ -58,7 +58,7 @@ read_manual() {
   name_block rejoin clusters.md packages 'etcd rejoin'
   name_block token-for-db1 clusters.md packages 'token create'
   name_block token-for-patroni certificates.md packages 'token create'
-  name_block patroni certificates.md packages 'cert join'
+  name_block patroni certificates.md packages 'etcd join'
   name_block recover certificates.md packages 'cert recover'
   name_block recover-archive recovery.md packages '--archive'
   name_block recover-all recovery.md packages root.key

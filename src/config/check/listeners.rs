@@ -55,7 +55,7 @@ fn plaintext_anywhere(stack: &Stack, config: &Config, found: &mut Diagnostics) {
             for url in urls.iter().filter(open) {
                 found.error(format!(
                     "--{flag} has {url} ({}), and {demand} allows no plaintext: write https://{}, \
-                     with certificates (`etcd cert init` makes them), or {remedy}",
+                     with certificates (`etcd init` makes them), or {remedy}",
                     stack.describe(flag),
                     url.authority
                 ));

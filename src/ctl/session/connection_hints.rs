@@ -75,7 +75,7 @@ fn encrypted() -> (String, String) {
                 "the server expects TLS, and this user may not read the certificates in {DEFAULT_DIR}"
             ),
             "use sudo, or get a certificate once, after which no flags are needed: \
-             etcd cert join $(sudo etcd cert token create --role client --name $USER)",
+             etcd join $(sudo etcd cert token create --role client --name $USER)",
         );
     }
     hint(
@@ -116,7 +116,7 @@ fn of_distrust(why: VerifyFailure) -> (String, String) {
     match why {
         VerifyFailure::UnknownIssuer => hint(
             "its certificate is from a CA that is not trusted here",
-            "give the CA's certificate with --cacert (from `etcd cert init`: ca.crt)",
+            "give the CA's certificate with --cacert (from `etcd init`: ca.crt)",
         ),
         VerifyFailure::Expired => hint(
             "its certificate has expired",

@@ -67,11 +67,11 @@ pub enum CertError {
     #[error(
         "the CA keys in {path} are no longer those that this machine trusts; if the CAs were replaced on \
          another machine, run `etcd cert token create --role member --name NAME --can-issue` there, and \
-         `etcd cert join TOKEN` here"
+         `etcd join TOKEN` here"
     )]
     Superseded { path: PathBuf },
     #[error(
-        "this machine no longer issues, because `etcd cert leave` was run for it ({path}); to issue \
+        "this machine no longer issues, because `etcd leave` was run for it ({path}); to issue \
          again, it needs a token with --can-issue"
     )]
     Retired { path: PathBuf },

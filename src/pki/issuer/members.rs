@@ -298,7 +298,7 @@ pub(super) fn check_reachable(members: &[Member], peer_urls: &[String]) -> Resul
     match members.iter().find(|member| is_local(&member.peer_ur_ls) && !is_local(peer_urls)) {
         None => Ok(()),
         Some(member) => Err(NotYet::Never(format!(
-            "member {:?} is listed at {}, which no other machine can reach; run `etcd cert init --address \
+            "member {:?} is listed at {}, which no other machine can reach; run `etcd init --address \
              ADDRESS --now` there, then repeat this command",
             member.name,
             member.peer_ur_ls.join(",")

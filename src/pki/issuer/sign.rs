@@ -294,7 +294,7 @@ fn authenticate(
     if info.not_after < unix_time().as_secs().cast_signed() {
         return expired(
             "the certificate has expired; on a member run `etcd rejoin`, and on a client `etcd \
-             cert join` with a new token",
+             join` with a new token",
         );
     }
     let Some(leaf) = pki.renewal_of(&info)? else {

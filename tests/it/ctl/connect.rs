@@ -85,7 +85,7 @@ ETCDCTL_ENDPOINTS=[https://127.0.0.1:3379] # follows from /etc/etcd/pki
 ETCDCTL_KEY=/etc/etcd/pki/clients/admin.key # follows from /etc/etcd/pki
 bar
 hint: https://127.0.0.1:3379: its certificate is from a CA that is not trusted here; give the \
-CA's certificate with --cacert (from `etcd cert init`: ca.crt)
+CA's certificate with --cacert (from `etcd init`: ca.crt)
 Error: context deadline exceeded
 ETCDCTL_ENDPOINTS=[127.0.0.1:2379] # default
 ";

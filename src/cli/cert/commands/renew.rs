@@ -401,7 +401,7 @@ mod tests {
         // error.
         assert!(renews(&["--if-needed", "--force", "--pki-dir", dir], empty, late).unwrap());
         let refused = renews(&["--pki-dir", empty], dir, late).unwrap_err();
-        assert!(matches!(refused, CommandError::Failed(due) if due.contains("etcd cert init")));
+        assert!(matches!(refused, CommandError::Failed(due) if due.contains("etcd init")));
     }
 
     #[test]

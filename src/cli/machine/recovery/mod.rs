@@ -13,6 +13,7 @@ use rustix::fs::Mode;
 use rustix::process::umask;
 
 use super::Machine;
+use super::local_member::CONFIG_FILE;
 use crate::cert::command::{Args, command, perform_as};
 use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
@@ -22,7 +23,7 @@ use etcd_base::args::flags;
 use sources::Source;
 use steps::Recovery;
 
-flags! { FLAGS + [DRY_RUN, YES, ACCEPT_LOSS];
+flags! { FLAGS + [CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
     ARCHIVE: String = "archive", "Recover from this archive: a directory, or s3://BUCKET/PREFIX.", placeholder("ARCHIVE");
     TO_TIME: String = "to-time",
         "The archive's time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'.", placeholder("TIME");
@@ -35,8 +36,6 @@ flags! { FLAGS + [DRY_RUN, YES, ACCEPT_LOSS];
     BUMP: String = "bump-revision",
         "Number to add to the highest known revision.", placeholder("1000000000");
     FORCE: bool = "force", "Accept every loss. The recovery must still be confirmed, at the prompt or by --yes.";
-    CONFIG_FILE: String = "config-file",
-        "The member's configuration file. Default: that of etcd.service.", placeholder("FILE");
     TIMEOUT: String = "timeout", "How long to wait for the member to serve.", placeholder("5m");
 }
 

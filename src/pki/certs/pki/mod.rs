@@ -194,7 +194,7 @@ impl Pki {
         let signing = self.hierarchies()?.into_iter().next();
         let signing = signing.ok_or_else(|| CertError::NoCa {
             path: self.layout.ca(side),
-            detail: "`etcd cert init` makes one".to_owned(),
+            detail: "`etcd init` makes one".to_owned(),
         })?;
         signing.ca(side)
     }
@@ -232,7 +232,7 @@ pub fn no_ca(layout: &Layout, path: PathBuf) -> CertError {
          every such machine is lost, `etcd cert recover ROOT-KEY` makes new CAs from the root's \
          key"
     } else {
-        "`etcd cert init` makes a CA; where one exists on another machine, make a request here \
+        "`etcd init` makes a CA; where one exists on another machine, make a request here \
          (`etcd cert csr`) and sign it there (`etcd cert sign`)"
     };
     CertError::NoCa { path, detail: detail.to_owned() }

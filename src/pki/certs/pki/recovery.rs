@@ -33,7 +33,7 @@ fn roots(
     roots.sort_by_key(|root| root.public_key != key.public());
     if roots.first().is_none_or(|root| root.public_key != key.public()) {
         let detail = "the given key is not that of this root; it is the file ca/root.key that was saved \
-                      after `etcd cert init` or the last `etcd cert rotate-ca`";
+                      after `etcd init` or the last `etcd cert rotate-ca`";
         return Err(CertError::Content { what, detail: detail.to_owned() });
     }
     Ok((Ca::load(&what, &to_pem(&roots), key)?, roots))
