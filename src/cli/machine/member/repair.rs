@@ -89,10 +89,11 @@ impl Member<'_> {
             check_stopped(&wanted)?;
         }
         let mut former = None;
-        match unrecorded_contact(&wanted, &repair).filter(|_| self.token.is_none()) {
+        match self.unrecorded_contact(&wanted, &repair) {
             Some(contact) if self.machine.is_foreign => {
                 let contents = inspect(&wanted.member.data_dir, wanted.member.wal_dir.as_deref())?;
-                former = contents.lost().zip(Some(contact));
+                former =
+                    contents.data().map(|it| it.identity).or(contents.lost()).zip(Some(contact));
             }
             Some(contact) => self.keep_contact(&wanted, &contact),
             None => {}
@@ -162,6 +163,16 @@ impl Member<'_> {
         Ok(())
     }
 
+    /// The member to join through, if the next start may not know it: after a forced start only the
+    /// old store does, and flags may have been given to this command alone.
+    fn unrecorded_contact(&self, config: &Config, repair: &Repair) -> Option<Url> {
+        let Repair::Rejoin { contact, .. } = repair else { return None };
+        let is_recorded = member_file(config).is_some_and(|file| file.others().next().is_some());
+        let is_named = self.args.server_flags().is_empty()
+            && config.cluster.initial_members.iter().any(|(_, urls)| urls.contains(&contact.url));
+        (!is_recorded && !is_named && self.token.is_none()).then(|| contact.url.clone())
+    }
+
     /// Puts `contact` into `initial-cluster`.
     fn keep_contact(&mut self, wanted: &Config, contact: &Url) {
         let name = &wanted.member.name;
@@ -178,15 +189,6 @@ impl Member<'_> {
 fn diagnose(config: &Config) -> Result<Repair, CommandError> {
     let credentials = startup::peer_credentials(config)?;
     Ok(context::block_on(startup::diagnose(config, credentials.as_ref()))??)
-}
-
-/// The member to join through, if only the old store may know it, as after a forced start.
-fn unrecorded_contact(config: &Config, repair: &Repair) -> Option<Url> {
-    let Repair::Rejoin { contact, .. } = repair else { return None };
-    let is_recorded = member_file(config).is_some_and(|file| file.others().next().is_some());
-    let is_named =
-        config.cluster.initial_members.iter().any(|(_, urls)| urls.contains(&contact.url));
-    (!is_recorded && !is_named).then(|| contact.url.clone())
 }
 
 /// A store in use cannot be set aside, which would only show after the member list has changed.
