@@ -81,6 +81,12 @@ pub enum ConsensusError {
         advice = .0.replacement_advice()
     )]
     LostData(MemberId),
+    #[error(
+        "the other members no longer recognise the store of member {0}, in which damage was found: \
+         {1}. The store is kept. {advice}",
+        advice = .0.replacement_advice()
+    )]
+    Unrecognised(MemberId, String),
     #[error("member {0} {1}, as an earlier start found. {advice}", advice = .1.advice())]
     Excluded(MemberId, Exclusion),
     #[error(

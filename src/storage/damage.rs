@@ -71,7 +71,12 @@ fn marker(data_dir: &Path) -> PathBuf {
     data_dir.join(MEMBER).join("damaged")
 }
 
-/// The contents are for people, and are never read.
+/// What was found damaged, in words for people. No decision depends on them.
+pub(super) fn recorded(data_dir: &Path) -> Option<String> {
+    let text = etcd_base::files::read_to_string(marker(data_dir)).ok()?;
+    Some(text.trim_end().to_owned())
+}
+
 pub(super) fn is_marked(data_dir: &Path) -> bool {
     marker(data_dir).exists()
 }

@@ -46,6 +46,11 @@ impl HistoryFile {
         decode(&bytes).map(Some).ok_or_else(|| StorageError::Damaged { path: self.0.clone(), why })
     }
 
+    /// The damage that is recorded for this store, which may be why this file was begun anew.
+    pub fn recorded_damage(&self) -> Option<String> {
+        crate::damage::recorded(files::parent(files::parent(&self.0)))
+    }
+
     /// Replaces the file atomically and durably.
     pub fn write(&self, record: &HistoryRecord) -> Result<(), StorageError> {
         let json = serde_json::to_string(record).map_err(io::Error::other);

@@ -53,6 +53,8 @@ struct Inner {
     kept: Mutex<Kept>,
     /// Repeats the record's mark, so that streams can check it without the lock.
     is_lost: AtomicBool,
+    /// What was damaged at the start, such as the file by which the others know this store.
+    damage: Option<String>,
     findings: Findings,
     disowned: Notify,
     reader: Reader,
@@ -95,6 +97,7 @@ impl HistoryGuard {
             file: parts.history.clone(),
             kept: Mutex::new(Kept { headers: headers(&record), record, is_saved }),
             is_lost: AtomicBool::new(false),
+            damage: parts.history.recorded_damage(),
             findings,
             disowned: Notify::new(),
             reader: parts.reader.clone(),
@@ -228,6 +231,9 @@ impl HistoryGuard {
             return;
         }
         let member = self.0.member;
+        if let Some(damage) = self.0.damage.clone() {
+            return self.lose(ConsensusError::Unrecognised(member, damage).to_string());
+        }
         let advice = self.0.member.replacement_advice();
         self.lose(format!(
             "member {member} has lost data: member {witness} knows it with another store. If \
@@ -322,7 +328,10 @@ impl HistoryGuard {
             }
             Conflict::Suspected(_) => Status::failed_precondition(CALLER_LOST_DATA),
             Conflict::LostData(lost) => {
-                let error = format!("member {lost} has lost data. {}", lost.replacement_advice());
+                let error = format!(
+                    "member {lost} has lost data, or its file member/history was damaged. {}",
+                    lost.replacement_advice()
+                );
                 self.0.quiet.log(|hidden| tracing::error!(error, hidden, "a member has lost data"));
                 Status::failed_precondition(CALLER_HAD_ANOTHER_STORE)
             }
@@ -411,7 +420,10 @@ fn record_at_start(
     match (record.lost, record.exclusion) {
         (false, _) => Ok(record),
         _ if record.replaced_by.is_some() => Err(ConsensusError::Replaced(identity.member)),
-        (true, None) => Err(ConsensusError::LostData(identity.member)),
+        (true, None) => Err(match parts.history.recorded_damage() {
+            Some(damage) => ConsensusError::Unrecognised(identity.member, damage),
+            None => ConsensusError::LostData(identity.member),
+        }),
         (true, Some(exclusion)) => Err(ConsensusError::Excluded(identity.member, exclusion)),
     }
 }

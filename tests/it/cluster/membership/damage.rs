@@ -250,3 +250,19 @@ async fn scrubs_beside_compactions_defragmentations_and_a_snapshot_find_nothing(
         assert_eq!(get(&cluster.client(member), &key(0)).await, Some(value(5).repeat(4)));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_history_file_is_named_at_every_start() {
+    let mut cluster = Cluster::start(Plan::production()).await;
+    put(&cluster.client(0), "key", "value").await;
+    cluster.same_everywhere().await;
+    cluster.stop(2);
+    flip_all(&cluster.members[2].data(), "member/history");
+    for _ in 0..2 {
+        cluster.launch(2);
+        assert_eq!(cluster.members[2].wait_end().code(), Some(1));
+        let said = cluster.members[2].output();
+        let fatal = said.iter().rfind(|line| line.contains("no longer recognise the store"));
+        assert!(fatal.is_some_and(|line| line.contains("member/history")), "{said:#?}");
+    }
+}
