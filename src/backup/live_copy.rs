@@ -13,7 +13,7 @@ use super::offline::{self, Purpose};
 use super::own_data::MemberDirs;
 use etcd_base::files::{self, Reading};
 use etcd_storage::StorageError;
-use etcd_storage::datadir::{StoreFiles, as_owner, is_empty, segments};
+use etcd_storage::datadir::{StoreFiles, as_owner, is_empty, pinned_target, segments};
 use etcd_storage::encryption::MasterKeys;
 use etcd_storage::new_data_dir::NewDataDir;
 use etcd_storage::wal::{Wal, WalOptions};
@@ -47,6 +47,8 @@ pub fn copy(
     target: MemberDirs<'_>,
     keys: &MasterKeys,
 ) -> Result<(), CopyError> {
+    let (root, wal) = pinned_target(target.root, target.wal);
+    let target = MemberDirs { root, wal };
     let _owner = as_owner(target.root, target.wal, Reading::All)?;
     files::check_listable(&source.root.join(MEMBER))
         .map_err(StorageError::io("list", source.root))?;

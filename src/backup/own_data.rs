@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use etcd_base::files::{self, Reading};
 use etcd_storage::StorageError;
-use etcd_storage::datadir::{DataDir, StoreFiles, as_owner, segments};
+use etcd_storage::datadir::{DataDir, StoreFiles, as_owner, pinned, pinned_target, segments};
 use etcd_storage::encryption::MasterKeys;
 use etcd_storage::engine::{self, Engine, Space};
 use etcd_storage::new_data_dir::NewDataDir;
@@ -36,6 +36,7 @@ pub fn defragment(
     wal: Option<&Path>,
     keys: &MasterKeys,
 ) -> Result<Sizes, StorageError> {
+    let (root, wal) = pinned(root, wal);
     let _owner = as_owner(root, wal, Reading::Own)?;
     let dir = DataDir::open_existing_with(root, wal, keys)?;
     let options = engine::Options { cipher: dir.cipher(), ..engine::Options::default() };
@@ -52,9 +53,13 @@ pub fn copy(
     target: MemberDirs<'_>,
     keys: &MasterKeys,
 ) -> Result<(), StorageError> {
+    let (root, wal) = pinned(source.root, source.wal);
+    let source = MemberDirs { root, wal };
     let owner = as_owner(source.root, source.wal, Reading::Own)?;
     let dir = DataDir::open_existing_with(source.root, source.wal, keys)?;
     drop(owner);
+    let (root, wal) = pinned_target(target.root, target.wal);
+    let target = MemberDirs { root, wal };
     let _owner = as_owner(target.root, target.wal, Reading::All)?;
     files::check_listable(&dir.state()).map_err(StorageError::io("list", source.root))?;
     let mut new = NewDataDir::begin(target.root, target.wal)?;

@@ -21,7 +21,7 @@ pub fn open(
     identities: &Identities,
     check_hash: bool,
 ) -> Result<Contents, BackupError> {
-    let file = files::open(path).map_err(BackupError::io("open", path))?;
+    let file = files::open_snapshot(path).map_err(BackupError::io("open", path))?;
     let mut start = [0; 32];
     // A file that is too short or unreadable is reported by `Contents`.
     if file.fill_at(&mut start, 0).is_err() || !encryption::is_encrypted(&start) {

@@ -1,16 +1,25 @@
 //! Durable creation and replacement of small files, and change detection and permission checks for
 //! externally managed ones: certificates, CRLs and keys.
 
+mod account;
 mod control;
+mod handover;
+mod pinned;
 mod privileged;
 mod resolved;
 
-pub use control::check_not_preempted;
+pub use account::Account;
+pub use control::{check_not_preempted, is_trusted};
+pub use handover::{Handover, Part};
+pub use pinned::{pinned, unpinned, unpinned_text};
 pub use privileged::{
     AsOwner, OwnerIds, Reading, as_root, check_path, check_roots_tree, distrust_other_users,
     is_roots_command, open, read, read_to_string,
 };
-pub use privileged::{check_listable, check_tree, chown_empty_dir};
+pub use privileged::{
+    can_read_all, check_listable, check_tree, chown_empty_dir, has_roots_ids, nearest_dir,
+    open_snapshot,
+};
 pub use resolved::Resolved;
 
 use std::fs::{self, File, Permissions};
@@ -72,6 +81,10 @@ pub fn parent(path: &Path) -> &Path {
 
 /// Makes created, renamed and removed names in a directory durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
+    // The name of a pinned directory is older than the command.
+    if dir == Path::new(pinned::DESCRIPTORS) {
+        return Ok(());
+    }
     open(dir)?.sync_all()
 }
 

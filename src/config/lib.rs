@@ -35,6 +35,7 @@ pub mod key_sources;
 mod load;
 mod member_file;
 mod overrides;
+mod owners;
 mod pki;
 mod schema;
 mod settings;

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use etcd_audit::AuditError;
+use etcd_base::files::Account;
 use etcd_base::telemetry::logging::LogError;
 use etcd_cluster::maintenance::HashMismatch;
 use etcd_cluster::startup::{DiscoveryError, PlanError, RejoinError};
@@ -55,14 +56,26 @@ pub enum ServerError {
     /// Other users can access a data directory, and `--allow-loose-modes` is false.
     #[error(
         "the directory {directory} has mode {mode:04o}, so that other users of this machine can \
-         reach what is stored in it; expected 0700: run `chmod 700 {directory}`, or set \
-         --allow-loose-modes=true where the mode cannot be changed, as in some containers"
+         reach what is stored in it; expected 0700: run `{chmod}`, or set \
+         --allow-loose-modes=true where the mode cannot be changed, as in some containers",
+        chmod = Account::of_server().chmod_command(directory)
     )]
     LooseMode {
         /// The data or WAL directory that other users can access.
         directory: PathBuf,
         /// The directory's permission bits.
         mode: u32,
+    },
+    /// The start has failed, and the server's user cannot use some of the files that it writes.
+    #[error(
+        "{source}. Some of this member's files belong to another user, as they do after root has \
+         run the server: as root, run `{chown}`, and start it again"
+    )]
+    ForeignFiles {
+        /// Why the start has failed.
+        source: Box<ServerError>,
+        /// The command that gives the files to the server's user.
+        chown: String,
     },
     /// The default data directory is empty, and the data of a Go etcd lies near it.
     #[error(
@@ -109,6 +122,14 @@ pub enum ServerError {
 }
 
 impl ServerError {
+    /// Adds the remedy, if the server's user is locked out of its files.
+    pub(super) fn with_chown(self, config: &etcd_config::Config) -> Self {
+        match config.chown_command(Account::current(), ".".as_ref()) {
+            Some(chown) => Self::ForeignFiles { source: Box::new(self), chown },
+            None => self,
+        }
+    }
+
     /// The usual cause of an operating system's error under systemd, and its remedy.
     pub(super) fn service_hint(&self) -> Option<&'static str> {
         let mut causes = std::iter::successors(self.source(), |&cause| cause.source());

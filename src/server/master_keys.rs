@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::service_status::{Phase, StatusReporter};
-use etcd_base::files::loose_mode;
+use etcd_base::files::{Account, loose_mode};
 use etcd_config::key_sources::{self, KeyService};
 use etcd_config::{Config, KeySource};
 use etcd_storage::datadir::is_within;
@@ -36,7 +36,8 @@ fn check_key_files(config: &Config) -> Result<(), KeyError> {
         if let Some(mode) = loose_mode(path) {
             let text = format!(
                 "the master key {source} has mode {mode:04o}, so that other users of this machine can \
-                 reach it: run `chmod 600 {source}`"
+                 reach it: run `{}`",
+                Account::of_server().chmod_command(path)
             );
             if !config.tls.loose_keys {
                 return Err(KeyError(format!("{text}, or set --allow-loose-modes=true")));

@@ -68,7 +68,8 @@ pub fn run(loaded: Loaded, reread: &Reread<'_>) -> Result<Ending, ServerError> {
     // Taking systemd's sockets changes the environment, so do it before any other thread exists.
     let inherited = Inherited::from_env()?;
     let hardened = hardening::harden(&loaded.config);
-    let log = logging::init(&log_options(&loaded))?;
+    let log = logging::init(&log_options(&loaded))
+        .map_err(|error| ServerError::from(error).with_chown(&loaded.config))?;
     panic::install(log.clone(), OnPanic::Abort);
     start_log::configuration(&loaded);
     hardening::log(hardened);
@@ -145,6 +146,7 @@ async fn serve(
                 let first = Some(members);
                 return proxy_mode::run(config, first, spare, &mut signals, &log, &notifier).await;
             }
+            let error = error.with_chown(config);
             let hint = error.service_hint().filter(|_| notifier.is_connected());
             tracing::error!(severity = "fatal", %error, hint, "failed to start etcd");
             stop::before_serving(&supervisor, config).await;

@@ -52,7 +52,7 @@ pub(super) use layout::{Layout, resolve};
 pub use layout::{is_same, is_within};
 pub(super) use log_owner::has_log_owner;
 use log_owner::{STORE, STORE_UNFINISHED};
-pub use owner::as_owner;
+pub use owner::{as_owner, pinned, pinned_target};
 pub use read_only::{StoppedMember, StoreFiles};
 pub use recovery_dir::RecoveryDir;
 pub use reversion::{Reversion, Reverted, Staging};

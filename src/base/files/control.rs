@@ -5,17 +5,15 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, absolute};
 
-use rustix::process::geteuid;
-
-use super::is_roots_command;
-use super::resolved::walk;
+use super::has_roots_ids;
+use super::resolved::{RootsLinks, walk};
 
 pub(super) const TRUSTED: &str = "ETCD_TRUSTED_UIDS";
 /// The user and the group that own nothing. A user namespace shows it for IDs that it does not map.
 pub(super) const NOBODY: u32 = 65534;
 
 /// Whether a user is root, could be root anyway, or is named by the operator.
-pub(super) fn is_trusted(uid: u32) -> bool {
+pub fn is_trusted(uid: u32) -> bool {
     let lists = |name| {
         std::env::var(name).is_ok_and(|list| list.split(',').any(|it| it.trim().parse() == Ok(uid)))
     };
@@ -31,7 +29,7 @@ fn way_to(path: &Path) -> io::Result<Vec<Metadata>> {
     let mut passed = Vec::new();
     for above in absolute(path)?.ancestors() {
         // The last step is taken from `above` itself, and so lists it.
-        match walk(&above.join(".."), &mut passed) {
+        match walk(&above.join(".."), RootsLinks::Checked, &mut passed) {
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
             {
@@ -46,14 +44,17 @@ fn way_to(path: &Path) -> io::Result<Vec<Metadata>> {
 /// Fails if a user who is not trusted owns a directory on the way to `path`. `obstacle` says why
 /// root does not become that user, and what to do.
 pub(super) fn check_only_roots(path: &Path, obstacle: &str) -> io::Result<()> {
-    let owner = way_to(path)?.iter().map(MetadataExt::uid).rfind(|uid| !is_trusted(*uid));
-    owner.map_or(Ok(()), |uid| Err(refusal(path, uid, obstacle)))
+    untrusted_owner_on_way(path)?.map_or(Ok(()), |uid| Err(refusal(path, uid, obstacle)))
+}
+
+pub(super) fn untrusted_owner_on_way(path: &Path) -> io::Result<Option<u32>> {
+    Ok(way_to(path)?.iter().map(MetadataExt::uid).rfind(|uid| !is_trusted(*uid)))
 }
 
 /// Fails if root works with its own IDs, and another user has made a part of `path` first in a
 /// directory such as `/tmp`. Call it once the path exists.
 pub fn check_not_preempted(path: &Path) -> io::Result<()> {
-    if !is_roots_command() || !geteuid().is_root() {
+    if !has_roots_ids() {
         return Ok(());
     }
     super::check_path(path)?;

@@ -20,6 +20,7 @@ use rustix::thread::{
 
 use super::Resolved;
 use super::control::{NOBODY, TRUSTED, check_only_roots, is_trusted};
+use super::resolved::RootsLinks;
 
 const MIXED_OWNERS: &str = "Give all directories of the store or archive to that user (chown -R), or \
                             move them where only root can write";
@@ -39,21 +40,37 @@ pub fn is_roots_command() -> bool {
     IS_ROOTS_COMMAND.load(Ordering::Relaxed)
 }
 
+/// Whether root runs a command, and does not work [`AsOwner`] now.
+pub fn has_roots_ids() -> bool {
+    is_roots_command() && geteuid().is_root()
+}
+
 /// Like [`File::open`], for a file that may be in another user's directory.
 pub fn open(path: impl AsRef<Path>) -> io::Result<File> {
+    open_with(path.as_ref(), RootsLinks::Checked)
+}
+
+/// Like [`open`], but follows the links that root has made. The caller must neither show nor copy a
+/// file that is not a snapshot.
+pub fn open_snapshot(path: &Path) -> io::Result<File> {
+    open_with(path, RootsLinks::Followed)
+}
+
+fn open_with(path: &Path, links: RootsLinks) -> io::Result<File> {
     if !is_roots_command() {
         return File::open(path);
     }
-    match Resolved::open(path.as_ref()) {
+    let open = || File::open(Resolved::with(path, links)?.path());
+    match open() {
         Err(error) if error.kind() == ErrorKind::PermissionDenied && !can_read_all() => {
-            as_root(|| Resolved::open(path.as_ref()))
+            as_root(open)
         }
         opened => opened,
     }
 }
 
-/// Docker's default capabilities do not include this one.
-fn can_read_all() -> bool {
+/// Whether root can read every file while it works [`AsOwner`]. By default it cannot in Docker.
+pub fn can_read_all() -> bool {
     capabilities(None).is_ok_and(|sets| sets.permitted.contains(CapabilitySet::DAC_READ_SEARCH))
 }
 
@@ -122,7 +139,7 @@ fn metadata(path: &Path) -> io::Result<Metadata> {
 }
 
 /// The directory at `path`, or else the nearest one above it.
-fn nearest_dir(path: &Path) -> io::Result<Metadata> {
+pub fn nearest_dir(path: &Path) -> io::Result<Metadata> {
     for above in Path::new(".").join(path).ancestors() {
         match metadata(above) {
             Ok(found) if !found.is_dir() => {}
@@ -206,7 +223,7 @@ pub struct OwnerIds {
 impl OwnerIds {
     /// See [`AsOwner::of`].
     pub fn of(dirs: &[PathBuf], reading: Reading) -> io::Result<Option<Self>> {
-        if !is_roots_command() || !geteuid().is_root() {
+        if !has_roots_ids() {
             return Ok(None);
         }
         let stay_root = |obstacle| {

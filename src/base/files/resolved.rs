@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, Mode, OFlags, openat, readlinkat};
+use rustix::fs::{CWD, Mode, OFlags, PROC_SUPER_MAGIC, fstatfs, openat, readlinkat};
 use rustix::io::Errno;
 
 /// The kernel's limit on the links in one path.
@@ -38,7 +38,13 @@ impl User {
     /// only reads files, and writes in directories.
     fn may_link(self, passed: &[Metadata], target: &Metadata) -> bool {
         let is_readable = self.has(READ, target) && passed.iter().all(|dir| self.has(SEARCH, dir));
-        target.uid() == self.uid || (target.is_file() && is_readable)
+        // The user could as well give a symbolic link's name to a file beside it. Only a hard link
+        // is its target in one step.
+        let is_beside = passed.len() > 1
+            && passed.first().zip(passed.last()).is_some_and(|(from, to)| {
+                to.uid() == self.uid && (from.dev(), from.ino()) == (to.dev(), to.ino())
+            });
+        target.uid() == self.uid || (target.is_file() && (is_readable || is_beside))
     }
 }
 
@@ -48,6 +54,18 @@ struct Link {
     user: User,
     /// The number of directories that were passed before it.
     depth: usize,
+}
+
+/// How to treat a link that root has made in another user's directory, where that user can rename it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RootsLinks {
+    Checked,
+    Followed,
+}
+
+/// Whether the kernel keeps users from making hard links to files that they cannot read and write.
+pub(super) fn are_hard_links_protected() -> bool {
+    fs::read_to_string("/proc/sys/fs/protected_hardlinks").is_ok_and(|value| value.trim() == "1")
 }
 
 /// An existing file or directory, with a path to it that no other user can redirect.
@@ -60,8 +78,12 @@ impl Resolved {
     /// Resolves a file to read or a directory to change. For a user other than root the kernel's
     /// checks suffice, and the path stays as it is.
     pub fn new(path: &Path) -> io::Result<Self> {
+        Self::with(path, RootsLinks::Checked)
+    }
+
+    pub(super) fn with(path: &Path, roots: RootsLinks) -> io::Result<Self> {
         let is_root = rustix::process::geteuid().is_root() || super::is_roots_command();
-        let descriptor = if is_root { walk(path, &mut Vec::new())? } else { None };
+        let descriptor = if is_root { walk(path, roots, &mut Vec::new())? } else { None };
         let fixed = descriptor.as_ref().map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()));
         // A chroot in which an image is built may lack /proc. No service runs there.
         let fixed = fixed.map(PathBuf::from).filter(|fixed| fixed.is_symlink());
@@ -101,7 +123,11 @@ fn reversed(path: &Path) -> Vec<OsString> {
 
 /// Opens a path one name at a time. `None` if no other user has a say in where it leads. Adds the
 /// directories on the way to `passed`.
-pub(super) fn walk(path: &Path, passed: &mut Vec<Metadata>) -> io::Result<Option<File>> {
+pub(super) fn walk(
+    path: &Path,
+    roots: RootsLinks,
+    passed: &mut Vec<Metadata>,
+) -> io::Result<Option<File>> {
     let mut names = reversed(path);
     let mut current =
         locate(CWD, OsStr::new(if path.has_root() { "/" } else { "." }), OFlags::empty())?;
@@ -111,11 +137,14 @@ pub(super) fn walk(path: &Path, passed: &mut Vec<Metadata>) -> io::Result<Option
     while let Some(name) = names.pop() {
         let dir = current.metadata()?;
         // Only the kernel can follow the links in /proc, as from /dev/stdin to a pipe.
-        let is_proc = links.is_empty() && walked.starts_with("/proc");
+        let is_proc = links.is_empty()
+            && walked.starts_with("/proc")
+            && fstatfs(&current)?.f_type == PROC_SUPER_MAGIC;
         let next =
             locate(&current, &name, if is_proc { OFlags::empty() } else { OFlags::NOFOLLOW })?;
         let found = next.metadata()?;
-        if found.is_symlink() || (found.is_file() && found.nlink() > 1) {
+        let is_link = found.is_symlink() || (found.is_file() && found.nlink() > 1);
+        if is_link && !(roots == RootsLinks::Followed && is_roots_link(&found)) {
             let maker = User::of(&found).filter(|_| found.is_symlink());
             let users = [User::of(&dir), maker].into_iter().flatten();
             links.extend(users.map(|user| Link {
@@ -141,6 +170,10 @@ pub(super) fn walk(path: &Path, passed: &mut Vec<Metadata>) -> io::Result<Option
         return Ok(None);
     }
     check(&links, passed, &current.metadata()?).map(|()| Some(current))
+}
+
+fn is_roots_link(link: &Metadata) -> bool {
+    link.uid() == 0 && (link.is_symlink() || are_hard_links_protected())
 }
 
 fn check(links: &[Link], passed: &[Metadata], target: &Metadata) -> io::Result<()> {

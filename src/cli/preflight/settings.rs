@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use super::report::Report;
 use crate::config::{certificates, key_file_error};
+use etcd_base::files::Account;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_config::stack::Layer;
 use etcd_config::{Config, Launch, Loaded, LooseDirectories, Token};
@@ -73,10 +74,11 @@ fn loose_directories(config: &Config) -> Vec<String> {
     let directories = std::iter::once(&config.member.data_dir).chain(&config.member.wal_dir);
     let refusals = directories.filter_map(|directory| {
         let mode = fs::metadata(directory).ok()?.mode() & 0o777;
+        let chmod = Account::of_server().chmod_command(directory);
         let directory = directory.display();
         (mode & 0o077 != 0).then(|| {
             format!(
-                "{directory} has mode {mode:04o}, and --allow-loose-modes is false: run `chmod 700 {directory}`"
+                "{directory} has mode {mode:04o}, and --allow-loose-modes is false: run `{chmod}`"
             )
         })
     });

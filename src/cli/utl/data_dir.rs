@@ -7,7 +7,7 @@ use crate::utl::encryption::master_keys;
 use etcd_base::args::{Flag, Parsed, Spec};
 use etcd_base::files::Reading;
 use etcd_storage::StorageError;
-use etcd_storage::datadir::{DataDir, as_owner};
+use etcd_storage::datadir::{DataDir, as_owner, pinned};
 
 pub const DATA_DIR: Flag<String> = Flag::new("data-dir", "data directory (required)");
 pub const WAL_DIR: Flag<String> =
@@ -32,8 +32,7 @@ pub fn failed(error: &StorageError) -> Failure {
 pub fn open(parsed: &Parsed) -> Result<DataDir, Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let keys = master_keys(&parsed.values)?;
-    let _owner =
-        as_owner(&data_dir, wal_dir.as_deref(), Reading::Own).map_err(|error| failed(&error))?;
-    DataDir::open_existing_with(&data_dir, wal_dir.as_deref(), &keys)
-        .map_err(|error| failed(&error))
+    let (root, wal) = pinned(&data_dir, wal_dir.as_deref());
+    let _owner = as_owner(root, wal, Reading::Own).map_err(|error| failed(&error))?;
+    DataDir::open_existing_with(root, wal, &keys).map_err(|error| failed(&error))
 }

@@ -1,6 +1,6 @@
 //! The flags that describe the new cluster for which a data directory is created.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -12,7 +12,7 @@ use etcd_base::types::url::Url;
 use etcd_cluster::startup;
 use etcd_config::{self as config, Config};
 use etcd_consensus::{Founding, Member};
-use etcd_storage::datadir::as_owner;
+use etcd_storage::datadir::{as_owner, pinned_target};
 use etcd_storage::encryption::MasterKeys;
 use etcd_storage::new_data_dir::NewDataDir;
 
@@ -50,29 +50,33 @@ pub fn bump(values: &Values) -> Result<i64, Failure> {
     Ok(bump)
 }
 
-fn output_dir(parsed: &Parsed) -> PathBuf {
-    path(parsed, &OUTPUT_DIR)
-        .unwrap_or_else(|| format!("{}.etcd", parsed.values.text(&NAME)).into())
+/// The data directory of a restore. While this exists, root works [`as_owner`] of it.
+pub struct OutputDir {
+    name: PathBuf,
+    root: PathBuf,
+    wal: Option<PathBuf>,
+    _owner: Option<AsOwner>,
 }
 
-/// [`as_owner`] for the data directory of a restore.
-pub fn as_output_owner(parsed: &Parsed) -> Result<Option<AsOwner>, Failure> {
-    as_owner(&output_dir(parsed), path(parsed, &NEW_WAL_DIR).as_deref(), Reading::All)
-        .map_err(|error| failed(&error))
-}
+impl OutputDir {
+    pub fn of(parsed: &Parsed) -> Result<Self, Failure> {
+        let name = path(parsed, &OUTPUT_DIR)
+            .unwrap_or_else(|| format!("{}.etcd", parsed.values.text(&NAME)).into());
+        let wal = path(parsed, &NEW_WAL_DIR);
+        let (root, wal) = pinned_target(&name, wal.as_deref());
+        let _owner = as_owner(root, wal, Reading::All).map_err(|error| failed(&error))?;
+        Ok(Self { root: root.to_owned(), wal: wal.map(Path::to_owned), name, _owner })
+    }
 
-/// Starts to fill the data directory of a restore, and returns its path too.
-pub fn begin_output_dir(
-    parsed: &Parsed,
-    keys: &MasterKeys,
-    stop: &Arc<AtomicBool>,
-) -> Result<(PathBuf, NewDataDir), Failure> {
-    let data_dir = output_dir(parsed);
-    let new = NewDataDir::begin_with(&data_dir, path(parsed, &NEW_WAL_DIR).as_deref(), keys);
-    Ok((
-        data_dir,
-        new.map_err(|error| Failure::new(ExitKind::Error, error.to_string()))?.marked_if(stop),
-    ))
+    /// Starts to fill it, and returns the name that it was given too.
+    pub fn begin(
+        &self,
+        keys: &MasterKeys,
+        stop: &Arc<AtomicBool>,
+    ) -> Result<(PathBuf, NewDataDir), Failure> {
+        let new = NewDataDir::begin_with(&self.root, self.wal.as_deref(), keys);
+        Ok((self.name.clone(), new.map_err(|error| failed(&error))?.marked_if(stop)))
+    }
 }
 
 /// Computes the IDs of this member and its cluster, and the initial members, from the flags.

@@ -27,7 +27,7 @@ use etcd_state::{
     self as state, LoadedRecords, Machine, Maintenance, Reader, StateError, StateMetadata,
 };
 use etcd_storage::StorageError;
-use etcd_storage::datadir::as_owner;
+use etcd_storage::datadir::{as_owner, pinned_target};
 use etcd_storage::engine::Engine;
 use etcd_storage::new_data_dir::NewDataDir;
 
@@ -152,8 +152,9 @@ pub(super) fn temporary_member(
     let member =
         Member { id: MemberId(1), name: String::new(), peer_urls: Vec::new(), is_learner: false };
     let path = job.source.scratch.join(name);
-    let owner = as_owner(&path, None, Reading::All)?;
-    Ok((owner, NewDataDir::begin_with(&path, None, &keys)?, member))
+    let (path, _) = pinned_target(&path, None);
+    let owner = as_owner(path, None, Reading::All)?;
+    Ok((owner, NewDataDir::begin_with(path, None, &keys)?, member))
 }
 
 /// Writes the MVCC records of a chain up to a limit into an empty engine.

@@ -57,7 +57,7 @@ pub(super) fn restrict(config: &Config) -> Result<String, String> {
 fn create_directories(config: &Config) -> Result<(), String> {
     let member = &config.member;
     let data = [Some(member.data_dir.clone()), member.wal_dir.clone()].into_iter().flatten();
-    let rotated = log_files(config).into_iter().filter(|_| config.log.enable_rotation);
+    let rotated = config.log_files().into_iter().filter(|_| config.log.enable_rotation);
     let rotated = rotated.chain(config.audit.file().map(Path::to_path_buf));
     for path in data.chain(rotated.map(|file| parent(&file))) {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
@@ -79,7 +79,7 @@ fn writable(config: &Config) -> Vec<PathBuf> {
     // A log output such as /dev/stdout may resolve to a regular file, which must stay writable.
     let resolved = config.log.outputs.iter().filter_map(|name| fs::canonicalize(name).ok());
     let resolved = resolved.filter(|path| path.is_file());
-    for path in certificates.cloned().chain(log_files(config)).chain(resolved) {
+    for path in certificates.cloned().chain(config.log_files()).chain(resolved) {
         found.push(parent(&path));
     }
     found.extend(config.audit.file().map(parent));
@@ -87,13 +87,6 @@ fn writable(config: &Config) -> Vec<PathBuf> {
     // A pod takes a restored store from beside its data directory.
     found.extend(config.statefulset.is_on().then(|| parent(&member.data_dir)));
     existing_directories(found)
-}
-
-/// The log outputs that are regular files.
-fn log_files(config: &Config) -> Vec<PathBuf> {
-    let names = ["default", "stderr", "stdout", "systemd/journal"];
-    let outputs = config.log.outputs.iter().filter(|name| !names.contains(&name.as_str()));
-    outputs.map(PathBuf::from).filter(|path| !path.starts_with("/dev")).collect()
 }
 
 /// The targets of symbolic links that move parts of the data directory to another disk. Only the

@@ -7,9 +7,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::layout::Layout;
+use super::owner::{PresentStore, as_owner_of, pinned, pinned_target};
 use super::restored_log::awaits_move;
 use super::set_aside::{copy_defaults_3_3, lock_if_used, move_store, set_aside_as, unused_number};
-use super::{Lock, MEMBER, RECOVERING, StorageError, as_owner, claim, create_private, inspect};
+use super::{Lock, MEMBER, RECOVERING, StorageError, claim, create_private, inspect};
 use crate::file_ops::{create_durably, remove, rename};
 use crate::format;
 use crate::history_file::HistoryFile;
@@ -32,7 +33,8 @@ pub struct RecoveryDir {
 
 impl RecoveryDir {
     pub fn claim(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
-        let _owner = as_owner(root, wal_dir, Reading::All)?;
+        let (root, wal_dir) = pinned(pinned_target(root, None).0, wal_dir);
+        let _owner = as_owner(root, wal_dir, Self::is_unfinished(root))?;
         let dir = Self {
             root: root.to_owned(),
             wal_dir: wal_dir.map(Path::to_owned),
@@ -46,7 +48,7 @@ impl RecoveryDir {
 
     /// What must be held while anything is written here.
     pub fn as_owner(&self) -> Result<Option<AsOwner>, StorageError> {
-        as_owner(&self.root, self.wal_dir.as_deref(), Reading::All)
+        as_owner(&self.root, self.wal_dir.as_deref(), Self::is_unfinished(&self.root))
     }
 
     /// A directory whose contents no later run needs.
@@ -94,7 +96,7 @@ impl RecoveryDir {
 
     /// Notes that the recovery is confirmed, in case that it is killed.
     pub fn begin(&self) -> Result<(), StorageError> {
-        let _owner = self.as_owner()?;
+        let _owner = as_owner(&self.root, self.wal_dir.as_deref(), true)?;
         if self.request().exists() {
             Ok(())
         } else {
@@ -161,7 +163,7 @@ impl RecoveryDir {
         move_store(&self.staged(), &self.root)?;
         failpoint::hit(Point::Exchange);
         remove(&self.root.join(STAGING))?;
-        Ok(kept)
+        Ok(kept.as_deref().map(files::unpinned))
     }
 
     /// Ends a recovery, so that the next run is a new one.
@@ -191,6 +193,17 @@ impl Drop for RecoveryDir {
             let _ = fs::remove_dir(&self.root);
         }
     }
+}
+
+/// A preview changes no owner, unless root could not read the store otherwise.
+fn as_owner(
+    root: &Path,
+    wal_dir: Option<&Path>,
+    is_confirmed: bool,
+) -> Result<Option<AsOwner>, StorageError> {
+    let is_needed = is_confirmed || !files::can_read_all();
+    let present = if is_needed { PresentStore::Changed } else { PresentStore::Untouched };
+    as_owner_of(root, wal_dir, Reading::All, present)
 }
 
 fn history_in(data_dir: &Path) -> Option<HistoryId> {

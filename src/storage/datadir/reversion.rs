@@ -121,7 +121,11 @@ impl Reversion {
         }
         remove(&staging)?;
         let log = Some(log).filter(|log| *log != store.join(MEMBER).join("wal"));
-        Ok(Some(Reverted { report, store, log }))
+        Ok(Some(Reverted {
+            report,
+            store: files::unpinned(&store),
+            log: log.as_deref().map(files::unpinned),
+        }))
     }
 
     fn staging(&self) -> PathBuf {

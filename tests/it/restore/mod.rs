@@ -3,6 +3,7 @@
 
 mod files;
 mod memory;
+mod owners;
 mod planted;
 mod running_clients;
 mod unfinished;

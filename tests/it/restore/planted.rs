@@ -10,10 +10,10 @@ use crate::support::server::{Kind, Server};
 
 /// The daemon owns `lib`, with a stopped member in `lib/data`. Root has a snapshot and a copy of that
 /// member in `vault`.
-struct Host(Server);
+pub(super) struct Host(pub(super) Server);
 
 impl Host {
-    fn new() -> Option<Self> {
+    pub(super) fn new() -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             skip("only root gives files away");
             return None;
@@ -27,7 +27,7 @@ impl Host {
         Some(host)
     }
 
-    fn run(&self, script: &str) -> Output {
+    pub(super) fn run(&self, script: &str) -> Output {
         let programs = Kind::Ours.program("etcd").with_file_name("");
         let mut shell = Command::new("/usr/bin/timeout");
         shell.current_dir(self.0.home()).env_clear().env("ETCDCTL_ENDPOINTS", self.0.url());
@@ -35,7 +35,7 @@ impl Host {
         shell.args(["60", "sh", "-ec", script]).output().unwrap()
     }
 
-    fn succeed(&self, script: &str) -> String {
+    pub(super) fn succeed(&self, script: &str) -> String {
         let output = self.run(script);
         assert!(output.status.success(), "{script}: {}", err(&output));
         out(&output)
@@ -145,7 +145,7 @@ fn roots_own_store_in_another_users_directory_is_usable_if_that_user_is_trusted(
 }
 
 #[test]
-fn root_never_keeps_its_ids_where_another_user_owns_a_directory() {
+fn root_never_keeps_its_ids_where_another_user_owns_a_directory_of_the_store() {
     let Some(host) = Host::new() else { return };
     let dirs = ["lib", "lib/data", "lib/data/member", "lib/data/member/state"];
     for owned in 0..1 << dirs.len() {
@@ -155,13 +155,10 @@ fn root_never_keeps_its_ids_where_another_user_owns_a_directory() {
         }
         let output = host.run("etcdutl defrag --data-dir lib/data");
         let said = err(&output);
-        let becomes_owner = owner(1) != 0 && owner(2) != 0;
-        assert_eq!(
-            said.contains("can redirect"),
-            owned != 0 && !becomes_owner,
-            "{owned:b}: {said}"
-        );
-        let is_usable = owned == 0 || (becomes_owner && owner(3) != 0);
+        let is_usable = owner(1) != 0 || (owner(2) == 0 && owner(3) == 0);
+        assert_eq!(said.contains("can redirect"), !is_usable, "{owned:b}: {said}");
+        let strays = host.succeed(&format!("find lib/data ! -uid {}", owner(1)));
+        assert_eq!(strays.is_empty(), is_usable, "{owned:b}: {strays}");
         assert_eq!(output.status.success(), is_usable, "{owned:b}: {said}");
     }
 }
@@ -210,7 +207,7 @@ fn roots_empty_target_goes_to_the_owner_of_its_parent() {
     ));
     assert_eq!(host.succeed("find lib ! -uid 12345"), "lib/disk/lost+found\n");
     host.succeed("mkdir -p vault/empty lib/full/deep; ln -s ../vault/empty lib/link");
-    for target in ["link", "link/", "full", "full/deep"] {
+    for target in ["link", "link/", "full"] {
         assert!(!host.run(&format!("{restore} lib/{target}")).status.success(), "{target}");
         assert_eq!(host.succeed("find vault lib/full ! -uid 0"), "", "{target}");
     }

@@ -33,7 +33,7 @@ use etcd_cluster::go_snapshot::{Blob, Export, ExportError};
 use etcd_consensus::Configuration;
 use etcd_proto::etcdserverpb::AlarmType;
 use etcd_state::Reader;
-use etcd_storage::datadir::{Reversion, Reverted, Staging, StoreFiles, as_owner, segments};
+use etcd_storage::datadir::{Reversion, Reverted, Staging, StoreFiles, as_owner, pinned, segments};
 use etcd_storage::encryption::MasterKeys;
 
 /// Reverts a data directory, or completes an interrupted call. Returns `None` if the directory
@@ -46,6 +46,7 @@ pub fn revert(
     keep_v2: Option<bool>,
     stop: &AtomicBool,
 ) -> Result<Option<Reverted>, RevertError> {
+    let (root, wal_dir) = pinned(root, wal_dir);
     let _owner = as_owner(root, wal_dir, Reading::Own)?;
     let reversion = Reversion::lock(root, wal_dir)?;
     if !reversion.is_committed()? {

@@ -42,6 +42,7 @@ pub(super) fn with_priority(text: &str, severity: Severity) -> String {
 
 /// Writes a command's message to standard error, with its priority if that is the journal.
 pub fn print(severity: Severity, text: &str) {
+    let text = &crate::files::unpinned_text(text);
     let mut stderr = io::stderr();
     let prefixed = is_journal(&stderr).then(|| with_priority(text, severity));
     // There is nowhere to report that standard error cannot be written.

@@ -18,7 +18,7 @@ use etcd_backup::contents::Contents;
 use etcd_backup::encryption::Identities;
 use etcd_backup::own_data::snapshot;
 use etcd_backup::{BackupError, snapshot_file};
-use etcd_base::files::Resolved;
+use etcd_base::files::{Resolved, unpinned};
 use etcd_config::Config;
 use etcd_lifecycle::{ListedMember, Position};
 use etcd_storage::datadir::{RecoveryDir, StoppedMember, segments};
@@ -171,7 +171,7 @@ impl SourceReader<'_> {
         let variables = context.env.iter().filter(|(name, _)| !name.starts_with("ETCDCTL_"));
         let output = Command::new(&program)
             .args(["archive", "restore", "--archive", archive, "--data-dir"])
-            .arg(&target)
+            .arg(unpinned(&target))
             .args(moment)
             .args(identities.iter().map(|file| format!("--identity={file}")))
             .args(self.config.encryption.key.iter().map(|key| format!("--encryption-key={key}")))

@@ -14,7 +14,7 @@ use etcd_backup::migration::import::{self, Imported, Old};
 use etcd_base::args::{Flag, Parsed, flags};
 use etcd_base::files::Reading;
 use etcd_base::types::ids::MemberId;
-use etcd_storage::datadir::as_owner;
+use etcd_storage::datadir::{as_owner, pinned_target};
 use etcd_storage::new_data_dir::NewDataDir;
 
 flags! { FLAGS + [KEY];
@@ -52,9 +52,9 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
     let wal = path(parsed, &WAL_DIR);
     let name = parsed.values.non_empty(&NAME);
     let stop = interrupt_flag()?;
-    let _owner =
-        as_owner(&data_dir, wal.as_deref(), Reading::All).map_err(|error| failed(&error))?;
-    let new = NewDataDir::begin_with(&data_dir, wal.as_deref(), &master_keys(&parsed.values)?);
+    let (root, wal) = pinned_target(&data_dir, wal.as_deref());
+    let _owner = as_owner(root, wal, Reading::All).map_err(|error| failed(&error))?;
+    let new = NewDataDir::begin_with(root, wal, &master_keys(&parsed.values)?);
     let new =
         new.map_err(|error| Failure::new(ExitKind::Error, error.to_string()))?.marked_if(&stop);
     let drop_v2 = parsed.values.get(&DROP_V2);

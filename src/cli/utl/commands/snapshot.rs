@@ -20,7 +20,7 @@ use crate::utl::encryption::{
 use crate::utl::global_flags::{TIMEOUT, WRITE_OUT, level};
 use crate::utl::new_cluster::{
     ADVERTISE, BUMP_REVISION, INITIAL_CLUSTER, MARK_COMPACTED, NAME, NEW_WAL_DIR, OUTPUT_DIR,
-    TOKEN, added, as_output_owner, begin_output_dir, bump, new_cluster,
+    OutputDir, TOKEN, added, bump, new_cluster,
 };
 use crate::utl::offline::{backup_failure, interrupt_flag, with_private_umask};
 use etcd_backup::BackupError;
@@ -127,14 +127,14 @@ pub fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let file = argument(parsed, "snapshot restore")?;
     let values = &parsed.values;
     let bump = bump(values)?;
-    let _owner = as_output_owner(parsed)?;
+    let output = OutputDir::of(parsed)?;
     let failure = |text: String| Failure::new(ExitKind::Error, text);
     let founding = block_on(new_cluster(parsed)).map_err(failure)??;
     let identity = founding.identity;
     let stop = interrupt_flag()?;
     let keys = &master_keys(values)?;
     let identities = &identities(values)?;
-    let (data_dir, new) = begin_output_dir(parsed, keys, &stop)?;
+    let (data_dir, new) = output.begin(keys, &stop)?;
     eprintln!("restoring snapshot {} into {}", file.display(), data_dir.display());
     let snapshot =
         Snapshot { path: &file, check_hash: !values.get(&SKIP_HASH_CHECK), bump, identities, keys };
@@ -258,7 +258,7 @@ fn hash_kv(parsed: &Parsed) -> Result<(), Failure> {
 /// Waits until no running Go etcd holds bbolt's lock on the file, and keeps one from starting.
 /// Errors other than the timeout are left to [`open`], which reports them in etcd's words.
 fn lock_database(path: &Path) -> Result<Option<File>, Failure> {
-    let Ok(file) = files::open(path) else { return Ok(None) };
+    let Ok(file) = files::open_snapshot(path) else { return Ok(None) };
     if flock_with_timeout(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK) {
         let advice = "stop that server, or wait longer with --timeout";
         let text = format!("{} is locked by another process: {advice}", path.display());

@@ -15,7 +15,7 @@ use etcd_cli::command::{Arguments, Command};
 use etcd_cli::utl::encryption::{KEY, master_keys};
 use etcd_cli::utl::new_cluster::{
     ADVERTISE, BUMP_REVISION, INITIAL_CLUSTER, MARK_COMPACTED, NAME, NEW_WAL_DIR, OUTPUT_DIR,
-    TOKEN, added, as_output_owner, begin_output_dir, bump, new_cluster,
+    OutputDir, TOKEN, added, bump, new_cluster,
 };
 use etcd_cli::utl::offline::interrupt_flag;
 
@@ -42,13 +42,13 @@ async fn restore(parsed: &Parsed) -> Result<(), Failure> {
     let values = &parsed.values;
     let target = target(values)?;
     let bump = bump(values)?;
-    let _owner = as_output_owner(parsed)?;
+    let output = OutputDir::of(parsed)?;
     let source = source(values)?;
     let founding = new_cluster(parsed).await?;
     let added = added(&founding.members);
     let has_others = founding.members.len() > 1;
     let stop = interrupt_flag()?;
-    let (data_dir, dir) = begin_output_dir(parsed, &master_keys(values)?, &stop)?;
+    let (data_dir, dir) = output.begin(&master_keys(values)?, &stop)?;
     let uses_scratch_dir = values.non_empty(&SCRATCH_DIR).is_some();
     let member = NewMember { dir, founding, bump, uses_scratch_dir };
     let restored = restore::restore(&source, target, member, stop, reporter()).await;

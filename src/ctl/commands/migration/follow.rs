@@ -25,7 +25,7 @@ use etcd_cli::utl::new_cluster::{
 };
 use etcd_cli::utl::offline::{backup_failure, interrupt_flag, print_carried};
 use etcd_storage::StorageError;
-use etcd_storage::datadir::as_owner;
+use etcd_storage::datadir::{as_owner, pinned_target};
 use etcd_storage::new_data_dir::NewDataDir;
 
 flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR, KEY];
@@ -62,8 +62,9 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     };
     let wal = path(&NEW_WAL_DIR);
     let unusable = |error: StorageError| Failure::new(ExitKind::Error, error.to_string());
-    let _owner = as_owner(&data_dir, wal.as_deref(), Reading::All).map_err(unusable)?;
-    NewDataDir::mark(&data_dir, wal.as_deref()).map_err(unusable)?;
+    let (root, wal) = pinned_target(&data_dir, wal.as_deref());
+    let _owner = as_owner(root, wal, Reading::All).map_err(unusable)?;
+    NewDataDir::mark(root, wal).map_err(unusable)?;
     let session = Session::open(&mut parsed.values, environment).await?;
     let founding = new_cluster(parsed).await?;
     let added = added(&founding.members);
@@ -72,7 +73,7 @@ async fn follow(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     // The new data directory holds all keys, so only its owner may read it, as with a server's.
     let _inherited = umask(Mode::from_raw_mode(0o077));
     let keys = master_keys(&parsed.values)?;
-    let new = NewDataDir::begin_with(&data_dir, wal.as_deref(), &keys).map_err(unusable)?;
+    let new = NewDataDir::begin_with(root, wal, &keys).map_err(unusable)?;
     let mut report =
         Report { progress: Progress::new(), last: None, endpoints: session.endpoints() };
     let client = session.client.clone().requiring_leader();

@@ -40,7 +40,7 @@ use rustix::fs::OFlags;
 
 use super::store::{Owner, certificates_in};
 use super::{Ca, CertError, CertificateInfo, KeyType, Purpose};
-use etcd_base::files::{Resolved, parent};
+use etcd_base::files::{Account, Resolved, parent};
 
 /// What a command did to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,14 +123,14 @@ impl Pki {
         if !ca.is_dir() {
             return Err(no_ca(&layout, ca));
         }
-        let mode = fs::metadata(&ca).map_err(to_error)?.permissions().mode();
-        if mode & 0o077 != 0 {
-            let detail = "other users can access it, and it holds the CAs' keys; chmod 700 it \
-                and consider whether they were read";
-            return Err(CertError::Content {
-                what: ca.display().to_string(),
-                detail: detail.to_owned(),
-            });
+        let found = fs::metadata(&ca).map_err(to_error)?;
+        if found.permissions().mode() & 0o077 != 0 {
+            let detail = format!(
+                "other users can access it, and it holds the CAs' keys; run `{}`, and \
+                 consider whether they were read",
+                Account::owning(&found).chmod_command(&ca)
+            );
+            return Err(CertError::Content { what: ca.display().to_string(), detail });
         }
         let lock = Resolved::open(&ca).map_err(|source| match source.kind() {
             ErrorKind::PermissionDenied => CertError::Content {

@@ -27,14 +27,14 @@ pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
         let existing = |path: PathBuf| path.exists().then_some(path);
         let packaged = || existing(Layout::of(Path::new(DEFAULT_DIR)).revocations(side));
         let passed = passed_crl_file(data_dir, side.as_str());
-        let target = passed.with_extension("der");
+        let target = converted_file(data_dir, side);
         let own = path(parsed, &flag).or_else(packaged);
         let sources: Vec<_> = own.into_iter().chain(existing(passed)).collect();
         if sources.is_empty() {
             continue;
         }
         let shown = target.display();
-        write(&sources, data_dir, &target).map_err(|error| {
+        write(&sources, files::pinned(data_dir), side).map_err(|error| {
             let text = format!(
                 "the store is reverted, but {shown} is not written: {error}; fix \
                 that, and run this again"
@@ -46,7 +46,11 @@ pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn write(sources: &[PathBuf], data_dir: &Path, path: &Path) -> Result<(), Box<dyn Error>> {
+fn converted_file(data_dir: &Path, side: Side) -> PathBuf {
+    passed_crl_file(data_dir, side.as_str()).with_extension("der")
+}
+
+fn write(sources: &[PathBuf], data_dir: &Path, side: Side) -> Result<(), Box<dyn Error>> {
     let mut lists = Vec::new();
     for source in sources {
         let name = source.display().to_string();
@@ -55,6 +59,7 @@ fn write(sources: &[PathBuf], data_dir: &Path, path: &Path) -> Result<(), Box<dy
     }
     let contents = &RevocationList::for_go_etcd(&lists, unix_time())?;
     let _owner = as_owner(data_dir, None, Reading::Own)?;
+    let path = &converted_file(data_dir, side);
     let dir = files::parent(path);
     if !dir.exists() {
         fs::create_dir(dir)?;

@@ -1,0 +1,141 @@
+//! Gives root's files in a store to the user who owns its directory, so that root can work there as
+//! that user. Unlike `chown -R`, it gives away only what has the names of a store.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::Path;
+
+use rustix::fs::{Dir, Mode, OFlags, openat};
+use rustix::io::Errno;
+
+use super::resolved::are_hard_links_protected;
+use super::{Account, Resolved};
+
+/// Deeper than any store.
+const MAX_DEPTH: usize = 12;
+/// Longer than a key with its certificate chain.
+const KEY_BYTES: u64 = 64 * 1024;
+
+/// What a name in a directory is to a store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Own,
+    /// It may be there, and keeps its owner.
+    Kept,
+    /// It keeps its owner, and so does root's directory that holds it.
+    Foreign,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Check,
+    Give,
+}
+
+pub struct Handover {
+    owner: Account,
+    classify: fn(&str, &str) -> Part,
+    has_given: bool,
+}
+
+impl Handover {
+    /// `classify` takes the name of a directory, and a name in it.
+    pub fn to(owner: Account, classify: fn(&str, &str) -> Part) -> Self {
+        Self { owner, classify, has_given: false }
+    }
+
+    pub fn has_given(&self) -> bool {
+        self.has_given
+    }
+
+    /// Gives away a directory and the store's files in it. A directory of root's goes whole or not
+    /// at all.
+    pub fn give_dir(&mut self, path: &Path) -> io::Result<()> {
+        let dir = Resolved::open(path)?;
+        self.dir(&dir, "", Pass::Give, MAX_DEPTH)
+    }
+
+    /// Gives away an entry of a directory that the user has already, if it exists and is no link.
+    pub fn give_entry(&mut self, dir: &Path, name: &str) -> io::Result<()> {
+        let dir = Resolved::open(dir)?;
+        if dir.metadata()?.uid() != self.owner.uid {
+            return Err(ErrorKind::PermissionDenied.into());
+        }
+        self.entry(&dir, name, Pass::Give, MAX_DEPTH)
+    }
+
+    fn entry(&mut self, dir: &File, name: &str, pass: Pass, depth: usize) -> io::Result<()> {
+        let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let file = match openat(dir, name, flags, Mode::empty()) {
+            // Root without capabilities can still open all that is its own.
+            Err(Errno::NOENT | Errno::LOOP | Errno::ACCESS) => return Ok(()),
+            opened => File::from(opened?),
+        };
+        let found = file.metadata()?;
+        if found.is_dir() {
+            return self.dir(&file, name, pass, depth.checked_sub(1).ok_or_else(|| foreign(name))?);
+        }
+        if found.uid() != 0 {
+            return Ok(());
+        }
+        // The count of links proves nothing if the user can make one, and remove it once it is open.
+        let above = dir.metadata()?;
+        let is_closed = above.uid() == 0 && above.mode() & 0o022 == 0;
+        let is_linkable = !are_hard_links_protected() || found.mode() & 0o022 != 0;
+        if found.nlink() > 1 || (is_linkable && !is_closed) {
+            return Err(io::Error::other(format!("{name:?} may be a link to another file")));
+        }
+        if !found.is_file() || holds_private_key(&file)? {
+            return Err(foreign(name));
+        }
+        self.give(&file, pass)
+    }
+
+    fn dir(&mut self, dir: &File, name: &str, pass: Pass, depth: usize) -> io::Result<()> {
+        let found = dir.metadata()?;
+        let is_roots = found.uid() == 0;
+        if !is_roots && found.uid() != self.owner.uid {
+            return Ok(());
+        }
+        if is_roots && Mode::from_raw_mode(found.mode()).contains(Mode::SVTX) {
+            return Err(io::Error::other("all users share the directory"));
+        }
+        if is_roots && pass == Pass::Give {
+            self.dir(dir, name, Pass::Check, depth)?;
+        }
+        for entry in Dir::read_from(dir)? {
+            let inner = entry?.file_name().to_string_lossy().into_owned();
+            if matches!(inner.as_str(), "." | ".." | "lost+found") {
+                continue;
+            }
+            match (self.classify)(name, &inner) {
+                Part::Own => self.entry(dir, &inner, pass, depth)?,
+                Part::Foreign if is_roots => return Err(foreign(&inner)),
+                Part::Foreign | Part::Kept => {}
+            }
+        }
+        // The directory goes last: until then the user cannot rename what is in it.
+        if is_roots { self.give(dir, pass) } else { Ok(()) }
+    }
+
+    fn give(&mut self, file: &File, pass: Pass) -> io::Result<()> {
+        if pass == Pass::Give {
+            fchown(file, Some(self.owner.uid), Some(self.owner.gid))?;
+            self.has_given = true;
+        }
+        Ok(())
+    }
+}
+
+fn foreign(name: &str) -> io::Error {
+    io::Error::other(format!("{name:?} is not part of a store"))
+}
+
+/// The user can give any name to a key that root keeps in that user's directory. A store's files may
+/// have keys among their values, but they are binary.
+fn holds_private_key(file: &File) -> io::Result<bool> {
+    let mut start = Vec::new();
+    file.take(KEY_BYTES).read_to_end(&mut start)?;
+    Ok(!start.contains(&0) && String::from_utf8_lossy(&start).contains("PRIVATE KEY-----"))
+}

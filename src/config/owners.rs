@@ -1,0 +1,74 @@
+//! The files that a server writes, and whether its user can.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::Config;
+use etcd_base::files::{Account, parent};
+use etcd_storage::datadir::{is_ignored, list};
+
+#[doc(hidden)]
+impl Config {
+    /// The log outputs that are regular files.
+    pub fn log_files(&self) -> Vec<PathBuf> {
+        let names = ["default", "stderr", "stdout", "systemd/journal"];
+        let outputs = self.log.outputs.iter().filter(|name| !names.contains(&name.as_str()));
+        outputs.map(PathBuf::from).filter(|path| !path.starts_with("/dev")).collect()
+    }
+
+    /// The command that gives `account` the store, the member file and the logs, as far as it is
+    /// locked out of them, as after root has run the server. Relative paths start at `directory`.
+    pub fn chown_command(&self, account: Account, directory: &Path) -> Option<String> {
+        let member = &self.member;
+        let data_dir = directory.join(&member.data_dir);
+        let parts = ["member", "member/wal", "member/state", "lock", "format", "fixtures", "proxy"];
+        let mut paths: Vec<_> = parts.iter().map(|part| data_dir.join(part)).collect();
+        paths.retain(|part| account.is_locked_out_below(part));
+        let is_stores = |dir: &Path| {
+            dir.join("member").is_dir()
+                || dir.join("STORE").is_file()
+                || holds_only(dir, account, is_ignored)
+        };
+        if (!paths.is_empty() || account.is_locked_out_of(&data_dir)) && is_stores(&data_dir) {
+            paths.push(data_dir);
+        }
+        let wal_dir = member.wal_dir.as_ref().map(|dir| directory.join(dir));
+        paths.extend(wal_dir.filter(|dir| is_stores(dir) && account.is_locked_out_below(dir)));
+
+        let logs = self.log_files().into_iter().chain(self.audit.file().map(Path::to_path_buf));
+        let mut files: Vec<_> = logs.map(|file| directory.join(file)).collect();
+        for dir in files.iter().map(|file| parent(file)) {
+            let is_log = |path: &Path| files.iter().any(|file| is_rotated_from(path, file));
+            if is_private(dir) && account.is_locked_out_of(dir) && holds_only(dir, account, is_log)
+            {
+                paths.push(dir.to_owned());
+            }
+        }
+        // A server replaces its member file, so it only has to read the present one.
+        let member_file = member.member_file.as_ref().map(|file| directory.join(file));
+        files.extend(member_file.filter(|file| is_private(file)));
+        files.retain(|file| file.is_file() && account.is_locked_out_of(file));
+        account.chown_command(&[paths, files].concat())
+    }
+}
+
+fn is_private(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.mode() & 0o077 == 0)
+}
+
+fn is_rotated_from(path: &Path, log: &Path) -> bool {
+    path.to_string_lossy().starts_with(&*log.with_extension("").to_string_lossy())
+}
+
+/// A setting may name a directory such as `/root`, which nobody should give away. One that cannot be
+/// listed is judged by where it is.
+fn holds_only(dir: &Path, account: Account, is_own: impl Fn(&Path) -> bool) -> bool {
+    match list(dir) {
+        Ok(paths) => paths.iter().all(|path| is_own(path)),
+        Err(_) => {
+            dir.to_string_lossy().contains("etcd")
+                || fs::metadata(parent(dir)).is_ok_and(|above| above.uid() == account.uid)
+        }
+    }
+}

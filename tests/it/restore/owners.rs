@@ -1,0 +1,150 @@
+//! Root's commands and servers in directories that they share with another user.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use super::planted::Host;
+use crate::support::command::err;
+use crate::support::process::Process;
+use crate::support::server::{ALONE, Kind, client_address};
+
+const USER: u32 = 12345;
+const RESTORE: &str = "etcdutl snapshot restore vault/s.db --data-dir";
+
+fn daemon(host: &Host, flags: &str) -> Command {
+    let mut command = Kind::Ours.daemon(host.0.home(), "http", ALONE);
+    command.arg("--logger=zap").args(flags.split_whitespace());
+    command
+}
+
+fn serve_once(command: &mut Command) {
+    let mut process = Process::start(command);
+    process.wait_line("the client address", client_address);
+    process.signal("TERM");
+    process.wait_end();
+}
+
+/// Starts the server as [`USER`], runs the command that its error advises, and starts it again.
+fn serves_after_advice(host: &Host, flags: &str, start_of_command: &str) {
+    let mut command = daemon(host, flags);
+    let mut refused = Process::start(command.uid(USER).gid(USER));
+    let advice = refused.wait_line("advice", |line| {
+        line.split('`').find(|part| part.starts_with(start_of_command)).map(str::to_owned)
+    });
+    assert_eq!(refused.wait_end().code(), Some(1));
+    host.succeed(&advice);
+    serve_once(&mut command);
+}
+
+#[test]
+fn tools_work_after_root_has_served_in_another_users_directory() {
+    let Some(host) = Host::new() else { return };
+    for dirs in ["--data-dir=lib/own", "--data-dir=lib/own --wal-dir=wal"] {
+        host.succeed("rm -rf lib/own; install -d -m 700 -o 12345 -g 12345 lib/own; mkdir -p wal");
+        // From the second run on, the files have mixed owners.
+        for tool in ["defrag", "defrag", "revert"] {
+            serve_once(&mut daemon(&host, dirs));
+            host.succeed(&format!("etcdutl {tool} {dirs}"));
+            assert_eq!(host.succeed("find lib wal -mindepth 1 ! -uid 12345"), "", "{tool} {dirs}");
+        }
+    }
+}
+
+#[test]
+fn root_recovers_its_store_in_and_below_another_users_directory() {
+    let Some(host) = Host::new() else { return };
+    for (dir, owner) in [("lib/theirs", USER), ("lib/roots", 0)] {
+        host.succeed(&format!(
+            "install -d -m 700 -o {owner} {dir}
+             printf 'data-dir: %s\\ninitial-advertise-peer-urls: {ALONE}\\n' $PWD/{dir} >etcd.yml
+             echo 'listen-peer-urls: {ALONE}\nlisten-client-urls: {ALONE}' >>etcd.yml
+             echo 'advertise-client-urls: {ALONE}' >>etcd.yml"
+        ));
+        let mut server = daemon(&host, &format!("--data-dir={dir}"));
+        serve_once(&mut server);
+        let recover = "etcd recover vault/s.db --config-file etcd.yml --pki-dir pki --force";
+        host.succeed(&format!("{recover} --dry-run"));
+        assert_eq!(host.succeed(&format!("find {dir}/* ! -uid 0")), "");
+        let said = host.succeed(&format!("{recover} --yes 2>&1"));
+        assert!(said.contains(&format!("{dir}/set-aside/")), "{said}");
+        assert_eq!(host.succeed(&format!("find {dir} ! -uid {owner}")), "");
+        serve_once(&mut server);
+    }
+}
+
+#[test]
+fn only_the_files_of_the_store_go_to_its_owner() {
+    let Some(host) = Host::new() else { return };
+    let defrag = "etcdutl defrag --data-dir lib/data";
+    for plant in [
+        "echo '-----BEGIN PRIVATE KEY-----' >7",
+        "mkdir 7; touch 7/lock 7/root.key",
+        "mkdir 7; ln ../../../vault/secret 7/lock",
+    ] {
+        host.succeed(&format!("umask 077; cd lib/data/member; {plant}"));
+        let said = err(&host.run(defrag));
+        assert!(said.contains("`chown -R 12345 /"), "{plant}: {said}");
+        assert_eq!(host.succeed("cd lib/data/member; find 7 ! -uid 0; rm -r 7"), "", "{plant}");
+    }
+    host.succeed(&format!("{RESTORE} vault/other --wal-dir wal"));
+    assert!(!host.run(&format!("{defrag} --wal-dir wal")).status.success());
+    assert!(!host.run(&format!("{RESTORE} lib/new --wal-dir wal")).status.success());
+    assert_eq!(host.succeed("find vault wal ! -uid 0"), "");
+}
+
+#[test]
+fn roots_own_folder_below_another_users_stays_roots() {
+    let Some(host) = Host::new() else { return };
+    let said = host.succeed(&format!(
+        "exec 2>&1; mkdir -p lib/own/empty
+         {RESTORE} lib/own/empty; {RESTORE} lib/own/a/b --wal-dir lib/wal
+         etcdutl defrag --data-dir lib/own/a/b --wal-dir lib/wal
+         etcdutl backup --data-dir lib/own/empty --backup-dir lib/own/copy
+         etcdutl snapshot save lib/own/s.db --data-dir lib/own/copy
+         ! {RESTORE} lib/own/copy"
+    ));
+    assert!(said.contains("not empty") && !said.contains("/proc/"), "{said}");
+    assert_eq!(host.succeed("find lib/own lib/wal ! -uid 0"), "");
+}
+
+#[test]
+fn a_new_wal_directory_gets_the_owner_of_the_data_directory() {
+    let Some(host) = Host::new() else { return };
+    host.succeed(&format!(
+        "mkdir disk; {RESTORE} lib/a --wal-dir disk; {RESTORE} lib/b --wal-dir new/wal"
+    ));
+    assert_eq!(host.succeed("find lib disk new ! -uid 12345"), "");
+}
+
+#[test]
+fn root_follows_its_own_links_to_a_snapshot() {
+    let Some(host) = Host::new() else { return };
+    host.succeed(
+        "ln -s ../vault/s.db lib/latest.db; ln vault/s.db lib/hard.db
+         etcdutl encryption keygen lib/1.key; ln -s 1.key lib/key
+         for name in latest hard; do
+           etcdutl snapshot status lib/$name.db
+           etcdutl snapshot restore lib/$name.db --data-dir $name --encryption-key lib/key
+         done",
+    );
+}
+
+#[test]
+fn after_root_has_served_the_services_error_has_the_chown() {
+    let Some(host) = Host::new() else { return };
+    let files = "--data-dir=lib/own --wal-dir=lib/wal --member-file=lib/member.json";
+    let logs = format!("{files} --log-outputs=stderr,lib/logs/etcd.log --enable-log-rotation");
+    // Root makes the store, then adds to it, and then makes the log.
+    for flags in [files, files, &logs] {
+        serve_once(&mut daemon(&host, flags));
+        serves_after_advice(&host, flags, "chown -R 12345 /");
+    }
+}
+
+#[test]
+fn the_advice_for_roots_open_key_keeps_it_readable_for_the_service() {
+    let Some(host) = Host::new() else { return };
+    host.succeed("etcdutl encryption keygen key; chmod 644 key");
+    let flags = "--data-dir=lib/own --encryption-key=key --allow-loose-modes=false";
+    serves_after_advice(&host, flags, "chown 12345 key && chmod 600");
+}
