@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use crate::cert::execute;
 use crate::command::dispatch::finish;
+use crate::key_advice::advise_for;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::phrase::Phrase;
 use etcd_config::key_sources;
@@ -113,12 +114,14 @@ fn table(loaded: &Loaded) -> Exit {
 
 fn check(path: &str, current: &Launch) -> Exit {
     let Checked { mut errors, mut warnings, config } = config::check_file(path);
+    let service = service(current);
+    service.iter().flatten().filter(|it| it.launch.reads(path)).for_each(advise_for);
     if let Some(config) = config {
         certificates(&config, &mut errors, &mut warnings);
         errors.extend(key_file_error(config.encryption));
     }
     errors.extend(current.risky_overrides(path));
-    match service(current) {
+    match service {
         Ok(Some(Installation { launch, .. })) if launch.reads(path) => {
             errors.extend(launch.risky_overrides(path));
             warnings.extend(launch.warnings);

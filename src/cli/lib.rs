@@ -16,6 +16,7 @@ pub mod daemon;
 pub mod daemon_help;
 pub mod grpc_proxy_flags;
 pub mod guard;
+pub mod key_advice;
 pub mod label_pods;
 pub mod machine;
 pub mod preflight;

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::config::service;
+use crate::key_advice::advise_for;
 use etcd_config::Launch;
 use etcd_installation::{Installation, Starter, server_processes};
 
@@ -22,7 +23,7 @@ impl Source {
             let description = "the given flags and variables".to_owned();
             return Ok(Self { launch: current.clone(), description, process: None });
         }
-        let without_unit = match service(current)? {
+        let without_unit = match service(current)?.inspect(advise_for) {
             Some(Installation { starter: Starter::Unit(unit), launch, .. })
                 if unit.wrapper.is_none() =>
             {
@@ -47,7 +48,8 @@ impl Source {
                 "cannot read the settings of process {process}: {error}; if it runs, run this as root"
             )
         };
-        let launch = Installation::of_process(process).map_err(unreadable)?.launch;
+        let launch =
+            Installation::of_process(process).inspect(advise_for).map_err(unreadable)?.launch;
         Ok(Self { launch, description: format!("process {process}"), process: Some(process) })
     }
 

@@ -10,6 +10,7 @@ use crate::cert::context::{self, Context, short_duration, timestamp};
 use crate::cert::handshake::{self, Probe, Prober, load_pair};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
+use crate::key_advice::chmod_command;
 use etcd_base::args::flags;
 use etcd_base::types::hex::hex;
 use etcd_cluster::renewal::TrustUpdater;
@@ -297,7 +298,7 @@ fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, CommandE
         let chain = context::certificates(path).unwrap_or_default();
         let signers = Side::ALL.map(|side| layout.ca(side));
         let problems = [
-            problem(&found, &files, &lists),
+            problem(&found, &files, &lists, context),
             chain.first().and_then(|leaf| missing_usage(&stem, leaf)),
             foreign(&chain, &[&signers[0], &signers[1], &layout.root()]),
         ];
@@ -358,7 +359,12 @@ fn missing_usage(stem: &str, leaf: &CertificateInfo) -> Option<String> {
 }
 
 /// A problem of a leaf certificate other than its dates: revocation, or its key file.
-fn problem(row: &Row, files: &Files, lists: &[RevocationList]) -> Option<String> {
+fn problem(
+    row: &Row,
+    files: &Files,
+    lists: &[RevocationList],
+    context: &Context,
+) -> Option<String> {
     let info = row.info.as_ref()?;
     let Files { certificate, key } = files;
     if lists.iter().any(|list| list.names(&info.serial)) {
@@ -372,7 +378,7 @@ fn problem(row: &Row, files: &Files, lists: &[RevocationList]) -> Option<String>
         Err(error) => return Some(format!("its key: {error}")),
     };
     if mode != 0 {
-        return Some("others can read its key: chmod 600".to_owned());
+        return Some(format!("others can read its key: {}", chmod_command(key, context)));
     }
     match load_pair(certificate, key) {
         Err(TlsError::KeyMismatch { .. }) => {

@@ -10,9 +10,10 @@ use crate::cert::handshake::{self, Probe, Prober, load_pair};
 use crate::cert::report::{CommandError, Report};
 use crate::checklist::Checklist;
 use crate::command::Command;
+use crate::key_advice::chmod_command;
 use etcd_base::args::flags;
 use etcd_base::types::hex::hex;
-use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 use etcd_net::transport::{ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain};
 use etcd_pki::certs::{CertificateInfo, Layout, Purpose, RevocationList, Side, read};
@@ -361,7 +362,7 @@ fn pair(
             Vec::new()
         }
     };
-    private_key(certificate, key, &mut checks);
+    private_key(certificate, key, context, &mut checks);
     if let Some(leaf) = chain.first() {
         dates(&chain, context, &mut checks);
         let ca = match args.get(&CACERT) {
@@ -402,7 +403,7 @@ fn use_of(leaf: &CertificateInfo, checks: &mut Checklist) {
 }
 
 /// Checks that the key matches the certificate, and that only its owner can read it.
-fn private_key(certificate: &Path, path: &Path, checks: &mut Checklist) {
+fn private_key(certificate: &Path, path: &Path, context: &Context, checks: &mut Checklist) {
     let presented = path.display();
     match load_pair(certificate, path) {
         Ok(_) => checks.pass("key", format!("{presented} belongs to the certificate")),
@@ -424,7 +425,7 @@ fn private_key(certificate: &Path, path: &Path, checks: &mut Checklist) {
     if mode & 0o077 == 0 {
         checks.pass("mode", format!("{mode:04o}: for its owner only"));
     } else {
-        let fix = format!("chmod 600 {}", shell_path(path));
+        let fix = chmod_command(path, context);
         checks.fail("mode", format!("{mode:04o}: others can read the key or change it"), &fix);
     }
 }
