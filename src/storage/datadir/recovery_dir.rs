@@ -168,7 +168,7 @@ impl RecoveryDir {
 
     /// Ends a recovery, so that the next run is a new one.
     pub fn finish(&self) -> Result<(), StorageError> {
-        let _owner = self.as_owner()?;
+        let _owner = as_owner(&self.root, self.wal_dir.as_deref(), false)?;
         remove(&self.root.join(STAGING))?;
         remove(&self.root.join(RECOVERING))
     }
@@ -199,9 +199,9 @@ impl Drop for RecoveryDir {
 fn as_owner(
     root: &Path,
     wal_dir: Option<&Path>,
-    is_confirmed: bool,
+    moves_store: bool,
 ) -> Result<Option<AsOwner>, StorageError> {
-    let is_needed = is_confirmed || !files::can_read_all();
+    let is_needed = moves_store || !files::can_read_all();
     let present = if is_needed { PresentStore::Changed } else { PresentStore::Untouched };
     as_owner_of(root, wal_dir, Reading::All, present)
 }
