@@ -6,6 +6,8 @@
 
 mod flag;
 pub mod help;
+pub mod octal;
+pub mod password;
 pub mod secret;
 pub mod suggest;
 mod tokenizer;

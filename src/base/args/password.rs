@@ -1,0 +1,20 @@
+//! What editors add to a password that is saved in a file.
+
+/// The password without a byte order mark before it and line endings after it.
+pub fn stripped(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
+}
+
+/// Warns if the password of `user` has an invisible part, which every client must then send.
+pub fn warn_of_invisible(user: &str, password: &str) {
+    let part = if password.starts_with('\u{feff}') {
+        "begins with a byte order mark"
+    } else if password.ends_with(['\r', '\n']) {
+        "ends with a carriage return or a line break"
+    } else if password.ends_with(char::is_whitespace) {
+        "ends with a space"
+    } else {
+        return;
+    };
+    eprintln!("warning: the password of user {user} {part}, which clients must send too");
+}
