@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 use std::time::Duration;
 
+use super::octal;
 use crate::types::go_formats::{self, syntax};
 
 pub const HELP: Flag<bool> = Flag::new("help", "show this help").short('h');
@@ -67,6 +68,13 @@ impl Spec {
             Kind::Uint => go_formats::parse_uint(value, 0).map(|value| value.to_string()),
             Kind::Duration => syntax::duration(value).map(syntax::show_duration),
             Kind::String | Kind::List => Ok(value.to_owned()),
+        }
+    }
+
+    /// Warns if this flag is a number, and `value` is read as an octal one.
+    pub fn warn_of_octal(&self, value: &str) {
+        if matches!(self.kind, Kind::Int | Kind::Uint) {
+            octal::warn(&format!("--{}", self.name), value);
         }
     }
 }

@@ -72,6 +72,7 @@ impl Values {
             let name = flag.name;
             format!("invalid argument {value} for \"{short}--{name}\" flag: {reason}")
         })?;
+        flag.warn_of_octal(value);
         match self.given.get(flag.name).filter(|_| flag.kind == Kind::List) {
             Some(earlier) => self.put(flag, format!("{earlier},{checked}")),
             None => self.put(flag, checked),

@@ -4,6 +4,7 @@ use crate::commands::auth::print_done;
 use crate::commands::role::show_role;
 use crate::commands::{command, exactly};
 use crate::session::{Environment, Session, block_on, prompt_password};
+use etcd_base::args::password::{stripped, warn_of_invisible};
 use etcd_base::args::{Flag, Parsed, Values};
 use etcd_cli::command::Command;
 use etcd_cli::command::failure::Failure;
@@ -15,7 +16,7 @@ use etcd_proto::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
 
-const INTERACTIVE: Flag<bool> = Flag::new(
+pub(super) const INTERACTIVE: Flag<bool> = Flag::new(
     "interactive",
     "prompt on the terminal; with =false read one word from standard input",
 )
@@ -24,23 +25,25 @@ const INTERACTIVE: Flag<bool> = Flag::new(
 pub(super) static GROUP: Command = command("user", "<subcommand> [flags]", "User management");
 
 /// Prompts twice for a password or, with `--interactive=false`, reads one word from standard input.
-fn new_password(values: &Values, user: &str) -> Result<String, Failure> {
+pub(super) fn new_password(values: &Values, user: &str) -> Result<String, Failure> {
     if !values.get(&INTERACTIVE) {
         let mut line = String::new();
         std::io::stdin()
             .read_line(&mut line)
             .map_err(|error| Failure::bad_args(format!("cannot read the password: {error}")))?;
-        return Ok(line.split_whitespace().next().unwrap_or_default().to_owned());
+        return Ok(stripped(&line).split_whitespace().next().unwrap_or_default().to_owned());
     }
-    let password = prompt_password(&format!("Password of {user}: "))?;
+    let typed = prompt_password(&format!("Password of {user}: "))?;
+    let password = stripped(&typed);
     if password.is_empty() {
         return Err(Failure::bad_args("empty password"));
     }
     let again = prompt_password(&format!("Type password of {user} again for confirmation: "))?;
-    if password != again {
+    if password != stripped(&again) {
         return Err(Failure::bad_args("given passwords are different"));
     }
-    Ok(password)
+    warn_of_invisible(user, password);
+    Ok(password.to_owned())
 }
 
 const NEW_USER_PASSWORD: Flag<String> =
@@ -76,11 +79,15 @@ fn new_user(values: &Values, argument: String) -> Result<(String, String), Failu
     }
     let given = values.text(&NEW_USER_PASSWORD);
     if !given.is_empty() {
+        warn_of_invisible(&argument, given);
         return Ok((argument, given.to_owned()));
     }
     match argument.split_once(':') {
         Some(("", _)) => Err(Failure::bad_args("empty user name is not allowed")),
-        Some((name, password)) => Ok((name.to_owned(), password.to_owned())),
+        Some((name, password)) => {
+            warn_of_invisible(name, password);
+            Ok((name.to_owned(), password.to_owned()))
+        }
         None => {
             let password = new_password(values, &argument)?;
             Ok((argument, password))

@@ -72,6 +72,7 @@ impl<'a> Line<'a> {
     fn set(&mut self, flag: &Spec, name: &str, value: &str) -> Result<(), String> {
         secret::check(flag.name, value)?;
         let invalid = |_| format!("invalid value {value:?} for flag -{name}: parse error");
+        flag.warn_of_octal(value);
         self.values.put(flag, flag.check(value).map_err(invalid)?);
         Ok(())
     }

@@ -2,9 +2,10 @@
 
 use http::HeaderValue;
 use tokio::sync::Mutex;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::Transport;
+use etcd_base::args::password::stripped;
 use etcd_proto::etcdserverpb::AuthenticateRequest;
 use etcd_proto::etcdserverpb::auth_client::AuthClient;
 
@@ -45,8 +46,17 @@ impl Login {
         if token.as_ref() != old {
             return Ok(None);
         }
-        let request = AuthenticateRequest { name, password };
-        *token = match AuthClient::new(anonymous).authenticate(request).await {
+        let mut auth = AuthClient::new(anonymous);
+        let request =
+            |text: &str| AuthenticateRequest { name: name.clone(), password: text.into() };
+        let mut result = auth.authenticate(request(&password)).await;
+        // A password from a file may have been set with or without what an editor has added.
+        let is_refused =
+            result.as_ref().is_err_and(|status| status.code() == Code::InvalidArgument);
+        if is_refused && stripped(&password) != password {
+            result = auth.authenticate(request(stripped(&password))).await;
+        }
+        *token = match result {
             Ok(response) => Some(header(&response.into_inner().token)?),
             Err(status) if status.message().ends_with(AUTH_DISABLED) => {
                 *token = None;

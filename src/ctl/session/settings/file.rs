@@ -54,6 +54,12 @@ fn warn_of_typos(path: &Path, text: &str) {
         for typo in yaml::typos::find(text) {
             eprintln!("Warning: {}:{}: {}", path.display(), typo.line, typo.text);
         }
+        let Ok(Node { content: Content::Map(entries), .. }) = yaml::parse(text) else { return };
+        for (key, _, node) in &entries {
+            if let Some(flag) = GLOBAL.iter().find(|flag| flag.name == key) {
+                flag.warn_of_octal(&text_of(flag.kind, node).unwrap_or_default());
+            }
+        }
     }
 }
 

@@ -170,6 +170,7 @@ fn variables(environment: &Environment) -> Vec<Entry> {
         if text.is_empty() {
             continue;
         }
+        flag.warn_of_octal(text);
         match flag.check(text) {
             Ok(text) => given.push(Entry::new(flag.name, text, Origin::variable(name))),
             Err(why) => {
