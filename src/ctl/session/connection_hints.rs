@@ -30,10 +30,7 @@ pub(crate) async fn print_hints(client: &Client, status: &Status) {
 /// Why an endpoint was not reached, and what to do about it.
 pub(crate) async fn of_failure(failed: &Failed, has_certificate: bool) -> (String, String) {
     let Some(error) = &failed.error else {
-        return hint(
-            "no response within the dial timeout",
-            "check firewalls on the way, and whether the machine is up",
-        );
+        return of_silence(&failed.endpoint).await;
     };
     match error.handshake() {
         Some(HandshakeFailure::Closed) if is_plaintext(&failed.endpoint).await => plaintext(),
@@ -47,16 +44,44 @@ pub(crate) async fn of_failure(failed: &Failed, has_certificate: bool) -> (Strin
     }
 }
 
+/// A member opens its client port at startup, but serves it only once it has a quorum.
+async fn of_silence(endpoint: &Endpoint) -> (String, String) {
+    let connected = if endpoint.url.scheme.is_unix() {
+        Ok(Ok(()))
+    } else {
+        let connecting = async { TcpStream::connect(endpoint.url.address()).await.map(drop) };
+        tokio::time::timeout(PROBE_TIMEOUT, connecting).await
+    };
+    match connected {
+        Ok(Ok(())) => hint(
+            "the server accepts connections, but does not respond",
+            "a member that is starting waits for a quorum: check that the other members run, and \
+             read its log",
+        ),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => refused(),
+        _ => hint(
+            "no response within the dial timeout",
+            "check firewalls on the way, and whether the machine is up",
+        ),
+    }
+}
+
+fn refused() -> (String, String) {
+    hint(
+        "nothing listens there",
+        "start the server, or compare the endpoint with its --listen-client-urls",
+    )
+}
+
 fn hint(reason: &str, advice: &str) -> (String, String) {
     (reason.to_owned(), advice.to_owned())
 }
 
 fn of_connection(error: &DialError) -> (String, String) {
     match error {
-        DialError::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused => hint(
-            "nothing listens there",
-            "start the server, or compare the endpoint with its --listen-client-urls",
-        ),
+        DialError::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused => {
+            refused()
+        }
         DialError::Connect { source, .. } => {
             (source.to_string(), "compare the endpoint with the server's address".to_owned())
         }

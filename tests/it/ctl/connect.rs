@@ -279,3 +279,21 @@ fn revoked(pki: &Pki) -> String {
     let path: &Path = &pki.revoke("client");
     path.display().to_string()
 }
+
+#[test]
+fn endpoint_health_blames_no_firewall_for_a_missing_quorum() {
+    // A member that starts without a quorum treats its port like this.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = silent.local_addr().unwrap().to_string();
+    let server = Server::start(&Kind::Ours);
+    let peer = format!("--peer-urls=http://{silent}");
+    let add = ["--endpoints", server.address(), "member", "add", "absent", &peer];
+    assert_eq!(ended(etcdctl_with(&add).args(NO_TIMEOUTS)).0, Some(0));
+    for (endpoint, hint) in [(&*silent, "waits for a quorum"), (server.address(), "has no leader")]
+    {
+        let mut health = etcdctl_with(&["endpoint", "health", "--endpoints", endpoint]);
+        health.args(["--dial-timeout=500ms", "--command-timeout=1s"]);
+        let said = eventually(hint, || Some(ended(&mut health).2).filter(|it| it.contains(hint)));
+        assert!(!said.contains("firewall"), "{said}");
+    }
+}

@@ -1,6 +1,6 @@
 //! `endpoint health`.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
@@ -16,7 +16,7 @@ use etcd_cli::command::failure::{ExitKind, Failure, describe};
 use etcd_cli::command::output::show;
 use etcd_cli::print::{Format, Health, render_health};
 use etcd_net::client::Client;
-use etcd_proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
+use etcd_proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest, StatusRequest};
 use etcd_proto::health::HealthCheckRequest;
 use etcd_proto::health::health_check_response::ServingStatus;
 
@@ -29,6 +29,8 @@ pub(crate) static COMMAND: Command = Command {
 
 /// The key whose linearizable read tests the endpoint. It need not exist.
 const PROBE: &[u8] = b"health";
+/// How long a member that has failed the read may take to name its leader.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 async fn health(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     // Do not log in yet: a failed login must be reported per endpoint.
@@ -69,7 +71,22 @@ async fn probe(session: &Session, endpoint: String) -> Health {
     let begun = Instant::now();
     let error = check(session, &client).await.err().unwrap_or_default();
     let took = go_formats::duration(Instant::now().duration_since(begun));
+    if !error.is_empty() && lacks_leader(&client).await {
+        eprintln!(
+            "hint: {endpoint}: the member runs, but has no leader; a quorum needs more than half of \
+             the members, and `etcdctl doctor` shows which are missing"
+        );
+    }
     Health { endpoint, healthy: error.is_empty(), took, error }
+}
+
+async fn lacks_leader(client: &Client) -> bool {
+    if !client.unreached().is_empty() {
+        return false;
+    }
+    let mut maintenance = client.maintenance();
+    let status = tokio::time::timeout(STATUS_TIMEOUT, maintenance.status(StatusRequest {})).await;
+    matches!(status, Ok(Ok(status)) if status.get_ref().leader == 0)
 }
 
 async fn check(session: &Session, client: &Client) -> Result<(), String> {
