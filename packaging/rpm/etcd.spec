@@ -209,9 +209,9 @@ done
 
 %preun
 if [ $1 -eq 0 ]; then
-  # The timers of backups and applications stay enabled: after a reinstallation nobody would miss them in time.
-  systemctl --no-reload disable etcd.service etcd-archive.service etcd-discovery.service etcd-renew.timer \
-    >/dev/null 2>&1 || :
+  # The archive and the timers of backups and applications stay enabled: after a reinstallation nobody would miss
+  # them in time.
+  systemctl --no-reload disable etcd.service etcd-discovery.service etcd-renew.timer >/dev/null 2>&1 || :
   if [ -d /run/systemd/system ]; then
     systemctl stop etcd-archive.service etcd-backup.timer etcd-discovery.service etcd.service \
       etcd-issuer.service etcd-pki.service etcd-renew.timer etcd-applications.timer >/dev/null 2>&1 || :

@@ -261,8 +261,9 @@ scriptlets() {
   sh /guest/PREUN 1
   is MainPID "$pid"
   systemctl --quiet is-enabled etcd
-  systemctl --quiet enable etcd-{renew,backup,applications}.timer
+  systemctl --quiet enable etcd-archive etcd-{renew,backup,applications}.timer
   sh /guest/PREUN 0
+  systemctl --quiet is-enabled etcd-archive
   timers_are enabled
   refused systemctl is-enabled etcd-renew.timer
   is ActiveState inactive
@@ -347,7 +348,7 @@ leaves() {
   apt-get -qq remove etcd >/dev/null
   refused systemctl is-active etcd-archive
   refused systemctl is-active etcd-issuer
-  refused test -L /etc/systemd/system/multi-user.target.wants/etcd-archive.service
+  test -L /etc/systemd/system/multi-user.target.wants/etcd-archive.service
   refused test -L /etc/systemd/system/timers.target.wants/etcd-renew.timer
   refused test -e /usr/bin/etcd
   refused test -e "/proc/$pid"
@@ -375,8 +376,19 @@ leaves() {
   systemctl start etcd
   holds foo bar
   timers_are active
+  eventually unit_is etcd-archive ActiveState active
   refused test -e /etc/etcd/backup-defaults.conf
-  ok "installed once more, it serves the data that stayed, with its timers and without new defaults"
+  ok "installed once more, it serves the data that stayed, with its timers and archive and without new defaults"
+  apt-get -qq purge etcd >/dev/null
+  echo 'client-transport-security: {cert-file: /etc/etcd/pki/gone.crt}' >/etc/etcd/etcd.conf.yml
+  bash -e /guest/blocks/delete-all
+  apt-get -qq install etcd >/dev/null
+  refused systemctl is-enabled etcd-archive
+  systemctl start etcd
+  holds foo ''
+  backs_up_by_default
+  ok "after the manual's removal, the next installation is a new one"
+  backs_up_with_other_certificates
 }
 
 . /guest/guest_backups.sh

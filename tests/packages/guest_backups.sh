@@ -35,3 +35,16 @@ backups_follow_their_settings() {
   systemctl --quiet disable --now etcd-backup.timer
   rm -r /etc/etcd/backup.conf /var/lib/etcd/{other,backups}
 }
+
+# As with cfssl's usual profile, one certificate is both a server's and a client's. The first start's admin is not trusted.
+backs_up_with_other_certificates() {
+  etcd cert init --pki-dir /root/other >/dev/null
+  install -d /etc/etcd/ssl
+  install -o etcd -m 600 /root/other/{ca.crt,peer.crt,peer.key} /etc/etcd/ssl
+  printf '%s\n' ETCD_{CERT_FILE=/etc/etcd/ssl/peer.crt,KEY_FILE=/etc/etcd/ssl/peer.key,TRUSTED_CA_FILE=/etc/etcd/ssl/ca.crt} \
+    ETCD_{LISTEN,ADVERTISE}_CLIENT_URLS=https://127.0.0.1:3379 >>/etc/etcd/etcd.conf
+  systemctl restart etcd
+  systemctl start etcd-backup etcd-archive
+  eventually etcdctl archive verify --archive /var/lib/etcd-archive
+  ok "the backups and the archive follow the member to another port and another CA"
+}

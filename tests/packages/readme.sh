@@ -45,6 +45,7 @@ read_manual() {
   name_block apt-install installing.md packages 'apt-get install'
   name_block start installing.md packages 'systemctl enable'
   name_block use installing.md packages 'etcdctl put'
+  name_block delete-all installing.md packages 'rm -rf'
   name_block preflight moving-in.md packages 'etcd preflight'
   name_block yum-replace moving-in.md packages 'yes yum update'
   name_block apt-replace moving-in.md packages 'yes apt-get install'
