@@ -18,6 +18,7 @@ use super::flags::{
 use crate::archive::agent::{Agent, Event, Monitor, Settings};
 use crate::commands::command;
 use crate::progress::Progress;
+use crate::session::settings::SERVICE;
 use crate::session::{Environment, Session, block_on};
 use etcd_base::args::{Flag, Parsed, Values, flags};
 use etcd_base::tasks::{Signals, Stage, Stop, Supervisor};
@@ -28,7 +29,7 @@ use etcd_cli::command::Command;
 use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_net::transport::{self, BindOptions, ConnectionPool, Limits, Memory, Serving};
 
-flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR];
+flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, SERVICE];
     AGENT_NAME: String = "agent-name", "name that other agents and `archive list` show; the host name if empty";
     FLUSH_INTERVAL: Duration = "flush-interval",
         "how long changes are batched into one object", default("500ms");

@@ -17,7 +17,7 @@ use crate::archive::names::Time;
 use crate::commands::command;
 use crate::global_flags::COMMAND_TIMEOUT;
 use crate::session::client_log::log;
-use crate::session::{Environment, Session, block_on};
+use crate::session::{Environment, Session, block_on, settings};
 use etcd_base::args::{Flag, Parsed, flags};
 use etcd_base::files::{self, Resolved};
 use etcd_base::types::go_formats::io_error;
@@ -41,7 +41,7 @@ pub(super) const MAX_DISK_PERCENT: Flag<u64> =
 pub(super) const PLAINTEXT: Flag<bool> =
     Flag::new("plaintext", "allow a file in plaintext although the member encrypts its data");
 flags! { FLAGS + [KEEP, MAX_DISK_PERCENT, ENCRYPT_TO, PLAINTEXT];
-    SERVICE: bool = "service", "take the settings from the BACKUP_* variables of etcd-backup.service";
+    SERVICE: bool = settings::SERVICE.spec.name, "obey the BACKUP_* variables, and connect to the member of etcd.service";
     FORGET: bool = "forget", "save nothing, and delete the cluster's record of its newest backup";
 }
 

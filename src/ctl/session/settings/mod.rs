@@ -7,6 +7,7 @@
 
 mod file;
 mod local_certificates;
+pub(crate) mod local_member;
 
 use std::path::Path;
 
@@ -18,11 +19,14 @@ use crate::global_flags::{
     GLOBAL, INSECURE_SKIP_TLS_VERIFY, INSECURE_TRANSPORT, KEY, PASSWORD, USER,
 };
 use crate::session::client_log::log;
-use etcd_base::args::{Spec, Values, secret};
+use etcd_base::args::{Flag, Spec, Values, secret};
 use etcd_base::types::version::Level;
-use etcd_cli::command::failure::Failure;
+use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_cli::command::{Command, Environment, variables};
 use etcd_config::stack::{Entry, Layer, Origin, Stack};
+
+pub(crate) const SERVICE: Flag<bool> =
+    Flag::new("service", "unless endpoints are set, take them and the TLS files from etcd.service");
 
 /// If any of these flags is set, `etcdctl` does not use this machine's certificates by default.
 const CONNECTION: [&str; 8] = [
@@ -59,9 +63,8 @@ impl Settings {
             Some(Entry::new(flag.name, values.given(flag)?, Origin::flag(flag.name)))
         }));
         let mut stack = Stack::default();
-        if !entries.iter().any(|entry| CONNECTION.contains(&entry.key)) {
-            stack.merge(local_certificates::find(environment, root));
-        }
+        let is_service = values.declares(&SERVICE) && values.get(&SERVICE);
+        stack.merge(connection_defaults(&entries, is_service, environment, root)?);
         stack.merge(entries);
         let effective = stack.values();
         for flag in GLOBAL {
@@ -98,6 +101,39 @@ impl Settings {
         };
         GLOBAL.iter().map(line).collect()
     }
+}
+
+/// What this machine suggests where the `configured` settings do not say how to connect.
+fn connection_defaults(
+    configured: &[Entry],
+    is_service: bool,
+    environment: &Environment,
+    root: &Path,
+) -> Result<Vec<Entry>, Failure> {
+    const REMEDY: &str = "set ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY in \
+        /etc/etcd/backup.conf or /etc/etcd/archive.conf, with files that the unit's user can read";
+    let is_set = |names: &[&str]| configured.iter().any(|entry| names.contains(&entry.key));
+    let usual =
+        if is_set(&CONNECTION) { Vec::new() } else { local_certificates::find(environment, root) };
+    if !is_service || is_set(&[ENDPOINTS.name, DISCOVERY_SRV.name]) {
+        return Ok(usual);
+    }
+    let why = match local_member::config(environment) {
+        Ok(None) => return Ok(usual),
+        Ok(Some(config)) => match local_member::entries(&config, is_set(&[CERT.name])) {
+            Ok(entries) => return Ok(entries),
+            Err(why) if usual.is_empty() && !is_set(&CONNECTION) => {
+                let text = format!("cannot connect to etcd.service: {why}; {REMEDY}");
+                return Err(Failure::new(ExitKind::BadConnection, text));
+            }
+            Err(why) => why,
+        },
+        Err(why) => why,
+    };
+    let message =
+        format!("the settings of etcd.service are not used; if no member responds, {REMEDY}");
+    log("warn", &[("msg", &message), ("error", &why)]);
+    Ok(usual)
 }
 
 /// Resolves `--emulated-version` on its own, because it also shapes the help and the errors of a
