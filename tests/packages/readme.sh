@@ -53,7 +53,7 @@ read_manual() {
   name_block apt-back moving-in.md packages 'apt-get install etcd-server'
   name_block exchange moving-in.md packages 'install ./etcd'
   name_block mirror moving-in.md packages make-mirror
-  name_block users clusters.md packages 'auth enable'
+  name_block users clusters.md packages 'auth init'
   name_block not-root clusters.md packages sudo
   name_block rejoin-by-token clusters.md packages 'rejoin TOKEN'
   name_block rejoin clusters.md packages 'etcd rejoin'

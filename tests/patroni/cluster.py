@@ -99,7 +99,7 @@ class Cluster:
         self.wait_until_healthy()
 
     def start_issuer(self):
-        """docs/users-and-roles.md: Members that join."""
+        """docs/users-and-roles.md: With certificates."""
         for command in (
             "user add etcd-issuer --no-password",
             "role add etcd:join",

@@ -5,9 +5,10 @@ use super::{Command, Environment};
 use etcd_base::args::{Spec, Values};
 
 /// The commands and groups that etcd's tools do not have.
-const OWN: [&str; 20] = [
+const OWN: [&str; 21] = [
     "etcdctl archive",
     "etcdctl auth apply",
+    "etcdctl auth init",
     "etcdctl doctor",
     "etcdctl du",
     "etcdctl endpoint encryption",

@@ -102,6 +102,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &auth::DISABLE,
     &auth::STATUS,
     &auth::apply::COMMAND,
+    &auth::init::COMMAND,
     &user::GROUP,
     &user::ADD,
     &user::DELETE,

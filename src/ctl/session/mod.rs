@@ -143,6 +143,15 @@ impl Session {
         Ok(client)
     }
 
+    /// A session with the same settings, logged in as another user.
+    pub(crate) async fn as_user(&self, name: &str, password: &str) -> Result<Self, Failure> {
+        let user = Some((name.to_owned(), password.to_owned()));
+        let options = Options { user, token: None, ..self.usable_options() };
+        let client = Client::lazy(&options).map_err(|error| client_failure(&error))?;
+        log_in(&client, self.timeout.max(options.dial_timeout)).await?;
+        Ok(Self { client, options, ..*self })
+    }
+
     fn alone(&self, endpoint: &str) -> Result<Client, Failure> {
         let endpoints = vec![endpoint.to_owned()];
         let options = Options { endpoints, ..self.options.clone() };

@@ -264,6 +264,30 @@ fn the_roles_for_backups_and_joins_grant_nothing_else() {
     users.assert_denied("joiner", &format!("snapshot save {}", certs.path("stolen.db").display()));
 }
 
+#[test]
+fn a_file_of_users_keeps_those_of_the_package() {
+    let certs = CertDir::ready();
+    certs.run(&["issue", "client", "root"]).good();
+    let server = certs.server_with(&[QUICK_PASSWORDS]);
+    let users = Users { certs: &certs, url: server.url() };
+    let apply = |client, text| {
+        std::fs::write(certs.path("users.yaml"), text).unwrap();
+        users.run(client, &format!("auth apply --yes {}", certs.path("users.yaml").display()))
+    };
+    apply("admin", "users: {web: []}").good();
+    apply("admin", "users: {admin: [root]}").good();
+    apply("root", "users: {}").good();
+    for text in ["users: {admin: []}", "users: {etcd-issuer: []}"] {
+        let refused = apply("root", text);
+        assert!(
+            refused.code == Some(1) && refused.stderr.contains("Loss of access"),
+            "{refused:?}"
+        );
+    }
+    assert_eq!(users.run("admin", "user list").good().stdout, "admin\netcd-issuer\nroot\n");
+    assert!(users.run("admin", "user get etcd-issuer").stdout.ends_with("Roles: etcd:join\n"));
+}
+
 /// The command of `etcd-backup.service`, with the variables that the manual gives it.
 fn back_up(users: &Users<'_>) -> CommandOutput {
     let mut command = backup_unit::command(&users.certs.path("backups"));

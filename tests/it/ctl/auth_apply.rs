@@ -1,10 +1,10 @@
-//! `etcdctl auth apply`.
+//! `etcdctl auth apply` and `auth init`.
 
 use std::fs;
 
 use etcd::certs::Purpose;
 
-use super::run;
+use super::{run, run_with};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::{CommandOutput, TIMEOUTS, bare_etcdctl};
 use crate::support::pki::{Pki, valid};
@@ -45,9 +45,13 @@ impl Caller {
     }
 
     fn apply(&self, text: &str) -> CommandOutput {
+        self.apply_with(text, "--yes")
+    }
+
+    fn apply_with(&self, text: &str, flag: &str) -> CommandOutput {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, text).unwrap();
-        self.run(&format!("auth apply {}", file.path().display()))
+        self.run(&format!("auth apply {} {flag}", file.path().display()))
     }
 }
 
@@ -103,15 +107,21 @@ fn passwords_follow_their_directory_and_equal_ones_are_not_set_again() {
     fs::write(&file, FIRST).unwrap();
     let apply = format!("auth apply {} --password-dir={}", file.display(), dir.path().display());
     let root = caller("root:one");
-    set("root", "one\n");
-    assert!(root.run(&apply).stderr.contains("without a line break"));
+    set("root", "\r\n");
+    assert!(root.run(&apply).stderr.contains("write a password"));
     set("root", "one");
     set("alice", "a");
     root.out("user add root --no-password");
     root.out("role add extra");
     root.out("user grant-role root extra");
     let first = root.run(&apply);
-    assert!(first.code == Some(0) && first.stderr.contains("the role extra again"), "{first:?}");
+    assert!(first.code == Some(1) && first.stderr.contains("with --no-password"), "{first:?}");
+    assert!(root.out("auth status").contains("Status: false"));
+    assert_eq!(root.out("user get root"), "User: root\nRoles: extra root\n");
+    for line in ["user delete root", "user add root:old", "user grant-role root extra"] {
+        root.out(line);
+    }
+    assert_eq!(root.out(&apply), format!("Password of user root updated\n{DONE}"));
     assert_eq!(root.out("user get root"), "User: root\nRoles: extra root\n");
     assert!(caller("alice:a").may("put app/a 1"));
     let status = root.out("auth status");
@@ -126,6 +136,16 @@ fn passwords_follow_their_directory_and_equal_ones_are_not_set_again() {
         assert!(caller(login).may("put app/a 1"));
     }
     assert!(caller("alice:a").run("get app/a").stderr.contains("authentication failed"));
+
+    set("alice", "\u{feff}three \r\n");
+    set("bob", "kept\r");
+    let root = caller("root:two");
+    root.out("user delete bob");
+    root.out("user add bob:kept\r");
+    let edited = root.run(&apply).good();
+    assert!(edited.stderr.contains("alice ends with a space"), "{edited:?}");
+    assert!(!edited.stdout.contains("Password of user bob"), "{edited:?}");
+    assert!(caller("alice:three ").may("get app/a") && caller("bob:kept\r").may("get app/a"));
     set("carol", "c");
     assert!(caller("root:two").run(&apply).stderr.contains("add it to `users`"));
 }
@@ -146,7 +166,7 @@ fn root_is_never_locked_out() {
     assert_eq!(root.out("user list"), "alice\nbob\n");
 
     root.out("user add root:secret");
-    assert_eq!(alice.apply(FIRST).stdout, DONE);
+    assert_eq!(alice.apply_with(FIRST, "--accept-loss=access").stdout, DONE);
     assert!(alice.out("--user=root:secret auth status").contains("Status: true"));
 }
 
@@ -209,10 +229,38 @@ fn an_administrator_hands_over_to_another_with_one_file() {
             let before = "{roles: {shop: []}, users: {alice: [root, shop], carol: [root]}}";
             assert!(root.apply(before).stdout.ends_with(DONE));
             let file = format!("{{roles: {{shop: []}}, users: {{bob: [root]{kept}}}}}");
-            let ended = caller.apply(&file);
+            let mut ended = caller.apply(&file);
+            if kept.contains("alice") {
+                assert!(ended.code == Some(1) && ended.stdout.is_empty(), "{file}: {ended:?}");
+                assert!(ended.stderr.contains("Loss of access: this command logs in as alice"));
+                ended = caller.apply_with(&file, "--accept-loss=access");
+            }
             assert!(ended.code == Some(0) && ended.stdout.ends_with(DONE), "{file}: {ended:?}");
-            assert_eq!(bob.apply(&file).stdout, DONE);
+            let left = if kept.contains("alice") { "" } else { "User alice deleted\n" };
+            assert_eq!(bob.apply(&file).stdout, format!("{left}{DONE}"));
             assert_ne!(caller.run("user list").code, Some(0));
         }
     }
+}
+
+#[test]
+fn init_makes_the_caller_an_administrator_and_nobody_else_under_another_ca() {
+    let (_server, _pki, [_, alice, bob]) = with_certificates(&Kind::Ours, true);
+    alice.out("user add etcd:enabling --no-password");
+    alice.out("auth init");
+    assert_eq!(alice.out("user list"), "alice\nroot\n");
+    assert!(!bob.may("get a"));
+    assert_eq!(alice.out("auth init"), "Authentication is enabled\n");
+    let preview = alice.apply_with("users: {bob: [root]}", "--dry-run").good().stdout;
+    assert_eq!(preview, "The command would:\n  - add the user bob with the roles [root]\n");
+    assert!(!bob.may("get a"));
+}
+
+#[test]
+fn init_prompts_a_caller_without_a_login_for_the_password_of_root() {
+    let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
+    assert_eq!(run_with(&mut server.etcdctl("auth init"), "pw\ntypo\n").code, Some(128));
+    run_with(&mut server.etcdctl("auth init"), "pw\npw\n").good();
+    assert_eq!(run(&mut server.etcdctl("user list")).code, Some(1));
+    assert_eq!(run(&mut server.etcdctl("user list --user=root:pw")).stdout, "root\n");
 }

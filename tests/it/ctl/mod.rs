@@ -2,6 +2,7 @@
 //! cover.
 
 mod auth_apply;
+mod backup_units;
 mod cluster;
 mod completion;
 mod connect;

@@ -6,21 +6,22 @@ use std::path::Path;
 
 use futures::{StreamExt, stream};
 
+use super::accounts::{Accounts, add_role, add_user, delete_user, grant_role, report, revoke_role};
 use super::file::{self, AuthFile, MARK, keys};
+use super::needs::{self, Need};
 use super::passwords::{self, Passwords};
-use super::{ROOT, enable_with_root, first_root};
+use super::plan::Task;
+use super::{ROOT, enabling};
 use crate::commands::command;
 use crate::session::{Environment, Session, block_on};
 use etcd_base::args::{Flag, Parsed};
 use etcd_base::types::go_formats::io_error;
 use etcd_cli::command::Command;
-use etcd_cli::command::failure::Failure;
-use etcd_cli::command::output::show;
-use etcd_proto::authpb::{Permission, UserAddOptions};
+use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_cli::guard::{ACCEPT_LOSS, Consent, DRY_RUN, Decision, YES};
+use etcd_proto::authpb::Permission;
 use etcd_proto::etcdserverpb::{
-    AuthRoleAddRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest, AuthRoleListRequest,
-    AuthRoleRevokePermissionRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserDeleteRequest,
-    AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
+    AuthRoleGetRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
 };
 
 const PASSWORD_DIR: Flag<String> = Flag::new(
@@ -29,13 +30,14 @@ const PASSWORD_DIR: Flag<String> = Flag::new(
 );
 
 pub(crate) static COMMAND: Command = Command {
-    flags: &[PASSWORD_DIR.spec],
+    flags: &[PASSWORD_DIR.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
     description: "The file is YAML or JSON, such as\n\
                   {roles: {app: [{prefix: app/, access: readwrite}]}, users: {alice: [app]}}\n\n\
                   Its roles get exactly these permissions, and its users exactly these roles. New users log in by\n\
                   certificate, or see --password-dir. Users that an earlier file named and this one does not are\n\
-                  deleted; root and other users stay as they are. After an interruption, run the command again.",
+                  deleted, except root, the caller, and the users of the backups and the issuers.\n\
+                  After an interruption, run the command again.",
     example: "auth apply users.yaml",
     ..command(
         "auth apply",
@@ -48,85 +50,62 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let [path] = parsed.arguments.as_slice() else {
         return Err(Failure::bad_args("auth apply requires a file as its argument"));
     };
+    let consent = Consent::of(&parsed.values).map_err(|it| Failure::bad_args(it.to_string()))?;
     let wanted = read(Path::new(path))?;
     let session = Session::open(&mut parsed.values, environment).await?;
     let passwords = match parsed.values.non_empty(&PASSWORD_DIR) {
         Some(dir) => passwords::read(Path::new(&dir), &wanted)?,
         None => Passwords::new(),
     };
-    apply(session, wanted, &passwords).await?;
+    let before = Accounts::read(&session).await?;
+    let needs = needs::find(&session, &before, environment).await?;
+    let task = Task { before, wanted, passwords, needs };
+    let plan = task.plan(&session).await?;
+    let mut noted = BTreeSet::new();
+    for Need { user, client, .. } in task.kept() {
+        if task.before.holds(user, MARK) && noted.insert(user) {
+            eprintln!(
+                "note: the file lacks the user {user}, which stays because {client} logs in as it"
+            );
+        }
+    }
+    match plan.decide(&consent).map_err(|it| Failure::new(ExitKind::Error, it.to_string()))? {
+        Decision::DryRun if plan.changes.is_empty() => {}
+        Decision::DryRun => return report(&plan.text()),
+        Decision::Proceed => apply(&session, &task).await?,
+    }
     report("Users and roles match the file, and authentication is enabled")
 }
 
-async fn apply(session: Session, wanted: AuthFile, passwords: &Passwords) -> Result<(), Failure> {
-    let mut auth = session.client.auth();
-    let is_enabled = session.request(auth.auth_status(AuthStatusRequest {})).await?.enabled;
-    let users = session.request(auth.user_list(AuthUserListRequest {})).await?.users;
-    let roles = session.request(auth.role_list(AuthRoleListRequest {})).await?.roles;
-    let users = BTreeSet::from_iter(users);
-    let roles = BTreeSet::from_iter(roles);
-    let has_root = users.contains(ROOT);
-    if !has_root && !passwords.contains_key(ROOT) {
-        first_root::check_certificate(&session)?;
-    }
-    let mut demoted = Vec::new();
-    for user in users.iter().filter(|user| *user != ROOT && !wanted.users.contains_key(*user)) {
-        let held = roles_of(&session, user).await?;
-        let holds = |role| held.iter().any(|one| one == role);
-        if holds(MARK) && holds(ROOT) {
-            demoted.push(user.as_str());
-        } else if holds(MARK) {
-            // Later, this user would briefly get what the file adds to its roles.
-            delete_user(&session, user).await?;
-        }
+async fn apply(session: &Session, task: &Task) -> Result<(), Failure> {
+    let Task { before, wanted, passwords, .. } = task;
+    enabling::remove_leftover(session, before).await?;
+    // Later, these users would briefly get what the file adds to their roles.
+    for user in task.deleted().filter(|user| !before.holds(user, ROOT)) {
+        delete_user(session, user).await?;
     }
     let named = wanted.roles.iter().map(|(role, all)| (role.as_str(), all.as_slice()));
     for (role, permissions) in named.chain([(MARK, [].as_slice())]) {
-        if !roles.contains(role) {
-            session.request(auth.role_add(AuthRoleAddRequest { name: role.to_owned() })).await?;
-            report(&format!("Role {role} created"))?;
+        if !before.roles.contains(role) {
+            add_role(session, role).await?;
         }
-        set_permissions(&session, role, permissions).await?;
+        set_permissions(session, role, permissions).await?;
     }
     for (user, roles) in &wanted.users {
-        if !users.contains(user) {
-            add_user(&session, user, passwords.get(user)).await?;
+        if !before.users.contains_key(user) {
+            let need = task.needs.iter().find(|need| need.user == *user);
+            let password = passwords.get(user).or(need.and_then(|need| need.password.as_ref()));
+            add_user(session, user, password.map(String::as_str)).await?;
         }
-        let held = roles_of(&session, user).await?;
-        set_roles(&session, user, &held, roles).await?;
-        if held.iter().any(|role| role == ROOT) && !roles.contains(ROOT) {
-            demoted.push(user);
-        }
+        set_roles(session, user, before.roles_of(user), roles).await?;
     }
-    if is_enabled {
-        passwords::update(&session, passwords, &wanted).await?;
-        return demote(&session, demoted, &wanted).await;
+    if before.is_enabled {
+        passwords::update(session, passwords, wanted).await?;
+        return demote(session, task).await;
     }
-    demote(&session, demoted, &wanted).await?;
-    if let Some(password) = passwords.get(ROOT) {
-        // It may have been added without a password, and a change would then have no effect.
-        let mut held = Vec::new();
-        if has_root {
-            held = roles_of(&session, ROOT).await?;
-            for role in held.iter().filter(|role| *role != ROOT) {
-                eprintln!(
-                    "Warning: user root is deleted and added again; if that is interrupted, grant it the role {role} again"
-                );
-            }
-            delete_user(&session, ROOT).await?;
-        }
-        add_user(&session, ROOT, Some(password)).await?;
-        for role in held {
-            grant_role(&session, ROOT, &role).await?;
-        }
-    }
-    if has_root || passwords.contains_key(ROOT) {
-        enable_with_root(&session).await?;
-    } else {
-        first_root::enable(&session).await?;
-        report("User root created")?;
-    }
-    passwords::update(&session, passwords, &wanted).await
+    demote(session, task).await?;
+    needs::meet(session, &Vec::from_iter(task.kept().cloned())).await?;
+    enabling::enable(session, before, passwords, wanted).await
 }
 
 fn read(path: &Path) -> Result<AuthFile, Failure> {
@@ -141,62 +120,20 @@ fn read(path: &Path) -> Result<AuthFile, Failure> {
     Ok(file)
 }
 
-pub(super) fn report(line: &str) -> Result<(), Failure> {
-    show(format!("{line}\n").as_bytes())
-}
-
-async fn roles_of(session: &Session, user: &str) -> Result<Vec<String>, Failure> {
-    let request = AuthUserGetRequest { name: user.to_owned() };
-    Ok(session.request(session.client.auth().user_get(request)).await?.roles)
-}
-
 /// Takes the role root from these users, or deletes them. Every request needs that role, so this
 /// follows all other changes, and the caller comes last.
-async fn demote(session: &Session, mut users: Vec<&str>, wanted: &AuthFile) -> Result<(), Failure> {
-    let login = session.options().user.as_ref().map(|(name, _)| name.clone());
-    let caller = login.or_else(|| first_root::common_name(session));
+async fn demote(session: &Session, task: &Task) -> Result<(), Failure> {
+    let caller = needs::of_caller(session).map(|caller| caller.user);
+    let mut users = Vec::from_iter(task.demoted());
     users.sort_by_key(|user| Some(*user) == caller.as_deref());
     for user in users {
-        if wanted.users.contains_key(user) {
+        if task.wanted.users.contains_key(user) {
             revoke_role(session, user, ROOT).await?;
         } else {
             delete_user(session, user).await?;
         }
     }
     Ok(())
-}
-
-async fn grant_role(session: &Session, user: &str, role: &str) -> Result<(), Failure> {
-    let request = AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
-    session.request(session.client.auth().user_grant_role(request)).await?;
-    report(&format!("Role {role} is granted to user {user}"))
-}
-
-async fn revoke_role(session: &Session, user: &str, role: &str) -> Result<(), Failure> {
-    let request = AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.to_owned() };
-    session.request(session.client.auth().user_revoke_role(request)).await?;
-    report(&format!("Role {role} is revoked from user {user}"))
-}
-
-pub(super) async fn delete_user(session: &Session, user: &str) -> Result<(), Failure> {
-    let request = AuthUserDeleteRequest { name: user.to_owned() };
-    session.request(session.client.auth().user_delete(request)).await?;
-    report(&format!("User {user} deleted"))
-}
-
-pub(super) async fn add_user(
-    session: &Session,
-    user: &str,
-    password: Option<&String>,
-) -> Result<(), Failure> {
-    let request = AuthUserAddRequest {
-        name: user.to_owned(),
-        password: password.cloned().unwrap_or_default(),
-        options: Some(UserAddOptions { no_password: password.is_none() }),
-        ..AuthUserAddRequest::default()
-    };
-    session.request(session.client.auth().user_add(request)).await?;
-    report(&format!("User {user} created"))
 }
 
 /// Grants before it revokes, so that access which both states allow is never interrupted.

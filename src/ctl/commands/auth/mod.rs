@@ -1,9 +1,13 @@
 //! `auth …`, and what the commands about users and roles share.
 
+mod accounts;
 pub(super) mod apply;
+mod enabling;
 mod file;
-mod first_root;
+pub(super) mod init;
+mod needs;
 mod passwords;
+mod plan;
 
 use prost::Message;
 use tonic::Status;
@@ -47,7 +51,7 @@ async fn open_without_arguments(
 pub(super) static ENABLE: Command = Command {
     run: Some(|_, parsed, environment| block_on(enable(parsed, environment))),
     description: "From then on every request needs a user. The user root must exist; it gets the role\n\
-                  root if it has not got it.",
+                  root if it has not got it. `auth init` also adds the users that the backups need.",
     example: "auth enable",
     ..command("auth enable", "[flags]", "Enables authentication")
 };

@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use super::ROOT;
-use super::apply::{add_user, delete_user, report, set_roles};
+use super::accounts::{add_user, delete_user, report};
+use super::apply::set_roles;
 use super::file::AuthFile;
-use super::first_root::common_name;
+use super::{ROOT, needs};
 use crate::session::Session;
+use etcd_base::args::password::{stripped, warn_of_invisible};
 use etcd_base::types::go_formats::io_error;
-use etcd_cli::command::failure::Failure;
+use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_proto::etcdserverpb::{AuthUserChangePasswordRequest, AuthenticateRequest};
 
 const WRONG: &str = "invalid user ID or password";
 const HAS_NONE: &str = "password was given for no password user";
 
-/// By user.
+/// By user, as the files have them. A password is [`stripped`] when it is set.
 pub(super) type Passwords = BTreeMap<String, String>;
 
 pub(super) fn read(dir: &Path, wanted: &AuthFile) -> Result<Passwords, Failure> {
@@ -35,56 +36,91 @@ pub(super) fn read(dir: &Path, wanted: &AuthFile) -> Result<Passwords, Failure> 
         }
         let password =
             fs::read_to_string(&path).map_err(|error| refused(&path, &io_error(&error)))?;
-        // Some clients would send the line break, and others would not.
-        if password.is_empty() || password.ends_with('\n') {
-            return Err(refused(&path, "write a password, without a line break at its end"));
+        if stripped(&password).is_empty() || stripped(&password).contains('\0') {
+            return Err(refused(&path, "write a password into the file, in UTF-8"));
         }
+        if stripped(&password) != password {
+            eprintln!(
+                "warning: {} has a byte order mark or a line ending, which a new password leaves out",
+                path.display()
+            );
+        }
+        warn_of_invisible(&user, stripped(&password));
         passwords.insert(user, password);
     }
     Ok(passwords)
 }
 
-/// Changes the passwords that do not log in; a change ends the user's sessions. Root comes last,
-/// because the caller may use its old one. Authentication must be enabled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Right,
+    Wrong,
+    /// The user was added without a password, and can never get one.
+    HasNone,
+}
+
+/// Authentication must be enabled.
+pub(super) async fn verify(
+    session: &Session,
+    user: &str,
+    password: &str,
+) -> Result<Verdict, Failure> {
+    let login = AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
+    let verifying = async {
+        Ok(tonic::Response::new(match session.client.auth().authenticate(login).await {
+            Ok(_) => Verdict::Right,
+            Err(status) if status.message().ends_with(WRONG) => Verdict::Wrong,
+            Err(status) if status.message().ends_with(HAS_NONE) => Verdict::HasNone,
+            Err(status) => return Err(status),
+        }))
+    };
+    session.request(verifying).await
+}
+
+/// Changes the passwords that do not log in. A change ends the user's sessions, so the caller comes
+/// last.
 pub(super) async fn update(
     session: &Session,
     passwords: &Passwords,
     wanted: &AuthFile,
 ) -> Result<(), Failure> {
-    let others = passwords.iter().filter(|(user, _)| *user != ROOT);
-    for (user, password) in others.chain(passwords.get_key_value(ROOT)) {
-        let login = AuthenticateRequest { name: user.clone(), password: password.clone() };
-        // The caller could not add itself again.
-        let roles = wanted.users.get(user).filter(|_| common_name(session).as_ref() != Some(user));
-        let lacks_password = session.request(async {
-            let lacks = match session.client.auth().authenticate(login).await {
-                Ok(_) => None,
-                Err(status) if status.message().ends_with(WRONG) => Some(false),
-                Err(status) if status.message().ends_with(HAS_NONE) && roles.is_some() => {
-                    Some(true)
+    let caller = needs::of_caller(session).map(|caller| caller.user);
+    let mut passwords = Vec::from_iter(passwords);
+    passwords.sort_by_key(|(user, _)| (Some(*user) == caller.as_ref(), *user == ROOT));
+    for (user, text) in passwords {
+        let password = stripped(text);
+        // The file has no roles for root, and the caller could not add itself again.
+        let roles = wanted.users.get(user).filter(|_| caller.as_ref() != Some(user));
+        match (verify(session, user, password).await?, roles) {
+            (Verdict::Right, _) => {}
+            (Verdict::Wrong, _) => {
+                if password != text && verify(session, user, text).await? == Verdict::Right {
+                    warn_of_invisible(user, text);
+                } else {
+                    change(session, user, password).await?;
                 }
-                Err(status) => return Err(status),
-            };
-            Ok(tonic::Response::new(lacks))
-        });
-        match (lacks_password.await?, roles) {
-            (None, _) => {}
-            // A user that was added without a password can never get one.
-            (Some(true), Some(roles)) => {
+            }
+            (Verdict::HasNone, Some(roles)) => {
                 delete_user(session, user).await?;
                 add_user(session, user, Some(password)).await?;
                 set_roles(session, user, &[], roles).await?;
             }
-            _ => change(session, user, password).await?,
+            (Verdict::HasNone, None) => {
+                let text = format!(
+                    "the user {user} was added with --no-password, and cannot get a password. Remove \
+                     its file from --password-dir; another user can have a password and the role root"
+                );
+                return Err(Failure::new(ExitKind::Error, text));
+            }
         }
     }
     Ok(())
 }
 
-async fn change(session: &Session, user: &str, password: &str) -> Result<(), Failure> {
+pub(super) async fn change(session: &Session, user: &str, password: &str) -> Result<(), Failure> {
     let request = AuthUserChangePasswordRequest {
         name: user.to_owned(),
-        password: password.to_owned(),
+        password: stripped(password).to_owned(),
         ..AuthUserChangePasswordRequest::default()
     };
     session.request(session.client.auth().user_change_password(request)).await?;

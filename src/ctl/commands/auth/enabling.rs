@@ -1,0 +1,104 @@
+//! Enables authentication without locking everybody out. A server checks logins only while
+//! authentication is on, so a temporary administrator checks them, and can turn it off again.
+
+use tonic::{Code, Response};
+
+use super::accounts::{Accounts, add_user};
+use super::file::AuthFile;
+use super::passwords::{self, Passwords, Verdict};
+use super::{ROOT, enable_with_root};
+use crate::session::Session;
+use etcd_base::args::password::stripped;
+use etcd_base::types::hex::hex;
+use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_net::transport::random;
+use etcd_proto::etcdserverpb::{
+    AuthDisableRequest, AuthUserAddRequest, AuthUserDeleteRequest, AuthUserGrantRoleRequest,
+    AuthUserListRequest,
+};
+
+const TEMPORARY: &str = "etcd:enabling";
+
+/// Nobody knows the password of the temporary user that an interrupted run has left.
+pub(super) async fn remove_leftover(session: &Session, accounts: &Accounts) -> Result<(), Failure> {
+    if accounts.users.contains_key(TEMPORARY) {
+        remove(session, TEMPORARY).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn enable(
+    session: &Session,
+    before: &Accounts,
+    passwords: &Passwords,
+    wanted: &AuthFile,
+) -> Result<(), Failure> {
+    let secret =
+        random::<24>().map_err(|error| Failure::new(ExitKind::Error, error.to_string()))?;
+    let secret = hex(&secret);
+    let has_root = before.users.contains_key(ROOT);
+    let login = session.options().user.as_ref().filter(|(user, _)| user == ROOT);
+    let known = passwords.get(ROOT).or(login.map(|(_, password)| password));
+    if !has_root {
+        // A user that is added without a password can never get one.
+        add_user(session, ROOT, Some(known.unwrap_or(&secret))).await?;
+    } else if let Some(password) = passwords.get(ROOT).filter(|it| stripped(it) == it.as_str()) {
+        // After an interruption, the next run logs in with this password.
+        passwords::change(session, ROOT, password).await?;
+    }
+    let mut auth = session.client.auth();
+    let user = TEMPORARY.to_owned();
+    let add =
+        AuthUserAddRequest { name: user.clone(), password: secret.clone(), ..Default::default() };
+    session.request(auth.user_add(add)).await?;
+    let grant = AuthUserGrantRoleRequest { user, role: ROOT.to_owned() };
+    session.request(auth.user_grant_role(grant)).await?;
+    enable_with_root(session).await?;
+
+    let temporary = session.as_user(TEMPORARY, &secret).await?;
+    let is_root_random = !has_root && known.is_none();
+    let checked = async {
+        passwords::update(&temporary, passwords, wanted).await?;
+        check_access(session, &temporary, is_root_random).await
+    };
+    let Err(failure) = checked.await else { return remove(&temporary, TEMPORARY).await };
+    temporary.request(temporary.client.auth().auth_disable(AuthDisableRequest {})).await?;
+    remove(session, TEMPORARY).await?;
+    if is_root_random {
+        remove(session, ROOT).await?;
+    }
+    let text = format!("authentication stays disabled: {}", failure.message.unwrap_or_default());
+    Err(Failure::new(ExitKind::Error, text))
+}
+
+/// Passes if the caller logs in, or if somebody has chosen a password for root.
+async fn check_access(
+    caller: &Session,
+    temporary: &Session,
+    is_root_random: bool,
+) -> Result<(), Failure> {
+    let listing = async {
+        caller.client.log_in().await?;
+        caller.client.auth().user_list(AuthUserListRequest {}).await.map(Response::into_inner)
+    };
+    let Err(refusal) = caller.within(listing).await? else { return Ok(()) };
+    // A caller that lacks the role root has accepted that loss.
+    if !is_root_random
+        && (refusal.code() == Code::PermissionDenied
+            || passwords::verify(temporary, ROOT, "").await? != Verdict::HasNone)
+    {
+        return Ok(());
+    }
+    let text = format!(
+        "this command could not log in ({}), and root has no password. A certificate is a login only \
+         if the members run with --client-cert-auth; otherwise give --user NEW:PASSWORD, which adds \
+         that administrator",
+        describe(&refusal)
+    );
+    Err(Failure::new(ExitKind::Error, text))
+}
+
+async fn remove(session: &Session, user: &str) -> Result<(), Failure> {
+    let request = AuthUserDeleteRequest { name: user.to_owned() };
+    session.request(session.client.auth().user_delete(request)).await.map(drop)
+}

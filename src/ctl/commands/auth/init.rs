@@ -1,0 +1,42 @@
+//! `auth init`: enables authentication so that the caller and the package's services keep working.
+
+use super::accounts::{Accounts, report};
+use super::file::AuthFile;
+use super::passwords::Passwords;
+use super::{ROOT, enabling, needs, open_without_arguments};
+use crate::commands::command;
+use crate::commands::user::{INTERACTIVE, new_password};
+use crate::session::{Environment, block_on};
+use etcd_base::args::Parsed;
+use etcd_cli::command::Command;
+use etcd_cli::command::failure::Failure;
+
+pub(crate) static COMMAND: Command = Command {
+    flags: &[INTERACTIVE.spec],
+    run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
+    description: "Adds the user root, gives the caller the role root, and adds the users of the backups, the archive\n\
+                  and the issuers. A caller without a certificate or --user is prompted for root's new password.\n\
+                  All other clients need users from then on. A second run adds only what is missing.",
+    example: "auth init",
+    ..command("auth init", "[flags]", "Adds the first users, and enables authentication")
+};
+
+async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let session = open_without_arguments("init", parsed, environment).await?;
+    let accounts = Accounts::read(&session).await?;
+    let needs = needs::find(&session, &accounts, environment).await?;
+    let mut passwords = Passwords::new();
+    if needs::of_caller(&session).is_none() && !accounts.users.contains_key(ROOT) {
+        let password = new_password(&parsed.values, ROOT)?;
+        if password.is_empty() {
+            return Err(Failure::bad_args("empty password"));
+        }
+        passwords.insert(ROOT.to_owned(), password);
+    }
+    enabling::remove_leftover(&session, &accounts).await?;
+    needs::meet(&session, &needs).await?;
+    if !accounts.is_enabled {
+        enabling::enable(&session, &accounts, &passwords, &AuthFile::default()).await?;
+    }
+    report("Authentication is enabled")
+}
