@@ -44,6 +44,7 @@ pub(super) fn parse(
                 if source.is_none() && setting.kind != Kind::Secret && has_comment(&text) {
                     parsed.warnings.push(format!("{name} {COMMENT}"));
                 }
+                parsed.warnings.extend(setting.kind.octal_warning(&name, &text));
                 let origin = Origin::variable(source.as_ref().unwrap_or(&name));
                 match settings::parse(setting, flag, &text, &origin) {
                     Ok(entries) => parsed.entries.extend(entries),

@@ -147,6 +147,9 @@ impl Parser<'_> {
             if let Some((_, (_, other, _))) = winner {
                 ignore(format!("{path} is given twice; line {other} is used"), false);
             } else if let Some((setting, known)) = settings::by_path(&path) {
+                let name = format!("{}:{line}: {known}", self.path);
+                let text = text_of(Kind::Text, node).unwrap_or_default();
+                self.contents.warnings.extend(setting.kind.octal_warning(&name, &text));
                 match self.entries(setting, known, *line, node) {
                     Ok(parsed) => self.contents.entries.extend(parsed),
                     Err(reason) => self.report_error(node.line, &format!("{known}: {reason}")),

@@ -15,6 +15,7 @@ pub(super) struct CommandLine {
     /// The arguments after the flags, which etcd refuses.
     pub(super) rest: Vec<String>,
     pub(super) help: bool,
+    pub(super) warnings: Vec<String>,
 }
 
 struct ServerFlags;
@@ -67,6 +68,7 @@ pub(super) fn parse(args: &[OsString]) -> Result<CommandLine, String> {
     while let Some(token) = tokenizer.next_token(&ServerFlags) {
         match token {
             Ok(Token::Flag { flag, name, value }) => {
+                line.warnings.extend(flag.kind.octal_warning(&format!("--{name}"), &value));
                 line.entries.extend(entries(flag, &name, &value)?)
             }
             Ok(Token::Argument(word)) => {

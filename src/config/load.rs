@@ -126,7 +126,7 @@ impl Launch {
     /// Loads the server's configuration from these arguments and variables; see [`load`].
     pub fn load(&self) -> Result<Loaded, Exit> {
         let service = discovery_service::flags(&self.args)?;
-        let CommandLine { entries: flags, rest, help } =
+        let CommandLine { entries: flags, rest, help, warnings } =
             flags::parse(service.unwrap_or(&self.args)).map_err(|error| Exit::misuse(&error))?;
         if help {
             return Err(Exit::help(help::help()));
@@ -156,8 +156,15 @@ impl Launch {
         let risky = overrides::find(&of_file, &all, &self.directory);
         let diagnostics = Diagnostics::new(
             [file.errors, environment.errors].concat(),
-            [self.warnings.clone(), file.ignored, file.warnings, environment.warnings, risky]
-                .concat(),
+            [
+                self.warnings.clone(),
+                file.ignored,
+                file.warnings,
+                environment.warnings,
+                warnings,
+                risky,
+            ]
+            .concat(),
         );
         let entries = [file.entries, above].concat();
         let mut loaded = validate(defaults, &entries, diagnostics, Some(&self.directory)).map_err(

@@ -141,6 +141,12 @@ impl Kind {
         }
     }
 
+    /// The warning for a number that a leading zero makes octal.
+    pub(super) fn octal_warning(self, name: &str, text: &str) -> Option<String> {
+        let is_number = matches!(self, Self::Uint(_) | Self::Int);
+        etcd_base::args::octal::warning(name, text).filter(|_| is_number)
+    }
+
     /// Formats a value in flag syntax, hiding secrets.
     pub(super) fn display(self, value: &Value) -> String {
         match (self, value) {
