@@ -9,7 +9,7 @@ use crate::cert::command::{Args, command, perform};
 use crate::cert::context::{self, Context, dir_flag, short_duration, timestamp};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
-use etcd_base::args::{Flag, flags};
+use etcd_base::args::{Flag, flags, octal};
 use etcd_base::types::go_formats;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
@@ -188,6 +188,7 @@ fn own_url(packaged: Option<&Addresses>, role: Role) -> Result<String, CommandEr
 
 fn uses(args: &Args, role: Role) -> Result<u32, CommandError> {
     let Some(text) = args.get(&USES) else { return Ok(1) };
+    octal::warn("--uses", text);
     let uses = go_formats::parse_uint(text, 0).ok().and_then(|uses| u32::try_from(uses).ok());
     let uses = uses.filter(|uses| (1..=MAX_USES).contains(uses));
     let uses = uses
