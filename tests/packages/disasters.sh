@@ -68,7 +68,11 @@ lose_two_machines() {
   join_new_host 1 2
   switch_on 3
   serves_nothing 3
+  run_on 3 'systemctl stop etcd-archive; echo BACKUP_KEEP=0 >/etc/etcd/backup.conf'
+  run_on 3 'systemctl start --job-mode=ignore-dependencies etcd-backup || rm /etc/etcd/backup.conf'
   rejoin_on 3
+  refused "its backup does not stay failed" on 3 systemctl is-failed etcd-backup
+  eventually "its archive runs again" on 3 systemctl is-active etcd-archive
   is_whole_again
 }
 

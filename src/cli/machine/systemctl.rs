@@ -56,8 +56,11 @@ pub(crate) fn stop() -> Result<(), CommandError> {
 
 /// Enables and starts the member, without waiting for it.
 pub(crate) fn start() -> Result<(), CommandError> {
-    // This fails for a unit that is not loaded, which then has no failure to forget.
-    let _ = run("systemctl", &["reset-failed", "etcd.service"]);
+    // The backups fail while their member is down. An enabled archive starts with the member.
+    for unit in ["etcd.service", "etcd-backup.service", "etcd-archive.service"] {
+        // This fails for a unit that is not loaded, which then has no failure to forget.
+        let _ = run("systemctl", &["reset-failed", unit]);
+    }
     run("systemctl", &["enable", "etcd.service"])?;
     run("systemctl", &["start", "--no-block", "etcd.service"]).map(drop)
 }
