@@ -35,8 +35,15 @@ pub struct Finding {
     /// Doctor puts it into its bundle, so there it quotes no message of a server or a file.
     pub summary: String,
     pub evidence: Vec<String>,
-    /// A sentence, and the command that it introduces or none.
-    pub remedies: Vec<(String, String)>,
+    pub remedies: Vec<Remedy>,
+}
+
+pub struct Remedy {
+    pub text: String,
+    /// The command that the text introduces; empty if there is none.
+    pub command: String,
+    /// The [`Advice::kind`], also where the advice has no command.
+    pub kind: Option<&'static str>,
 }
 
 impl Finding {
@@ -50,16 +57,18 @@ impl Finding {
     }
 
     pub fn remedy(mut self, text: impl Into<String>, command: impl Into<String>) -> Self {
-        self.remedies.push((text.into(), command.into()));
+        self.remedies.push(Remedy { text: text.into(), command: command.into(), kind: None });
         self
     }
 
     /// Adds `text`, which ends with a colon, and then the advice's command or else its instruction.
-    pub fn advise(self, text: impl Into<String>, advice: &Advice, on: &Installation) -> Self {
-        match advice.command(on) {
-            Some(command) => self.remedy(text, command),
-            None => self.advice(format!("{} {}.", text.into(), advice.instruction(on))),
-        }
+    pub fn advise(mut self, text: impl Into<String>, advice: &Advice, on: &Installation) -> Self {
+        let (text, command) = match advice.command(on) {
+            Some(command) => (text.into(), command),
+            None => (format!("{} {}.", text.into(), advice.instruction(on)), String::new()),
+        };
+        self.remedies.push(Remedy { text, command, kind: Some(advice.kind()) });
+        self
     }
 
     pub fn advice(self, text: impl Into<String>) -> Self {

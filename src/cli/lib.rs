@@ -35,9 +35,15 @@ pub mod utl;
 #[cfg(feature = "tools")]
 pub use etcd_pki::issuer::Holdings;
 
+/// The member ID of the alarm by which `etcdctl freeze` stops writes.
+#[cfg(feature = "tools")]
+pub use etcd_cluster::go_snapshot::schema::TAKEOVER;
+
 /// What `etcdctl doctor` shares with `etcd rejoin`.
 #[cfg(feature = "tools")]
 pub mod rejoin {
     pub use etcd_cluster::startup::{Inquiry, RejoinError, diagnose, peer_credentials};
-    pub use etcd_lifecycle::{Contents, Obstacle, Standing, Step};
+    pub use etcd_lifecycle::{
+        Cause, Contents, MemberFileError, Obstacle, Refusal, Repair, Standing, Step,
+    };
 }

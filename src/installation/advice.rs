@@ -1,7 +1,12 @@
 //! What an operator is advised to do, and the command that does it on an installation.
 
-use crate::{Installation, Starter};
-use etcd_base::types::shell::shell_word;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use crate::{Certificates, ClientTask, Installation, Starter};
+use etcd_base::files::Account;
+use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_base::types::url::Url;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Advice {
@@ -30,9 +35,66 @@ pub enum Advice {
     Leave {
         member: String,
     },
-    StartIssuer,
+    /// Like [`Self::Rejoin`], for a machine that needs new certificates.
+    RejoinWithToken,
+    Join,
+    /// Copy the data of a stopped member into a snapshot.
+    SaveStore {
+        file: String,
+    },
+    /// Move the store of a stopped member away, so that its next start reads `--initial-cluster`.
+    SetStoreAside,
+    /// Give the member's user the files that another user's run has left.
+    OwnFiles,
+    /// Make a private key readable for the member's user alone.
+    ProtectKey {
+        path: PathBuf,
+    },
+    SyncClock,
+    MakeCertificates,
+    /// `issuer` is the issuer's URL, unless it has the usual port.
+    CreateToken {
+        member: String,
+        can_issue: bool,
+        issuer: Option<String>,
+    },
+    /// `listen` is its URL, unless it has the usual port.
+    StartIssuer {
+        listen: Option<String>,
+    },
     RenewCertificates,
+    RenewApplications,
+    RotateCas {
+        step: RotationStep,
+    },
     MakeBackup,
+    /// Make a backup now, and every day.
+    EnableBackups,
+    EncryptBackups,
+    StartArchive,
+    ReadBackupLog,
+    /// `flags` are those of the connection, quoted for a shell.
+    Client {
+        task: ClientTask,
+        flags: Vec<String>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RotationStep {
+    Start,
+    Status,
+    Finish,
+}
+
+impl RotationStep {
+    fn words(self) -> &'static str {
+        match self {
+            Self::Start => "cert rotate-ca start",
+            Self::Status => "cert rotate-ca status",
+            Self::Finish => "cert rotate-ca finish",
+        }
+    }
 }
 
 impl Advice {
@@ -50,9 +112,25 @@ impl Advice {
             Self::Recover => "recover",
             Self::RecoverBackup => "recover-backup",
             Self::Leave { .. } => "leave",
-            Self::StartIssuer => "start-issuer",
+            Self::RejoinWithToken => "rejoin-with-token",
+            Self::Join => "join",
+            Self::SaveStore { .. } => "save-store",
+            Self::SetStoreAside => "set-store-aside",
+            Self::OwnFiles => "own-files",
+            Self::ProtectKey { .. } => "protect-key",
+            Self::SyncClock => "sync-clock",
+            Self::MakeCertificates => "make-certificates",
+            Self::CreateToken { .. } => "create-token",
+            Self::StartIssuer { .. } => "start-issuer",
             Self::RenewCertificates => "renew-certificates",
+            Self::RenewApplications => "renew-applications",
+            Self::RotateCas { .. } => "rotate-cas",
             Self::MakeBackup => "make-backup",
+            Self::EnableBackups => "enable-backups",
+            Self::EncryptBackups => "encrypt-backups",
+            Self::StartArchive => "start-archive",
+            Self::ReadBackupLog => "read-backup-log",
+            Self::Client { task, .. } => task.kind(),
         }
     }
 
@@ -60,6 +138,10 @@ impl Advice {
     pub fn command(&self, on: &Installation) -> Option<String> {
         let systemctl = |verb: &str| Some(format!("systemctl {verb} {}", on.unit_name()?));
         let cert = |words: &str| Some(format!("etcd {words}{}", on.pki_flag()?));
+        let with_unit = |unit, command: &str| {
+            (on.is_packaged() || on.has_unit(unit)).then(|| command.to_owned())
+        };
+        let backup = |command| with_unit("etcd-backup.service", command);
         match self {
             Self::Start => systemctl("enable --now").or_else(|| on.start_by_file()),
             Self::Restart => systemctl("restart"),
@@ -72,22 +154,56 @@ impl Advice {
             Self::Recover => on.member_command("recover"),
             Self::RecoverBackup => on.member_command("recover BACKUP"),
             Self::Leave { member } => cert(&format!("leave {}", shell_word(member))),
-            Self::StartIssuer if on.is_packaged() => {
-                Some("systemctl restart etcd-issuer".to_owned())
+            Self::RejoinWithToken => on.member_command("rejoin TOKEN"),
+            Self::Join => Some(cert("join TOKEN")? + on.unit().map_or("", |_| " --now")),
+            Self::SaveStore { file } => Some(save_store(on, file)),
+            Self::SetStoreAside => set_store_aside(on),
+            Self::OwnFiles => {
+                on.load().ok()?.config.chown_command(account(on)?, &on.launch.directory)
             }
-            Self::StartIssuer => cert("cert serve"),
+            Self::ProtectKey { path } => Some(account(on)?.chmod_command(path)),
+            Self::SyncClock => on.unit().map(|_| "timedatectl set-ntp true".to_owned()),
+            Self::MakeCertificates => Some("etcd init".to_owned()),
+            Self::CreateToken { member, can_issue, issuer } => {
+                Some(cert(&token_words(member, *can_issue))? + &flag("issuer", issuer.as_deref()))
+            }
+            Self::StartIssuer { listen } => {
+                let flags = flag("listen", listen.as_deref()) + &endpoints_flag(on);
+                with_unit("etcd-issuer.service", "systemctl restart etcd-issuer")
+                    .or_else(|| Some(cert("cert serve")? + &flags))
+            }
             Self::RenewCertificates => cert("cert renew"),
-            Self::MakeBackup => on.is_packaged().then(|| "systemctl start etcd-backup".to_owned()),
+            Self::RenewApplications => {
+                let timer = " && systemctl enable --now etcd-applications.timer";
+                let timer = with_unit("etcd-applications.timer", timer).unwrap_or_default();
+                Some(format!("etcd cert renew --applications{timer}"))
+            }
+            Self::RotateCas { step } => Some(cert(step.words())? + &endpoints_flag(on)),
+            Self::MakeBackup => backup("systemctl start etcd-backup"),
+            Self::EnableBackups => {
+                backup("systemctl enable --now etcd-backup.timer && systemctl start etcd-backup")
+            }
+            Self::EncryptBackups => backup(
+                "key=$(etcdctl archive keygen backup.identity) && \
+                 echo \"BACKUP_ENCRYPT_TO=$key\" >> /etc/etcd/backup.conf && \
+                 systemctl start etcd-backup",
+            ),
+            Self::StartArchive => with_unit(
+                "etcd-archive.service",
+                "systemctl enable etcd-archive && systemctl restart etcd-archive",
+            ),
+            Self::ReadBackupLog => backup("journalctl -u etcd-backup -u etcd-archive -n 20"),
+            Self::Client { task, flags } => Some(task.command(flags)),
         }
     }
 
     /// A clause in the imperative, with the command if there is one.
     pub fn instruction(&self, on: &Installation) -> String {
-        self.command(on).map_or_else(|| self.in_words(), |command| format!("run `{command}`"))
+        self.command(on).map_or_else(|| self.in_words(on), |command| format!("run `{command}`"))
     }
 
     /// What to do where there is no command.
-    fn in_words(&self) -> String {
+    fn in_words(&self, on: &Installation) -> String {
         const SELECT: &str = "; unless etcd.service has the member's settings, add the member's \
                               --config-file or its flags";
         match self {
@@ -104,9 +220,33 @@ impl Advice {
             Self::Leave { member } => {
                 format!("remove the member {member}, and have its certificates revoked")
             }
-            Self::StartIssuer => "start the issuer of the certificates".to_owned(),
-            Self::RenewCertificates => "get a new certificate from the CA that made it".to_owned(),
+            Self::RejoinWithToken => format!("run `etcd rejoin TOKEN`{SELECT}"),
+            Self::Join => "run `etcd join TOKEN`".to_owned(),
+            Self::SaveStore { .. } => "save the member's data directory".to_owned(),
+            Self::SetStoreAside => "move away its data, its WAL and its member file".to_owned(),
+            Self::OwnFiles => "give the member's files to the user that runs it".to_owned(),
+            Self::ProtectKey { path } => {
+                format!("let only the member's user read {}", path.display())
+            }
+            Self::SyncClock => "turn on the synchronization of its clock".to_owned(),
+            Self::MakeCertificates => "make certificates".to_owned(),
+            Self::CreateToken { member, can_issue, .. } => {
+                format!("run `etcd {}` with its --pki-dir", token_words(member, *can_issue))
+            }
+            Self::StartIssuer { .. } => "start the issuer of the certificates".to_owned(),
+            Self::RenewCertificates if on.certificates() == Certificates::Unknown => {
+                "replace the file, with `etcd cert renew` if `etcd cert` made it".to_owned()
+            }
+            Self::RenewCertificates | Self::RenewApplications => {
+                "get a new certificate from the CA that made it".to_owned()
+            }
+            Self::RotateCas { step } => format!("run `etcd {}` with its --pki-dir", step.words()),
             Self::MakeBackup => "save a snapshot with etcdctl".to_owned(),
+            Self::EnableBackups => "run `etcdctl snapshot backup` every day".to_owned(),
+            Self::EncryptBackups => "give the backups a key with --encrypt-to".to_owned(),
+            Self::StartArchive => "keep `etcdctl archive run` running".to_owned(),
+            Self::ReadBackupLog => "read the log of the backups".to_owned(),
+            Self::Client { task, flags } => format!("run `{}`", task.command(flags)),
         }
     }
 }
@@ -125,4 +265,54 @@ fn configure(on: &Installation, name: &str, value: Option<&str>) -> Option<Strin
         }
         Starter::Unknown => None,
     }
+}
+
+fn flag(name: &str, value: Option<&str>) -> String {
+    value.map(|value| format!(" --{name} {}", shell_word(value))).unwrap_or_default()
+}
+
+fn account(on: &Installation) -> Option<Account> {
+    Account::named(on.user.as_deref()?)
+}
+
+fn token_words(member: &str, can_issue: bool) -> String {
+    let right = if can_issue { " --can-issue" } else { "" };
+    format!("cert token create --role member --name {}{right}", shell_word(member))
+}
+
+/// Nothing if the member listens where the commands of `etcd cert` expect it.
+fn endpoints_flag(on: &Installation) -> String {
+    let member = on.launch.load_unchecked().member;
+    let is_expected = |url: &Url| {
+        let is_any = url.host().parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
+        url.port() == Some(2379) && (is_any || ["127.0.0.1", "localhost"].contains(&url.host()))
+    };
+    if member.listen_client_urls.iter().any(is_expected) {
+        return String::new();
+    }
+    flag("endpoints", member.advertise_client_urls.first().map(Url::to_string).as_deref())
+}
+
+fn save_store(on: &Installation, file: &str) -> String {
+    let save = format!("etcdutl snapshot save {}", shell_word(file));
+    let Some(loaded) = on.load().ok().filter(|_| on.has_known_settings()) else {
+        return format!("{save} --data-dir DATA_DIR");
+    };
+    let member = &loaded.config.member;
+    let key = loaded.provenance.iter().find(|it| it.name == "encryption-key");
+    let flags = [
+        flag("data-dir", member.data_dir.to_str()),
+        flag("wal-dir", member.wal_dir.as_ref().and_then(|dir| dir.to_str())),
+        flag("encryption-key", key.map(|it| it.value.as_str()).filter(|key| !key.is_empty())),
+    ];
+    save + &flags.concat()
+}
+
+fn set_store_aside(on: &Installation) -> Option<String> {
+    let member = on.load().ok().filter(|_| on.has_known_settings())?.config.member;
+    let data_dir = shell_path(member.data_dir.components().as_path());
+    let mut paths = vec![format!("{data_dir}/member")];
+    paths.extend(member.wal_dir.map(|dir| format!("{0}/*.wal {0}/STORE", shell_path(&dir))));
+    paths.extend(member.member_file.filter(|file| file.exists()).map(|file| shell_path(&file)));
+    Some(format!("mv -v {} \"$(mktemp -d {data_dir}.former-XXXXXX)\"", paths.join(" ")))
 }

@@ -2,6 +2,7 @@
 //! certificates it has. The daemon and every command find that out here, and word their advice here.
 
 mod advice;
+mod client_task;
 mod description;
 mod edit;
 mod process;
@@ -10,7 +11,8 @@ mod selection;
 mod tests;
 mod yaml_lines;
 
-pub use advice::Advice;
+pub use advice::{Advice, RotationStep};
+pub use client_task::ClientTask;
 pub use description::{Certificates, Installation, Starter};
 pub use edit::{Change, Edit, EditError, Syntax};
 pub use process::server_processes;

@@ -75,11 +75,17 @@ fn no_command_is_guessed() {
     let script = service(&install("ExecStart=/opt/start-etcd", ""));
     assert_eq!(script.certificates(), Certificates::Unknown);
     assert_eq!(Advice::Restart.command(&script).unwrap(), "systemctl restart etcd");
-    for advice in [&set, &Advice::Rejoin, &Advice::StartIssuer] {
+    for advice in [&set, &Advice::Rejoin, &Advice::StartIssuer { listen: None }] {
         assert_eq!(advice.command(&script), None, "{advice:?}");
     }
     let flags = by_hand("--name=a", &[]);
-    for advice in [&set, &Advice::Start, &Advice::Restart, &Advice::ReadLog, &Advice::StartIssuer] {
+    for advice in [
+        &set,
+        &Advice::Start,
+        &Advice::Restart,
+        &Advice::ReadLog,
+        &Advice::StartIssuer { listen: None },
+    ] {
         assert_eq!(advice.command(&flags), None, "{advice:?}");
     }
     assert_eq!(Advice::Rejoin.command(&flags.for_other_machines()), None);

@@ -17,7 +17,7 @@ fn row(check: &Check) -> Row<'_> {
         Check::Passed { name, detail } => Row { outcome: "ok", name, detail, fix: None },
         Check::Skipped { name, detail } => Row { outcome: "skip", name, detail, fix: None },
         Check::Found(finding) => {
-            let fix = finding.remedies.first().map(|(text, _)| text.as_str());
+            let fix = finding.remedies.first().map(|remedy| remedy.text.as_str());
             Row { outcome: "BAD", name: finding.id, detail: &finding.summary, fix }
         }
     }

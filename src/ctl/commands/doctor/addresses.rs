@@ -1,12 +1,12 @@
 //! Findings about members that are not where the member list says.
 
-use super::members::RESTART;
 use super::probe::MOVED;
 use super::quorum::host;
 use super::report::Report;
 use super::survey::{Probe, Survey, name_of};
 use etcd_base::types::url::Url;
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::Advice;
 use etcd_proto::etcdserverpb::Member;
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
@@ -32,7 +32,11 @@ fn moved(survey: &Survey, member: &Member) -> Option<Finding> {
         .advice(
             "If it is a copy, stop it for good, and run `etcd rejoin` on the original machine.",
         );
-    Some(finding.remedy("If it is to stay, run on its machine:", "etcd rejoin"))
+    Some(finding.advise(
+        "If it is to stay, on its machine:",
+        &Advice::Rejoin,
+        &survey.installation_at(probe),
+    ))
 }
 
 /// Members that share one machine may advertise loopback URLs, each its own.
@@ -50,9 +54,10 @@ fn loopback(survey: &Survey) -> Option<Finding> {
     let evidence: Vec<String> = survey.members.iter().filter(misleads).map(describe).collect();
     (!evidence.is_empty()).then(|| {
         let summary = "Members advertise only loopback URLs, so clients that follow the member list miss them.";
-        Finding::new(Severity::Note, "advertises-localhost", summary).evidence(evidence).remedy(
-            "Put the address of each into its --advertise-client-urls and --listen-client-urls, and restart one at a time:",
-            RESTART,
+        Finding::new(Severity::Note, "advertises-localhost", summary).evidence(evidence).advise(
+            "Put the address of each into its --advertise-client-urls and --listen-client-urls. Then, on one at a time:",
+            &Advice::Restart,
+            &survey.elsewhere(),
         )
     })
 }
@@ -65,7 +70,11 @@ fn unlisted(survey: &Survey, probe: &Probe) -> Option<Finding> {
             .evidence([format!("{} responds as the member {id:x}", probe.endpoint)]);
         match &survey.pods {
             Some(pods) => pods.explain(finding, "POD"),
-            None => finding.remedy("Stop it, or run on its machine:", "etcd rejoin"),
+            None => finding.advise(
+                "Stop it. If it is to return, on its machine:",
+                &Advice::Rejoin,
+                &survey.installation_at(probe),
+            ),
         }
     })
 }

@@ -10,6 +10,7 @@ use etcd_base::types::pki_files;
 use etcd_cli::application::{self, Application};
 use etcd_cli::checklist::{Finding, Severity};
 use etcd_cli::user_certificate::Login;
+use etcd_installation::{Advice, Installation};
 use etcd_pki::certs::{Layout, Present, Reason, TrustState, Verdict, Wanted, verdict};
 
 fn registered(dir: &Path) -> Vec<Result<Application, String>> {
@@ -21,14 +22,14 @@ fn registered(dir: &Path) -> Vec<Result<Application, String>> {
 }
 
 /// Connects with the certificate of a client that has joined here, unless this machine has a member
-/// or `values` say how to connect.
-pub(super) fn connect_as_client(values: &mut Values) {
+/// or `values` say how to connect. Returns whether it does.
+pub(super) fn connect_as_client(values: &mut Values) -> bool {
     let own = Layout::of(Path::new(pki_files::DEFAULT_DIR));
     let is_set = [CACERT.spec, CERT.spec, DISCOVERY_SRV.spec, ENDPOINTS.spec]
         .iter()
         .any(|flag| values.is_given(flag) || values.text(flag) != flag.default);
     if is_set || own.member_file().exists() {
-        return;
+        return false;
     }
     let applications = registered(Path::new(application::DEFAULT_DIR));
     for layout in std::iter::once(own).chain(applications.iter().flatten().map(Application::layout))
@@ -43,9 +44,10 @@ pub(super) fn connect_as_client(values: &mut Values) {
             {
                 values.put(&flag, path.display().to_string());
             }
-            return;
+            return true;
         }
     }
+    false
 }
 
 /// The certificate of each application by its path, or why it cannot be read.
@@ -61,7 +63,7 @@ pub(super) fn read() -> Certificates {
 }
 
 /// `now` is in Unix seconds.
-pub(super) fn check(certificates: &Certificates, now: i64, report: &mut Report) {
+pub(super) fn check(certificates: &Certificates, now: i64, on: &Installation, report: &mut Report) {
     for certificate in certificates {
         let (path, present) = match certificate {
             Ok(found) => found,
@@ -83,12 +85,11 @@ pub(super) fn check(certificates: &Certificates, now: i64, report: &mut Report) 
             "application-certificate",
             summary,
         );
-        report.add(
-            finding
-                .evidence([format!("{path} {reason}")])
-                .remedy("Renew it, or see why that fails:", "etcd cert renew --applications")
-                .remedy("Start its timer:", "systemctl enable --now etcd-applications.timer"),
-        );
+        report.add(finding.evidence([format!("{path} {reason}")]).advise(
+            "Renew it, or see why that fails:",
+            &Advice::RenewApplications,
+            on,
+        ));
     }
 }
 
@@ -112,7 +113,7 @@ mod tests {
         let certificates = vec![Ok(("app.crt".to_owned(), present))];
         let codes = [1, 62, 64, 91].map(|day| {
             let mut report = Report::default();
-            check(&certificates, day * DAY, &mut report);
+            check(&certificates, day * DAY, &Installation::unknown(), &mut report);
             report.findings().next().map(|finding| finding.severity == Severity::Critical)
         });
         assert_eq!(codes, [None, None, Some(false), Some(true)]);

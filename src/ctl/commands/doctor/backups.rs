@@ -10,8 +10,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::judgement::Facts;
 use super::last_backup::LastBackup;
-use super::pods::Pods;
 use super::report::Report;
+use super::survey::Survey;
 use super::{MAX_HASHED_BYTES, blocking};
 use crate::archive::ArchiveError;
 use crate::archive::catalog::Catalog;
@@ -24,10 +24,10 @@ use etcd_backup::BackupError;
 use etcd_backup::contents::Contents;
 use etcd_base::files;
 use etcd_base::types::go_formats::{io_error, parse_bool};
-use etcd_base::types::shell::shell_word;
 use etcd_cli::checklist::{Finding, Severity};
 use etcd_cli::command::failure::Failure;
 use etcd_config::{Launch, Service};
+use etcd_installation::{Advice, ClientTask};
 
 /// As in the alert `EtcdArchiveStalled`.
 const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);
@@ -48,9 +48,14 @@ pub(super) struct Source {
     location: Location,
     /// Whether a flag names it or its unit is enabled, so that it must hold a recent backup.
     is_expected: bool,
-    /// The command that makes a new backup.
-    command: String,
+    maker: Maker,
     timer: Timer,
+}
+
+/// What makes a new backup.
+enum Maker {
+    Unit(Advice),
+    Client(ClientTask),
 }
 
 /// What the settings of `etcd-backup.service` say.
@@ -97,44 +102,28 @@ pub(super) fn given(
     let mut sources = Vec::new();
     if let Some(archive) = archive {
         let location = Location::Archive(Store::open_with(archive, environment).map_err(failed)?);
-        let command = format!("etcdctl archive run --archive {}", shell_word(archive));
-        sources.push(Source { location, is_expected: true, command, timer: Timer::default() });
+        let maker = Maker::Client(ClientTask::RunArchive { archive: archive.to_owned() });
+        sources.push(Source { location, is_expected: true, maker, timer: Timer::default() });
     }
     if let Some(directory) = directory {
-        let word = shell_word(&directory.to_string_lossy());
-        let command = format!("etcdctl snapshot save {word}/etcd-$(date -u +%Y%m%dT%H%M%SZ).db");
+        let maker = Maker::Client(ClientTask::SaveBackup { directory: directory.clone() });
         sources.push(Source {
             location: Location::Snapshots(directory),
             is_expected: true,
-            command,
+            maker,
             timer: Timer::default(),
         });
     }
     Ok(sources)
 }
 
-/// The chart runs the archive's agent as a Deployment.
-pub(super) fn advise_for_pods(sources: &mut [Source], pods: &Pods) {
-    for source in sources.iter_mut().filter(|it| matches!(it.location, Location::Archive(_))) {
-        source.command = pods.restart_archive();
-    }
-}
-
 /// The sources of the package's units.
 pub(super) fn of_units(environment: &Environment) -> Vec<Source> {
     let units = [
-        (
-            "etcd-archive.service",
-            "etcd-archive.service",
-            "systemctl enable etcd-archive && systemctl restart etcd-archive",
-        ),
-        (
-            "etcd-backup.service",
-            "etcd-backup.timer",
-            "systemctl enable --now etcd-backup.timer && systemctl start etcd-backup",
-        ),
+        ("etcd-archive.service", "etcd-archive.service", Advice::StartArchive),
+        ("etcd-backup.service", "etcd-backup.timer", Advice::EnableBackups),
     ];
-    let source = |(unit, trigger, command): (&'static str, &str, &str)| {
+    let source = |(unit, trigger, advice): (&'static str, &str, Advice)| {
         let unit_path = environment.get("SYSTEMD_UNIT_PATH").map(String::as_str);
         let service = Service::find_unit(unit, unit_path)?;
         let launch = service.launch();
@@ -156,7 +145,7 @@ pub(super) fn of_units(environment: &Environment) -> Vec<Source> {
         Some(Source {
             location,
             is_expected: service.is_enabled(trigger),
-            command: command.to_owned(),
+            maker: Maker::Unit(advice),
             timer,
         })
     };
@@ -254,6 +243,21 @@ async fn snapshots(directory: PathBuf, deadline: Instant) -> Result<Inventory, S
 }
 
 impl Source {
+    /// Adds the command that makes a new backup. The chart runs the archive's agent as a Deployment.
+    pub(super) fn advise(&self, survey: &Survey, finding: Finding, text: &str) -> Finding {
+        match (&self.maker, &survey.pods) {
+            (Maker::Client(ClientTask::RunArchive { .. }), Some(pods)) => {
+                finding.remedy(text, pods.restart_archive())
+            }
+            (Maker::Client(task), _) => survey.advise_client(finding, text, task.clone()),
+            (Maker::Unit(advice), _) => finding.advise(text, advice, &survey.here()),
+        }
+    }
+
+    fn has_unit(&self) -> bool {
+        matches!(self.maker, Maker::Unit(_))
+    }
+
     fn name(&self) -> String {
         match &self.location {
             Location::Archive(store) => store.location().to_owned(),
@@ -273,18 +277,18 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     let last = LastBackup::of(&facts.survey, facts.now);
     let has_own = check_own(facts, report);
     let own = facts.backups.last().filter(|_| facts.service.is_some());
-    let command = own.map(|backup| backup.source.command.as_str());
+    let own = own.map(|backup| &backup.source);
     if let Some(last) = last {
         last.show(report);
         if has_own != Some(true) {
-            last.judge(command.filter(|_| has_own.is_some()), report);
+            last.judge(&facts.survey, own.filter(|_| has_own.is_some()), report);
         }
     } else if has_own == Some(false) {
         report.unchecked("backups that are kept elsewhere: give --archive or --backup-dir");
-        if let Some(command) = command {
+        if let Some(source) = own {
             let finding =
                 Finding::new(Severity::Note, "no-backup", "This machine makes no backups.");
-            report.add(finding.remedy("Unless another does, turn them on:", command));
+            report.add(source.advise(&facts.survey, finding, "Unless another does, turn them on:"));
         }
     }
 }
@@ -316,7 +320,7 @@ fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
         let has_fresh_other = backups.iter().any(|it| is_fresh(it) && it.source.name() != name);
         let is_on = source.is_expected || (source.timer.is_default && !has_fresh_other);
         if is_on && is_encrypted && source.timer.lacks_key {
-            report.add(missing_key(&name, found));
+            report.add(missing_key(survey, &name, found));
         } else if is_on && !source.is_expected && !is_first_due && found.newest.is_none() {
             report.unchecked(format!(
                 "the backups of {name}: the first one is made after the member has started"
@@ -324,7 +328,7 @@ fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
             is_unknown = true;
             continue;
         } else if is_on || is_left {
-            judge(source, found, report);
+            judge(survey, source, found, report);
             if is_on && matches!(source.location, Location::Snapshots(_)) && source.is_fresh(found)
             {
                 report.add_all(outdated(facts, source, found));
@@ -340,8 +344,7 @@ fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
 /// Why recent snapshots may not protect the present data.
 fn outdated(facts: &Facts, source: &Source, found: &Inventory) -> Option<Finding> {
     let (age, newest) = found.newest.as_ref()?;
-    let (_, examination) =
-        facts.service.as_ref().filter(|_| source.command.starts_with("systemctl"))?;
+    let (_, examination) = facts.service.as_ref().filter(|_| source.has_unit())?;
     // A restored cluster has no record of a backup, and the Unix time of the restore as its term.
     let terms = facts.survey.probes.iter().filter_map(|it| Some(it.status.as_ref()?.raft_term));
     let is_restored_since = LastBackup::of(&facts.survey, facts.now).is_none()
@@ -355,25 +358,29 @@ fn outdated(facts: &Facts, source: &Source, found: &Inventory) -> Option<Finding
     };
     let finding = Finding::new(Severity::Warning, "backup", summary)
         .evidence([format!("the newest is {newest}")])
-        .remedy("Make a new one:", "systemctl start etcd-backup");
-    Some(finding.remedy("If that fails, the log says why:", "journalctl -u etcd-backup -n 20"))
+        .advise("Make a new one:", &Advice::MakeBackup, &facts.survey.here());
+    Some(with_log(&facts.survey, finding))
 }
 
-fn missing_key(directory: &str, found: &Inventory) -> Finding {
+fn with_log(survey: &Survey, finding: Finding) -> Finding {
+    finding.advise("If that fails, the log says why:", &Advice::ReadBackupLog, &survey.here())
+}
+
+fn missing_key(survey: &Survey, directory: &str, found: &Inventory) -> Finding {
     let summary = "No backups are made, because the data is encrypted and they have no key.";
     let plaintext = found.newest.iter().filter(|(_, name)| !name.ends_with(".age"));
     Finding::new(Severity::Warning, "backup", summary)
         .evidence(["BACKUP_ENCRYPT_TO is not set, and BACKUP_PLAINTEXT is false".to_owned()])
         .evidence(plaintext.map(|_| format!("earlier backups in {directory} are in plaintext")))
-        .remedy(
+        .advise(
             "Make a key, and then move backup.identity to another machine; a restore needs it:",
-            "key=$(etcdctl archive keygen backup.identity) && \
-             echo \"BACKUP_ENCRYPT_TO=$key\" >> /etc/etcd/backup.conf && systemctl start etcd-backup",
+            &Advice::EncryptBackups,
+            &survey.here(),
         )
         .advice("Or set BACKUP_ENCRYPT_TO to a key that you have, or BACKUP_PLAINTEXT=true, in that file.")
 }
 
-fn judge(source: &Source, found: &Inventory, report: &mut Report) {
+fn judge(survey: &Survey, source: &Source, found: &Inventory, report: &mut Report) {
     let name = source.name();
     let newest = found.newest.as_ref().map(|(age, what)| (display_length(*age), what));
     report.checked(match &newest {
@@ -399,14 +406,7 @@ fn judge(source: &Source, found: &Inventory, report: &mut Report) {
         |(age, what)| format!("the last that can be restored is {what}, from {age} ago"),
     );
     let finding = Finding::new(Severity::Warning, "backup", summary)
-        .evidence(found.damage.iter().cloned().chain([evidence]))
-        .remedy("Make a new one:", &source.command);
-    report.add(if source.command.starts_with("systemctl") {
-        finding.remedy(
-            "If that fails, the log says why:",
-            "journalctl -u etcd-backup -u etcd-archive -n 20",
-        )
-    } else {
-        finding
-    });
+        .evidence(found.damage.iter().cloned().chain([evidence]));
+    let finding = source.advise(survey, finding, "Make a new one:");
+    report.add(if source.has_unit() { with_log(survey, finding) } else { finding });
 }

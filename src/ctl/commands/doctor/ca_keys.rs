@@ -6,17 +6,25 @@ use std::path::PathBuf;
 use tokio::time::Instant;
 
 use super::blocking;
+use super::issuers::{self, create_token};
 use super::report::Report;
 use super::survey::Survey;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::url::Url;
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::{Advice, RotationStep};
 use etcd_pki::certs::{CertError, Layout, Phase, Pki};
 
 /// What a machine that can issue holds.
 pub(super) struct CaKeys {
     root_key: Option<PathBuf>,
     phase: Phase,
+}
+
+impl CaKeys {
+    pub(super) fn is_rotating(&self) -> bool {
+        self.phase != Phase::Settled
+    }
 }
 
 pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<CaKeys, String> {
@@ -45,11 +53,11 @@ pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, repo
             "Move it to a safe place. Renewals do not need it, and a recovery of the CAs does.",
         ));
     }
-    let finish = "etcd cert rotate-ca finish";
+    let finish = RotationStep::Finish;
     let repeat = "Unless the command still runs, repeat it where it was begun:";
-    let (text, command) = match keys.phase {
+    let (text, step) = match keys.phase {
         Phase::Settled => return,
-        Phase::Trusting => (repeat, "etcd cert rotate-ca start"),
+        Phase::Trusting => (repeat, RotationStep::Start),
         Phase::Reissuing => ("Once all clients have new certificates, drop the old CAs:", finish),
         Phase::Finishing => (repeat, finish),
     };
@@ -57,13 +65,16 @@ pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, repo
     let summary = "The replacement of the CAs is unfinished, so the old ones are still trusted.";
     let finding = Finding::new(severity, "ca-rotation", summary);
     let phase = format!("it is in the phase {}", keys.phase.as_str());
-    report.add(finding.evidence([phase]).remedy(text, command));
+    report.add(finding.evidence([phase]).advise(
+        text,
+        &Advice::RotateCas { step },
+        &survey.for_certificates(),
+    ));
 }
 
 fn sole_issuer(survey: &Survey) -> Option<Finding> {
     let seen = survey.seen();
-    let known = seen.iter().flat_map(|it| it.probe.metrics.all("etcd_rs_tls_issuer_up"));
-    let mut urls: Vec<Url> = known.filter_map(|it| Url::parse(it.label("issuer")).ok()).collect();
+    let mut urls = issuers::known(survey);
     // A member may know its own issuer by a loopback address, and the others know it by another.
     if !urls.iter().all(Url::is_local) {
         urls.retain(|url| !url.is_local());
@@ -71,11 +82,13 @@ fn sole_issuer(survey: &Survey) -> Option<Finding> {
     let issuers: BTreeSet<String> = urls.iter().map(ToString::to_string).collect();
     (seen.len() > 1 && issuers.len() == 1).then(|| {
         let summary = "Only one machine has the CA keys. If it is lost, no certificate is renewed.";
-        Finding::new(Severity::Note, "sole-issuer", summary)
-            .evidence(issuers.iter().map(|url| format!("the members know only the issuer {url}")))
-            .remedy(
-                "Make a token there with the NAME of another member, and run `etcd cert join TOKEN` on that one:",
-                "etcd cert token create --role member --name NAME --can-issue",
-            )
+        let finding = Finding::new(Severity::Note, "sole-issuer", summary)
+            .evidence(issuers.iter().map(|url| format!("the members know only the issuer {url}")));
+        let text = "Make a token there with the NAME of another member:".to_owned();
+        create_token(survey, finding, text, "NAME", true).advise(
+            "Then, on that member's machine:",
+            &Advice::Join,
+            &survey.elsewhere(),
+        )
     })
 }

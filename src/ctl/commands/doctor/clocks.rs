@@ -7,6 +7,7 @@ use super::report::Report;
 use super::survey::Survey;
 use crate::archive::moment::display_length;
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::Advice;
 
 /// Clocks agree if they are fewer seconds apart.
 const TOLERANCE: u64 = 60;
@@ -50,14 +51,15 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
             .evidence([format!("it was compared with {}", right.join(", "))]);
         report.add(match survey.pods {
             Some(_) => finding.advice("Certificates depend on it. Set the clock of that node."),
-            None => finding.remedy(
+            None => finding.advise(
                 "Certificates depend on it. Set it on that machine:",
-                "timedatectl set-ntp true",
+                &Advice::SyncClock,
+                &survey.elsewhere(),
             ),
         });
     }
     // A poll also fails if one side takes the other's certificate for expired, or not yet valid.
-    let has_stopped = survey.probes.iter().any(|probe| !probe.stopped_issuers.is_empty());
+    let has_stopped = survey.probes.iter().any(|probe| probe.stopped_issuers().next().is_some());
     if !wrong.is_empty() && !has_stopped {
         report.withdraw("issuer-down", "issuers", "polls fail, which the wrong clock may cause");
     }

@@ -4,8 +4,8 @@ use super::members::replace;
 use super::metrics::Metrics;
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
-use etcd_base::types::shell::shell_word;
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::{Advice, ClientTask, Installation};
 use etcd_proto::etcdserverpb::StatusResponse;
 
 /// The Raft index and the revision of a member that has rested there during both samples. One
@@ -58,7 +58,7 @@ pub(super) fn is_in_doubt(survey: &Survey, probe: &Probe) -> bool {
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     let seen = survey.seen();
-    comparisons(&seen, report);
+    comparisons(survey, &seen, report);
     if survey.members.len() > 1 && !seen.is_empty() {
         coverage(survey, &seen, report);
     }
@@ -74,8 +74,18 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     report.add(if seen.iter().any(|it| has_majority(survey, it.probe)) {
         doubted.fold(finding, |finding, it| replace(survey, finding, &it.name, it.id))
     } else {
-        finding.advice("No majority agrees. Restore the snapshot that has the right data.")
+        without_majority(survey, finding)
     });
+}
+
+fn without_majority(survey: &Survey, finding: Finding) -> Finding {
+    if survey.pods.is_some() || survey.has_go_members() {
+        return finding.advice("No majority agrees. Restore the snapshot that has the right data.");
+    }
+    let on = survey.elsewhere();
+    finding
+        .advise("No majority agrees. On the member with the right data:", &Advice::Recover, &on)
+        .advise("Then, on each of the others:", &Advice::Rejoin, &on)
 }
 
 fn describe(Seen { name, probe, .. }: &Seen<'_>) -> Vec<String> {
@@ -131,25 +141,23 @@ pub(super) fn save(
         return finding
             .advice(format!("{reason}. First take a snapshot of the volume data-{name}."));
     }
+    let file = format!("member-{id:x}.db");
+    let on = survey.local_installation(probe).unwrap_or_else(Installation::unknown);
     // A member of ours that differs soon exits or gets an alarm, and then sends no snapshot.
     if probe.is_ours() {
-        return finding.remedy(
-            format!("{reason}. First stop it and save its DATA_DIR, on its machine:"),
-            format!(
-                "systemctl stop etcd && etcdutl snapshot save member-{id:x}.db --data-dir DATA_DIR"
-            ),
+        let text = format!("{reason}. First, on its machine:");
+        return finding.advise(text, &Advice::Stop, &survey.installation_at(probe)).advise(
+            "Save its data directory there:",
+            &Advice::SaveStore { file },
+            &on,
         );
     }
-    // The flag would conflict with the variable, if that is set.
-    let endpoint = shell_word(&probe.endpoint);
-    finding.remedy(
-        format!("{reason}. First save its data; leave out --endpoints:"),
-        format!("ETCDCTL_ENDPOINTS={endpoint} etcdctl snapshot save member-{id:x}.db"),
-    )
+    let advice = survey.connection.advice_at(&probe.endpoint, ClientTask::SaveSnapshot { file });
+    finding.advise(format!("{reason}. First save its data:"), &advice, &on)
 }
 
 /// What the members' own comparison has found, also of a member that has stopped for it.
-fn comparisons(seen: &[Seen<'_>], report: &mut Report) {
+fn comparisons(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     let differs = |one: &Seen<'_>| {
         let count = one.probe.metrics.value("etcd_rs_peers_with_different_data")?;
         (count > 0.0).then(|| format!("{} differs from {count} of the others", one.name))
@@ -157,10 +165,16 @@ fn comparisons(seen: &[Seen<'_>], report: &mut Report) {
     let evidence: Vec<String> = seen.iter().filter_map(differs).collect();
     if !evidence.is_empty() {
         let summary = "The members have found that their data differs.";
-        report.add(Finding::new(Severity::Critical, "members-differ", summary).evidence(evidence).advice(
-            "A member that differs from a majority stops, and may hold the only copy of some writes: \
-             save its store with `etcdutl snapshot save`, and run `etcd rejoin` on its machine. If none \
-             has stopped, start the missing members first. See \"Members that differ\" in the manual.",
-        ));
+        let finding = Finding::new(Severity::Critical, "members-differ", summary);
+        let finding = finding.evidence(evidence).advice(
+            "A member that differs from a majority stops, and may hold the only copy of some \
+             writes. If none has stopped, start the missing members first. See \"Members that \
+             differ\" in the manual.",
+        );
+        let text = "Repair it on its machine, which keeps its store in set-aside:";
+        report.add(match survey.pods {
+            Some(_) => finding.advice("Its pod sets that store aside at its next start."),
+            None => finding.advise(text, &Advice::Rejoin, &survey.elsewhere()),
+        });
     }
 }

@@ -5,15 +5,15 @@ use std::path::Path;
 use tokio::time::Instant;
 
 use super::blocking;
+use super::judgement::Facts;
 use super::report::Report;
 use crate::session::Session;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
-use etcd_base::types::shell::shell_word;
 use etcd_cli::Holdings;
 use etcd_cli::checklist::{Finding, Severity};
-use etcd_pki::certs::{Layout, Pki};
-use etcd_proto::etcdserverpb::Member;
+use etcd_installation::{Advice, RotationStep};
+use etcd_pki::certs::{CertificateInfo, Layout, Pki};
 
 const SUBJECT: &str = "certificates of former members";
 
@@ -33,7 +33,9 @@ pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<Holdings, 
     read.await.ok_or("the records were not read in time")?.map_err(|error| error.to_string())
 }
 
-pub(super) fn check(holdings: Result<Holdings, String>, members: &[Member], report: &mut Report) {
+pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &mut Report) {
+    let members = &facts.survey.members;
+    let on = facts.survey.for_certificates();
     let holdings = match holdings {
         Ok(_) if members.is_empty() => return,
         Ok(holdings) => holdings,
@@ -42,9 +44,10 @@ pub(super) fn check(holdings: Result<Holdings, String>, members: &[Member], repo
     report.checked(format!("{SUBJECT} (that have polled this issuer)"));
     for name in &holdings.exposed_to {
         let summary = format!("{name} has left with the CA keys, and can make any certificate.");
-        report.add(Finding::new(Severity::Warning, "ca-exposed", summary).remedy(
+        report.add(Finding::new(Severity::Warning, "ca-exposed", summary).advise(
             "Replace the CAs. This shows what is left to do:",
-            "etcd cert rotate-ca status",
+            &Advice::RotateCas { step: RotationStep::Status },
+            &on,
         ));
     }
     let now = unix_time().as_secs().cast_signed();
@@ -58,9 +61,27 @@ pub(super) fn check(holdings: Result<Holdings, String>, members: &[Member], repo
         }
         evidence
             .extend(holdings.evidence_of_ca_keys(&holder).map(|why| format!("the CA keys: {why}")));
-        let summary = format!("{name} is no longer a member, but still has valid certificates.");
-        let command = format!("etcd cert leave {}", shell_word(name));
-        let finding = Finding::new(Severity::Warning, "former-member", summary).evidence(evidence);
-        report.add(finding.remedy("Unless it is to rejoin, revoke them:", command));
+        let member = member_name(facts, name, &holdings.unrevoked(&holder));
+        let summary = format!("{member} is no longer a member, but still has valid certificates.");
+        let text = "If it is to return, as after a recovery, on its machine:";
+        let leave = Advice::Leave { member: name.to_owned() };
+        report.add(
+            Finding::new(Severity::Warning, "former-member", summary)
+                .evidence(evidence)
+                .advise(text, &Advice::Rejoin, &facts.survey.elsewhere())
+                .advise("Only if it is gone for good, revoke them here:", &leave, &on),
+        );
     }
+}
+
+/// The certificates of a cluster's first machine may have its host name, and not its member's name.
+fn member_name<'a>(facts: &'a Facts, name: &'a str, held: &[&CertificateInfo]) -> &'a str {
+    let configs = facts.service.iter().filter_map(|(service, _)| service.config.as_ref());
+    let mut candidates =
+        configs.flat_map(|it| &it.cluster.initial_members).filter(|(member, urls)| {
+            let mut hosts = held.iter().flat_map(|info| &info.hosts);
+            facts.survey.members.iter().all(|it| it.name != *member)
+                && hosts.any(|host| urls.iter().any(|url| !url.is_local() && url.host() == host))
+        });
+    candidates.next().filter(|_| candidates.next().is_none()).map_or(name, |(member, _)| member)
 }

@@ -1,20 +1,27 @@
-//! Turns the gathered facts into the report, without I/O and without a clock.
+//! Turns the gathered facts into the report, without the network and without a clock.
 
 use super::backups::{self, Backup};
 use super::ca_keys::{self, CaKeys};
+use super::member_files::{self, MemberFiles};
+use super::peer_certificates::{self, Handshakes};
 use super::report::Report;
 use super::service::{Examination, LocalService};
 use super::survey::{Probe, Survey};
 use super::{
-    addresses, applications, clocks, data, forced_start, members, peer_port, pods, security,
-    service_findings, standbys, storage,
+    addresses, applications, clocks, data, forced_start, issuers, members, other_clusters,
+    peer_port, pods, security, service_findings, standbys, storage,
 };
+use etcd_installation::Installation;
 
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) survey: Survey,
     /// Set on a member's machine.
     pub(super) service: Option<(LocalService, Examination)>,
+    pub(super) files: Option<MemberFiles>,
+    /// This machine's unit, even if it runs no member of this cluster.
+    pub(super) installed: Option<Installation>,
+    pub(super) handshakes: Handshakes,
     pub(super) backups: Vec<Backup>,
     pub(super) ca_keys: Option<Result<CaKeys, String>>,
     pub(super) applications: applications::Certificates,
@@ -25,13 +32,20 @@ pub(super) struct Facts {
 pub(super) fn judge(facts: &Facts) -> Report {
     let survey = &facts.survey;
     let mut report = Report::default();
+    let mut needs_repair = false;
     if survey.pods.is_none() {
-        service_findings::check(facts.service.as_ref(), survey, &mut report);
+        if let Some(retired) = member_files::retirement(facts) {
+            return retired;
+        }
+        member_files::check(facts, &mut report);
+        peer_certificates::check(facts, &mut report);
+        needs_repair = service_findings::check(facts, &mut report);
         let service = facts.service.as_ref().map(|(service, _)| service);
+        other_clusters::check(service, survey, &mut report);
         forced_start::check(service, survey, &mut report);
         ca_keys::check(facts.ca_keys.as_ref(), survey, &mut report);
     }
-    members::check(survey, &mut report);
+    members::check(facts, needs_repair, &mut report);
     data::check(survey, &mut report);
     pods::check(survey, &mut report);
     standbys::check(survey, &mut report);
@@ -39,7 +53,9 @@ pub(super) fn judge(facts: &Facts) -> Report {
     storage::check(survey, &mut report);
     peer_port::check(survey, &mut report);
     security::check(survey, facts.now + clocks::common_lead(survey) as f64, &mut report);
-    applications::check(&facts.applications, facts.now as i64, &mut report);
+    issuers::check(facts, &mut report);
+    let installed = facts.installed.clone().unwrap_or_else(Installation::unknown);
+    applications::check(&facts.applications, facts.now as i64, &installed, &mut report);
     clocks::check(survey, &mut report);
     backups::check(facts, &mut report);
     report

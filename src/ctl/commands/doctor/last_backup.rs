@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::backups::MAX_SNAPSHOT_AGE;
+use super::backups::{MAX_SNAPSHOT_AGE, Source};
 use super::clocks::common_lead;
 use super::report::Report;
 use super::survey::Survey;
 use crate::archive::moment::display_length;
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::ClientTask;
 
 pub(super) struct LastBackup {
     age: Duration,
@@ -51,8 +52,8 @@ impl LastBackup {
         }
     }
 
-    /// For a machine without backups of its own. `command` turns them on there.
-    pub(super) fn judge(&self, command: Option<&str>, report: &mut Report) {
+    /// For a machine without backups of its own. `own` is where it would keep them.
+    pub(super) fn judge(&self, survey: &Survey, own: Option<&Source>, report: &mut Report) {
         report.unchecked(format!("whether {} still exists, and is intact", self.location));
         let summary = if !self.is_fresh() {
             format!("The cluster's newest backup is {} old.", display_length(self.age))
@@ -63,18 +64,15 @@ impl LastBackup {
                 .to_owned()
         };
         // From a client's machine it is unknown whether the other members make backups too.
-        let severity = Severity::warning_if(command.is_some() || !self.is_fresh());
+        let severity = Severity::warning_if(own.is_some() || !self.is_fresh());
         let finding = Finding::new(severity, "backup", summary).evidence([self.describe()]);
-        let finding = match command {
-            Some(command) => finding.remedy("Make backups on this machine:", command),
+        let finding = match own {
+            Some(source) => source.advise(survey, finding, "Make backups on this machine:"),
             None => finding
                 .advice("Run this command on a member's machine, to check the backups there."),
         };
-        report.add(
-            finding.advice(
-                "If you back up in another way now, run `etcdctl snapshot backup --forget`.",
-            ),
-        );
+        let text = "If you back up in another way now, delete the record:";
+        report.add(survey.advise_client(finding, text, ClientTask::ForgetBackup));
     }
 }
 
@@ -96,7 +94,11 @@ mod tests {
             };
             let survey = Survey { probes: vec![probe], ..Survey::default() };
             let mut report = Report::default();
-            LastBackup::of(&survey, f64::from(hours * 3600)).unwrap().judge(None, &mut report);
+            LastBackup::of(&survey, f64::from(hours * 3600)).unwrap().judge(
+                &survey,
+                None,
+                &mut report,
+            );
             assert_eq!(report.exit_code(), code, "{hours} {lead}");
         }
     }

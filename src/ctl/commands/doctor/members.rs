@@ -2,20 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use super::judgement::checked_on;
-use super::pods::Pods;
+use super::absences;
+use super::judgement::{Facts, checked_on};
 use super::probe::Port;
-use super::quorum::{self, Presence, Tolerance, host, no_quorum, presence};
+use super::quorum::{self, no_quorum, presence};
 use super::report::Report;
-use super::survey::{Probe, Seen, Survey, name_of};
-use etcd_base::types::shell::shell_word;
-use etcd_base::types::url::Url;
+use super::survey::{Probe, Seen, Survey};
 use etcd_cli::checklist::{Finding, Severity};
-use etcd_proto::etcdserverpb::Member;
+use etcd_installation::{Advice, ClientTask};
 
-pub(super) const RESTART: &str = "systemctl restart etcd";
-
-pub(super) fn check(survey: &Survey, report: &mut Report) {
+/// `needs_repair` says that other findings have the steps for this machine's member.
+pub(super) fn check(facts: &Facts, needs_repair: bool, report: &mut Report) {
+    let survey = &facts.survey;
     let seen = survey.seen();
     if let Some(failure) = &survey.login_failure {
         report.unchecked(format!(
@@ -31,11 +29,12 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         }
     }
     gaps(survey, &seen, report);
+    report.add_all(dead_endpoints(survey, &seen));
     if survey.members.is_empty() {
         without_list(survey, &seen, report);
     } else {
         let tolerance = quorum::check(survey, report);
-        absences(survey, &tolerance, report);
+        absences::check(facts, needs_repair, &tolerance, report);
         if seen.is_empty() && tolerance.has_quorum {
             report.add(unreached(survey));
         }
@@ -46,7 +45,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     }
 }
 
-fn failure(probe: &Probe) -> String {
+pub(super) fn failure(probe: &Probe) -> String {
     format!("{}: {}", probe.endpoint, probe.failure)
 }
 
@@ -91,7 +90,7 @@ fn gaps(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     for probe in &survey.probes {
         let is_listed = survey.members.iter().any(|it| it.client_ur_ls.contains(&probe.endpoint));
         if survey.is_foreign(probe) {
-            report.unchecked(format!("{}, which is in another cluster", probe.endpoint));
+            report.unchecked(format!("{}, which is in another cluster or history", probe.endpoint));
             report.is_incomplete = true;
         } else if !probe.responds() && !is_listed {
             report.unchecked(format!("the endpoint {}", failure(probe)));
@@ -111,97 +110,22 @@ fn without_list(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     }
 }
 
-/// Findings about each member that does not work, or could not be checked.
-fn absences(survey: &Survey, tolerance: &Tolerance, report: &mut Report) {
-    let has_quorum = tolerance.has_quorum;
-    for member in &survey.members {
-        let severity = Severity::critical_if(tolerance.members == 0 && !member.is_learner);
-        match presence(survey, member) {
-            Presence::Silent => report.add(down(survey, member, severity, has_quorum)),
-            Presence::Heard => {
-                let name = name_of(member);
-                let why = attempts(survey, member).join("; ");
-                let why = if why.is_empty() { "it has no client URL yet" } else { &why };
-                report.unchecked(format!("the member {name}, which only the others reach: {why}"));
-                report.is_incomplete = true;
-            }
-            Presence::Leaderless | Presence::Waiting if has_quorum => {
-                report.add(cut_off(survey, member, severity));
-            }
-            Presence::Leaderless | Presence::Waiting | Presence::Serving => {}
-        }
-    }
-}
-
-fn attempts(survey: &Survey, member: &Member) -> Vec<String> {
-    let probes = survey.probes.iter().filter(|it| member.client_ur_ls.contains(&it.endpoint));
-    let describe = |probe: &Probe| {
-        if probe.responds() {
-            format!("{} leads to another member", probe.endpoint)
-        } else {
-            failure(probe)
-        }
+/// The caller's endpoints that do not respond, unless they are those of a member that is missing.
+fn dead_endpoints(survey: &Survey, seen: &[Seen<'_>]) -> Option<Finding> {
+    let is_explained = |probe: &Probe| {
+        let mut missing = survey.members.iter().filter(|it| survey.probe_of(it.id).is_none());
+        missing.any(|it| {
+            it.client_ur_ls.contains(&probe.endpoint) || (probe.is_here && survey.is_own(it))
+        })
     };
-    probes.map(describe).collect()
-}
-
-/// A member can be replaced only while the others have a quorum.
-fn down(survey: &Survey, member: &Member, severity: Severity, has_quorum: bool) -> Finding {
-    let name = name_of(member);
-    let host = host(member);
-    let seen = survey.seen();
-    let finding = Finding::new(severity, "member-down", format!("The member {name} is down."))
-        .evidence(attempts(survey, member))
-        .evidence(member.name.is_empty().then(|| "it was added, and has never started".to_owned()));
-    if let Some(pods) = &survey.pods {
-        let pod = Pods::of_member(member);
-        let finding = pods.explain(finding, &pod);
-        let text = "If its volume is damaged or its node is gone, give it an empty volume:";
-        return if has_quorum { finding.remedy(text, pods.replace(&pod)) } else { finding };
-    }
-    let text = format!("Start it on {host}. If it stays down, `etcdctl doctor` there says why:");
-    let finding = finding.remedy(text, RESTART);
-    if !has_quorum {
-        return finding;
-    }
-    let has_issuer =
-        seen.iter().any(|it| it.probe.metrics.value("etcd_rs_tls_issuer_up").is_some());
-    if has_issuer && !member.name.is_empty() {
-        let issues = |it: &Seen<'_>| {
-            let issuers = it.probe.metrics.all("etcd_rs_tls_issuer_up");
-            issuers
-                .filter_map(|it| Url::parse(it.label("issuer")).ok())
-                .any(|url| url.host() == host)
-        };
-        let flag = if seen.iter().any(issues) { " --can-issue" } else { "" };
-        let finding = finding.remedy(
-            "If the machine is lost, make a token on one that issues, and run `etcd rejoin TOKEN` on a new one:",
-            format!("etcd cert token create --role member --name {}{flag}", shell_word(&name)),
-        );
-        if member.is_learner {
-            finding.advice("Add --standby if it is a standby.")
-        } else {
-            finding
-        }
-    } else {
-        let remove = format!("etcdctl member remove {:x}", member.id);
-        finding.remedy("If the machine is lost, remove the member, and then add a new one:", remove)
-    }
-}
-
-fn cut_off(survey: &Survey, member: &Member, severity: Severity) -> Finding {
-    let summary = format!("The member {} runs, but is cut off from the leader.", name_of(member));
-    let (whose, log) = match &survey.pods {
-        Some(pods) => ("of its pod".to_owned(), pods.log(&Pods::of_member(member))),
-        None => (format!("on {}", host(member)), "journalctl -u etcd -p warning -n 20".to_owned()),
-    };
-    Finding::new(severity, "member-cut-off", summary)
-        .evidence(["it reports no leader, while a quorum of the others has one".to_owned()])
-        .advice(format!(
-            "Let the members reach each other; its peer URL is {}.",
-            member.peer_ur_ls.join(",")
-        ))
-        .remedy(format!("The log {whose} says why they do not:"), log)
+    let dead = survey.probes.iter().filter(|it| it.is_given && !it.responds() && !is_explained(it));
+    let evidence: Vec<String> = dead.map(failure).collect();
+    (!evidence.is_empty() && !seen.is_empty()).then(|| {
+        let summary = "An endpoint does not respond, so clients that use it wait or fail.";
+        let finding = Finding::new(Severity::Warning, "endpoint-down", summary).evidence(evidence);
+        let text = "Correct it, or take it out of the endpoints. This lists the client URLs:";
+        survey.advise_client(finding, text, ClientTask::ListMembers)
+    })
 }
 
 fn links(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
@@ -226,9 +150,10 @@ fn links(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
                 "Check the NetworkPolicies, and the network between their nodes. This lists the nodes:",
                 pods.list(),
             ),
-            None => finding.remedy(
+            None => survey.advise_client(
+                finding,
                 "Open the peer ports between them, and check their peer certificates. This lists the peer URLs:",
-                "etcdctl member list",
+                ClientTask::ListMembers,
             ),
         });
     }
@@ -248,9 +173,15 @@ pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) ->
         }
         return finding.remedy(format!("Give {name} an empty volume:"), pods.replace(name));
     }
-    finding.remedy(format!("Remove {name}:"), format!("etcdctl member remove {id:x}")).advice(
-        "Then run `etcd rejoin` on its machine, or add it again with an empty data directory.",
-    )
+    // A member that keeps running has not marked its store, so only its removal shows the fault.
+    let finding =
+        survey.advise_client(finding, &format!("Remove {name}:"), ClientTask::RemoveMember { id });
+    if survey.has_go_members() {
+        return finding.advice("Then add it again, with an empty data directory.");
+    }
+    let on =
+        survey.probe_of(id).map_or_else(|| survey.elsewhere(), |it| survey.installation_at(it));
+    finding.advise("Then, on its machine:", &Advice::Rejoin, &on)
 }
 
 pub(super) fn version(probe: &Probe) -> Option<String> {
@@ -300,7 +231,7 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     }
     let advise = |finding: Finding, text: &str| match &survey.pods {
         Some(pods) => pods.finish_rollout(finding),
-        None => finding.remedy(text, RESTART),
+        None => finding.advise(text, &Advice::Restart, &survey.elsewhere()),
     };
     if let Some(evidence) = disagreement(&versions) {
         let finding = Finding::new(
@@ -310,7 +241,7 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         );
         report.add(advise(
             finding.evidence([evidence]),
-            "Give all the same release and --emulated-version, and restart one at a time:",
+            "Give all the same release and --emulated-version. Then, on one at a time:",
         ));
     }
     let differing = by_setting
@@ -325,7 +256,7 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         );
         report.add(advise(
             finding.evidence(differing),
-            "Give all the same values (`etcd config show` says where each is set), and restart one at a time:",
+            "Give all the same values (`etcd config show` says where each is set). Then, on one at a time:",
         ));
     }
 }

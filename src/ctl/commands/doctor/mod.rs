@@ -1,20 +1,27 @@
 //! `doctor`: gathers facts about a cluster and this machine under one deadline, and turns them into
 //! findings. It makes only calls that commit nothing.
 
+mod absences;
 mod addresses;
 mod applications;
 mod backups;
 mod bundle;
 mod ca_keys;
 mod clocks;
+mod connection;
 mod data;
 mod forced_start;
 mod former_members;
 mod hashes;
+mod installations;
+mod issuers;
 mod judgement;
 mod last_backup;
+mod member_files;
 mod members;
 mod metrics;
+mod other_clusters;
+mod peer_certificates;
 mod peer_port;
 mod pods;
 mod probe;
@@ -37,6 +44,7 @@ use super::archive::flags::ARCHIVE;
 use crate::commands::command;
 use crate::global_flags::{COMMAND_TIMEOUT, ENDPOINTS, WRITE_OUT};
 use crate::session::{Environment, Session, block_on};
+use connection::Connection;
 use etcd_base::args::{Flag, Parsed, Values, flags};
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::go_formats::io_error;
@@ -45,7 +53,9 @@ use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_cli::command::output::show;
 use etcd_cli::command::{Arguments, Command};
 use etcd_cli::print::Format;
+use installations::{Installations, Processes};
 use judgement::{Facts, judge};
+use member_files::MemberFiles;
 use service::LocalService;
 use survey::Survey;
 
@@ -95,9 +105,11 @@ impl Deadlines {
 }
 
 async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let typed = parsed.values.clone();
     let format = Session::resolve(&mut parsed.values, environment)?;
-    applications::connect_as_client(&mut parsed.values);
+    let is_client = applications::connect_as_client(&mut parsed.values);
     let values = &parsed.values;
+    let connection = Connection::new(if is_client { values } else { &typed }, values);
     if !matches!(format, Format::Simple | Format::Json) {
         return Err(Failure::unsupported(values.text(&WRITE_OUT)));
     }
@@ -108,7 +120,12 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let limit = values.get(&COMMAND_TIMEOUT);
     let session = timeout(limit, Session::unconnected(values, format)).await;
     let deadlines = Deadlines::starting_now(limit);
-    let service = LocalService::find(environment, values.is_given(&ENDPOINTS));
+    let unit = LocalService::of_unit(environment, values.is_given(&ENDPOINTS));
+    let installed = unit.as_ref().map(|unit| unit.installation.clone());
+    let processes = blocking(deadlines.login, Processes::find).await.unwrap_or_default();
+    let endpoints = session.iter().flatten().flat_map(|session| session.client.endpoints());
+    let urls: Vec<_> = endpoints.map(|endpoint| endpoint.url.clone()).collect();
+    let service = LocalService::choose(unit, &processes, &urls, deadlines.login).await;
     let layout = session.iter().flatten().find_map(former_members::layout);
     let mut survey = match session {
         Ok(Ok(session)) => Survey::take(&session, service.as_ref(), environment, deadlines).await,
@@ -118,17 +135,21 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         Err(_) => Survey::without_client(NO_ENDPOINTS.to_owned(), environment),
     };
     let service = service.filter(|service| service.belongs_to(&survey));
-    if service.is_some() && sources.is_empty() {
+    survey.connection = connection;
+    survey.installations =
+        Installations::new(service.as_ref(), processes, layout.as_ref(), urls.first());
+    let has_unit = service.as_ref().is_some_and(LocalService::is_unit);
+    if has_unit && sources.is_empty() {
         sources = backups::of_units(environment);
     }
-    if let Some(pods) = &survey.pods {
-        backups::advise_for_pods(&mut sources, pods);
-    }
+    let is_local = service.is_some() || urls.iter().any(|url| url.is_local());
+    let keeper = if service.is_some() { survey.here() } else { survey.for_certificates() };
+    let peer_urls = peer_certificates::plan(service.as_ref(), &survey);
     let responder = survey.probes.iter().find(|probe| probe.is_here && probe.responds());
     let responder = responder.and_then(|probe| probe.url().cloned());
     let cluster = survey.cluster;
-    let wants_log = bundle.is_some() && service.is_some();
-    let ((), backups, examination, log, holdings, ca_keys, applications) = join!(
+    let wants_log = bundle.is_some() && has_unit;
+    let ((), backups, examination, log, holdings, ca_keys, applications, files, handshakes) = join!(
         survey.complete(deadlines),
         backups::read(sources, cluster, deadlines.end),
         async { Some(service.as_ref()?.examine(responder, deadlines.end).await) },
@@ -138,14 +159,25 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         async { Some(former_members::read(layout.clone()?, deadlines.end).await) },
         async { Some(ca_keys::read(layout.clone()?, deadlines.end).await) },
         blocking(deadlines.end, applications::read),
+        blocking(deadlines.end, move || is_local.then(|| MemberFiles::read(keeper))),
+        peer_certificates::call(service.as_ref(), peer_urls, deadlines.end),
     );
     let service = service.zip(examination);
     let applications = applications.unwrap_or_else(|| vec![Err(backups::LATE.to_owned())]);
-    let facts =
-        Facts { survey, service, backups, ca_keys, applications, now: unix_time().as_secs_f64() };
+    let facts = Facts {
+        survey,
+        service,
+        backups,
+        ca_keys,
+        applications,
+        installed,
+        files: files.flatten(),
+        handshakes,
+        now: unix_time().as_secs_f64(),
+    };
     let mut report = judge(&facts);
     if let Some(holdings) = holdings {
-        former_members::check(holdings, &facts.survey.members, &mut report);
+        former_members::check(holdings, &facts, &mut report);
     }
     report.sort();
     let text = if format == Format::Json { format!("{}\n", report.json()) } else { report.text() };

@@ -31,6 +31,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const RECEIVED: (&str, &str) = ("etcd_network_peer_received_bytes_total", "From");
 const FAILED: (&str, &str) = ("etcd_network_peer_sent_failures_total", "To");
 pub(super) const MOVED: &str = "etcd_rs_moved_info";
+pub(super) const ISSUER_UP: &str = "etcd_rs_tls_issuer_up";
 pub(super) const LATE: &str = "no response in time";
 
 /// What became of an attempt to connect, below TLS and HTTP.
@@ -75,6 +76,8 @@ pub(super) struct Probe {
     pub(super) clock_lead: Option<i64>,
     /// Whether the URL is that of this machine's service.
     pub(super) is_here: bool,
+    /// Whether it is one of the caller's endpoints.
+    pub(super) is_given: bool,
     /// The port of an endpoint that does not respond.
     pub(super) port: Port,
     /// Whether anything came back, be it only an error.
@@ -84,8 +87,8 @@ pub(super) struct Probe {
     pub(super) is_auth_enabled: Option<bool>,
     /// Whether either sample had a leader, so that one election is no finding.
     pub(super) has_leader: bool,
-    /// The issuers of this machine's member that refuse a connection now.
-    pub(super) stopped_issuers: Vec<String>,
+    /// The member's issuers, as far as this machine has tried to connect to them.
+    pub(super) issuers: Vec<(String, Port)>,
     pub(super) members: Vec<Member>,
 }
 
@@ -97,6 +100,7 @@ impl Probe {
             Ok(client) => probe.client = Some(client.once()),
             Err(failure) => probe.failure = failure.message.unwrap_or_default(),
         }
+        probe.is_given = session.endpoints().contains(&probe.endpoint);
         probe.is_here = service.is_some_and(|service| service.is_at(&probe));
         probe
     }
@@ -171,20 +175,41 @@ impl Probe {
             let request = reads_auth.then_some(AuthStatusRequest {})?;
             Some(call(deadlines.end, auth.auth_status(request)).await.ok()?.enabled)
         };
-        // Only from the member's own machine does a connection take the way of its polls.
-        let issuers = self.metrics.all("etcd_rs_tls_issuer_up").filter(|_| self.is_here);
-        let issuers = issuers.map(|it| it.label("issuer").to_owned()).collect();
+        let issuers = self.metrics.all(ISSUER_UP).filter_map(|sample| {
+            let url = Url::parse(sample.label("issuer")).ok()?;
+            let is_in_reach = !url.is_local() || self.url().is_some_and(Url::is_local);
+            (self.is_here || (is_in_reach && sample.value < 1.0)).then_some(url)
+        });
+        let issuers =
+            join_all(issuers.map(|url| async move {
+                (url.to_string(), Port::of(Some(url), deadlines.end).await)
+            }));
         let listed = self.metrics.all(MOVED).flat_map(|it| it.label("listed").split(','));
         let listed = join_all(listed.map(|url| Port::of(Url::parse(url).ok(), deadlines.end)));
         let sample = async {
             sleep_until(deadlines.second_sample.min(Instant::now() + SAMPLE_INTERVAL)).await;
             self.sample(&client, deadlines.end).await;
         };
-        let stopped = refusing(issuers, deadlines.end);
-        let (listed, is_auth_enabled, stopped, ()) = join!(listed, auth, stopped, sample);
+        let (listed, is_auth_enabled, issuers, ()) = join!(listed, auth, issuers, sample);
         self.has_moved = !listed.is_empty() && !listed.contains(&Port::Open);
         self.is_auth_enabled = is_auth_enabled;
-        self.stopped_issuers = stopped;
+        self.issuers = issuers;
+    }
+
+    /// Only from the member's own machine does a connection take the way of its polls.
+    pub(super) fn stopped_issuers(&self) -> impl Iterator<Item = &str> {
+        let closed = self.issuers.iter().filter(|(_, port)| self.is_here && *port == Port::Closed);
+        closed.map(|(url, _)| url.as_str())
+    }
+
+    /// Whether it has refused a peer between the samples, for having another history.
+    pub(super) fn refuses_histories(&self) -> bool {
+        let name = "etcd_rs_peer_history_refusals_total";
+        self.earlier.value(name).is_some_and(|before| self.metrics.value(name) > Some(before))
+    }
+
+    pub(super) fn leader(&self) -> Option<u64> {
+        Some(self.status.as_ref()?.leader).filter(|leader| *leader != 0)
     }
 
     pub(super) fn responds(&self) -> bool {
@@ -254,14 +279,6 @@ impl Probe {
 pub(super) fn is_connected(metrics: &Metrics, id: u64) -> bool {
     let link = metrics.with("etcd_network_active_peers", "Remote", &format!("{id:x}"));
     link.is_some_and(|link| link.value > 0.0)
-}
-
-/// The URLs at which nothing listens.
-async fn refusing(urls: Vec<String>, deadline: Instant) -> Vec<String> {
-    let refuses = async |url: String| {
-        (Port::of(Url::parse(&url).ok(), deadline).await == Port::Closed).then_some(url)
-    };
-    join_all(urls.into_iter().map(refuses)).await.into_iter().flatten().collect()
 }
 
 /// The server has read its clock between `sent` and now.

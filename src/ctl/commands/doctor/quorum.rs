@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::data::is_in_doubt;
-use super::members::RESTART;
 use super::probe::is_connected;
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
 use etcd_base::types::url::Url;
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::Advice;
 use etcd_proto::etcdserverpb::Member;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,12 +20,18 @@ pub(super) enum Presence {
     Leaderless,
     /// Only its peer port responds, as after a start without a quorum.
     Waiting,
+    /// What runs at its URLs belongs to another cluster or history.
+    Foreign,
     Silent,
 }
 
 impl Presence {
     pub(super) fn has_leader(self) -> bool {
         matches!(self, Self::Serving | Self::Heard)
+    }
+
+    fn is_missing(self) -> bool {
+        matches!(self, Self::Silent | Self::Foreign)
     }
 }
 
@@ -61,7 +67,13 @@ pub(super) fn presence(survey: &Survey, member: &Member) -> Presence {
         let is_heard = (is_linked || !probe.shows_links()) && probe.has_heard(member.id);
         probe.has_leader && (is_heard || (is_linked && !is_leader_seen && probe.has_heard(leader)))
     };
-    if seen.iter().any(reaches) { Presence::Heard } else { Presence::Silent }
+    if seen.iter().any(reaches) {
+        Presence::Heard
+    } else if survey.foreigner_at(member).is_some() {
+        Presence::Foreign
+    } else {
+        Presence::Silent
+    }
 }
 
 /// Why a member that has a leader cannot be relied on for a quorum with the `sound` ones.
@@ -139,6 +151,7 @@ fn absence(survey: &Survey, member: &Member) -> Option<String> {
         Presence::Serving | Presence::Heard => return None,
         Presence::Leaderless => "responds, and has no leader".to_owned(),
         Presence::Waiting => "runs, and waits for a quorum".to_owned(),
+        Presence::Foreign => "runs in another cluster, or with another history".to_owned(),
         Presence::Silent => {
             format!("does not respond; its peer URL is {}", member.peer_ur_ls.join(","))
         }
@@ -161,9 +174,9 @@ fn is_forming(survey: &Survey) -> bool {
     survey.seen().is_empty() && survey.standings.iter().all(|(_, it)| !it.listed().exists())
 }
 
-/// The names of the voters that give no sign of life.
+/// The names of the voters that give no sign of life in this cluster.
 pub(super) fn silent_voters(survey: &Survey) -> Vec<String> {
-    survey.voters().filter(|it| presence(survey, it) == Presence::Silent).map(name_of).collect()
+    survey.voters().filter(|it| presence(survey, it).is_missing()).map(name_of).collect()
 }
 
 pub(super) fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>) -> Finding {
@@ -173,18 +186,23 @@ pub(super) fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>)
         return pods.recover(finding);
     }
     if 2 * silent_voters(survey).len() < survey.voters().count() {
-        return finding.remedy(
+        return finding.advise(
             "Enough members run, but they elect no leader. The log of each says whether it reaches and accepts the others:",
-            "journalctl -u etcd -p warning -n 20",
+            &Advice::ReadLog,
+            &survey.elsewhere(),
         );
     }
-    let finding = finding.remedy("Start the members that are down, each on its machine:", RESTART);
+    let finding = finding.advise(
+        "On the machine of each member that is down:",
+        &Advice::Restart,
+        &survey.elsewhere(),
+    );
     if is_forming(survey) { finding } else { with_recovery(survey, finding) }
 }
 
 /// Adds how to continue when a majority of the machines is lost.
 fn with_recovery(survey: &Survey, finding: Finding) -> Finding {
-    let left = survey.members.iter().filter(|it| presence(survey, it) != Presence::Silent);
+    let left = survey.members.iter().filter(|it| !presence(survey, it).is_missing());
     let reach = |member: &&Member| {
         let position = survey.standing_of(member.id).and_then(|standing| standing.position);
         position.map(|position| (position.term, position.index))
@@ -193,17 +211,22 @@ fn with_recovery(survey: &Survey, finding: Finding) -> Finding {
     let is_known = left.len() == 1 || left.iter().all(|member| reach(member).is_some());
     let newest = left.into_iter().max_by_key(reach).filter(|_| is_known);
     let survivor = newest.map_or("the member with the newest data".to_owned(), name_of);
-    if survey.seen().iter().any(|it| !it.probe.metrics.is_empty() && !it.probe.is_ours()) {
+    if survey.has_go_members() {
         return finding.advice(format!(
             "Only if they are lost for good, start {survivor} once with --force-new-cluster, and add the others again."
         ));
     }
-    finding
-        .remedy(
-            format!("Only if they are lost for good, and not just out of reach, recover the cluster on the machine of {survivor}. Writes that had not reached it are lost:"),
-            "etcd recover",
-        )
-        .advice("Then run `etcd rejoin` on each former member, or `etcd cert join TOKEN` on a new machine.")
+    let on = newest.map_or_else(|| survey.elsewhere(), |member| survey.installation_of(member));
+    let text = format!(
+        "Only if they are lost for good, and not just out of reach, {}recover the cluster on the \
+         machine of {survivor}. Writes that had not reached it are lost:",
+        if on.unit().is_some() { "" } else { "stop the member and " }
+    );
+    finding.advise(text, &Advice::Recover, &on).advise(
+        "Then, on each former member that returns:",
+        &Advice::Rejoin,
+        &survey.elsewhere(),
+    )
 }
 
 #[cfg(test)]

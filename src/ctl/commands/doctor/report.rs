@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use etcd_cli::checklist::{Check, Checklist, Finding, Severity};
+use etcd_cli::checklist::{Check, Checklist, Finding, Remedy, Severity};
 
 #[derive(Default)]
 pub(super) struct Report {
@@ -84,7 +84,7 @@ impl Report {
             let severity = severity.name().to_uppercase();
             lines.extend([String::new(), format!("{severity} {id}: {summary}")]);
             lines.extend(evidence.iter().map(|line| format!("  - {line}")));
-            for (text, command) in remedies {
+            for Remedy { text, command, .. } in remedies {
                 lines.push(format!("  {text}"));
                 lines.extend((!command.is_empty()).then(|| format!("      {command}")));
             }
@@ -106,8 +106,9 @@ impl Report {
 
     pub(super) fn json(&self) -> Value {
         let finding = |finding: &Finding| {
-            let remedies = finding.remedies.iter().map(|(text, command)| {
-                json!({"text": text, "command": (!command.is_empty()).then_some(command)})
+            let remedies = finding.remedies.iter().map(|Remedy { text, command, kind }| {
+                let command = (!command.is_empty()).then_some(command);
+                json!({"text": text, "command": command, "kind": kind})
             });
             json!({"id": finding.id, "severity": finding.severity.name(), "summary": finding.summary,
                 "evidence": finding.evidence, "remedies": remedies.collect::<Vec<_>>()})

@@ -1,6 +1,5 @@
 //! Findings about certificates, their renewal, refused clients and open ports.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::metrics::Sample;
@@ -10,6 +9,7 @@ use crate::archive::moment::display_length;
 use etcd_base::types::schedule::MAX_NOTICE;
 use etcd_base::types::url::Url;
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::{Advice, Certificates, ClientTask, Installation, RotationStep};
 
 const DAY: f64 = 86_400.0;
 const CLIENT_NOTICE: f64 = 7.0 * DAY;
@@ -27,13 +27,12 @@ pub(super) fn check(survey: &Survey, now: f64, report: &mut Report) {
         certificates(survey, one, now, report);
     }
     report.add_all(client_certificates(survey, &seen, now));
-    issuers(&seen, report);
     refused_clients(survey, &seen, report);
     plaintext(survey, &seen, report);
     authentication(survey, &seen, report);
 }
 
-fn expiry(left: f64) -> String {
+pub(super) fn expiry(left: f64) -> String {
     let length = display_length(Duration::from_secs(left.abs() as u64));
     if left < 0.0 { format!("expired {length} ago") } else { format!("expires in {length}") }
 }
@@ -79,16 +78,26 @@ fn certificates(
         let left = end - now;
         if left < notice {
             let severity = Severity::critical_if(kind != "revocations" && left < notice / 4.0);
-            let summary = format!("{what} of {name} is overdue for renewal.");
+            let state = if left < 0.0 { "has expired" } else { "is overdue for renewal" };
+            let summary = format!("{what} of {name} {state}.");
             let finding = Finding::new(severity, "certificate", summary);
             let finding = finding.evidence([format!("{file} {}", expiry(left))]);
-            report.add(with_renewal(survey, finding, kind, name));
+            report.add(with_renewal(survey, finding, kind, name, probe));
         }
     }
 }
 
 /// Adds how to renew a file of the member `name`.
-fn with_renewal(survey: &Survey, finding: Finding, kind: &str, name: &str) -> Finding {
+fn with_renewal(
+    survey: &Survey,
+    finding: Finding,
+    kind: &str,
+    name: &str,
+    probe: &Probe,
+) -> Finding {
+    let is_beside = survey.members.len() == 1 && probe.url().is_some_and(Url::is_local);
+    let on = if is_beside { survey.for_certificates() } else { survey.installation_at(probe) };
+    let rotate = |step| Advice::RotateCas { step };
     match (kind, &survey.pods) {
         ("revocations", _) => finding.advice(
             "Have its CA sign a new list, and replace the file. A list that `etcd cert` made \
@@ -97,18 +106,22 @@ fn with_renewal(survey: &Survey, finding: Finding, kind: &str, name: &str) -> Fi
         ("authority", Some(_)) => finding.advice(
             "Replace it in its Secret, as \"Certificates\" in the manual's page on Kubernetes says.",
         ),
-        ("authority", None) => finding
-            .remedy(
-                "Replace it. If `etcd cert` made it, begin on a machine that issues:",
-                "etcd cert rotate-ca start",
-            )
-            .remedy("Once all clients have new certificates, drop the old CAs:", "etcd cert rotate-ca finish"),
+        ("authority", None) if on.certificates() == Certificates::Foreign => finding.advice(
+            "Add a new CA to that file on all members and clients. Then replace their \
+             certificates, and remove the old CA.",
+        ),
+        ("authority", None) => {
+            let on = survey.for_certificates();
+            let start = "Replace it. If `etcd cert` made it, begin on a machine that issues:";
+            let finish = "Once all clients have new certificates, drop the old CAs:";
+            let finding = finding.advise(start, &rotate(RotationStep::Start), &on);
+            finding.advise(finish, &rotate(RotationStep::Finish), &on)
+        }
         (_, Some(pods)) => finding.remedy(
             "Renew its Secret. With `tls.source: builtin` the pod renews it, and its log says why that fails:",
             pods.log(name),
         ),
-        (_, None) => finding
-            .remedy("Replace the file. If `etcd cert` made it, run on that machine:", "etcd cert renew"),
+        (_, None) => finding.advise("On that machine:", &Advice::RenewCertificates, &on),
     }
 }
 
@@ -128,49 +141,14 @@ fn client_certificates(survey: &Survey, seen: &[Seen<'_>], now: f64) -> Option<F
         if survey.pods.is_some() {
             return finding.advice("Restart the client, so that it reads its renewed Secret.");
         }
-        finding.remedy(
-            "Renew it, and reload the client. If `etcd cert` made it, run on the client's machine:",
-            "etcd cert renew",
-        )
+        finding
+            .advise(
+                "On the client's machine:",
+                &Advice::RenewCertificates,
+                &Installation::unknown(),
+            )
+            .advice("Then reload the client.")
     })
-}
-
-fn issuers(seen: &[Seen<'_>], report: &mut Report) {
-    let mut down = BTreeMap::<String, Vec<String>>::new();
-    let mut is_any_up = false;
-    for Seen { name, probe, .. } in seen {
-        for sample in probe.metrics.all("etcd_rs_tls_issuer_up") {
-            report.checked("issuers (as of the members' last polls)");
-            let issuer = sample.label("issuer");
-            // A member may know its own issuer by a loopback address.
-            let url = Url::parse(issuer).ok().filter(|url| !url.is_local());
-            let has_stopped = |it: &Probe| it.stopped_issuers.iter().any(|url| url == issuer);
-            let evidence = if sample.value < 1.0 {
-                Some(format!("{name} got no response from {issuer}"))
-            } else if has_stopped(probe) {
-                Some(format!("nothing listens at {issuer}"))
-            } else {
-                is_any_up |= url.is_none() || !seen.iter().any(|it| has_stopped(it.probe));
-                None
-            };
-            if let Some(evidence) = evidence {
-                let url = url.as_ref().or(probe.url());
-                let host = url.filter(|url| !url.is_local()).map_or(name.as_str(), Url::host);
-                down.entry(host.to_owned()).or_default().push(evidence);
-            }
-        }
-    }
-    for (host, evidence) in down {
-        let effect = if is_any_up { "it renews no certificates" } else { "no issuer is left" };
-        let summary = format!("The issuer on {host} is down, so {effect}.");
-        report.add(
-            Finding::new(Severity::Warning, "issuer-down", summary)
-                .evidence(evidence)
-                .remedy(format!("Start it on {host}; the members notice within ten seconds:"), "systemctl restart etcd-issuer")
-                .advice("If that machine has just left, the members forget its issuer within a minute. If it or the CAs were replaced, it lacks the CA keys: make a token for its member with --can-issue, and run `etcd cert join TOKEN` there.")
-                .advice("If it runs, open its port. If every issuer is lost, see `etcd cert recover --help`."),
-        );
-    }
 }
 
 /// What a counter counts, if that is refusals of clients.
@@ -215,15 +193,14 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         let summary =
             if is_ongoing { "Clients are being refused." } else { "Clients have been refused." };
         let finding = Finding::new(Severity::warning_if(is_ongoing), "clients-refused", summary);
-        let log = survey
-            .pods
-            .as_ref()
-            .map_or_else(|| "journalctl -u etcd".to_owned(), |it| it.log("POD"));
-        report.add(finding.evidence(evidence).remedy(
-            "Unless another finding explains it, fix the client, its role or the limit. For \
-             limits and handshakes, the member's log names the client:",
-            format!("{log} | grep -E 'request refused|rate limit|rejected connection'"),
-        ));
+        let finding = finding.evidence(evidence);
+        let text = "Unless another finding explains it, fix the client, its role or the limit. For \
+                    limits and handshakes, the member's log names the client:";
+        let filter = "grep -E 'request refused|rate limit|rejected connection'";
+        report.add(match &survey.pods {
+            Some(pods) => finding.remedy(text, format!("{} | {filter}", pods.log("POD"))),
+            None => finding.advise(text, &Advice::ReadLog, &survey.elsewhere()),
+        });
     }
 }
 
@@ -257,13 +234,18 @@ fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     if !evidence.is_empty() {
         let summary = "Other machines reach ports without TLS.";
         let finding = Finding::new(Severity::Warning, "plaintext", summary).evidence(evidence);
+        let here = survey.here();
         report.add(match survey.pods {
             Some(_) => finding.advice(
                 "The chart's tls.source cannot change: install a release with another, and restore the archive there. Until then, set networkPolicy.enabled.",
             ),
-            None => finding.remedy(
+            None if matches!(here.certificates(), Certificates::Ours(_) | Certificates::Foreign) => {
+                finding.advice("Listen only on localhost, or change those URLs to https://.")
+            }
+            None => finding.advise(
                 "Listen only on localhost, or change those URLs to https://. This makes certificates:",
-                "etcd cert init",
+                &Advice::MakeCertificates,
+                &here,
             ),
         });
     }
@@ -303,13 +285,11 @@ fn authentication(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     report.add(if open.is_empty() && survey.pods.is_some() {
         finding.advice("To give clients fewer rights, set auth.enabled, auth.roles and auth.users in the chart's values.")
     } else if open.is_empty() {
-        finding.advice("To give clients fewer rights, follow \"Enable authentication\" in the manual's page on clusters.")
+        finding.advice("To give clients fewer rights, follow \"Enable authentication\" in the manual's page on users and roles.")
     } else if survey.pods.is_some() {
         finding.evidence(open).advice("Give every client a password, and set auth.enabled and auth.existingSecret in the chart's values.")
     } else {
-        finding.evidence(open).remedy(
-            "Give every client a user, and then turn it on:",
-            "etcdctl user add root && etcdctl user grant-role root root && etcdctl auth enable",
-        )
+        let text = "Give every client a user, and then turn it on:";
+        survey.advise_client(finding.evidence(open), text, ClientTask::EnableAuthentication)
     });
 }

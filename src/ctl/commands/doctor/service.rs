@@ -1,4 +1,5 @@
-//! This machine's `etcd.service`: whether it is a member of the cluster, and why it does not start.
+//! This machine's `etcd.service`, or else its server process: whether it is a member of the cluster,
+//! and why it does not start.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,25 +12,30 @@ use tokio::runtime::Builder;
 use tokio::time::{Instant, timeout_at};
 
 use super::blocking;
+use super::installations::{Processes, listens_at};
 use super::survey::{Probe, Survey};
 use crate::session::Environment;
+use etcd_base::files::Account;
 use etcd_base::types::pki_files::JOINING;
 use etcd_base::types::url::Url;
 use etcd_cli::preflight::start_refusals;
 use etcd_cli::rejoin::{
-    self, Contents, Inquiry, Obstacle, RejoinError, Standing, Step, peer_credentials,
+    self, Cause, Contents, Inquiry, MemberFileError, Obstacle, Refusal, RejoinError, Repair,
+    Standing, Step, peer_credentials,
 };
-use etcd_config::{Config, Launch, Loaded, Service};
+use etcd_config::{Config, Loaded};
+use etcd_installation::{Advice, Installation};
 use etcd_pki::certs::Layout;
+use etcd_proto::etcdserverpb::Member;
 use etcd_storage::datadir::{RecoveryDir, inspect};
 
 /// The longest wait for one round of calls to the peer ports.
 const MAX_PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) struct LocalService {
-    launch: Result<Launch, String>,
-    /// Whether the unit runs a script, whose flags are not known.
-    is_wrapped: bool,
+    pub(super) installation: Installation,
+    /// Why the unit cannot be read.
+    error: Option<String>,
     pub(super) loaded: Option<Loaded>,
     /// The warnings of `loaded` about keys and variables that do not exist.
     pub(super) unknown_settings: Vec<String>,
@@ -54,9 +60,15 @@ pub(super) struct Examination {
 }
 
 /// The output of `systemctl show`; empty if that has failed.
+#[derive(Default)]
 pub(super) struct Unit(String);
 
 impl Unit {
+    async fn show(unit: &str, properties: &str, deadline: Instant) -> Self {
+        let words = vec!["show".to_owned(), format!("--property={properties}"), unit.to_owned()];
+        Self(output("systemctl", words, deadline).await.unwrap_or_default())
+    }
+
     pub(super) fn property(&self, name: &str) -> Option<&str> {
         let mut values = self.0.lines().filter_map(|it| it.strip_prefix(name)?.strip_prefix('='));
         values.find(|value| !value.is_empty())
@@ -85,28 +97,92 @@ pub(super) enum Membership {
     /// The service has never run, and makes its certificates at its first start.
     New,
     /// What `etcd rejoin` would repair.
-    Mendable(String),
-    /// An error that says itself what to do.
-    Broken(String),
+    Repairable {
+        plan: String,
+        is_removed: bool,
+    },
+    /// An error that says itself what to do, and the command among that.
+    Broken(String, Option<Advice>),
     Unchecked(String),
 }
 
 impl LocalService {
-    pub(super) fn find(environment: &Environment, are_endpoints_given: bool) -> Option<Self> {
-        let service = Service::find(environment.get("SYSTEMD_UNIT_PATH").map(String::as_str))?;
-        let launch = service.launch();
-        let is_wrapped = matches!(launch, Ok((_, Some(_))));
-        let launch = launch.map(|(launch, _)| launch);
-        let loaded = launch.as_ref().ok().and_then(|launch| launch.load().ok());
+    fn new(installation: Installation, are_endpoints_given: bool) -> Self {
+        let launch = &installation.launch;
+        let loaded = installation.load().ok();
         let config = loaded.as_ref().map(|loaded| loaded.config.clone());
-        let config = config.or_else(|| launch.as_ref().ok().map(Launch::load_unchecked));
-        let loads = launch.as_ref().ok().filter(|_| loaded.is_some());
-        let unknown_settings = loads.map(Launch::unknown_settings).unwrap_or_default();
-        Some(Self { launch, is_wrapped, loaded, unknown_settings, config, are_endpoints_given })
+        let config = Some(config.unwrap_or_else(|| launch.load_unchecked()));
+        let unknown_settings = loaded.iter().flat_map(|_| launch.unknown_settings()).collect();
+        Self { installation, error: None, loaded, unknown_settings, config, are_endpoints_given }
+    }
+
+    pub(super) fn of_unit(environment: &Environment, are_endpoints_given: bool) -> Option<Self> {
+        match Installation::of_service(environment.get("SYSTEMD_UNIT_PATH").map(String::as_str)) {
+            Ok(found) => Some(Self::new(found?, are_endpoints_given)),
+            Err(error) => Some(Self {
+                installation: Installation::unknown(),
+                error: Some(error),
+                loaded: None,
+                unknown_settings: Vec::new(),
+                config: None,
+                are_endpoints_given,
+            }),
+        }
+    }
+
+    /// The unit, unless a server that was started in another way listens at one of the `endpoints`.
+    pub(super) async fn choose(
+        unit: Option<Self>,
+        processes: &Processes,
+        endpoints: &[Url],
+        deadline: Instant,
+    ) -> Option<Self> {
+        let Some(process) = endpoints.iter().find_map(|url| processes.at(url)) else { return unit };
+        if let Some(unit) = unit {
+            let shown = Unit::show("etcd.service", "ActiveState,MainPID", deadline).await;
+            let main = shown.property("MainPID").and_then(|id| id.parse().ok());
+            let may_run_it =
+                main == process.process() || endpoints.iter().any(|url| unit.has_url(url));
+            if may_run_it && shown.state() != Some("inactive") {
+                return Some(unit);
+            }
+        }
+        Some(Self::new(process.clone(), true))
+    }
+
+    pub(super) fn is_unit(&self) -> bool {
+        self.installation.process().is_none()
+    }
+
+    pub(super) fn peer_urls(&self) -> &[Url] {
+        self.config.as_ref().map_or(&[], |config| &config.member.initial_advertise_peer_urls)
+    }
+
+    /// This member's own among the standings.
+    pub(super) fn standing<'a>(&self, all: &'a [(Url, Standing)]) -> Option<&'a Standing> {
+        all.iter().find(|(url, _)| self.peer_urls().contains(url)).map(|(_, standing)| standing)
+    }
+
+    /// The names in `--initial-cluster` that the cluster lacks, if it is smaller than that list.
+    pub(super) fn unlisted_members(&self, members: &[Member]) -> Vec<&str> {
+        let initial = self.config.iter().map(|config| &config.cluster.initial_members);
+        let larger = initial.filter(|initial| initial.len() > members.len()).flatten();
+        let unlisted = larger.filter(|(name, urls)| {
+            let has_url =
+                |it: &Member| urls.iter().any(|url| it.peer_ur_ls.contains(&url.to_string()));
+            urls != self.peer_urls() && !members.iter().any(|it| it.name == *name || has_url(it))
+        });
+        unlisted.map(|(name, _)| name.as_str()).collect()
     }
 
     pub(super) fn is_at(&self, probe: &Probe) -> bool {
-        let Some(url) = probe.url() else { return !self.are_endpoints_given };
+        probe.url().map_or(!self.are_endpoints_given, |url| self.has_url(url))
+    }
+
+    fn has_url(&self, url: &Url) -> bool {
+        if !self.is_unit() {
+            return self.config.as_ref().is_some_and(|config| listens_at(config, url));
+        }
         let Some(Config { member, .. }) = &self.config else {
             return url.is_local() || !self.are_endpoints_given;
         };
@@ -131,21 +207,22 @@ impl LocalService {
     }
 
     pub(super) async fn examine(&self, responder: Option<Url>, deadline: Instant) -> Examination {
-        let properties = "--property=ActiveState,SubState,StatusText".to_owned();
-        let show = vec!["show".to_owned(), properties, "etcd.service".to_owned()];
         let config = self.config.clone();
-        let data_dir = self.launch.as_ref().ok().zip(config.as_ref());
-        let data_dir =
-            data_dir.map(|(launch, config)| launch.directory.join(&config.member.data_dir));
-        let show_backup = ["show", "--property=Result", "etcd-backup.service"].map(str::to_owned);
+        let data_dir = config.as_ref().map(|it| self.installation.absolute(&it.member.data_dir));
+        let show = async |unit, properties| {
+            if self.is_unit() {
+                Unit::show(unit, properties, deadline).await
+            } else {
+                Unit::default()
+            }
+        };
         let (backup, recovering, unit, joining, mut start) = join!(
-            output("systemctl", show_backup.to_vec(), deadline),
+            show("etcd-backup.service", "Result"),
             blocking(deadline, move || data_dir.filter(|dir| RecoveryDir::is_unfinished(dir))),
-            output("systemctl", show, deadline),
+            show("etcd.service", "ActiveState,SubState,StatusText"),
             blocking(deadline, move || unfinished_join(&config?)),
             OptionFuture::from(responder.is_none().then(|| self.examine_start(deadline))),
         );
-        let unit = Unit(unit.unwrap_or_default());
         // A server may have been started by hand on this machine, in place of the service.
         let is_by_hand =
             unit.state() == Some("inactive") && responder.as_ref().is_some_and(Url::is_local);
@@ -157,21 +234,21 @@ impl LocalService {
             responder,
             joining: joining.flatten(),
             recovering: recovering.flatten(),
-            has_backup_failed: matches!(
-                Unit(backup.unwrap_or_default()).property("Result"),
-                Some("exit-code" | "timeout")
-            ),
+            has_backup_failed: matches!(backup.property("Result"), Some("exit-code" | "timeout")),
             start,
         }
     }
 
     async fn examine_start(&self, deadline: Instant) -> Start {
-        let launch = self.launch.clone();
+        if let Some(account) = self.installation.user.as_deref().and_then(Account::named) {
+            account.set_as_server();
+        }
+        let launch = self.error.clone().map_or_else(|| Ok(self.installation.launch.clone()), Err);
         let directory = launch.as_ref().ok().map(|launch| launch.directory.clone());
         let config = self.config.clone();
         let store = blocking(deadline, move || read_store(&directory?, &config?));
         let unchecked = |why: &str| (Vec::new(), Membership::Unchecked(why.to_owned()));
-        let is_wrapped = self.is_wrapped;
+        let is_wrapped = !self.installation.has_known_settings();
         let files = blocking(deadline, move || match launch {
             Ok(_) if is_wrapped => unchecked("the unit runs another program"),
             Ok(launch) => match start_refusals(launch) {
@@ -185,13 +262,14 @@ impl LocalService {
             },
             Err(why) => (vec![why], Membership::Sound),
         });
-        let (files, store, log) = join!(files, store, journal("info", 50, deadline));
+        let log = async { if self.is_unit() { journal("info", 50, deadline).await } else { None } };
+        let (files, store, log) = join!(files, store, log);
         let (refusals, mut membership) = files.unwrap_or_else(|| unchecked("no result in time"));
         let (has_data, has_lost_it) = store.flatten().unwrap_or_default();
         // A machine that is gone holds up the diagnosis, but this much needs no other member.
         if has_lost_it && matches!(membership, Membership::Unchecked(_)) {
             let error = "this machine was a member, and its store is missing or must not be used: mount its disk, or run `etcd rejoin` once the others have a quorum; if no member has data any more, run `etcd recover BACKUP`";
-            membership = Membership::Broken(error.to_owned());
+            membership = Membership::Broken(error.to_owned(), Some(Advice::Rejoin));
         }
         Start { refusals, membership, last_error: log.as_deref().and_then(last_error), has_data }
     }
@@ -235,25 +313,45 @@ async fn membership(config: &Config) -> Membership {
     };
     let mut inquiry = match Inquiry::new(config, credentials.as_ref()) {
         Ok(inquiry) => inquiry,
-        Err(error) => return Membership::Broken(error.to_string()),
+        Err(error) => return Membership::Broken(error.to_string(), None),
     };
     if matches!(inquiry.facts.contents, Contents::Empty(_) | Contents::Member(_)) {
         match rejoin::diagnose(config, credentials.as_ref()).await {
-            Ok(repair) if repair.is_needed() => return Membership::Mendable(repair.to_string()),
+            Ok(repair) if repair.is_needed() => {
+                let is_removed = matches!(repair, Repair::Rejoin { cause: Cause::Removed, .. });
+                return Membership::Repairable { plan: repair.to_string(), is_removed };
+            }
             Ok(repair) if !repair.is_checked() => return Membership::Unchecked(repair.to_string()),
             // A machine without a store and without others may bootstrap a cluster.
             Ok(_) | Err(RejoinError::Obstacle(Obstacle::NoOthers)) => {}
             Err(RejoinError::Obstacle(error @ Obstacle::Unreachable { .. })) => {
                 return Membership::Unchecked(error.to_string());
             }
-            Err(error) => return Membership::Broken(error.to_string()),
+            Err(RejoinError::Obstacle(obstacle)) => {
+                return Membership::Broken(obstacle.to_string(), after_obstacle(&obstacle));
+            }
+            Err(error) => return Membership::Broken(error.to_string(), None),
         }
     }
     match inquiry.preview().await {
-        Ok(Step::Refuse(refusal)) => Membership::Broken(format!("a start is refused: {refusal}")),
-        Ok(step @ Step::Wait(_)) => Membership::Broken(format!("a start waits: {step}")),
+        Ok(Step::Refuse(refusal)) => {
+            let advice =
+                matches!(refusal, Refusal::AwaitsRecovery(_)).then_some(Advice::RecoverBackup);
+            Membership::Broken(format!("a start is refused: {refusal}"), advice)
+        }
+        Ok(step @ Step::Wait(_)) => Membership::Broken(format!("a start waits: {step}"), None),
         Ok(_) => Membership::Sound,
-        Err(error) => Membership::Broken(format!("a start is refused: {error}")),
+        Err(error) => Membership::Broken(format!("a start is refused: {error}"), None),
+    }
+}
+
+fn after_obstacle(obstacle: &Obstacle) -> Option<Advice> {
+    match obstacle {
+        Obstacle::NoQuorum => Some(Advice::Rejoin),
+        Obstacle::DamagedAlone | Obstacle::MemberFile(MemberFileError::OnlyMember { .. }) => {
+            Some(Advice::RecoverBackup)
+        }
+        _ => None,
     }
 }
 

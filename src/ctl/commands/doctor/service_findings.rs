@@ -1,22 +1,24 @@
-//! Findings about this machine's `etcd.service`.
+//! Findings about this machine's `etcd.service`, or else its server process.
 
 use std::path::Path;
 
-use super::members::RESTART;
+use super::judgement::Facts;
+use super::member_files::MemberFiles;
 use super::quorum::silent_voters;
 use super::report::Report;
 use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::{Advice, Installation};
 
-pub(super) fn check(
-    service: Option<&(LocalService, Examination)>,
-    survey: &Survey,
-    report: &mut Report,
-) {
-    let Some((service, found)) = service else {
-        return report.unchecked("the service and its files: run this on a member's machine");
+/// Returns whether this machine's member needs more than a start.
+pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
+    let survey = &facts.survey;
+    let Some((service, found)) = &facts.service else {
+        report.unchecked("the service and its files: run this as root on a member's machine");
+        return false;
     };
+    let on = &service.installation;
     settings(service, report);
     if let Some(data_dir) = &found.recovering {
         let summary = "`etcd recover` was interrupted on this machine, or still runs.";
@@ -26,24 +28,68 @@ pub(super) fn check(
             summary,
         )
         .evidence([format!("it has left the directory recovering in {}", data_dir.display())]);
-        report.add(finding.advice("Repeat that command. If the member serves the right data, delete that directory instead."));
+        let text = "Repeat that command, with the backup and the flags that it had:";
+        let finding = finding.advise(text, &Advice::Recover, on);
+        if found.start.is_some() {
+            report.add(finding);
+            return true;
+        }
+        report.add(
+            finding.advice("If the member serves the right data, delete that directory instead."),
+        );
     }
     let has_data = found.start.as_ref().is_none_or(|start| start.has_data);
     // A member of a larger cluster may have tried a token only for new certificates.
     if let Some(key) = found.joining.as_ref().filter(|_| !has_data || survey.members.len() < 2) {
-        report.add(unfinished_join(key, has_data));
+        report.add(unfinished_join(key, has_data, on));
         if !has_data {
-            return;
+            return true;
         }
     }
-    match &found.start {
-        Some(start) => {
-            let finding = describe(found, start, report);
-            report.add_all(advise(finding, found, start, awaited(service, survey)));
+    let Some(start) = &found.start else {
+        if !service.is_unit() {
+            report.checked("the settings of this machine's server process");
+        } else if found.unit.is_active() {
+            report.checked("this machine's service");
+        } else {
+            report.unchecked("this machine's service: a member responds, but systemd does not show that it is etcd.service");
         }
-        None if found.unit.is_active() => report.checked("this machine's service"),
-        None => report.unchecked("this machine's service: a member responds, but systemd does not show that it is etcd.service"),
+        return false;
+    };
+    let finding = describe(service, found, start, report);
+    let is_running = !service.is_unit() || found.unit.is_active();
+    let files = facts.files.as_ref().filter(|_| found.responder.is_none());
+    if files.is_some_and(|files| !files.expired(facts.now).is_empty()) {
+        let text = "Once its expired certificates are replaced, start it:";
+        report.add_all((!is_running).then(|| finding.advise(text, &Advice::Restart, on)));
+        return true;
     }
+    let needs_repair =
+        matches!(start.membership, Membership::Repairable { .. } | Membership::Broken(_, Some(_)));
+    let awaited = awaited(service, survey);
+    let files = files.filter(|_| !is_running && awaited.is_none());
+    let finding = files.into_iter().fold(finding, |finding, files| with_owners(finding, files, on));
+    let needs_owner = !finding.remedies.is_empty();
+    if needs_owner && !needs_repair {
+        report.add(finding.advise("Then start it:", &Advice::Restart, on));
+    } else {
+        report.add_all(advise(finding, on, found, start, awaited));
+    }
+    needs_repair || needs_owner
+}
+
+fn with_owners(mut finding: Finding, files: &MemberFiles, on: &Installation) -> Finding {
+    let user = on.user.as_deref().unwrap_or_default();
+    if files.is_locked_out {
+        finding = finding
+            .evidence([format!("its user {user} cannot write its files, as after a run as root")])
+            .advise("Give them back:", &Advice::OwnFiles, on);
+    }
+    for path in &files.wrong_keys {
+        let text = format!("Let its user {user} read {}, and close it to others:", path.display());
+        finding = finding.advise(text, &Advice::ProtectKey { path: path.clone() }, on);
+    }
+    finding
 }
 
 fn settings(service: &LocalService, report: &mut Report) {
@@ -51,11 +97,12 @@ fn settings(service: &LocalService, report: &mut Report) {
     if !unknown.is_empty() {
         let summary = "This machine's service has a setting that does not exist, and ignores it.";
         let finding = Finding::new(Severity::Warning, "setting-unknown", summary).evidence(unknown);
-        report.add(finding.remedy("Correct or remove it, and restart the member:", RESTART));
+        let text = "Correct or remove it. Then:";
+        report.add(finding.advise(text, &Advice::Restart, &service.installation));
     }
 }
 
-fn unfinished_join(key: &Path, has_data: bool) -> Finding {
+fn unfinished_join(key: &Path, has_data: bool, on: &Installation) -> Finding {
     let summary = if has_data {
         "This machine's join is unfinished, and it still has its own data."
     } else {
@@ -63,18 +110,13 @@ fn unfinished_join(key: &Path, has_data: bool) -> Finding {
     };
     Finding::new(Severity::critical_if(!has_data), "join-unfinished", summary)
         .evidence([format!("the join has left {}", key.display())])
-        .remedy(
-            "Repeat it, with a new token if that one has expired:",
-            "etcd cert join TOKEN --now",
-        )
+        .advise("Repeat it, with a new token if that one has expired:", &Advice::Join, on)
         .advice("If this machine is not to join, delete the files with that suffix.")
 }
 
 /// The voters for which this machine's member waits, if it runs without a quorum.
 fn awaited(service: &LocalService, survey: &Survey) -> Option<Vec<String>> {
-    let own = &service.config.as_ref()?.member.initial_advertise_peer_urls;
-    let waits = survey.standings.iter().any(|(url, it)| own.contains(url) && !it.has_quorum);
-    waits.then(|| silent_voters(survey))
+    (!service.standing(&survey.standings)?.has_quorum).then(|| silent_voters(survey))
 }
 
 /// Whether an error quotes the operating system's `EACCES`.
@@ -86,62 +128,87 @@ fn is_denied(text: &str) -> bool {
 fn causes(start: &Start) -> Vec<String> {
     let refusals = start.refusals.iter().map(|refusal| format!("a start is refused: {refusal}"));
     let broken = match &start.membership {
-        Membership::Broken(error) => Some(error.clone()),
+        Membership::Broken(error, _) => Some(error.clone()),
         _ => None,
     };
     let logged = start.last_error.iter().map(|error| format!("its log ends with: {error}"));
     refusals.chain(broken).filter(|text| !is_denied(text)).chain(logged).collect()
 }
 
-fn describe(Examination { unit, .. }: &Examination, start: &Start, report: &mut Report) -> Finding {
+fn describe(
+    service: &LocalService,
+    Examination { unit, .. }: &Examination,
+    start: &Start,
+    report: &mut Report,
+) -> Finding {
     if start.refusals.iter().any(|refusal| is_denied(refusal)) {
         report
             .unchecked("the files of etcd.service, which this user may not read: run this as root");
     }
     match &start.membership {
-        Membership::Broken(error) if !is_denied(error) => {}
-        Membership::Unchecked(why) | Membership::Broken(why) => {
+        Membership::Broken(error, _) if !is_denied(error) => {}
+        Membership::Unchecked(why) | Membership::Broken(why, _) => {
             report.unchecked(format!("this machine's data and membership: {why}"));
         }
-        Membership::Sound | Membership::New | Membership::Mendable(_) => {}
+        Membership::Sound | Membership::New | Membership::Repairable { .. } => {}
     }
     let detail = unit.property("SubState").unwrap_or_default();
-    Finding::new(Severity::Critical, "service", "etcd.service does not serve on this machine.")
-        .evidence(causes(start))
-        .evidence(unit.state().map(|state| format!("systemd has it as {state} ({detail})")))
-        .evidence(unit.property("StatusText").map(|text| format!("its last status is: {text}")))
+    let subject = if service.is_unit() { "etcd.service" } else { "The member" };
+    Finding::new(
+        Severity::Critical,
+        "service",
+        format!("{subject} does not serve on this machine."),
+    )
+    .evidence(causes(start))
+    .evidence(unit.state().map(|state| format!("systemd has it as {state} ({detail})")))
+    .evidence(unit.property("StatusText").map(|text| format!("its last status is: {text}")))
 }
 
 fn advise(
     mut finding: Finding,
+    on: &Installation,
     found: &Examination,
     start: &Start,
     awaited: Option<Vec<String>>,
 ) -> Option<Finding> {
-    let read_log = "journalctl -u etcd -n 50";
     if let Some(url) = &found.responder {
         let finding =
-            finding.evidence([format!("what responds at {url} is another process")]).remedy(
+            finding.evidence([format!("what responds at {url} is another process")]).advise(
                 "If this machine is a copy of that member's, keep its service off:",
-                "systemctl disable --now etcd",
+                &Advice::KeepOff,
+                on,
             );
-        return Some(finding.remedy("Otherwise read its log:", read_log));
+        return Some(finding.advise("Otherwise read its log:", &Advice::ReadLog, on));
     }
     let is_starting = found.unit.state() == Some("activating")
         && found.unit.property("SubState") != Some("auto-restart");
     Some(match (&start.membership, awaited) {
-        (Membership::New, _) => finding
-            .evidence(["it has never been started".to_owned()])
-            .remedy("Start it:", "systemctl enable --now etcd"),
-        (Membership::Mendable(repair), _) => {
-            finding.evidence([format!("`etcd rejoin` finds: {repair}")]).remedy(
-                if start.has_data {
-                    "Run:"
-                } else {
-                    "Mount the disk if it is missing. Otherwise run:"
-                },
-                "etcd rejoin",
-            )
+        (Membership::New, _) => finding.evidence(["it has never been started".to_owned()]).advise(
+            "Start it:",
+            &Advice::Start,
+            on,
+        ),
+        (Membership::Repairable { plan, is_removed }, _) => {
+            let finding = finding.evidence([format!("`etcd rejoin` finds: {plan}")]);
+            if *is_removed {
+                finding.advise("If it is to return:", &Advice::Rejoin, on).advise(
+                    "If it is retired:",
+                    &Advice::KeepOff,
+                    on,
+                )
+            } else if start.has_data {
+                finding.advise("Repair it:", &Advice::Rejoin, on)
+            } else {
+                finding.advise("Mount the disk if it is missing. Otherwise:", &Advice::Rejoin, on)
+            }
+        }
+        (Membership::Broken(_, Some(advice)), None) => {
+            let text = if *advice == Advice::Rejoin {
+                "Unless only its disk is missing, repair it once the others have a quorum:"
+            } else {
+                "Unless only its disk is missing, restore the newest BACKUP:"
+            };
+            finding.advise(text, advice, on)
         }
         (_, Some(awaited)) => {
             let whom = if awaited.is_empty() { "a leader".to_owned() } else { awaited.join(", ") };
@@ -150,18 +217,20 @@ fn advise(
                 .evidence([format!("it runs, and waits for {whom}")])
                 .advice("It serves once it is part of a quorum. A restart does not help.")
         }
-        _ if !causes(start).is_empty() => finding.remedy("Fix that, and start it:", RESTART),
+        _ if !causes(start).is_empty() => {
+            finding.advise("Once that is corrected:", &Advice::Restart, on)
+        }
         _ if is_starting => {
             finding.severity = Severity::Warning;
-            finding.remedy("It is starting. This shows its progress:", "systemctl status etcd")
+            finding.advise("It is starting. This shows its progress:", &Advice::ReadLog, on)
         }
-        _ if found.unit.is_active() => return None,
+        _ if found.unit.is_active() || on.process().is_some() => return None,
         (membership, None) => {
             let is_sound = matches!(membership, Membership::Sound);
             finding
                 .evidence(is_sound.then(|| "no cause was found in its files".to_owned()))
-                .remedy("Start it:", RESTART)
-                .remedy("If it stops again, read its log:", read_log)
+                .advise("Start it:", &Advice::Restart, on)
+                .advise("If it stops again, read its log:", &Advice::ReadLog, on)
         }
     })
 }

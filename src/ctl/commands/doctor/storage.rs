@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 
 use super::data::save;
 use super::judgement::checked_on;
-use super::members::{RESTART, replace};
+use super::members::replace;
 use super::report::Report;
 use super::survey::{Seen, Survey, name_of};
 use etcd_base::types::byte_size::byte_size;
+use etcd_cli::TAKEOVER;
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::{Advice, ClientTask, Installation};
 
 const QUOTA_WARNING: f64 = 0.85;
 const QUOTA_CRITICAL: f64 = 0.95;
@@ -57,12 +59,29 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     alarms(survey, &seen, report);
 }
 
-/// The command that gives a member a setting such as `ETCD_NAME=value`, and restarts it.
-fn set(survey: &Survey, setting: &str) -> String {
-    match &survey.pods {
-        Some(pods) => pods.set(setting),
-        None => format!("echo {setting} >> /etc/etcd/etcd.conf && {RESTART}"),
+/// Adds how to give all members a setting. Without a unit, each has a command of its own.
+fn set(survey: &Survey, finding: Finding, text: &str, name: &'static str, value: &str) -> Finding {
+    if let Some(pods) = &survey.pods {
+        let variable = name.to_uppercase().replace('-', "_");
+        return finding.remedy(text, pods.set(&format!("ETCD_{variable}={value}")));
     }
+    let advice = Advice::Set { name, value: value.to_owned() };
+    if survey.has_go_members() {
+        return finding.advise(text, &advice, &Installation::unknown());
+    }
+    let here = survey.here();
+    let finding = finding.advise(text, &advice, &here);
+    if here.unit().is_some() || advice.command(&here).is_none() {
+        return finding;
+    }
+    let finding = finding.advise("Then:", &Advice::Restart, &here);
+    survey.seen().iter().filter(|it| !it.probe.is_here).fold(finding, |finding, it| {
+        finding.advise(
+            format!("Likewise for {}:", it.name),
+            &advice,
+            &survey.installation_at(it.probe),
+        )
+    })
 }
 
 fn full_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
@@ -87,11 +106,17 @@ fn damaged(survey: &Survey, Seen { name, probe, id, .. }: &Seen<'_>) -> Option<F
         let finding = Finding::new(Severity::Critical, "damaged", summary)
             .evidence(["its log names the file".to_owned()]);
         match (survey.members.len(), &survey.pods) {
-            (1, _) => finding.advice("Check the disk, and restore a backup."),
+            (1, None) => finding.advise(
+                "Check the disk, and restore the newest BACKUP:",
+                &Advice::RecoverBackup,
+                &survey.installation_at(probe),
+            ),
+            (1, Some(_)) => finding.advice("Check the disk, and restore a backup."),
             (_, Some(_)) => replace(survey, finding, name, *id),
-            (_, None) => finding.remedy(
+            (_, None) => finding.advise(
                 "While the other members run, repair one member at a time, on its machine:",
-                "etcd rejoin",
+                &Advice::Rejoin,
+                &survey.installation_at(probe),
             ),
         }
     })
@@ -167,13 +192,17 @@ fn slow_disk(survey: &Survey, one: &Seen<'_>) -> Option<Finding> {
     let severity = Severity::warning_if(!evidence.is_empty());
     evidence.extend(slower_than_others(survey, one));
     (!evidence.is_empty()).then(|| {
-        Finding::new(severity, "disk-slow", format!("The disk of {name} is slow."))
+        let finding = Finding::new(severity, "disk-slow", format!("The disk of {name} is slow."))
             .evidence(evidence)
             .advice(match survey.pods {
                 Some(_) => "Take other load off that disk, or use a faster storage class.",
                 None => "Take other load off that disk, or put --wal-dir on a faster one.",
-            })
-            .remedy("If clients cause the load, this shows which:", "etcdctl top")
+            });
+        survey.advise_client(
+            finding,
+            "If clients cause the load, this shows which:",
+            ClientTask::ShowLoad,
+        )
     })
 }
 
@@ -210,18 +239,19 @@ impl<'a> Usage<'a> {
         format!("{} uses {used} of {quota} ({:.0}%)", self.seen.name, self.share() * 100.0)
     }
 
-    fn with_compaction(&self, finding: Finding) -> Finding {
-        let compaction = format!("etcdctl compaction --physical {}", self.revision);
-        let mut commands = Vec::from_iter((self.revision > self.compacted).then_some(compaction));
-        commands
-            .extend((!self.seen.probe.is_ours()).then(|| "etcdctl defrag --cluster".to_owned()));
-        if commands.is_empty() {
+    fn with_compaction(&self, survey: &Survey, mut finding: Finding) -> Finding {
+        if self.revision > self.compacted {
+            let text = "Drop the history; older revisions can then no longer be read:";
+            finding = survey.advise_client(
+                finding,
+                text,
+                ClientTask::Compact { revision: self.revision },
+            );
+        }
+        if self.seen.probe.is_ours() {
             return finding;
         }
-        finding.remedy(
-            "Drop the history; older revisions can then no longer be read:",
-            commands.join(" && "),
-        )
+        survey.advise_client(finding, "Give the free pages back:", ClientTask::Defragment)
     }
 }
 
@@ -232,12 +262,19 @@ fn quota(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
             "Little or nothing is left of the space quota, beyond which writes are refused.";
         let finding = Finding::new(severity, "quota", summary).evidence([usage.describe()]);
         let doubled = (usage.quota.max(usage.used) * 2.0) as u64;
-        let finding = usage.with_compaction(finding).remedy(
+        let finding = set(
+            survey,
+            usage.with_compaction(survey, finding),
             "If the present keys need the space, raise the quota on one member after the other:",
-            set(survey, &format!("ETCD_QUOTA_BACKEND_BYTES={doubled}")),
+            "quota-backend-bytes",
+            &doubled.to_string(),
         );
         if usage.seen.probe.is_ours() {
-            finding.remedy("This shows which keys take the space:", "etcdctl du")
+            survey.advise_client(
+                finding,
+                "This shows which keys take the space:",
+                ClientTask::ShowSpace,
+            )
         } else {
             finding
         }
@@ -263,10 +300,13 @@ fn history(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     let summary = "Nothing compacts the history, so the data grows with every write.";
     let finding = Finding::new(Severity::warning_if(matters), "history", summary)
         .evidence([format!("revisions kept: {kept}; keys: {keys}; {}", usage.describe())]);
-    let finding = if matters { usage.with_compaction(finding) } else { finding };
-    Some(finding.remedy(
+    let finding = if matters { usage.with_compaction(survey, finding) } else { finding };
+    Some(set(
+        survey,
+        finding,
         "To keep one day of history from now on, set this on one member after the other:",
-        set(survey, "ETCD_AUTO_COMPACTION_RETENTION=24h"),
+        "auto-compaction-retention",
+        "24h",
     ))
 }
 
@@ -274,12 +314,14 @@ fn history(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
 fn near_quota(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     (usage.seen.probe.setting("compact-near-quota") == Some("false")).then(|| {
         let summary = "If history fills the space quota, writes stop until somebody compacts it.";
-        Finding::new(Severity::Note, "compact-near-quota", summary)
-            .evidence([usage.describe()])
-            .remedy(
-                "To give up the oldest history instead, set this on one member after the other:",
-                set(survey, "ETCD_COMPACT_NEAR_QUOTA=true"),
-            )
+        let finding = Finding::new(Severity::Note, "compact-near-quota", summary);
+        set(
+            survey,
+            finding.evidence([usage.describe()]),
+            "To give up the oldest history instead, set this on one member after the other:",
+            "compact-near-quota",
+            "true",
+        )
     })
 }
 
@@ -305,6 +347,9 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             raised.extend(kind.map(|kind| (kind, member)));
         }
     }
+    if raised.remove(&("CORRUPT", TAKEOVER)) {
+        report.add(frozen(survey));
+    }
     for (kind, id) in raised {
         let member = survey.members.iter().find(|member| member.id == id);
         let name = member.map_or_else(|| format!("{id:x}"), name_of);
@@ -317,13 +362,18 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
                 let finding = holder.fold(finding, |finding, it| save(survey, finding, it));
                 (replace(survey, finding, &name, id), "Then clear the alarm:")
             }
-            "NOSPACE" => (
-                finding,
-                "Once there is room in the quota, and unless you froze the cluster with \
-                 `etcdctl freeze`, clear it:",
-            ),
+            "NOSPACE" => (finding, "Once there is room in the quota, clear it:"),
             _ => (finding, "Once the members hold the same data, clear it:"),
         };
-        report.add(finding.remedy(text, "etcdctl alarm disarm"));
+        report.add(survey.advise_client(finding, text, ClientTask::DisarmAlarms));
     }
+}
+
+fn frozen(survey: &Survey) -> Finding {
+    let summary = "The cluster is frozen for a migration, so it refuses writes.";
+    let finding = Finding::new(Severity::Critical, "frozen", summary)
+        .evidence(["`etcdctl freeze` has raised an alarm, which is no sign of damage".to_owned()])
+        .advice("If a new cluster has taken over, point the clients there, and stop this one.");
+    let text = "Only if none has, stop `etcdctl follow`, and let this one write again:";
+    survey.advise_client(finding, text, ClientTask::DisarmAlarms)
 }

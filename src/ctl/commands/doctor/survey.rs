@@ -7,6 +7,8 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, join};
 use tokio::time::{sleep_until, timeout_at};
 
+use super::connection::Connection;
+use super::installations::Installations;
 use super::pods::Pods;
 use super::probe::LATE;
 pub(super) use super::probe::Probe;
@@ -25,8 +27,14 @@ pub(super) struct Survey {
     pub(super) members: Vec<Member>,
     pub(super) cluster: Option<u64>,
     pub(super) login_failure: Option<String>,
-    /// What the peer ports say. They are called from a member's machine, if a client port is silent.
+    /// What the peer ports say. They are called from a member's machine, if a member is missing.
     pub(super) standings: Vec<(Url, Standing)>,
+    /// Those of another cluster, or of another history than the quorum's.
+    pub(super) foreign_standings: Vec<(Url, Standing)>,
+    /// The leader of the member whose list is `members`.
+    pub(super) leader: Option<u64>,
+    pub(super) connection: Connection,
+    pub(super) installations: Installations,
     /// Set if the members are pods of a StatefulSet.
     pub(super) pods: Option<Pods>,
 }
@@ -99,7 +107,10 @@ impl Survey {
                     running.push(probe.take(deadlines.members));
                 }
             }
-            let is_whole = !self.members.is_empty() && self.missing().next().is_none();
+            let is_led = |it: &Member| self.probe_of(it.id).is_some_and(|probe| probe.has_leader);
+            let is_whole = !self.members.is_empty()
+                && self.members.iter().all(is_led)
+                && service.is_none_or(|it| it.unlisted_members(&self.members).is_empty());
             let needs_peers = is_on_member && !is_whole && !standings.is_terminated();
             tokio::select! {
                 Some(probe) = running.next() => {
@@ -108,6 +119,7 @@ impl Survey {
                     let progress = (probe.has_leader, applied);
                     if !probe.members.is_empty() && !self.is_foreign(&probe) && progress >= newest {
                         self.members.clone_from(&probe.members);
+                        self.leader = probe.leader();
                         newest = progress;
                     }
                     self.probes.push(probe);
@@ -115,6 +127,8 @@ impl Survey {
                 }
                 found = &mut standings, if needs_peers => {
                     self.standings = found.unwrap_or_default();
+                    let own = service.and_then(|service| service.standing(&self.standings));
+                    self.cluster = self.cluster.or(own.map(|standing| standing.cluster));
                     if self.members.is_empty() {
                         let members = self.standings.iter().flat_map(|(_, it)| &it.members);
                         next = members.flat_map(|it| it.client_urls.clone()).collect();
@@ -131,9 +145,20 @@ impl Survey {
 
     /// Keeps the standings of this cluster, and takes their member list if no client port gave one.
     fn adopt_standings(&mut self) {
-        self.standings.sort_by_key(|(_, standing)| !standing.has_quorum);
-        self.cluster = self.cluster.or(self.standings.first().map(|(_, it)| it.cluster));
-        self.standings.retain(|(_, standing)| Some(standing.cluster) == self.cluster);
+        let is_listed = |id| self.members.iter().any(|member| member.id == id);
+        let has_same_list = |it: &Standing| {
+            it.members.len() == self.members.len() && it.members.iter().all(|it| is_listed(it.id))
+        };
+        let mut all = std::mem::take(&mut self.standings);
+        all.sort_by_key(|(_, standing)| (!standing.has_quorum, !has_same_list(standing)));
+        let cluster = self.cluster.or(all.first().map(|(_, it)| it.cluster));
+        let quorum = all.iter().find(|(_, it)| it.has_quorum && Some(it.cluster) == cluster);
+        let history = quorum.map(|(_, it)| it.lineage.history);
+        self.cluster = cluster;
+        (self.standings, self.foreign_standings) = all.into_iter().partition(|(_, it)| {
+            Some(it.cluster) == cluster
+                && !history.is_some_and(|own| own.differs_from(it.lineage.history))
+        });
         if let Some((_, best)) = self.standings.first().filter(|_| self.members.is_empty()) {
             self.members.extend(best.members.iter().map(|member| Member {
                 id: member.id,
@@ -154,6 +179,11 @@ impl Survey {
         }
     }
 
+    /// The Go etcd has none of our commands, such as `etcd rejoin`.
+    pub(super) fn has_go_members(&self) -> bool {
+        self.seen().iter().any(|it| !it.probe.metrics.is_empty() && !it.probe.is_ours())
+    }
+
     pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| !member.is_learner)
     }
@@ -167,8 +197,32 @@ impl Survey {
         self.seen().iter().any(|seen| seen.probe.has_leader)
     }
 
+    /// A server of another history may have the same cluster ID and member ID.
     pub(super) fn is_foreign(&self, probe: &Probe) -> bool {
-        probe.cluster().is_some_and(|cluster| Some(cluster) != self.cluster)
+        let has_split = self.leader.zip(probe.leader()).is_some_and(|(leader, own)| {
+            let lists = |id| probe.members.iter().any(|member| member.id == id);
+            lists(own) && !lists(leader)
+        });
+        let has_other_history = self.foreign_standings.iter().any(|(_, it)| {
+            (Some(it.cluster), Some(it.member)) == (probe.cluster(), probe.id())
+                && self.standing_of(it.member).is_none()
+        });
+        has_split
+            || has_other_history
+            || probe.cluster().is_some_and(|cluster| Some(cluster) != self.cluster)
+    }
+
+    /// What was found at the client URLs of a member, whoever responds there.
+    pub(super) fn probes_at(&self, member: &Member) -> impl Iterator<Item = &Probe> {
+        self.probes.iter().filter(|probe| member.client_ur_ls.contains(&probe.endpoint))
+    }
+
+    /// The cluster ID of a foreign server that runs at a member's URLs.
+    pub(super) fn foreigner_at(&self, member: &Member) -> Option<u64> {
+        let mut standings = self.foreign_standings.iter();
+        let standing = standings.find(|(url, _)| member.peer_ur_ls.contains(&url.to_string()));
+        let of_probe = || self.probes_at(member).find(|probe| self.is_foreign(probe))?.cluster();
+        standing.map(|(_, standing)| standing.cluster).or_else(of_probe)
     }
 
     pub(super) fn probe_of(&self, id: u64) -> Option<&Probe> {

@@ -1,0 +1,147 @@
+//! Findings about each member that does not work, or that could not be checked.
+
+use super::issuers::{self, with_token};
+use super::judgement::Facts;
+use super::members::failure;
+use super::pods::Pods;
+use super::probe::Port;
+use super::quorum::{Presence, Tolerance, host, presence};
+use super::report::Report;
+use super::survey::{Probe, Survey, name_of};
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::{Advice, ClientTask};
+use etcd_proto::etcdserverpb::Member;
+
+/// `needs_repair` says that other findings have the steps for this machine's member.
+pub(super) fn check(facts: &Facts, needs_repair: bool, tolerance: &Tolerance, report: &mut Report) {
+    let survey = &facts.survey;
+    let has_quorum = tolerance.has_quorum;
+    for member in &survey.members {
+        let severity = Severity::critical_if(tolerance.members == 0 && !member.is_learner);
+        match presence(survey, member) {
+            Presence::Silent if survey.pods.is_none() && facts.handshakes.explains(member) => {}
+            Presence::Silent if needs_repair && survey.is_own(member) => {
+                let text = "It is this machine's member, and the other findings say what it needs.";
+                report.add(down(survey, member, severity).advice(text));
+            }
+            Presence::Silent => {
+                report.add(with_return(survey, down(survey, member, severity), member, has_quorum));
+            }
+            Presence::Foreign => report.add(foreign(survey, member, severity)),
+            Presence::Heard => {
+                let name = name_of(member);
+                let why = attempts(survey, member).join("; ");
+                let why = if why.is_empty() { "it has no client URL yet" } else { &why };
+                report.unchecked(format!("the member {name}, which only the others reach: {why}"));
+                report.is_incomplete = true;
+            }
+            Presence::Leaderless | Presence::Waiting if has_quorum => {
+                report.add(if survey.probe_of(member.id).is_some_and(Probe::refuses_histories) {
+                    foreign(survey, member, severity)
+                } else {
+                    cut_off(survey, member, severity)
+                });
+            }
+            Presence::Leaderless | Presence::Waiting | Presence::Serving => {}
+        }
+    }
+}
+
+fn attempts(survey: &Survey, member: &Member) -> Vec<String> {
+    let describe = |probe: &Probe| {
+        if probe.responds() {
+            format!("{} leads to another member", probe.endpoint)
+        } else {
+            failure(probe)
+        }
+    };
+    survey.probes_at(member).map(describe).collect()
+}
+
+/// Where a command for this member is to be run.
+fn machine(survey: &Survey, member: &Member) -> String {
+    match host(member).as_str() {
+        _ if survey.is_own(member) => "this machine".to_owned(),
+        "localhost" => format!("the machine of {}", name_of(member)),
+        host => format!("the machine of {} ({host})", name_of(member)),
+    }
+}
+
+fn down(survey: &Survey, member: &Member, severity: Severity) -> Finding {
+    let listens = survey.pods.is_none() && survey.probes_at(member).any(|it| it.port == Port::Open);
+    let state = if listens { "accepts connections, but does not serve" } else { "is down" };
+    Finding::new(severity, "member-down", format!("The member {} {state}.", name_of(member)))
+        .evidence(attempts(survey, member))
+        .evidence(member.name.is_empty().then(|| "it was added, and has never started".to_owned()))
+}
+
+/// A member can be replaced only while the others have a quorum.
+fn with_return(survey: &Survey, finding: Finding, member: &Member, has_quorum: bool) -> Finding {
+    if let Some(pods) = &survey.pods {
+        let pod = Pods::of_member(member);
+        let finding = pods.explain(finding, &pod);
+        let text = "If its volume is damaged or its node is gone, give it an empty volume:";
+        return if has_quorum { finding.remedy(text, pods.replace(&pod)) } else { finding };
+    }
+    let on = survey.installation_of(member);
+    let finding = finding
+        .advise(format!("On {}:", machine(survey, member)), &Advice::Restart, &on)
+        .advice("If it does not come back, its log or `etcdctl doctor` there says why.");
+    if !has_quorum {
+        return finding;
+    }
+    let removal = ClientTask::RemoveMember { id: member.id };
+    if member.name.is_empty() {
+        return survey.advise_client(finding, "If it is not to join, remove it:", removal);
+    }
+    if survey.has_go_members() {
+        let text = "If its data is lost, remove the member, and then add a new one:";
+        return survey.advise_client(finding, text, removal);
+    }
+    let finding = finding.advise("If its data is lost or damaged:", &Advice::Rejoin, &on);
+    if issuers::known(survey).is_empty() {
+        return finding.advice("If the machine is lost, do that on a new one with its settings.");
+    }
+    let finding = with_token(survey, finding, "If the machine is lost", &member.name, &on);
+    if member.is_learner {
+        finding.advice("Make the token with --standby if it is a standby.")
+    } else {
+        finding
+    }
+}
+
+fn foreign(survey: &Survey, member: &Member, severity: Severity) -> Finding {
+    let name = name_of(member);
+    let cluster = survey.foreigner_at(member).filter(|id| Some(*id) != survey.cluster);
+    let state = if cluster.is_some() { "in another cluster" } else { "with another history" };
+    let summary = format!("The member {name} runs {state}, so it does not count here.");
+    let finding = Finding::new(severity, "member-foreign", summary)
+        .evidence(cluster.map(|id| format!("the server at its URLs has the cluster ID {id:x}")));
+    let machine = machine(survey, member);
+    if let Some(pods) = &survey.pods {
+        pods.explain(finding, &Pods::of_member(member))
+    } else if cluster.is_some() {
+        finding.advice(format!(
+            "It may have run alone before. Keep clients away from it, and run `etcdctl doctor` on {machine}."
+        ))
+    } else {
+        let text = format!("If the others have the right data, on {machine}:");
+        finding.advise(text, &Advice::Rejoin, &survey.installation_of(member))
+    }
+}
+
+fn cut_off(survey: &Survey, member: &Member, severity: Severity) -> Finding {
+    let summary = format!("The member {} runs, but is cut off from the leader.", name_of(member));
+    let finding = Finding::new(severity, "member-cut-off", summary)
+        .evidence(["it reports no leader, while a quorum of the others has one".to_owned()])
+        .advice(format!(
+            "Let the members reach each other; its peer URL is {}.",
+            member.peer_ur_ls.join(",")
+        ));
+    if let Some(pods) = &survey.pods {
+        let log = pods.log(&Pods::of_member(member));
+        return finding.remedy("The log of its pod says why they do not:", log);
+    }
+    let text = format!("To see why they do not, on {}:", machine(survey, member));
+    finding.advise(text, &Advice::ReadLog, &survey.installation_of(member))
+}

@@ -1,0 +1,183 @@
+//! Findings about the issuers of certificates, and the advice that needs one.
+
+use std::collections::BTreeMap;
+
+use super::judgement::Facts;
+use super::probe::{ISSUER_UP, Port};
+use super::quorum::host;
+use super::report::Report;
+use super::survey::{Probe, Seen, Survey, name_of};
+use etcd_base::types::url::Url;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::{Advice, Certificates, Installation};
+use etcd_pki::certs::Layout;
+use etcd_pki::issuer::{IssuerAddress, PORT};
+
+/// An issuer that a member cannot use.
+struct Outage {
+    url: Url,
+    evidence: Vec<String>,
+    is_listening: bool,
+}
+
+/// The issuers that the members poll.
+pub(super) fn known(survey: &Survey) -> Vec<Url> {
+    let samples = survey.seen().into_iter().flat_map(|it| it.probe.metrics.all(ISSUER_UP));
+    samples.filter_map(|sample| Url::parse(sample.label("issuer")).ok()).collect()
+}
+
+fn if_unusual(url: &Url) -> Option<String> {
+    (url.port() != Some(PORT)).then(|| url.to_string())
+}
+
+/// Adds the command that makes a member's token. This machine's paths hold only if it issues.
+pub(super) fn create_token(
+    survey: &Survey,
+    finding: Finding,
+    text: String,
+    member: &str,
+    can_issue: bool,
+) -> Finding {
+    let on = survey.for_certificates();
+    let issues = matches!(on.certificates(), Certificates::Ours(dir) if Layout::of(&dir).has_ca());
+    let on = if issues || on.is_packaged() { on } else { Installation::unknown() };
+    let issuer = known(survey).first().and_then(if_unusual);
+    finding.advise(text, &Advice::CreateToken { member: member.to_owned(), can_issue, issuer }, &on)
+}
+
+/// Adds the two steps that give the machine of the member `name` new certificates.
+pub(super) fn with_token(
+    survey: &Survey,
+    finding: Finding,
+    condition: &str,
+    name: &str,
+    on: &Installation,
+) -> Finding {
+    let member = survey.members.iter().find(|member| member.name == name);
+    let can_issue = member.is_some_and(|it| known(survey).iter().any(|url| url.host() == host(it)));
+    let text = format!("{condition}, make a token on a machine that issues:");
+    let finding = create_token(survey, finding, text, name, can_issue);
+    finding.advise(
+        format!("Then, on the machine that is to be {name}:"),
+        &Advice::RejoinWithToken,
+        on,
+    )
+}
+
+/// The member on an issuer's machine. One may know its own issuer by a loopback address.
+fn machine_of(survey: &Survey, issuer: &Url, poller: &str) -> String {
+    if issuer.is_local() {
+        return poller.to_owned();
+    }
+    let serves_as = |id| {
+        let certificate = survey.probe_of(id).and_then(|probe| probe.certificate.as_ref());
+        certificate.is_some_and(|it| it.hosts.iter().any(|host| host == issuer.host()))
+    };
+    let member = survey.members.iter().find(|member| host(member) == issuer.host());
+    let member = member.or_else(|| survey.members.iter().find(|member| serves_as(member.id)));
+    member.map_or_else(|| issuer.host().to_owned(), name_of)
+}
+
+/// Whether `etcd cert renew` can do the work of an issuer that nothing here would start.
+fn is_optional(survey: &Survey, on: &Installation) -> bool {
+    let Certificates::Ours(dir) = on.certificates() else { return false };
+    let layout = Layout::of(&dir);
+    let address = IssuerAddress::read(&layout.issuer()).ok().flatten();
+    survey.members.len() == 1
+        && !on.is_packaged()
+        && !on.has_unit("etcd-issuer.service")
+        && address.is_some_and(|address| address.is_optional(&layout))
+}
+
+pub(super) fn check(facts: &Facts, report: &mut Report) {
+    let survey = &facts.survey;
+    let seen = survey.seen();
+    let mut outages = BTreeMap::<String, Outage>::new();
+    let mut is_any_up = false;
+    for Seen { name, probe, .. } in &seen {
+        for sample in probe.metrics.all(ISSUER_UP) {
+            report.checked("issuers (as of the members' last polls)");
+            let issuer = sample.label("issuer");
+            let Ok(url) = Url::parse(issuer) else { continue };
+            let has_stopped = |it: &Probe| it.stopped_issuers().any(|url| url == issuer);
+            let evidence = if has_stopped(probe) {
+                format!("nothing listens at {issuer}")
+            } else if sample.value < 1.0 {
+                format!("{name} could not use {issuer} at its last poll")
+            } else {
+                is_any_up |= url.is_local() || !seen.iter().any(|it| has_stopped(it.probe));
+                continue;
+            };
+            let outage = outages.entry(machine_of(survey, &url, name));
+            let outage =
+                outage.or_insert(Outage { url, evidence: Vec::new(), is_listening: false });
+            outage.evidence.push(evidence);
+            outage.is_listening |= probe.issuers.contains(&(issuer.to_owned(), Port::Open));
+        }
+    }
+    for (machine, outage) in outages {
+        report.add(if outage.is_listening {
+            unusable(facts, &machine, outage)
+        } else {
+            stopped(survey, &machine, outage, is_any_up)
+        });
+    }
+}
+
+fn stopped(survey: &Survey, machine: &str, outage: Outage, is_any_up: bool) -> Finding {
+    let start = Advice::StartIssuer { listen: if_unusual(&outage.url) };
+    let on = match survey.members.iter().find(|member| member.name == machine) {
+        Some(_) if survey.members.len() == 1 => survey.for_certificates(),
+        Some(member) => survey.installation_of(member),
+        None => survey.elsewhere(),
+    };
+    if is_optional(survey, &on) {
+        let summary = "No issuer runs, so the certificates are renewed only by a command.";
+        return Finding::new(Severity::Note, "renewal", summary)
+            .advise(
+                "Run this daily; it renews those that are due:",
+                &Advice::RenewCertificates,
+                &on,
+            )
+            .advise("Or keep an issuer running, which also lets machines join:", &start, &on);
+    }
+    let effect = if is_any_up { "it renews no certificates" } else { "no issuer is left" };
+    let summary = format!("The issuer on {machine} is down, so {effect}.");
+    Finding::new(Severity::Warning, "issuer-down", summary)
+        .evidence(outage.evidence)
+        .advise(
+            format!("Start it on {machine}; the members notice within ten seconds:"),
+            &start,
+            &on,
+        )
+        .advice(
+            "If that machine has just left, the members forget its issuer within a minute. If it \
+             or the CAs were replaced, it lacks the CA keys: make a token for its member with \
+             --can-issue, and run `etcd join TOKEN` there.",
+        )
+        .advice(
+            "If it runs, open its port. If every issuer is lost, see `etcd cert recover --help`.",
+        )
+}
+
+/// New CA keys stay on the machine that has made them, so the other issuers cannot sign.
+fn unusable(facts: &Facts, machine: &str, outage: Outage) -> Finding {
+    let survey = &facts.survey;
+    let (finding, condition) = if matches!(&facts.ca_keys, Some(Ok(keys)) if keys.is_rotating()) {
+        let summary = format!("The issuer on {machine} runs, and waits for the new CA keys.");
+        (Finding::new(Severity::Note, "issuer-waits", summary), "Once the CAs are replaced")
+    } else {
+        let summary = format!("The issuer on {machine} runs, but members cannot use it.");
+        let finding = Finding::new(Severity::Warning, "issuer-down", summary);
+        let text = "If it has just started, wait ten seconds. Otherwise the members' logs say why.";
+        (finding.advice(text), "If the CAs are being replaced, finish that. After a replacement")
+    };
+    let text = format!("{condition}, make a token on the machine that has the new keys:");
+    let member = survey.members.iter().find(|member| member.name == machine);
+    let on = member.map_or_else(|| survey.elsewhere(), |member| survey.installation_of(member));
+    create_token(survey, finding.evidence(outage.evidence), text, machine, true).advise(
+        format!("Then, on {machine}:"),
+        &Advice::Join,
+        &on,
+    )
+}

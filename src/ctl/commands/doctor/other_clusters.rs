@@ -1,0 +1,54 @@
+//! Findings about a member whose settings describe a larger cluster than the one that it runs.
+
+use super::report::Report;
+use super::service::LocalService;
+use super::survey::Survey;
+use etcd_cli::checklist::{Finding, Severity};
+use etcd_installation::Advice;
+
+pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mut Report) {
+    let serves = survey.probes.iter().any(|probe| probe.is_here && probe.responds());
+    let Some(service) = service.filter(|_| serves && !survey.members.is_empty()) else { return };
+    let names = service.unlisted_members(&survey.members).join(", ");
+    if names.is_empty() {
+        return;
+    }
+    let named = format!("its --initial-cluster also names {names}");
+    let others = survey.foreign_standings.iter().filter(|(_, it)| {
+        Some(it.cluster) != survey.cluster
+            && it.members.iter().any(|member| member.has_urls(service.peer_urls()))
+    });
+    let others: Vec<String> = others
+        .map(|(url, it)| format!("{url} expects this machine in the cluster {:x}", it.cluster))
+        .collect();
+    let own = service.standing(&survey.standings);
+    // A removal, a restore or a recovery makes a cluster smaller on purpose.
+    let has_shrunk = own.map(|own| {
+        !own.removed.is_empty() || own.origin.as_ref().is_some_and(|origin| origin.has_data())
+    });
+    if survey.members.len() == 1 && (!others.is_empty() || has_shrunk == Some(false)) {
+        let summary = "This machine's member is a cluster of its own, and refuses the peers in \
+                       its settings.";
+        let cause = "that setting counts only at the first start, and it has run alone before";
+        let on = &service.installation;
+        let finding = Finding::new(Severity::Critical, "other-cluster", summary)
+            .evidence([named, cause.to_owned()])
+            .evidence(others)
+            .advise("To give up its own keys for those of the others, first:", &Advice::Stop, on)
+            .advise("Then set its store aside; nothing is deleted:", &Advice::SetStoreAside, on)
+            .advise("Then let it join them:", &Advice::Restart, on);
+        return report.add(finding.advice(
+            "If its keys are the right ones, keep it running, and add the others to it with \
+             empty data directories.",
+        ));
+    }
+    if has_shrunk.is_none() {
+        report.unchecked(format!("why this cluster lacks {names}: its peer port does not say"));
+        report.is_incomplete |= survey.members.len() == 1;
+        return;
+    }
+    let summary = "The cluster has fewer members than this machine's settings name.";
+    let finding = Finding::new(Severity::Note, "members-missing", summary).evidence([named]);
+    let text = "On each that is to return, as after a recovery:";
+    report.add(finding.advise(text, &Advice::Rejoin, &survey.elsewhere()));
+}
