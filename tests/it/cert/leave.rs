@@ -64,9 +64,10 @@ fn doctor_names_a_removed_member_until_it_has_left() {
     remove(&third, &first, 3);
     let report = doctor(&first);
     assert!(
-        report.contains("etcd cert leave m3\"") && report.contains(r#"of \"admin\""#),
+        report.contains("etcd leave m3 --pki-dir") && report.contains(r#"of \"admin\""#),
         "{report}"
     );
+    assert!(report.contains("etcd rejoin"), "{report}");
     assert_eq!(first.etcd("cert leave m3 --output=json").good().json()["replace_cas"], false);
     assert_shut_out(&third.certs, &first);
     third.etcd("cert leave m3").good();

@@ -73,7 +73,7 @@ stop
 #[test]
 fn only_a_new_installation_compacts_near_the_quota() {
     let script = "
-shown() { ctl doctor -w json | grep -o -m1 ETCD_COMPACT_NEAR_QUOTA=true || echo on; }
+shown() { ctl doctor -w json | grep -o -m1 compact-near-quota=true || echo on; }
 start; ready; shown; stop
 echo ETCD_COMPACT_NEAR_QUOTA=false > etc/etcd.conf
 start; ready; shown; stop
@@ -84,7 +84,7 @@ rm etc/pki/member.json
 start; ready; shown; stop
 ";
     let Some(printed) = play(script) else { return };
-    assert_eq!(printed, format!("on\n{}", "ETCD_COMPACT_NEAR_QUOTA=true\n".repeat(3)));
+    assert_eq!(printed, format!("on\n{}", "compact-near-quota=true\n".repeat(3)));
 }
 
 #[test]

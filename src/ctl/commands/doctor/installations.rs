@@ -12,7 +12,7 @@ use etcd_installation::{Advice, Certificates, ClientTask, Installation};
 use etcd_pki::certs::Layout;
 use etcd_proto::etcdserverpb::Member;
 
-/// The servers that run on this machine.
+/// The servers that run on this machine, other than pods.
 #[derive(Default)]
 pub(super) struct Processes(Vec<(Installation, Config)>);
 
@@ -22,7 +22,8 @@ impl Processes {
             let config = process.launch.load_unchecked();
             (process, config)
         };
-        Self(Installation::running().into_iter().map(with_config).collect())
+        let all = Installation::running().into_iter().map(with_config);
+        Self(all.filter(|(_, config)| !config.statefulset.is_on()).collect())
     }
 
     /// `None` unless exactly one listens at this client URL.

@@ -41,6 +41,7 @@ impl Machine {
             "[Service]\nWorkingDirectory={home}\nEnvironmentFile=-{home}/etcd.conf\nExecStart={server}\n"
         );
         operator.write("etcd.service", &unit);
+        operator.write("etcd-issuer.service", "[Service]\n");
         for (unit, text, setting) in [
             ("etcd-backup", include_str!("../../../../systemd/etcd-backup.service"), "BACKUP_DIR"),
             (

@@ -4,16 +4,17 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::{Operator, advised, assert_has, finding};
+use super::{Operator, advised, assert_has, assert_lacks, finding, kinds};
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::process::Process;
 use crate::support::wait::{LIMIT, comes_true, eventually};
 
-/// Follows the first remedy, which must save what only m2 has.
+/// Follows the first remedies, which must save what only m2 has.
 fn save_the_altered_word(cluster: &mut Cluster, operator: &Operator, finding: &Value) {
     cluster.stop(2);
-    let command = finding["remedies"][0]["command"].as_str().unwrap();
+    assert_eq!(kinds(finding)[..4], ["stop", "save-store", "remove-member", "rejoin"]);
+    let command = advised(finding, "snapshot save");
     operator.succeed(&command.replace("DATA_DIR", cluster.members[2].data().to_str().unwrap()));
     assert_eq!(operator.run("grep -q drow member-*.db").code, Some(0));
 }
@@ -49,7 +50,7 @@ async fn dead_members_broken_links_and_a_lost_quorum_in_production() {
     cluster.kill(one);
     let down = eventually("the advice for the dead member", || {
         finding(&operator.report(), "member-down", &format!("The member m{one} is down"))
-            .filter(|down| down.to_string().contains("member remove"))
+            .filter(|down| kinds(down) == ["restart", "rejoin"])
     });
     assert_eq!(down["severity"], "critical");
     assert_has(&down["evidence"], "nothing listens there");
@@ -62,10 +63,16 @@ async fn dead_members_broken_links_and_a_lost_quorum_in_production() {
     let report = operator.until("no quorum", |report| finding(report, "no-quorum", "").is_some());
     assert_eq!(report["findings"][0]["id"], "no-quorum");
     assert_has(&report["summary"], "the quorum is lost");
-    assert!(!report.to_string().contains("member remove"), "that needs a quorum");
+    assert_eq!(
+        kinds(&finding(&report, "member-down", "").unwrap()),
+        ["restart"],
+        "a rejoin needs a quorum"
+    );
 
     cluster.resume(other);
-    operator.follow_to_systemd(&down, "systemctl", "restart etcd");
+    for guess in ["systemctl", "on localhost", "member remove"] {
+        assert_lacks(&down["remedies"], guess);
+    }
     cluster.restart(one).await;
     operator.loses(&["no-quorum", "member-down"]);
 }
@@ -77,11 +84,12 @@ async fn a_majority_that_is_lost_for_good() {
     operator.succeed("etcdctl put key value");
     cluster.kill(1);
     cluster.kill(2);
-    let command = advised(&operator.finds("no-quorum", "on the machine of m0"), "etcd recover");
-    cluster.kill(0);
     let beside = Operator::beside(&cluster, 0);
+    let command = advised(&beside.finds("no-quorum", "on the machine of m0"), "etcd recover");
+    cluster.kill(0);
     beside.run(&format!("FAIL_POINT=exchange:1 {command} --yes"));
-    beside.finds("recovery-unfinished", "Repeat");
+    assert_eq!(advised(&beside.finds("recovery-unfinished", "Repeat"), "recover"), command);
+    assert_lacks(&beside.report(), "systemctl");
     beside.succeed(&format!("{command} --yes"));
     assert!(finding(&beside.report(), "recovery-unfinished", "").is_none());
     cluster.restart(0).await;
@@ -118,7 +126,7 @@ async fn members_with_other_versions_settings_or_data() {
     for member in 0..3 {
         cluster.wait_ready(member).await;
     }
-    let operator = Operator::of(&cluster, 0);
+    let operator = Operator::beside(&cluster, 0);
     let versions = operator.finds("versions-differ", "as etcd 3.5");
     let settings = operator.finds("settings-differ", "--max-txn-ops is 128 on m0, m1; 7 on m2");
     assert_has(&settings, "--enable-v2 is false on m0, m1; true on m2");

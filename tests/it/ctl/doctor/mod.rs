@@ -10,6 +10,7 @@ mod own_certificates;
 mod peer_port;
 mod security;
 mod standby;
+mod states;
 mod storage;
 mod truth;
 mod worst_day;
@@ -103,13 +104,12 @@ impl Operator {
     }
 
     fn shell(&self, line: &str) -> Command {
-        let line = line.replace("/etc/etcd/etcd.conf", "\"$HOME/etcd.conf\"");
         let mut shell = Command::new("/bin/sh");
         shell
             .env_clear()
             .envs(self.variables.clone())
             .current_dir(self.home.dir())
-            .args(["-c", &line]);
+            .args(["-c", line]);
         shell
     }
 
@@ -188,6 +188,16 @@ fn advised(finding: &Value, words: &str) -> String {
     let command =
         remedies.filter_map(|remedy| remedy["command"].as_str()).find(|it| it.contains(words));
     command.unwrap_or_else(|| panic!("no command with {words:?} in {finding}")).to_owned()
+}
+
+/// The kinds of a finding's remedies, in their order.
+fn kinds(finding: &Value) -> Vec<&str> {
+    finding["remedies"].as_array().unwrap().iter().filter_map(|it| it["kind"].as_str()).collect()
+}
+
+/// Runs a member under another name, so that doctor takes it for one of another machine.
+fn as_if_remote() -> Vec<String> {
+    ["/bin/bash", "-c", r#"exec -a member "$0" "$@""#].map(String::from).into()
 }
 
 fn assert_lacks(text: &impl ToString, words: &str) {

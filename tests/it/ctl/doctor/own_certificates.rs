@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{Operator, advised, assert_lacks, finding};
+use super::{Operator, advised, assert_has, assert_lacks, finding, kinds};
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::address;
 use crate::support::process::Process;
@@ -39,9 +39,9 @@ impl Host {
         self.operator.succeed(&format!("{command} --pki-dir=pki"))
     }
 
-    /// Runs the advised `etcd cert` or `etcd rejoin` that contains `words`.
-    fn follow(&self, finding: &Value, words: &str, flags: &str) -> String {
-        self.run(&format!("{} {flags}", advised(finding, words)))
+    /// Runs the advised command that contains `words`, as it is printed.
+    fn follow(&self, finding: &Value, words: &str) -> String {
+        self.operator.succeed(&advised(finding, words))
     }
 
     fn found(&self, flags: &str) -> Process {
@@ -105,14 +105,60 @@ fn broken_settings_a_lost_disk_and_a_lost_machine() {
     third.operator.write("etcd.conf", "");
 
     fs::remove_dir_all(third.operator.path("m3.etcd")).unwrap();
-    third.follow(&third.operator.finds("service", "`etcd rejoin` finds"), "rejoin", "");
+    third.follow(&third.operator.finds("service", "`etcd rejoin` finds"), "rejoin");
     let mut member = third.start();
     third.sees_all_work();
 
     member.kill();
     let down = first.operator.finds("member-down", "token create");
-    let _member = spare.enter("rejoin", &first.follow(&down, "token create", &at_issuer));
+    let mut member = spare.enter("rejoin", &first.follow(&down, "token create"));
     first.sees_all_work();
+
+    member.kill();
+    first.run("etcd leave m3");
+    assert_eq!(kinds(&spare.operator.finds("retired", "as revoked"))[0], "keep-off");
+    spare.run("etcd leave m3");
+    spare.operator.finds("retired", "without their keys");
+    let report = spare.operator.report();
+    assert_eq!(report["status"], "unknown");
+    assert_lacks(&report, "systemctl");
+}
+
+#[test]
+fn a_first_run_is_clean_and_its_expired_certificates_are_renewed() {
+    let mut host = Host::new();
+    fs::remove_file(host.operator.path("etcd.service")).unwrap();
+    let clock = ClockOffset::new();
+    for (name, value) in clock.environment() {
+        host.operator.set(&name, &value);
+    }
+    let mut member = host.found("");
+    let operator = &host.operator;
+    let note = operator.finds("renewal", "");
+    assert_lacks(&operator.healthy(), "systemctl");
+    host.follow(&note, "cert renew");
+
+    member.kill();
+    clock.set(100 * DAY);
+    host.follow(&operator.finds("certificate", "has expired"), "cert renew");
+    let _member = host.start();
+    operator.healthy();
+}
+
+#[test]
+fn an_issuer_that_waits_for_new_ca_keys_is_not_called_down() {
+    let [first, second] = [(); 2].map(|()| Host::new());
+    let _first = (first.found(""), first.start_issuer());
+    let create = "etcd cert token create --role=member --name=m2 --can-issue";
+    let token = first.run(&format!("{create} --issuer={}", first.issuer));
+    let _second = (second.enter("cert join", &token), second.start_issuer());
+    first.operator.until("two members with two issuers", |report| {
+        report["summary"].to_string().contains("2 of 2")
+            && finding(report, "sole-issuer", "").is_none()
+    });
+    first.run(&format!("etcd cert rotate-ca start --endpoints={}", first.client));
+    assert_has(&first.operator.finds("issuer-waits", &second.issuer), "--can-issue");
+    assert_lacks(&first.operator.report(), "is down");
 }
 
 #[test]
@@ -128,17 +174,17 @@ fn a_certificate_is_renewed_and_a_ca_replaced() {
     clock.set(65 * DAY);
     let overdue = operator.finds("certificate", "server.crt expires in");
     assert_eq!(overdue["severity"], "warning");
-    host.follow(&overdue, "cert renew", "");
+    host.follow(&overdue, "cert renew");
     operator.loses(&["certificate"]);
 
     clock.set(75 * DAY);
     let _issuer = host.start_issuer();
     let overdue = operator.finds("certificate", "A CA of m1");
-    let endpoints = format!("--endpoints={}", host.client);
-    host.follow(&overdue, "rotate-ca start", &endpoints);
+
+    host.follow(&overdue, "rotate-ca start");
     let unfinished = operator.finds("ca-rotation", "reissuing");
     assert_eq!(advised(&unfinished, "rotate-ca"), advised(&overdue, "rotate-ca finish"));
-    host.follow(&overdue, "rotate-ca finish", &endpoints);
+    host.follow(&overdue, "rotate-ca finish");
     fs::remove_file(operator.path("pki/ca/root.key")).unwrap();
     operator.loses(&["certificate", "ca-rotation", "root-key"]);
 }
@@ -157,7 +203,8 @@ fn a_plaintext_port_gets_certificates() {
     let plain = Operator::new(&client.replace("https", "http"), &[]);
     let mut member = Process::start(&mut host.operator.shell(&server.replace("https", "http")));
     let open = plain.finds("plaintext", "advertises http://member.invalid:2379");
-    host.follow(&open, "cert init", &format!("--san={} --issuer={}", address::host(), host.issuer));
+    let init = advised(&open, "etcd init");
+    host.run(&format!("{init} --san={} --issuer={}", address::host(), host.issuer));
     member.kill();
     host.operator.set("ETCD_PKI_DIR", "pki");
     let _member = Process::start(&mut host.operator.shell(&server));

@@ -66,7 +66,7 @@ async fn open_ports_and_refused_clients() {
     let mut operator = Operator::new(&url, &[]);
     operator.finds("plaintext", "m0 advertises http://member.invalid:2379");
     let open = operator.finds("no-authentication", "\"warning\"");
-    operator.follow(&open, "auth enable");
+    operator.follow(&open, "auth init");
     operator.set("ETCDCTL_USER", "root:secret");
     operator.loses(&["no-authentication"]);
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{Operator, advised, assert_has, finding};
+use super::{Operator, advised, assert_has, finding, kinds};
 use crate::durability::damage::{flip, flip_all};
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::reference;
@@ -23,7 +23,11 @@ fn overflow_and_mend(operator: &Operator) {
     });
     assert_eq!(report["status"], "critical");
     assert_eq!(finding(&report, "history", "").unwrap()["severity"], "warning");
-    operator.follow(&finding(&report, "quota", "").unwrap(), "compaction");
+    let quota = finding(&report, "quota", "").unwrap();
+    operator.follow(&quota, "compaction");
+    if kinds(&quota).contains(&"defragment") {
+        operator.follow(&quota, "defrag");
+    }
     operator.follow(&finding(&report, "alarm", "NOSPACE").unwrap(), "disarm");
     operator.loses(&["quota", "alarm", "history"]);
     operator.succeed("etcdctl put key value");
@@ -33,7 +37,8 @@ fn overflow_and_mend(operator: &Operator) {
 async fn a_full_quota_and_history_that_nobody_compacts() {
     let mut cluster =
         Cluster::start(Plan::of(1).variable("ETCD_QUOTA_BACKEND_BYTES", "2000000")).await;
-    let operator = Operator::of(&cluster, 0);
+    let operator = Operator::beside(&cluster, 0);
+    operator.write("etcd.conf", "");
     let note = finding(&operator.healthy(), "history", "").unwrap();
     let advice = operator.finds("compact-near-quota", "writes stop");
     assert_eq!(advice["severity"], "note");
@@ -44,17 +49,17 @@ async fn a_full_quota_and_history_that_nobody_compacts() {
     }
     let nearly_full = operator.finds("quota", "m0 uses");
     assert_eq!(nearly_full["severity"], "warning");
-    operator.follow_to_systemd(&nearly_full, "ETCD_QUOTA", "restart etcd");
-    operator.follow_to_systemd(&note, "ETCD_AUTO_COMPACTION", "restart etcd");
-    let settings = fs::read_to_string(operator.path("etcd.conf")).unwrap();
+    operator.follow_to_systemd(&nearly_full, "quota-backend", "restart etcd");
+    operator.follow_to_systemd(&note, "auto-compaction", "restart etcd");
+    let settings = fs::read_to_string(operator.path("etcd.conf")).unwrap().replace('"', "");
     cluster.members[0].by =
         ["/usr/bin/env"].into_iter().chain(settings.lines()).map(String::from).collect();
     cluster.stop(0);
     cluster.restart(0).await;
     operator.loses(&["quota", "history"]);
 
-    operator.follow_to_systemd(&advice, "ETCD_COMPACT_NEAR_QUOTA", "restart etcd");
-    let settings = fs::read_to_string(operator.path("etcd.conf")).unwrap();
+    operator.follow_to_systemd(&advice, "compact-near-quota", "restart etcd");
+    let settings = fs::read_to_string(operator.path("etcd.conf")).unwrap().replace('"', "");
     cluster.members[0].by.extend(settings.lines().last().map(String::from));
     cluster.stop(0);
     cluster.restart(0).await;
@@ -114,7 +119,7 @@ async fn a_full_and_a_slow_disk() {
 async fn a_damaged_store_and_one_that_was_replaced() {
     let plan = Plan::of(3).flags(&["--scrub-interval=100ms", "--strict-reconfig-check=false"]);
     let mut cluster = Cluster::start(plan).await;
-    let operator = Operator::of(&cluster, 0);
+    let operator = Operator::beside(&cluster, 1);
     let data = cluster.members[1].data();
     let flipped = flip_all(&data, "state/CURRENT");
     let damaged = operator.finds("damaged", "m1");

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use serde_json::Value;
 
-use super::{Operator, SERVING, advised, assert_has, assert_lacks, finding};
+use super::{Operator, SERVING, advised, as_if_remote, assert_has, assert_lacks, finding};
 use crate::support::cluster::{Cluster, Plan};
 
 const STARTING: &str = "ActiveState=activating\nSubState=start\n";
@@ -42,6 +42,7 @@ async fn the_last_survivor_has_rebooted() {
     // A machine that is gone refuses no connection, so the check of the service outlasts the command.
     let gone =
         TcpListener::bind(cluster.members[2].peer_url().trim_start_matches("https://")).unwrap();
+    cluster.members[0].by = as_if_remote();
     cluster.launch(0);
     let (operator, report) = beside_a_waiting_member(&cluster);
     assert_has(&report["summary"], "the quorum is lost");
@@ -67,7 +68,7 @@ async fn the_last_survivor_has_rebooted() {
     assert_eq!(operator.succeed("etcdctl get key --print-value-only"), "value");
 
     operator.write("etcd.conf", "ETCD_FORCE_NEW_CLUSTER=true\n");
-    operator.follow(&operator.finds("force-new-cluster", "it is set by"), "sed");
+    operator.follow(&operator.finds("force-new-cluster", "it is set by"), "config unset");
     Operator::beside(&cluster, 1).succeed("etcd rejoin");
     cluster.restart(1).await;
     let report = operator.loses(&["force-new-cluster", "no-quorum", "member-down", "service"]);

@@ -1,0 +1,117 @@
+//! States that resemble another fault, or none.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use etcd::certs::Purpose;
+
+use super::{Operator, advised, assert_has, assert_lacks, finding, kinds};
+use crate::support::cluster::{Cluster, Plan, address};
+use crate::support::pki::valid;
+use crate::support::wait::eventually;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_frozen_cluster_and_a_dead_endpoint_with_the_connection_in_flags() {
+    let cluster = Cluster::start(Plan::of(1).with_mutual_tls()).await;
+    let url = cluster.members[0].client_url();
+    let dead = format!("https://{}", address::reserve());
+    let operator = Operator::new(&dead, &[]);
+    let etcdctl = format!("etcdctl {}", cluster.client_flags().join(" "));
+    let finds = |endpoints: &str, id| {
+        eventually(id, || {
+            let ended = operator.run(&format!("{etcdctl} --endpoints={endpoints} doctor -w json"));
+            assert_lacks(&ended.stdout, "CORRUPT");
+            finding(&serde_json::from_str(&ended.stdout).unwrap(), id, "")
+        })
+    };
+    operator.succeed(&format!("{etcdctl} --endpoints={url} freeze"));
+    let frozen = finds(&url, "frozen");
+    assert_has(&frozen["summary"], "The cluster is frozen");
+    assert_eq!(kinds(&frozen), ["disarm-alarms"]);
+    operator.follow(&frozen, "disarm");
+    operator.succeed(&format!("{etcdctl} --endpoints={url} put key value"));
+
+    let down = finds(&format!("{dead},{url}"), "endpoint-down");
+    assert_eq!(down["severity"], "warning");
+    assert_has(&down["evidence"], &dead);
+    assert_has(&operator.succeed(&advised(&down, "member list")), &url);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_machine_that_ran_alone_before_it_got_the_settings_of_three() {
+    let mut cluster = Cluster::found(Plan::of(3).flags(&["--member-file=member.json"]));
+    let alone = vec![format!("--initial-cluster={}", cluster.entries([0]))];
+    let together = std::mem::replace(&mut cluster.members[0].bootstrap, alone);
+    cluster.restart(0).await;
+    cluster.stop(0);
+    cluster.members[0].bootstrap = together;
+    cluster.launch(1);
+    cluster.restart(2).await;
+    cluster.restart(0).await;
+    let other = Operator::beside(&cluster, 1);
+    other.succeed("etcdctl put key value");
+    let report = other.until("the foreign member", |report| {
+        finding(report, "member-foreign", "m0 runs in another cluster").is_some()
+            && report["summary"].to_string().contains("2 of 3")
+    });
+    assert_lacks(&report, "m0 is down");
+
+    let operator = Operator::beside(&cluster, 0);
+    let found = operator.finds("other-cluster", "expects this machine");
+    assert_eq!(found["severity"], "critical");
+    assert_eq!(kinds(&found), ["stop", "set-store-aside", "restart"]);
+    cluster.stop(0);
+    operator.follow(&found, "mv ");
+    cluster.restart(0).await;
+    assert_eq!(operator.succeed("etcdctl get key --print-value-only"), "value");
+    assert_has(&operator.healthy()["summary"], "3 of 3");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_another_history_does_not_count() {
+    let mut cluster = Cluster::start(Plan::of(3).on_a_network()).await;
+    cluster.stop(0);
+    cluster.network().part(&[0], &[1, 2]);
+    cluster.launch_with(0, &["--force-new-cluster"]);
+    cluster.wait_ready(0).await;
+    let report = Operator::of(&cluster, 1).until("the other history", |report| {
+        finding(report, "member-foreign", "m0 runs with another history").is_some()
+    });
+    assert_has(&report["summary"], "2 of 3");
+    assert_eq!(kinds(&finding(&report, "member-foreign", "").unwrap()), ["rejoin"]);
+    assert_lacks(&report, "is down");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_peer_certificate_is_named_from_both_sides() {
+    let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls()).await;
+    cluster.stop(2);
+    cluster.pki().issue("wrong", Purpose::Peer, &["127.0.0.1"], valid());
+    for (flag, file) in [("cert", "wrong.crt"), ("key", "wrong.key")] {
+        let flag = format!("--peer-{flag}-file={}", cluster.pki().file(file).display());
+        cluster.members[2].bootstrap.push(flag);
+    }
+    cluster.launch(2);
+    for machine in [0, 2] {
+        let mut operator = Operator::beside(&cluster, machine);
+        operator.set("ETCDCTL_COMMAND_TIMEOUT", "5s");
+        let found = operator.finds("peer-certificate", "is only for");
+        assert_has(&found["summary"], "of m2");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn files_of_another_user_than_the_service_get_their_chown() {
+    let mut cluster = Cluster::start(Plan::of(1).with_mutual_tls()).await;
+    cluster.stop(0);
+    let key = cluster.pki().file("server.key");
+    fs::set_permissions(&key, fs::Permissions::from_mode(0o644)).unwrap();
+    let operator = Operator::beside(&cluster, 0);
+    operator.write("etcd.service.d/user.conf", "[Service]\nUser=54321\n");
+    operator.write("state", "ActiveState=failed\n");
+    let found = operator.finds("service", "cannot write its files");
+    let data = fs::canonicalize(cluster.members[0].data()).unwrap();
+    assert_eq!(advised(&found, "chown -R"), format!("chown -R 54321 {}", data.display()));
+    assert_has(&advised(&found, "server.key"), " 54321 ");
+    assert_eq!(kinds(&found).last(), Some(&"restart"));
+}
