@@ -117,7 +117,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         let restart = Advice::Restart.instruction(&machine.installation);
         next.push(format!("to start the member and its issuer, {restart}"));
     } else {
-        next.push(Advice::StartIssuer.instruction(&machine.installation));
+        next.push(Advice::StartIssuer { listen: None }.instruction(&machine.installation));
     }
     next.push("let another member issue too: etcd cert token create --role member --name NAME --can-issue".to_owned());
     next.push(

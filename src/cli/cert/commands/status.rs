@@ -111,7 +111,7 @@ fn check_issuers(
                 .note(format!("issuer {url} does not run; `etcd cert renew` works without it")),
             Some(error) => {
                 let there = context::installation(layout, context).for_other_machines();
-                let start = Advice::StartIssuer.instruction(&there);
+                let start = Advice::StartIssuer { listen: None }.instruction(&there);
                 report.warn(format!("issuer {url} is not reachable ({error}); there, {start}"));
                 report.code = report.code.max(WARN);
             }

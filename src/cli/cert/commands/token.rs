@@ -158,7 +158,7 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
         timestamp(expires.cast_signed())
     ));
     let now = if installation.is_packaged() && role == Role::Member { " --now" } else { "" };
-    let start = Advice::StartIssuer.instruction(installation);
+    let start = Advice::StartIssuer { listen: None }.instruction(installation);
     report.note_next(&[
         format!("on the new machine:  etcd join {text}{now}"),
         format!(

@@ -15,9 +15,9 @@ use super::blocking;
 use super::installations::{Processes, listens_at};
 use super::survey::{Probe, Survey};
 use crate::session::Environment;
-use etcd_base::files::Account;
 use etcd_base::types::pki_files::JOINING;
 use etcd_base::types::url::Url;
+use etcd_cli::key_advice;
 use etcd_cli::preflight::start_refusals;
 use etcd_cli::rejoin::{
     self, Cause, Contents, Inquiry, MemberFileError, Obstacle, Refusal, RejoinError, Repair,
@@ -240,9 +240,7 @@ impl LocalService {
     }
 
     async fn examine_start(&self, deadline: Instant) -> Start {
-        if let Some(account) = self.installation.user.as_deref().and_then(Account::named) {
-            account.set_as_server();
-        }
+        key_advice::advise_for(&self.installation);
         let launch = self.error.clone().map_or_else(|| Ok(self.installation.launch.clone()), Err);
         let directory = launch.as_ref().ok().map(|launch| launch.directory.clone());
         let config = self.config.clone();
