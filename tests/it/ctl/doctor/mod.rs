@@ -1,6 +1,7 @@
 //! `etcdctl doctor`. Each test causes conditions, waits for their findings, follows the advice, and
 //! waits for the findings to go.
 
+mod advice;
 mod backups;
 mod forced_start;
 mod go_etcd;

@@ -1,0 +1,198 @@
+"""Three hosts of one setup, and an operator who reads the advice there and follows it."""
+
+import itertools
+import json
+import re
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+from hosts import Failure, Host, eventually, require
+from setups import Settings, Setup
+from writes import Json, Writer
+
+NUMBERS = itertools.count(1)
+
+
+def quoted_commands(text: str) -> list[str]:
+    return re.findall(r"`([^`]+)`", text)
+
+
+class Cluster:
+    writer: Writer
+
+    def __init__(self, work: Path, setup: type[Setup]) -> None:
+        self.new_host = partial(Host, work, "package" if setup.is_packaged else "programs", next(NUMBERS))
+        self.hosts = [self.new_host(number) for number in (1, 2, 3)]
+        self.setup = setup(self.hosts)
+        self.booted_at = time.monotonic()
+        self.transcript: list[str] = []
+        # The kinds of advice that the present scenario has met.
+        self.kinds: set[str] = set()
+        self.doctor_flags = ""
+
+    def prepare(self, *, with_members: bool) -> None:
+        for host in self.hosts:
+            eventually(host.check_booted)
+        if with_members:
+            self.setup.bootstrap()
+        else:
+            self.setup.install_all()
+        self.writer = Writer(self.setup)
+        if with_members:
+            self.wait_until_whole()
+
+    def add_host(self, name: str) -> Host:
+        host = self.new_host(4)
+        host.name = name
+        self.hosts.append(host)
+        eventually(host.check_booted)
+        return host
+
+    def discard(self, host: Host) -> None:
+        self.hosts.remove(host)
+        host.destroy()
+
+    def destroy(self) -> None:
+        if hasattr(self, "writer"):
+            self.writer.stopped.set()
+        for host in self.hosts:
+            host.destroy()
+
+    def wait_until_whole(self, *hosts: Host) -> None:
+        """These hosts, or else all, are the voters, and each takes writes and has all that were acknowledged."""
+        voters = hosts or self.hosts
+
+        def check() -> None:
+            for host in voters:
+                self.writer.put(host)
+                self.writer.check(host)
+                members = self.writer.call(host, "cluster/member/list")["members"]
+                found = sorted((member.get("name", ""), member.get("isLearner", False)) for member in members)
+                require(found == [(each.name, False) for each in voters], f"{host.name} has the members {members}")
+
+        eventually(check)
+
+    def check_voter(self, host: Host) -> None:
+        require(not self.writer.call(host, "maintenance/status").get("isLearner"), f"{host.name} is a learner")
+
+    def member_id(self, host: Host) -> int:
+        return int(eventually(lambda: self.writer.call(host, "maintenance/status"))["header"]["member_id"])
+
+    def remove(self, host: Host) -> None:
+        command = f"etcdctl member remove {self.member_id(host):x}"
+        eventually(lambda: self.hosts[0].run(command))
+
+    def raise_corruption(self, host: Host) -> None:
+        alarm = {"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": str(self.member_id(host))}
+        eventually(lambda: self.writer.call(host, "maintenance/alarm", **alarm))
+
+    def restart(self, host: Host) -> None:
+        self.setup.stop(host)
+        self.setup.start(host)
+        self.wait_until_whole()
+
+    def configure(self, settings: Settings, *hosts: Host) -> None:
+        for host in hosts:
+            self.setup.configure(host, settings)
+            self.restart(host)
+
+    def doctor(self, host: Host) -> Json:
+        result = host.attempt(f"etcdctl doctor -w json {self.doctor_flags}")
+        require(result.stdout.startswith("{"), f"doctor on {host.name} prints no report: {result.stderr}")
+        return json.loads(result.stdout)
+
+    def remedy(self, host: Host, finding: str, kind: str) -> Json:
+        """Waits until doctor on this host has the finding, with advice of this kind."""
+
+        def find() -> Json:
+            findings = self.doctor(host)["findings"]
+            for found in findings:
+                for remedy in found["remedies"]:
+                    if (found["id"], remedy.get("kind")) == (finding, kind):
+                        return remedy
+            shown = [json.dumps(each) for each in findings if each["severity"] != "note" or each["id"] == finding]
+            raise Failure("\n".join([f"doctor on {host.name} has no {finding} that advises {kind}:", *shown]))
+
+        return eventually(find)
+
+    def advised(self, host: Host, finding: str, kind: str, *, has_command: bool = True) -> str:
+        """The command of that advice, or an empty text where the setup has none."""
+        remedy = self.remedy(host, finding, kind)
+        self.kinds.add(kind)
+        expected = "a command" if has_command else "no command"
+        require(bool(remedy["command"]) == has_command, f"{finding} should have {expected} here: {remedy}")
+        if not has_command:
+            self.transcript.append(f"{host.name}: {remedy['text']}")
+        return remedy["command"] or ""
+
+    def wait_until_gone(self, host: Host, *findings: str) -> None:
+        def check() -> None:
+            left = [each for each in self.doctor(host)["findings"] if each["id"] in (*findings, "no-response")]
+            require(not left, f"doctor on {host.name} still finds {json.dumps(left)}")
+
+        eventually(check)
+
+    def hint_after(self, host: Host, cause: Callable[[], None]) -> str:
+        """The command that the daemon logs when it ends."""
+        earlier = len(self.setup.log(host))
+        cause()
+
+        def find() -> str:
+            lines = [line for line in self.setup.log(host)[earlier:].splitlines() if '"hint":' in line]
+            commands = [command for line in lines for command in quoted_commands(json.loads(line)["hint"])]
+            require(commands, f"{host.name} logs no hint with a command")
+            return commands[-1]
+
+        command = eventually(find)
+        if not self.setup.has_unit:
+            eventually(lambda: host.check_ended("etcd"))
+        return command
+
+    def refusal(self, host: Host, refused: str, kind: str, word: str) -> str:
+        """The command with this word in the error of a command that is refused."""
+        result = host.attempt(refused)
+        commands = [command for command in quoted_commands(result.stderr) if word in command]
+        require(result.returncode and commands, f"`{refused}` does not advise {kind}: {result.stdout}{result.stderr}")
+        self.kinds.add(kind)
+        return commands[0]
+
+    def follow(self, host: Host, command: str, typed: str | None = None, exit_code: int = 0) -> str:
+        self.transcript.append(f"{host.name}# {command}")
+        return host.run(command, typed, exit_code)
+
+    def resolve(self, host: Host, finding: str, *kinds: str) -> None:
+        for command in [self.advised(host, finding, kind) for kind in kinds]:
+            self.follow(host, command)
+        self.wait_until_gone(host, finding)
+
+    @contextmanager
+    def following(self, host: Host, command: str) -> Iterator[Path]:
+        """Runs a command that does not end by itself, and gives the file with its output."""
+        self.transcript.append(f"{host.name}# {command}")
+        host.write("/root/advised.log", "")
+        host.spawn("advised", command)
+        yield host.path("/root/advised.log")
+        host.end("advised")
+
+    def follow_start(self, host: Host, job: str, command: str) -> None:
+        """Without a unit, the command that starts a server keeps its terminal."""
+        if self.setup.has_unit:
+            self.follow(host, command)
+        else:
+            self.transcript.append(f"{host.name}# {command}")
+            host.spawn(job, command)
+
+    def stop_as_advised(self, host: Host, command: str) -> None:
+        if command:
+            self.follow(host, command)
+        else:
+            self.setup.stop(host)
+
+    def restart_as_advised(self, host: Host, command: str) -> None:
+        if command:
+            self.follow(host, command)
+        else:
+            self.restart(host)

@@ -1,0 +1,121 @@
+"""Certificates, their issuers, and machines that come and go with tokens."""
+
+import re
+import subprocess
+
+from cluster import Cluster
+from hosts import Host, eventually, require
+from scenario import scenario
+from setups import token_in
+
+# A certificate is overdue after about two thirds of this, and so is its successor.
+SHORT_TTL = "45s"
+
+
+@scenario("start-issuer", where=lambda setup: setup.has_our_ca)
+def stopped_issuer(cluster: Cluster) -> None:
+    """an issuer is stopped"""
+    db2 = cluster.hosts[1]
+    cluster.wait_until_gone(db2, "issuer-down")
+    cluster.setup.stop_issuer(db2)
+    cluster.follow_start(db2, "issuer", cluster.advised(db2, "issuer-down", "start-issuer"))
+    cluster.wait_until_gone(db2, "issuer-down")
+
+
+@scenario("renew-certificates", where=lambda setup: setup.has_our_ca, is_final=True)
+def overdue_certificate(cluster: Cluster) -> None:
+    """no issuer has renewed a member's certificate"""
+    db1 = cluster.hosts[0]
+    for host in cluster.hosts:
+        cluster.setup.stop_issuer(host)
+    db1.run(f"etcd cert renew server --force --ttl {SHORT_TTL} {cluster.setup.pki_flag}")
+    cluster.resolve(db1, "certificate", "renew-certificates")
+
+
+@scenario("renew-certificates", where=lambda setup: setup.has_tls and not setup.has_our_ca)
+def expired_certificate(cluster: Cluster) -> None:
+    """a certificate of another CA has expired, for which there is no command"""
+    db1, _, db3 = cluster.hosts
+    cluster.setup.stop(db3)
+    expire = ["openssl", "x509", "-in", "db3.crt", "-CA", "ca.crt", "-CAkey", "ca.key", "-days", "0"]
+    db3.write("/etc/ssl/etcd/db3.crt", subprocess.check_output(expire, cwd=db1.folder, text=True))
+    cluster.advised(db3, "certificate", "renew-certificates", has_command=False)
+    restart = cluster.advised(db3, "service", "restart")
+    cluster.setup.issue(db3, db3.name)
+    cluster.follow(db3, restart)
+    cluster.wait_until_gone(db3, "certificate", "service")
+
+
+@scenario("renew-applications", where=lambda setup: setup.is_packaged and setup.has_our_ca, is_final=True)
+def overdue_application(cluster: Cluster) -> None:
+    """the timer of an application's certificate is off"""
+    db1 = cluster.hosts[0]
+    db1.write("/etc/etcd/issuer.conf", f"ISSUER_OPTIONS=--ttl {SHORT_TTL}\n")
+    db1.run("systemctl restart etcd-issuer")
+    token = token_in(db1.run("etcd cert token create --role client --name app"))
+    db1.run(f"etcd join {token} --pki-dir /etc/app --owner daemon && systemctl disable --now etcd-applications.timer")
+    cluster.resolve(db1, "application-certificate", "renew-applications")
+    db1.run("systemctl is-active etcd-applications.timer")
+
+
+@scenario("restart", where=lambda setup: setup.is_packaged and setup.has_our_ca)
+def refused_leave(cluster: Cluster) -> None:
+    """a member is to leave while another is down"""
+    db1, _, db3 = cluster.hosts
+    cluster.setup.stop(db3)
+    command = cluster.refusal(db1, "etcd leave db2", "restart", "systemctl")
+    eventually(lambda: cluster.writer.put(db1))
+    cluster.follow(db3, command)
+    eventually(lambda: db1.run("etcd leave db2 --dry-run"))
+
+
+@scenario("create-token", "rejoin-with-token", where=lambda setup: setup.has_our_ca, is_final=True)
+def lost_machine(cluster: Cluster) -> None:
+    """a new machine at another address replaces one that is lost"""
+    db1, _, lost = cluster.hosts
+    cluster.discard(lost)
+    token = token_in(cluster.follow(db1, cluster.advised(db1, "member-down", "create-token")))
+    command = cluster.advised(db1, "member-down", "rejoin-with-token", has_command=cluster.setup.has_unit)
+    new = cluster.add_host(lost.name)
+    printed = cluster.follow(new, (command or "etcd rejoin TOKEN").replace("TOKEN", token))
+    if not cluster.setup.has_unit:
+        start_as_printed(cluster, new, printed)
+    cluster.wait_until_gone(db1, "member-down")
+
+
+def start_as_printed(cluster: Cluster, host: Host, printed: str) -> None:
+    command = re.search(r"(systemctl enable|(cd \S+ && )?etcd --config-file) [^`\n]*", printed)
+    require(command, f"no command starts the member: {printed}")
+    cluster.kinds.add("start")
+    cluster.follow_start(host, "etcd", command[0])
+
+
+@scenario("start", where=lambda setup: setup.has_our_ca, is_final=True)
+def unstarted_member(cluster: Cluster) -> None:
+    """a machine has joined, and its member does not run yet"""
+    new = cluster.add_host("db4")
+    start_as_printed(cluster, new, cluster.setup.join(new))
+    cluster.wait_until_gone(cluster.hosts[0], "member-down")
+
+
+@scenario("leave", "rotate-cas", "create-token", "join", where=lambda setup: setup.has_our_ca, is_final=True)
+def stolen_machine(cluster: Cluster) -> None:
+    """a removed machine has valid certificates and the CA keys"""
+    db1, db2, db3 = cluster.hosts
+    cluster.remove(db3)
+    leave = cluster.advised(db1, "former-member", "leave")
+    cluster.discard(db3)
+    # Its exit code says that the CAs must be replaced.
+    cluster.follow(db1, leave, exit_code=1)
+    cluster.wait_until_gone(db1, "former-member")
+    status = cluster.follow(db1, cluster.advised(db1, "ca-exposed", "rotate-cas"))
+    start = re.search(r"etcd cert rotate-ca start[^`\n]*", status)
+    require(start, f"no command replaces the CAs: {status}")
+    cluster.follow(db1, start[0])
+    create_token = cluster.advised(db1, "issuer-waits", "create-token")
+    join = cluster.advised(db1, "issuer-waits", "join", has_command=cluster.setup.has_unit)
+    cluster.resolve(db1, "ca-rotation", "rotate-cas")
+    cluster.writer.load_certificate(cluster.setup)
+    join = join or cluster.advised(db2, "issuer-down", "join")
+    cluster.follow(db2, join.replace("TOKEN", token_in(cluster.follow(db1, create_token))))
+    cluster.wait_until_gone(db1, "ca-exposed", "issuer-waits", "issuer-down")

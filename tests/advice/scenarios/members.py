@@ -1,0 +1,177 @@
+"""Members that are down, wiped, removed or in another cluster, and a lost quorum."""
+
+from cluster import Cluster
+from hosts import Host, eventually, require
+from scenario import scenario
+from setups import as_flags
+
+
+def rejoin(cluster: Cluster, host: Host, command: str) -> None:
+    """Where no command is printed, the advice is to add the member's own flags."""
+    cluster.follow(host, command or cluster.setup.with_settings(host, "rejoin"))
+    if not cluster.setup.has_unit:
+        cluster.setup.start(host)
+    eventually(lambda: cluster.check_voter(host))
+
+
+def recover(cluster: Cluster, command: str, rejoin_command: str) -> None:
+    db1, *others = cluster.hosts
+    cluster.follow(db1, command, typed="yes\n")
+    if not cluster.setup.has_unit:
+        cluster.setup.start(db1)
+    cluster.wait_until_whole(db1)
+    for host in others:
+        rejoin(cluster, host, rejoin_command)
+    cluster.wait_until_gone(db1, "no-quorum", "member-down", "members-missing", "former-member")
+
+
+@scenario("restart")
+def stopped_member(cluster: Cluster) -> None:
+    """a member is stopped, as seen from another"""
+    db1, _, db3 = cluster.hosts
+    cluster.setup.stop(db3)
+    cluster.restart_as_advised(db3, cluster.advised(db1, "member-down", "restart", has_command=cluster.setup.has_unit))
+    cluster.wait_until_gone(db1, "member-down")
+
+
+@scenario("restart", "read-log", where=lambda setup: setup.has_unit)
+def stopped_service(cluster: Cluster) -> None:
+    """a member is stopped, as seen on its machine"""
+    db3 = cluster.hosts[2]
+    cluster.setup.stop(db3)
+    log = cluster.follow(db3, cluster.advised(db3, "service", "read-log"))
+    require('"level":"info"' in log, f"this is not the member's log: {log}")
+    cluster.resolve(db3, "service", "restart")
+
+
+@scenario("rejoin")
+def wiped_disk(cluster: Cluster) -> None:
+    """a member starts without its data; the daemon and doctor advise the same"""
+    db1, _, db3 = cluster.hosts
+    setup = cluster.setup
+    setup.stop(db3)
+    db3.run(f"find {setup.data_dir(db3)} -mindepth 1 -delete")
+    from_elsewhere = cluster.advised(db1, "member-down", "rejoin", has_command=setup.has_unit)
+    command = cluster.hint_after(db3, lambda: setup.start(db3))
+    if setup.has_unit:
+        commands = {command, from_elsewhere, cluster.advised(db3, "service", "rejoin")}
+        require(len(commands) == 1, f"the daemon and doctor disagree: {commands}")
+    rejoin(cluster, db3, command)
+    cluster.wait_until_gone(db3, "service", "member-down")
+
+
+@scenario()
+def removed_member(cluster: Cluster) -> None:
+    """a member is removed by mistake, and its log says how it returns"""
+    db1, _, db3 = cluster.hosts
+    rejoin(cluster, db3, cluster.hint_after(db3, lambda: cluster.remove(db3)))
+    cluster.wait_until_gone(db1, "members-missing", "former-member")
+
+
+@scenario("keep-off", "rejoin", where=lambda setup: setup.has_unit)
+def retired_service(cluster: Cluster) -> None:
+    """the service of a removed member is kept off, and returns later"""
+    db1, db2, db3 = cluster.hosts
+    cluster.remove(db3)
+    cluster.follow(db3, cluster.advised(db3, "service", "keep-off"))
+    db3.run("! systemctl is-enabled etcd && ! systemctl is-active etcd")
+    cluster.wait_until_whole(db1, db2)
+    cluster.resolve(db3, "service", "rejoin")
+
+
+@scenario("remove-member", takes_go_etcd=True)
+def absent_member(cluster: Cluster) -> None:
+    """a member was added, and never starts"""
+    db1 = cluster.hosts[0]
+    eventually(lambda: db1.run(f"etcdctl member add db4 --learner --peer-urls {cluster.setup.url(db1, 2390)}"))
+    cluster.resolve(db1, "member-down", "remove-member")
+
+
+@scenario("list-members", where=lambda setup: setup.exports_connection)
+def dead_endpoint(cluster: Cluster) -> None:
+    """one of a client's endpoints has a wrong port"""
+    db1 = cluster.hosts[0]
+    db1.variables["ETCDCTL_ENDPOINTS"] += f",{cluster.setup.url(db1, 2390)}"
+    members = cluster.follow(db1, cluster.advised(db1, "endpoint-down", "list-members"))
+    db1.variables["ETCDCTL_ENDPOINTS"] = ",".join(line.split(", ")[4] for line in members.splitlines())
+    cluster.wait_until_gone(db1, "endpoint-down")
+    cluster.setup.export_connection(db1)
+
+
+@scenario("stop", "save-store", "remove-member", "rejoin", "disarm-alarms")
+def corrupt_member(cluster: Cluster) -> None:
+    """the alarm CORRUPT is raised for a member"""
+    db3 = cluster.hosts[2]
+    cluster.raise_corruption(db3)
+    stop = cluster.advised(db3, "alarm", "stop", has_command=cluster.setup.has_unit)
+    kinds = ("save-store", "remove-member", "rejoin", "disarm-alarms")
+    save, remove, repair, disarm = (cluster.advised(db3, "alarm", kind) for kind in kinds)
+    cluster.stop_as_advised(db3, stop)
+    cluster.follow(db3, save)
+    db3.run("etcdutl snapshot status member-*.db")
+    cluster.follow(db3, remove)
+    rejoin(cluster, db3, repair)
+    cluster.follow(db3, disarm)
+    cluster.wait_until_gone(db3, "alarm")
+
+
+@scenario("save-snapshot", where=lambda setup: setup.is_go_etcd, takes_go_etcd=True, is_final=True)
+def corrupt_go_member(cluster: Cluster) -> None:
+    """the same for a member of the Go etcd"""
+    db1, _, db3 = cluster.hosts
+    cluster.raise_corruption(db3)
+    cluster.resolve(db1, "alarm", "save-snapshot", "remove-member", "disarm-alarms")
+    db1.run("etcdutl snapshot status member-*.db")
+    cluster.discard(db3)
+
+
+@scenario("recover", "rejoin", is_final=True)
+def lost_quorum(cluster: Cluster) -> None:
+    """two members are lost, and return after the recovery"""
+    db1, *others = cluster.hosts
+    with cluster.writer.paused:
+        cluster.wait_until_whole()
+        eventually(lambda: cluster.writer.check(db1))
+        for host in others:
+            cluster.setup.stop(host)
+    command = cluster.advised(db1, "no-quorum", "recover")
+    rejoin_command = cluster.advised(db1, "no-quorum", "rejoin", has_command=cluster.setup.has_unit)
+    if not cluster.setup.has_unit:
+        cluster.setup.stop(db1)
+    recover(cluster, command, rejoin_command)
+
+
+@scenario("recover-backup", is_final=True)
+def lost_data(cluster: Cluster) -> None:
+    """all members lose their data, and a snapshot is left"""
+    db1 = cluster.hosts[0]
+    with cluster.writer.paused:
+        eventually(lambda: cluster.writer.check(db1))
+        db1.run("etcdctl snapshot save /root/last.db")
+        for host in cluster.hosts:
+            cluster.setup.stop(host)
+            host.run(f"find {cluster.setup.data_dir(host)} -mindepth 1 -delete")
+    command = cluster.refusal(db1, cluster.setup.with_settings(db1, "recover"), "recover-backup", "BACKUP")
+    recover(cluster, command.replace("BACKUP", "/root/last.db"), "")
+
+
+@scenario("stop", "set-store-aside", "restart", where=lambda setup: not setup.has_our_ca, starts_members=True)
+def ran_alone(cluster: Cluster) -> None:
+    """a machine has run alone before it gets the settings of three"""
+    db3 = cluster.hosts[2]
+    setup = cluster.setup
+    alone = setup.settings(db3) | {"initial-cluster": f"db3={setup.url(db3, 2380)}"}
+    with cluster.writer.paused:
+        db3.spawn("alone", f"runuser -u {setup.user} -- etcd {' '.join(as_flags(alone))}")
+        eventually(lambda: db3.run("etcdctl put alone yes"))
+        db3.end("alone")
+        for host in cluster.hosts:
+            setup.start(host)
+        eventually(lambda: cluster.writer.put(cluster.hosts[0]))
+        stop = cluster.advised(db3, "other-cluster", "stop", has_command=setup.has_unit)
+        set_aside = cluster.advised(db3, "other-cluster", "set-store-aside")
+        restart = cluster.advised(db3, "other-cluster", "restart", has_command=setup.has_unit)
+        cluster.stop_as_advised(db3, stop)
+    cluster.follow(db3, set_aside)
+    cluster.restart_as_advised(db3, restart)
+    cluster.wait_until_gone(db3, "other-cluster", "service")
