@@ -28,6 +28,7 @@ pub(super) enum Verdict {
 
 /// Passes a step that begins a store, unless the member had another one that may still count.
 pub(super) fn guard(facts: &Facts, mut step: Step) -> Rule<Step> {
+    let is_bootstrap = matches!(step, Step::Bootstrap { .. });
     let (identity, witness, refusal) = match &mut step {
         Step::Bootstrap { identity, witness } => {
             (*identity, witness, Refusal::AlreadyBootstrapped(*identity))
@@ -42,6 +43,15 @@ pub(super) fn guard(facts: &Facts, mut step: Step) -> Rule<Step> {
     if facts.contents.store().is_some_and(|store| store.identity == identity && is_excluded(store))
     {
         return Continue(Step::Resume(Note::None));
+    }
+    // A founder that has rejoined under another ID would bootstrap under its first ID.
+    let lost = facts.contents.lost().filter(|it| it.cluster == identity.cluster && *it != identity);
+    if let Some(lost) = lost.filter(|_| is_bootstrap) {
+        match judge(facts, lost)? {
+            Verdict::Dispensable => {}
+            Verdict::Refused => return Continue(Step::Refuse(JoinError::LostData(lost).into())),
+            Verdict::Undecided(wait) => return Continue(Step::Wait(wait)),
+        }
     }
     let former = former_incarnation(facts, identity, witness.as_ref());
     if former.is_none() && facts.contents.lost() != Some(identity) {
