@@ -1,5 +1,6 @@
 //! Configurations that etcd accepts are accepted here, and mistakes in them are reported.
 
+mod changes;
 mod charts;
 mod command_lines;
 mod files;

@@ -1,0 +1,42 @@
+//! `etcd config set` and `etcd config unset`.
+
+use std::fs;
+
+use super::Host;
+
+const YAML: &str = "# mine\nname: db1\nelection-timeout: 5000\nheartbeat-interval: 900\n";
+
+/// A unit whose `etcd.conf` is YAML, and the path of that file.
+fn host() -> (Host, String) {
+    let host = Host::new();
+    let file = host.write("etcd.conf", YAML);
+    host.write("etcd.service", format!("[Service]\nExecStart=/bin/etcd --config-file {file}\n"));
+    (host, file)
+}
+
+#[test]
+fn a_setting_is_written_in_the_syntax_of_the_members_file() {
+    let (host, file) = host();
+    let setting = "auto-compaction-retention=24h";
+    host.etcd(&["config", "set", setting, "--dry-run"], &[]).assert(0, &[]);
+    assert_eq!(fs::read_to_string(&file).unwrap(), YAML);
+    host.etcd(&["config", "set", setting], &[]).assert(0, &[]);
+    let wanted = format!("{YAML}auto-compaction-retention: '24h'\n");
+    assert_eq!(fs::read_to_string(&file).unwrap(), wanted);
+    host.etcd(&["config", "unset", "auto-compaction-retention"], &[]).assert(0, &[]);
+    assert_eq!(fs::read_to_string(&file).unwrap(), YAML);
+}
+
+#[test]
+fn a_change_with_which_the_member_would_not_start_leaves_the_file_as_it_was() {
+    let (host, file) = host();
+    for (verb, word, code, message) in [
+        ("set", "quota-backend-bytes=much", 1, "nothing was changed"),
+        ("unset", "election-timeout", 1, "nothing was changed"),
+        ("set", "ETCD_LOG_LEVEL=debug", 2, "did you mean log-level?"),
+        ("set", "name=a\nforce-new-cluster: true", 2, "on one line"),
+    ] {
+        host.etcd(&["config", verb, word], &[]).assert(code, &[message]);
+        assert_eq!(fs::read_to_string(&file).unwrap(), YAML, "{word}");
+    }
+}
