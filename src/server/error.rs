@@ -1,7 +1,5 @@
 //! The errors that prevent a server from starting.
 
-use std::error::Error;
-use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use etcd_audit::AuditError;
@@ -130,21 +128,6 @@ impl ServerError {
         }
     }
 
-    /// The usual cause of an operating system's error under systemd, and its remedy.
-    pub(super) fn service_hint(&self) -> Option<&'static str> {
-        let mut causes = std::iter::successors(self.source(), |&cause| cause.source());
-        causes.find_map(|cause| match cause.downcast_ref::<std::io::Error>()?.kind() {
-            ErrorKind::ReadOnlyFilesystem => Some(
-                "the unit lets the service write only to its own directories; for another one, give it to the \
-                 user etcd, run `systemctl edit etcd`, and add [Service] ReadWriteDirectories=DIRECTORY",
-            ),
-            ErrorKind::AddrNotAvailable => {
-                Some("if this machine's address has changed, run `etcd rejoin`")
-            }
-            _ => None,
-        })
-    }
-
     /// Whether the start has failed because the store is damaged.
     pub(super) fn is_damage(&self) -> bool {
         match self {
@@ -163,29 +146,4 @@ pub(super) fn recorded(error: ServerError, damage: &DamageRecord) -> ServerError
         damage.report(&error);
     }
     error
-}
-
-#[cfg(test)]
-mod tests {
-    use rustix::io::Errno;
-
-    use super::*;
-    use etcd_backup::BackupError;
-
-    #[test]
-    fn a_hint_depends_on_the_cause_and_not_on_the_text() {
-        let dir = PathBuf::from("read-only file system");
-        let failed = |errno: Errno| StorageError::io("create", &dir)(errno.into());
-        assert_eq!(ServerError::from(failed(Errno::ACCESS)).service_hint(), None);
-
-        let source = BackupError::from(failed(Errno::ROFS)).into();
-        for error in [failed(Errno::ROFS), StorageError::Conversion { dir: dir.clone(), source }] {
-            let hint = ServerError::from(error).service_hint().unwrap();
-            assert!(hint.contains("ReadWriteDirectories"), "{hint}");
-        }
-
-        let source = Errno::ADDRNOTAVAIL.into();
-        let error = BindError::Bind { network: "tcp", address: String::new(), source };
-        assert!(ServerError::from(error).service_hint().unwrap().contains("etcd rejoin"));
-    }
 }

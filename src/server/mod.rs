@@ -13,6 +13,7 @@ mod error;
 mod first_comparison;
 mod free_memory;
 mod hardening;
+mod hint;
 mod listeners;
 mod master_keys;
 mod open_stores;
@@ -34,8 +35,9 @@ use etcd_base::systemd::Notifier;
 use etcd_base::tasks::{Signal, Signals, StallTimer, Supervisor};
 use etcd_base::telemetry::logging::{self, LogHandle};
 use etcd_base::telemetry::panic::{self, OnPanic};
-use etcd_config::{Exit, Loaded};
+use etcd_config::{Config, Exit, Loaded};
 use etcd_net::transport::Inherited;
+use hint::Hints;
 
 pub use embedded::Embedded;
 pub use error::ServerError;
@@ -132,7 +134,7 @@ async fn serve(
             return Ok(Ending::Signal(signal));
         }
         error = supervisor.failed() => {
-            tracing::error!(severity = "fatal", error = error, "the server cannot continue");
+            log_failure(&error, config);
             stop::before_serving(&supervisor, config).await;
             return Ok(Ending::Failed);
         }
@@ -147,7 +149,7 @@ async fn serve(
                 return proxy_mode::run(config, first, spare, &mut signals, &log, &notifier).await;
             }
             let error = error.with_chown(config);
-            let hint = error.service_hint().filter(|_| notifier.is_connected());
+            let hint = Hints::of_this_process(config).after_failed_start(&error);
             tracing::error!(severity = "fatal", %error, hint, "failed to start etcd");
             stop::before_serving(&supervisor, config).await;
             let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
@@ -157,23 +159,31 @@ async fn serve(
     };
     drop(spare);
     let reloader = reload::Reloader::new(log, &running, reread);
-    let ending = wait_for_end(&running, &supervisor, &mut signals, &reloader).await;
+    let ending = wait_for_end(config, &running, &supervisor, &mut signals, &reloader).await;
     if let (Ending::Signal(_), Some(pod)) = (ending, &running.pod) {
         // A second signal ends the wait.
         tokio::select! {
             () = pod.depart(&running.node) => {}
-            _ = wait_for_end(&running, &supervisor, &mut signals, &reloader) => {}
+            _ = wait_for_end(config, &running, &supervisor, &mut signals, &reloader) => {}
         }
     }
     stop::stop(running, &supervisor, &notifier).await;
     if ending == Ending::Removed {
-        notifier.last_status("removed from the cluster; `etcd rejoin` makes it a member again");
+        let hint = Hints::of_this_process(config).after_removal();
+        let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+        notifier.last_status(&format!("removed from the cluster{hint}"));
     }
     Ok(ending)
 }
 
+fn log_failure(error: &str, config: &Config) {
+    let hint = Hints::of_this_process(config).after_failure();
+    tracing::error!(severity = "fatal", error, hint, "the server cannot continue");
+}
+
 /// Waits for a stop signal, the member's removal or a failure, and reloads on SIGHUP meanwhile.
 async fn wait_for_end(
+    config: &Config,
     running: &start::Running,
     supervisor: &Supervisor,
     signals: &mut Signals,
@@ -195,11 +205,12 @@ async fn wait_for_end(
                     error = "the member has been permanently removed from the cluster",
                     "server error"
                 );
-                tracing::warn!("data-dir used by this member must be removed");
+                let hint = Hints::of_this_process(config).after_removal();
+                tracing::warn!(hint, "data-dir used by this member must be removed");
                 break Ending::Removed;
             }
             error = supervisor.failed() => {
-                tracing::error!(severity = "fatal", error = error, "the server cannot continue");
+                log_failure(&error, config);
                 break Ending::Failed;
             }
         }

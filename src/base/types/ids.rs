@@ -37,14 +37,13 @@ impl fmt::Display for LeaseId {
 }
 
 impl MemberId {
-    /// Advice for the operator of a member that has lost data.
+    /// What becomes of a member that has lost data. Other machines and clients read this too, so the
+    /// daemon logs the command line for its own installation separately.
     pub fn replacement_advice(self) -> String {
         format!(
-            "A member cannot rejoin without all its data: run `etcd rejoin` on its machine; or stop it, run \
-             `etcdctl member replace {self} --peer-urls=URL` with its peer URL or a new one, and start it with an \
-             empty data directory. Both need a quorum of the other members. If they cannot have one, first start a \
-             member that has the data once with --force-new-cluster, and then this one with an empty data directory \
-             and --auto-rejoin"
+            "A member cannot continue without all its data: `etcd rejoin` on its machine replaces member \
+             {self}. That needs a quorum of the other members; if their quorum is lost for good, \
+             `etcd recover` on a member that has the data comes first"
         )
     }
 

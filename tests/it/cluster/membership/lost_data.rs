@@ -15,8 +15,7 @@ fn exits_with_remedy(cluster: &mut Cluster, member: usize, id: u64) {
     let status = cluster.members[member].wait_end();
     let output = cluster.members[member].output().join("\n");
     assert_eq!(status.code(), Some(1), "{output}");
-    for words in [format!("member {id:x} has lost data"), format!("etcdctl member replace {id:x}")]
-    {
+    for words in [format!("member {id:x} has lost data"), "etcd rejoin --".to_owned()] {
         assert!(output.contains(&words), "no {words:?} in\n{output}");
     }
 }

@@ -1,0 +1,150 @@
+//! The command that an operator should run when the member ends, as it works on this installation.
+
+use std::error::Error;
+use std::io::ErrorKind;
+
+use super::ServerError;
+use etcd_cluster::startup::PlanError;
+use etcd_config::{Config, Launch};
+use etcd_installation::{Advice, Installation};
+use etcd_lifecycle::{Exclusion, MemberFileError, Refusal};
+use etcd_storage::datadir::inspect;
+
+pub(super) struct Hints<'a> {
+    config: &'a Config,
+    installation: Installation,
+}
+
+impl<'a> Hints<'a> {
+    pub(super) fn of_this_process(config: &'a Config) -> Self {
+        let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        let launch = Launch::new(&arguments, variables);
+        // A program that embeds the server has a command line of its own.
+        let is_source = launch.load().is_ok_and(|it| it.config.member == config.member);
+        let installation =
+            if is_source { Installation::of_this_process(launch) } else { Installation::unknown() };
+        Self { config, installation }
+    }
+
+    pub(super) fn after_failed_start(&self, error: &ServerError) -> Option<String> {
+        if let Some(hint) = self.for_system_error(error) {
+            return Some(hint);
+        }
+        match error {
+            ServerError::Plan(PlanError::Refused(refusal)) => self.for_refusal(refusal),
+            ServerError::Differs(_) | ServerError::Consensus(_) | ServerError::Failed(_) => {
+                self.after_failure()
+            }
+            _ => self.after_failure().filter(|_| error.is_damage()),
+        }
+    }
+
+    /// A member records in its data directory that its store is lost or damaged, before it ends.
+    pub(super) fn after_failure(&self) -> Option<String> {
+        let member = &self.config.member;
+        let contents = inspect(&member.data_dir, member.wal_dir.as_deref()).ok()?;
+        if contents.store().is_some_and(|it| it.exclusion == Some(Exclusion::SecondProcess)) {
+            return None;
+        }
+        let is_unusable = contents.lost().is_some() || contents.fatal_damage().is_some();
+        is_unusable.then(|| self.rejoin()).flatten()
+    }
+
+    pub(super) fn after_removal(&self) -> Option<String> {
+        self.say("to set the store aside and make this machine a member again", &Advice::Rejoin)
+    }
+
+    fn for_refusal(&self, refusal: &Refusal) -> Option<String> {
+        match refusal {
+            Refusal::AwaitsRecovery(_)
+            | Refusal::MemberFile(MemberFileError::OnlyMember { .. }) => {
+                self.say("to restore a backup", &Advice::RecoverBackup)
+            }
+            Refusal::MemberFile(MemberFileError::NotExpected { .. }) | Refusal::Damaged(_) => {
+                self.rejoin()
+            }
+            Refusal::AlreadyBootstrapped(_) | Refusal::Join(_) => self.after_failure(),
+            Refusal::MemberFile(_)
+            | Refusal::Founding(_)
+            | Refusal::GoEtcd
+            | Refusal::HidesGoData
+            | Refusal::LogWithoutStore
+            | Refusal::CopyOrOriginal { .. } => None,
+        }
+    }
+
+    fn for_system_error(&self, error: &ServerError) -> Option<String> {
+        match system_error(error)? {
+            ErrorKind::ReadOnlyFilesystem if self.installation.is_packaged() => Some(format!(
+                "the unit lets the service write only to its own directories; for another one, give it to the \
+                 user {}, run `systemctl edit {}`, and add [Service] ReadWriteDirectories=DIRECTORY",
+                self.installation.user.as_ref()?,
+                self.installation.unit_name()?
+            )),
+            ErrorKind::AddrNotAvailable if self.installation.is_packaged() => {
+                self.say("if this machine's address has changed", &Advice::Rejoin)
+            }
+            ErrorKind::AddrNotAvailable => Some(
+                "if this machine's address has changed, put the new one into the member's URLs"
+                    .to_owned(),
+            ),
+            _ => None,
+        }
+    }
+
+    fn rejoin(&self) -> Option<String> {
+        self.say("to get the data from the other members", &Advice::Rejoin)
+    }
+
+    /// A pod repairs itself, and takes no commands while it restarts.
+    fn say(&self, purpose: &str, advice: &Advice) -> Option<String> {
+        let is_pod = !self.config.statefulset.name.is_empty();
+        (!is_pod).then(|| format!("{purpose}, {}", advice.instruction(&self.installation)))
+    }
+}
+
+fn system_error(error: &ServerError) -> Option<ErrorKind> {
+    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.find_map(|cause| Some(cause.downcast_ref::<std::io::Error>()?.kind()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use rustix::io::Errno;
+
+    use super::*;
+    use etcd_backup::BackupError;
+    use etcd_net::transport::BindError;
+    use etcd_storage::StorageError;
+
+    #[test]
+    fn a_hint_depends_on_the_cause_and_not_on_the_text() {
+        let units = concat!(env!("CARGO_MANIFEST_DIR"), "/systemd");
+        let service = etcd_config::Service::find(Some(units)).unwrap();
+        let launch = Launch::new(&[], [("ETCD_PKI_DIR".to_owned(), "/etc/etcd/pki".to_owned())]);
+        let starter =
+            etcd_installation::Starter::Unit(service.settings_for(&launch).unwrap().into());
+        let config = Config::default();
+        let installation = Installation { starter, launch, user: Some("etcd".to_owned()) };
+        let hints = Hints { config: &config, installation };
+
+        let dir = PathBuf::from("read-only file system");
+        let failed = |errno: Errno| StorageError::io("create", &dir)(errno.into());
+        assert_eq!(hints.after_failed_start(&failed(Errno::ACCESS).into()), None);
+
+        let source = BackupError::from(failed(Errno::ROFS)).into();
+        for error in [failed(Errno::ROFS), StorageError::Conversion { dir: dir.clone(), source }] {
+            let hint = hints.after_failed_start(&error.into()).unwrap();
+            assert!(hint.contains("ReadWriteDirectories"), "{hint}");
+        }
+
+        let source = Errno::ADDRNOTAVAIL.into();
+        let error = BindError::Bind { network: "tcp", address: String::new(), source };
+        assert!(hints.after_failed_start(&error.into()).unwrap().contains("`etcd rejoin`"));
+    }
+}
