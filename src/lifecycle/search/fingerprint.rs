@@ -18,6 +18,8 @@ struct Writer {
     bytes: Vec<u8>,
     order: Vec<usize>,
     numbers: Vec<u64>,
+    /// The counted incarnations, which are written last.
+    counts: Vec<u64>,
     /// The lines and positions of all logs.
     positions: Vec<(Option<Line>, u64)>,
     /// The lines and entries of the logs that are written.
@@ -43,6 +45,7 @@ impl World {
             bytes: Vec::with_capacity(256),
             order,
             numbers: Vec::new(),
+            counts: Vec::new(),
             positions,
             written: Vec::new(),
             live,
@@ -72,6 +75,7 @@ impl World {
         out.bytes.push(u8::MAX);
         out.line(self.acknowledged.filter(|_| self.keeps_write()));
         out.bytes.extend(Exception::of_life(self).map(|exception| exception as u8));
+        out.ranks_of_counts();
         xxh3_64(&out.bytes)
     }
 
@@ -130,9 +134,19 @@ impl Writer {
 
     fn incarnation(&mut self, incarnation: Option<u64>) {
         match incarnation.and_then(|it| it.checked_sub(FIRST_COUNTED)) {
-            Some(count) => self.bytes.extend([u8::MAX - 1, count as u8]),
+            Some(count) => {
+                self.bytes.push(u8::MAX - 1);
+                self.counts.push(count);
+            }
             None => self.number_of_kind(3, incarnation),
         }
+    }
+
+    /// An empty machine that alternates between two clusters counts without end, so only the order
+    /// of the counts is written.
+    fn ranks_of_counts(&mut self) {
+        let rank = |count| self.counts.iter().filter(|other| *other < count).count() as u8;
+        self.bytes.extend(self.counts.iter().map(rank));
     }
 
     fn index(&mut self, machine: usize) {
