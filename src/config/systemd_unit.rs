@@ -182,12 +182,18 @@ fn list<'a>(directives: &'a [Directive], key: &str) -> Vec<&'a Directive> {
     all.rsplit(|one| one.value.is_empty()).next().unwrap_or_default().to_vec()
 }
 
-/// The arguments that `program` gives to etcd, if it is etcd or a shell that only runs etcd, as in
-/// the unit of CentOS.
+/// The arguments that `program` gives to etcd, if it is etcd, a program that sets its priority, or a
+/// shell that only runs etcd, as in the unit of CentOS.
 fn server_arguments(program: &str, args: Vec<String>) -> Option<Vec<String>> {
     let is = |program: &str, name: &str| Path::new(program).ends_with(name);
     if is(program, "etcd") {
         return Some(args);
+    }
+    if ["chrt", "ionice", "nice", "numactl", "taskset"].iter().any(|name| is(program, name)) {
+        let is_option =
+            |word: &String| word.starts_with(|first: char| first == '-' || first.is_ascii_digit());
+        let mut words = args.into_iter().skip_while(is_option);
+        return server_arguments(&words.next()?, words.collect());
     }
     let [option, script] = args.as_slice() else { return None };
     if option != "-c" || !(is(program, "sh") || is(program, "bash")) {

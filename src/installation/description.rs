@@ -48,6 +48,12 @@ impl Installation {
         Self { user: Some(unit.user.clone()), starter: Starter::Unit(Box::new(unit)), launch }
     }
 
+    /// The installation as its unit describes it now.
+    pub fn read_again(&self) -> Result<Self, String> {
+        let Some(unit) = self.unit() else { return Ok(self.clone()) };
+        unit.service.read().map(|(launch, unit)| Self::of_unit(launch, unit))
+    }
+
     pub fn by_hand(launch: Launch) -> Self {
         Self { starter: Starter::Hand { process: None }, launch, user: None }
     }

@@ -93,7 +93,8 @@ impl Editor<'_> {
         let path = unit.command_file.as_ref().unwrap_or(&unit.service.unit);
         // The unit of CentOS passes variables on as flags.
         if self.read(path)?.contains(&format!("${{{}}}", variable_name(name))) {
-            return self.variable(unit, change);
+            let by_hand = || EditError::ByHand { name: name.to_owned(), path: path.clone() };
+            return self.variable(unit, (name, Some(change.1.ok_or_else(by_hand)?)));
         }
         // The next update of its package would revert a change of such a unit.
         let is_vendors = path.starts_with("/usr/lib") || path.starts_with("/lib");
@@ -143,7 +144,7 @@ impl Editor<'_> {
         if let Some(edit) = self.edits.iter().find(|edit| edit.path == path) {
             return Ok(edit.text.clone());
         }
-        match std::fs::read_to_string(path) {
+        match etcd_base::files::read_to_string(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
             text => text.map_err(|source| EditError::Read { path: path.to_owned(), source }),
         }
@@ -158,6 +159,10 @@ impl Editor<'_> {
     ) -> Result<(), EditError> {
         let by_hand = || EditError::ByHand { name: name.to_owned(), path: path.to_owned() };
         let text = new_text(&self.read(path)?).ok_or_else(by_hand)?;
+        // A new file would replace the link, and leave the operator's file as it is.
+        if path.is_symlink() {
+            return Err(by_hand());
+        }
         self.edits.retain(|edit| edit.path != path);
         self.edits.push(Edit { path: path.to_owned(), syntax, text });
         Ok(())

@@ -9,6 +9,7 @@ mod process;
 mod selection;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod yaml_lines;
 
 pub use advice::{Advice, RotationStep};

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
+use crate::trust::ProcessIds;
 use crate::{Installation, Starter};
 use etcd_config::{Launch, Service};
 
@@ -22,7 +23,7 @@ impl Installation {
         Ok(Self { starter: Starter::Hand { process: Some(process) }, launch, user: user(process) })
     }
 
-    /// The servers whose settings this user may read, and whose paths and ports mean the same here.
+    /// The servers whose settings this user may read and trust, and whose paths and ports mean the same here.
     pub fn running() -> Vec<Self> {
         let inode = |path: String| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
         let is_beside = |process: &u32| {
@@ -32,7 +33,11 @@ impl Installation {
             is_shared("root") && is_shared("ns/net")
         };
         let processes = server_processes().into_iter().filter(is_beside);
-        processes.filter_map(|process| Self::of_process(process).ok()).collect()
+        let trusted = |process| {
+            let ids = ids(process)?;
+            Self::of_process(process).ok().filter(|server| ids.can_use(server))
+        };
+        processes.filter_map(trusted).collect()
     }
 
     /// The daemon's description of itself. Its user need not be able to read the environment files.
@@ -63,11 +68,19 @@ pub fn server_processes() -> Vec<u32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(is_server).collect()
 }
 
-/// The effective user ID.
 fn user(process: u32) -> Option<String> {
+    Some(ids(process)?.user.to_string())
+}
+
+/// The real user, because anyone can run a setuid program under the name etcd.
+fn ids(process: u32) -> Option<ProcessIds> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let ids = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
-    ids.split_whitespace().nth(1).map(str::to_owned)
+    let numbers = |name: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+        line.split_whitespace().filter_map(|number| number.parse().ok())
+    };
+    let groups = numbers("Gid:").take(1).chain(numbers("Groups:")).collect();
+    Some(ProcessIds { user: numbers("Uid:").next()?, groups })
 }
 
 /// The strings of a file in `/proc/PID`, each of which ends with a zero byte.

@@ -79,10 +79,12 @@ fn flags(settings: &[Provenance]) -> Vec<String> {
             && !LEFT_OUT.iter().any(|prefix| it.name.starts_with(prefix))
     };
     let mut needed: Vec<_> = given(settings).filter(is_needed).collect();
-    // The commands have a --data-dir and a --pki-dir of their own, which do not select a member.
+    // The commands do not rely on the defaults of these, which a careless call would get too.
     let is_file_alone = matches!(needed.as_slice(), [only] if only.name == "config-file");
-    if !is_file_alone && needed.iter().all(|it| it.name != "name") {
-        needed.extend(settings.iter().find(|it| it.name == "name"));
+    for name in ["name", "data-dir", "initial-advertise-peer-urls"] {
+        if !is_file_alone && needed.iter().all(|it| it.name != name) {
+            needed.extend(settings.iter().find(|it| it.name == name));
+        }
     }
     needed.iter().map(|it| format!("--{}={}", it.name, shell_word(&it.value))).collect()
 }

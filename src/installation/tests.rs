@@ -53,6 +53,7 @@ fn a_setting_is_changed_and_removed_in_the_file_that_has_it() {
         ("ExecStart=/bin/etcd \\\n --quota-backend-bytes 1 \\\n --name=a", "", unit),
         ("ExecStart=/bin/etcd --name=a \\\n --quota-backend-bytes=\"1\"", "", unit),
         ("ExecStart=/bin/bash -c \"exec /bin/etcd --name=a --quota-backend-bytes=1\"", "", unit),
+        ("ExecStart=/bin/ionice -c2 -n 0 /bin/etcd --name=a --quota-backend-bytes=1", "", unit),
         ("ExecStart=/bin/etcd --name=a", "", "settings.conf"),
         ("Environment=ETCD_NAME=a ETCD_QUOTA_BACKEND_BYTES=1", "", "settings.conf"),
     ] {
@@ -94,10 +95,14 @@ fn no_command_is_guessed() {
 #[test]
 fn without_a_unit_the_command_has_the_members_settings_and_no_secret() {
     let rejoin = |flags, variables| Advice::Rejoin.command(&by_hand(flags, variables)).unwrap();
-    assert_eq!(rejoin("", &[]), "cd /srv && etcd rejoin --name=default");
+    let url = "--initial-advertise-peer-urls=http://localhost:2380";
+    assert_eq!(
+        rejoin("", &[]),
+        format!("cd /srv && etcd rejoin --name=default --data-dir=default.etcd {url}")
+    );
     let secrets = "--name a --discovery-user=u --discovery-password=p";
     assert_eq!(
         rejoin(secrets, &[("ETCD_DATA_DIR", "/a b")]),
-        "etcd rejoin --name=a --data-dir='/a b'"
+        format!("etcd rejoin --name=a --data-dir='/a b' {url}")
     );
 }

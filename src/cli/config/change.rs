@@ -77,17 +77,25 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
         report.set("changed", false.into());
         return Ok(report);
     }
-    let steps = write(&edits, || verify(&installation, &find(args, context)?, changes))?;
-    report.steps(&steps);
+    report.steps(&make(&installation, changes)?);
     if edits.is_empty() {
         report.say("No file of the member has that setting.");
-    }
-    if edits.iter().any(|edit| edit.syntax == Syntax::Unit) && systemctl::is_booted() {
-        systemctl::reload_units()?;
     }
     report
         .next(&[format!("to apply the settings, {}", Advice::Restart.instruction(&installation))]);
     Ok(report)
+}
+
+/// Edits the files. They stay as they are unless the member would then have the changes.
+pub(crate) fn make(on: &Installation, changes: &[Change<'_>]) -> Result<Vec<Step>, CommandError> {
+    let edits = on.edits(changes)?;
+    let unknown = on.launch.unknown_settings().len();
+    let check = || verify(&on.read_again().map_err(CommandError::Failed)?, changes, unknown);
+    let steps = write(&edits, check)?;
+    if edits.iter().any(|edit| edit.syntax == Syntax::Unit) && systemctl::is_booted() {
+        systemctl::reload_units()?;
+    }
+    Ok(steps)
 }
 
 fn check_names(changes: &[Change<'_>]) -> Result<(), CommandError> {
@@ -130,9 +138,9 @@ fn with_flags(installation: &Installation, changes: &[Change<'_>]) -> Result<Loa
 
 /// Fails unless the member, as its files describe it `after` the edit, has the changes.
 fn verify(
-    before: &Installation,
     after: &Installation,
     changes: &[Change<'_>],
+    unknown_before: usize,
 ) -> Result<(), CommandError> {
     let found = with_flags(after, &[])?.provenance;
     let wanted = with_flags(after, changes)?.provenance;
@@ -152,7 +160,7 @@ fn verify(
             )));
         }
     }
-    if after.launch.unknown_settings().len() > before.launch.unknown_settings().len() {
+    if after.launch.unknown_settings().len() > unknown_before {
         let why = "nothing was changed, because the setting has another key in a YAML file; edit \
                    the file by hand";
         return Err(CommandError::Failed(why.to_owned()));

@@ -146,9 +146,11 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
     enrolment.finish()?;
     let endpoints = reached(token, enrolment.enrolled.client_urls);
     let mut report = Report::default();
+    let service = super::service(context).ok().flatten();
+    let has_timer = service.is_some_and(|it| it.has_unit("etcd-renew.timer"));
     let renewal = match registration {
         Some(registration) => registration.complete(&mut steps, &mut report)?,
-        None if context::dir_flag(&layout).is_empty() => {
+        None if context::dir_flag(&layout).is_empty() && has_timer => {
             Some("have it renewed: systemctl enable --now etcd-renew.timer".to_owned())
         }
         None => Some(format!(

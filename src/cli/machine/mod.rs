@@ -2,6 +2,7 @@
 //! rejoins and recovers a cluster.
 
 pub(crate) mod applications;
+mod by_flags;
 pub(crate) mod enrolment;
 pub(crate) mod join;
 pub(crate) mod leave;
@@ -22,11 +23,12 @@ use std::path::{Path, PathBuf};
 use crate::cert::commands::init;
 use crate::cert::context::{self, Context};
 use crate::cert::report::CommandError;
+use crate::config::change;
 use etcd_base::files::{Access, Replacement, parent, replace};
 use etcd_cluster::startup::stored_identity;
 use etcd_config::stack::Layer;
 use etcd_config::{Config, Launch, Loaded};
-use etcd_installation::{Advice, Certificates, Change, Installation, Syntax};
+use etcd_installation::{Advice, Certificates, Change, Installation};
 use etcd_pki::certs::{Action, Layout, Side, Step, read};
 use settings::{DATA_DIR, NEAR_QUOTA, STANDBY, Settings};
 
@@ -113,11 +115,14 @@ impl Machine {
                         .to_owned(),
                 ));
             }
-            _ if given.is_some() || !flags.is_empty() => {
-                by_hand(named.into_iter().chain(flags.iter().cloned()), context)
+            _ if !flags.is_empty() => {
+                let flags = named.into_iter().chain(flags.iter().cloned());
+                by_flags::member(by_hand(flags, context), context)?
             }
-            _ if usual.file.exists() => by_hand([file_flag(&usual.file)], context),
-            _ if has_variables => by_hand([], context),
+            _ if given.is_some() || usual.file.exists() => {
+                by_hand([file_flag(&usual.file)], context)
+            }
+            _ if has_variables => by_flags::member(by_hand([], context), context)?,
             _ => return Ok(usual),
         };
         let file = installation.launch.file().map(PathBuf::from);
@@ -229,15 +234,11 @@ impl Machine {
         Ok(steps)
     }
 
-    /// Removes a setting from all files of the member.
+    /// Removes a boolean setting from the files of the member.
     pub(crate) fn switch_off(&self, key: &'static str) -> Result<(), CommandError> {
-        for edit in self.installation.edits(&[(key, None)])? {
-            write_keeping_access(&edit.path, &edit.text)?;
-            if edit.syntax == Syntax::Unit && self.is_managed() {
-                systemctl::reload_units()?;
-            }
-        }
-        Ok(())
+        let change = |value| change::make(&self.installation, &[(key, value)]).map(drop);
+        // A lower layer of the unit may have the setting too.
+        change(None).or_else(|_| change(Some("false")))
     }
 
     /// The new text of each file that [`Self::write`] writes.

@@ -1,4 +1,4 @@
-//! Stops and starts the packaged units, with the options that systemd 219 has.
+//! Stops and starts the member's units, with the options that systemd 219 has.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,6 +9,8 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::cert::context::block_on;
 use crate::cert::report::CommandError;
 use etcd_base::types::phrase::Phrase;
+use etcd_cluster::startup::{Inquiry, peer_credentials};
+use etcd_installation::Installation;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -66,14 +68,14 @@ pub(crate) fn start() -> Result<(), CommandError> {
 }
 
 /// Stops the member, its issuer and the units that use its certificates, also for the next boot.
-pub(crate) fn retire() -> Result<(), CommandError> {
-    let units = ["etcd.service", "etcd-archive.service", "etcd-backup.timer"];
-    run("systemctl", &[&["disable"], units.as_slice()].concat())?;
-    run(
-        "systemctl",
-        &[&["stop", "etcd-issuer.service", "etcd-renew.timer"], units.as_slice()].concat(),
-    )
-    .map(drop)
+pub(crate) fn retire(on: &Installation) -> Result<(), CommandError> {
+    let enabled = ["etcd.service", "etcd-archive.service", "etcd-backup.timer"];
+    let all = [&["etcd-issuer.service", "etcd-renew.timer"], enabled.as_slice()].concat();
+    for (verb, units) in [("disable", enabled.as_slice()), ("stop", &all)] {
+        let installed = units.iter().copied().filter(|unit| on.has_unit(unit));
+        run("systemctl", &[verb].into_iter().chain(installed).collect::<Vec<_>>())?;
+    }
+    Ok(())
 }
 
 pub(crate) fn enable_now(unit: &str) -> Result<(), CommandError> {
@@ -97,7 +99,7 @@ pub(crate) fn wait_until_voter(timeout: Duration) -> Result<Result<String, Strin
     loop {
         let shown = run(
             "systemctl",
-            &["show", "--property=ActiveState,SubState,StatusText", "etcd.service"],
+            &["show", "--property=ActiveState,SubState,StatusText,NotifyAccess", "etcd.service"],
         )?;
         let value =
             |name: &str| shown.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
@@ -108,6 +110,9 @@ pub(crate) fn wait_until_voter(timeout: Duration) -> Result<Result<String, Strin
             && !Phrase::ServingAsLearner.is_in(status)
         {
             return Ok(Ok(status.to_owned()));
+        }
+        if state == "active" && value("NotifyAccess=") == "none" && is_serving() {
+            return Ok(Ok(Phrase::Serving.to_string()));
         }
         if state == "failed"
             || value("SubState=") == "auto-restart"
@@ -129,6 +134,22 @@ pub(crate) fn wait_until_voter(timeout: Duration) -> Result<Result<String, Strin
         has_run |= state != "inactive";
         block_on(async { tokio::time::sleep(POLL_INTERVAL).await })?;
     }
+}
+
+/// What the peer ports say of a service that sends systemd no status, as with `Type=simple`.
+fn is_serving() -> bool {
+    let service = Installation::of_service(None).ok().flatten();
+    let Some(config) = service.and_then(|it| Some(it.load().ok()?.config)) else { return false };
+    let Ok(credentials) = peer_credentials(&config) else { return false };
+    let limit = 2 * config.member.election_timeout;
+    let views = block_on(Inquiry::all_standings(&config, credentials.as_ref(), limit));
+    views.unwrap_or_default().iter().any(|(_, view)| {
+        let own = view.members.iter().find(|it| it.id == view.member && view.has_quorum);
+        own.is_some_and(|own| {
+            own.has_urls(&config.member.initial_advertise_peer_urls)
+                && (!own.is_learner || config.cluster.standby)
+        })
+    })
 }
 
 /// Like [`wait_until_voter`], where running out of time is a failure. Returns the line to print.

@@ -84,10 +84,13 @@ fn tls_demand(stack: &Stack) -> (String, String) {
     match stack.origin(TlsFlags::REQUIRED.name) {
         Some(origin) if origin.layer == Layer::Environment => {
             let has_pki_variable = General::PKI_DIR.layer(stack) == Some(Layer::Environment);
-            let pki = if has_pki_variable { " and an empty ETCD_PKI_DIR" } else { "" };
-            let remedy =
-                format!("set ETCD_REQUIRE_TLS=false{pki} (for the service in /etc/etcd/etcd.conf)");
-            ("ETCD_REQUIRE_TLS=true".to_owned(), remedy)
+            let remedy = if has_pki_variable {
+                "set ETCD_REQUIRE_TLS=false and an empty ETCD_PKI_DIR (for etcd.service, run \
+                 `etcd config set require-tls=false pki-dir=`)"
+            } else {
+                "set ETCD_REQUIRE_TLS=false (for etcd.service, run `etcd config set require-tls=false`)"
+            };
+            ("ETCD_REQUIRE_TLS=true".to_owned(), remedy.to_owned())
         }
         Some(origin) if origin.layer == Layer::File => {
             (format!("require-tls ({origin})"), "write require-tls: false there".to_owned())

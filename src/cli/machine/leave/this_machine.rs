@@ -54,7 +54,7 @@ impl Departure<'_> {
             .map(|purpose| layout.pair(purpose, ADMIN));
         report_certificates(layout, &own, &revoked, &mut report);
         if machine.is_managed() {
-            systemctl::retire()?;
+            systemctl::retire(&machine.installation)?;
             report.say("stopped   etcd.service, its issuer and its backups, and disabled them");
         } else {
             report.warn(

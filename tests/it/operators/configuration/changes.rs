@@ -1,4 +1,4 @@
-//! `etcd config set` and `etcd config unset`.
+//! How commands find and change the settings of a service.
 
 use std::fs;
 
@@ -38,5 +38,15 @@ fn a_change_with_which_the_member_would_not_start_leaves_the_file_as_it_was() {
     ] {
         host.etcd(&["config", verb, word], &[]).assert(code, &[message]);
         assert_eq!(fs::read_to_string(&file).unwrap(), YAML, "{word}");
+    }
+}
+
+#[test]
+fn a_few_flags_do_not_stand_for_the_settings_of_the_service() {
+    let host = Host::new();
+    let data = format!("--data-dir={}/data", host.0.dir().display());
+    host.write("etcd.service", format!("[Service]\nExecStart=/bin/etcd --name=db1 {data}\n"));
+    for flag in [data.as_str(), "--name=db1"] {
+        host.etcd(&["recover", flag, "--yes"], &[]).assert(2, &["leave the flags out"]);
     }
 }
