@@ -29,7 +29,7 @@ pub(crate) static COMMAND: Command = Command {
 
 /// The key whose linearizable read tests the endpoint. It need not exist.
 const PROBE: &[u8] = b"health";
-/// How long a member that has failed the read may take to name its leader.
+/// How long a member that has failed the read may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 async fn health(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
@@ -69,33 +69,35 @@ async fn probe(session: &Session, endpoint: String) -> Health {
         }
     };
     let begun = Instant::now();
-    let error = check(session, &client).await.err().unwrap_or_default();
+    let error = check(session, &client, &endpoint).await.err().unwrap_or_default();
     let took = go_formats::duration(Instant::now().duration_since(begun));
-    if !error.is_empty() && lacks_leader(&client).await {
-        eprintln!(
-            "hint: {endpoint}: the member runs, but has no leader; a quorum needs more than half of \
-             the members, and `etcdctl doctor` shows which are missing"
-        );
-    }
     Health { endpoint, healthy: error.is_empty(), took, error }
 }
 
-async fn lacks_leader(client: &Client) -> bool {
-    if !client.unreached().is_empty() {
-        return false;
-    }
+/// A member reports its status by itself, whereas a read needs a quorum.
+async fn hint_at_quorum(client: &Client, endpoint: &str) {
     let mut maintenance = client.maintenance();
     let status = tokio::time::timeout(STATUS_TIMEOUT, maintenance.status(StatusRequest {})).await;
-    matches!(status, Ok(Ok(status)) if status.get_ref().leader == 0)
+    if matches!(status, Ok(Ok(_))) {
+        eprintln!(
+            "hint: {endpoint}: the member responds, but no quorum has confirmed the read in time; \
+             check that more than half of the members run"
+        );
+    }
 }
 
-async fn check(session: &Session, client: &Client) -> Result<(), String> {
+async fn check(session: &Session, client: &Client, endpoint: &str) -> Result<(), String> {
     let request = RangeRequest { key: Bytes::from_static(PROBE), ..RangeRequest::default() };
     match session.call(client, client.kv().range(request)).await {
         Ok(_) => {}
         // A read is denied permission only after consensus, so the cluster is healthy.
         Err(status) if is_denied(&status) => {}
-        Err(status) => return Err(describe(&status)),
+        Err(status) => {
+            if status.code() == Code::DeadlineExceeded && client.unreached().is_empty() {
+                hint_at_quorum(client, endpoint).await;
+            }
+            return Err(describe(&status));
+        }
     }
     let response = session.call(client, client.maintenance().alarm(AlarmRequest::default())).await;
     let alarms = response.map_err(|_| "Unable to fetch the alarm list".to_owned())?.alarms;
