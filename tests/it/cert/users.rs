@@ -272,7 +272,9 @@ fn a_file_of_users_keeps_those_of_the_package() {
     let users = Users { certs: &certs, url: server.url() };
     let apply = |client, text| {
         std::fs::write(certs.path("users.yaml"), text).unwrap();
-        users.run(client, &format!("auth apply --yes {}", certs.path("users.yaml").display()))
+        let mut command = Kind::Ours.etcdctl(&users.url);
+        command.args(certs.client_flags(client)).args(["auth", "apply"]);
+        CommandOutput::of(&command.arg(certs.path("users.yaml")).output().unwrap())
     };
     apply("admin", "users: {web: []}").good();
     apply("admin", "users: {admin: [root]}").good();
