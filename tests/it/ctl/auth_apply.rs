@@ -166,6 +166,7 @@ fn root_is_never_locked_out() {
     assert_eq!(root.out("user list"), "alice\nbob\n");
 
     root.out("user add root:secret");
+    assert!(root.run("auth init").stderr.contains("authentication stays disabled"));
     assert_eq!(alice.apply_with(FIRST, "--accept-loss=access").stdout, DONE);
     assert!(alice.out("--user=root:secret auth status").contains("Status: true"));
 }

@@ -105,7 +105,7 @@ async fn apply(session: &Session, task: &Task) -> Result<(), Failure> {
     }
     demote(session, task).await?;
     needs::meet(session, &Vec::from_iter(task.kept().cloned())).await?;
-    enabling::enable(session, before, passwords, wanted).await
+    enabling::enable(session, before, passwords, wanted, enabling::Proof::RootHasPassword).await
 }
 
 fn read(path: &Path) -> Result<AuthFile, Failure> {

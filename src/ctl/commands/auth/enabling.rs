@@ -19,6 +19,15 @@ use etcd_proto::etcdserverpb::{
 
 const TEMPORARY: &str = "etcd:enabling";
 
+/// What shows that an administrator can log in.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Proof {
+    /// The caller, or root with a password that this run has set, logs in.
+    Login,
+    /// It is enough that root has a password: scripts add root, and then apply a file without a login.
+    RootHasPassword,
+}
+
 /// Nobody knows the password of the temporary user that an interrupted run has left.
 pub(super) async fn remove_leftover(session: &Session, accounts: &Accounts) -> Result<(), Failure> {
     if accounts.users.contains_key(TEMPORARY) {
@@ -32,6 +41,7 @@ pub(super) async fn enable(
     before: &Accounts,
     passwords: &Passwords,
     wanted: &AuthFile,
+    proof: Proof,
 ) -> Result<(), Failure> {
     let secret =
         random::<24>().map_err(|error| Failure::new(ExitKind::Error, error.to_string()))?;
@@ -59,7 +69,10 @@ pub(super) async fn enable(
     let is_root_random = !has_root && known.is_none();
     let checked = async {
         passwords::update(&temporary, passwords, wanted).await?;
-        check_access(session, &temporary, is_root_random).await
+        if passwords.contains_key(ROOT) {
+            return Ok(());
+        }
+        check_access(session, &temporary, proof, is_root_random).await
     };
     let Err(failure) = checked.await else { return remove(&temporary, TEMPORARY).await };
     temporary.request(temporary.client.auth().auth_disable(AuthDisableRequest {})).await?;
@@ -71,10 +84,10 @@ pub(super) async fn enable(
     Err(Failure::new(ExitKind::Error, text))
 }
 
-/// Passes if the caller logs in, or if somebody has chosen a password for root.
 async fn check_access(
     caller: &Session,
     temporary: &Session,
+    proof: Proof,
     is_root_random: bool,
 ) -> Result<(), Failure> {
     let listing = async {
@@ -85,12 +98,13 @@ async fn check_access(
     // A caller that lacks the role root has accepted that loss.
     if !is_root_random
         && (refusal.code() == Code::PermissionDenied
-            || passwords::verify(temporary, ROOT, "").await? != Verdict::HasNone)
+            || proof == Proof::RootHasPassword
+                && passwords::verify(temporary, ROOT, "").await? != Verdict::HasNone)
     {
         return Ok(());
     }
     let text = format!(
-        "this command could not log in ({}), and root has no password. A certificate is a login only \
+        "this command could not log in ({}), and has no password of root. A certificate is a login only \
          if the members run with --client-cert-auth; otherwise give --user NEW:PASSWORD, which adds \
          that administrator",
         describe(&refusal)

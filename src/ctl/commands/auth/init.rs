@@ -26,7 +26,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let accounts = Accounts::read(&session).await?;
     let needs = needs::find(&session, &accounts, environment).await?;
     let mut passwords = Passwords::new();
-    if needs::of_caller(&session).is_none() && !accounts.users.contains_key(ROOT) {
+    if needs::of_caller(&session).is_none() && !accounts.is_enabled {
         let password = new_password(&parsed.values, ROOT)?;
         if password.is_empty() {
             return Err(Failure::bad_args("empty password"));
@@ -36,7 +36,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     enabling::remove_leftover(&session, &accounts).await?;
     needs::meet(&session, &needs).await?;
     if !accounts.is_enabled {
-        enabling::enable(&session, &accounts, &passwords, &AuthFile::default()).await?;
+        let proof = enabling::Proof::Login;
+        enabling::enable(&session, &accounts, &passwords, &AuthFile::default(), proof).await?;
     }
     report("Authentication is enabled")
 }

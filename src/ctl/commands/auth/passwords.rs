@@ -107,8 +107,8 @@ pub(super) async fn update(
             }
             (Verdict::HasNone, None) => {
                 let text = format!(
-                    "the user {user} was added with --no-password, and cannot get a password. Remove \
-                     its file from --password-dir; another user can have a password and the role root"
+                    "the user {user} was added with --no-password, and cannot get a password. Leave \
+                     its password out, and log in with a certificate or with --user as another administrator"
                 );
                 return Err(Failure::new(ExitKind::Error, text));
             }
