@@ -248,7 +248,7 @@ fn an_administrator_hands_over_to_another_with_one_file() {
 fn init_makes_the_caller_an_administrator_and_nobody_else_under_another_ca() {
     let (_server, _pki, [_, alice, bob]) = with_certificates(&Kind::Ours, true);
     alice.out("user add etcd:enabling --no-password");
-    alice.out("auth init");
+    assert_eq!(alice.run("auth init").good().stderr, "");
     assert_eq!(alice.out("user list"), "alice\nroot\n");
     assert!(!bob.may("get a"));
     assert_eq!(alice.out("auth init"), "Authentication is enabled\n");

@@ -3,18 +3,18 @@
 
 use tonic::{Code, Response};
 
-use super::accounts::{Accounts, add_user};
+use super::ROOT;
+use super::accounts::{Accounts, add_role, add_user};
 use super::file::AuthFile;
 use super::passwords::{self, Passwords, Verdict};
-use super::{ROOT, enable_with_root};
 use crate::session::Session;
 use etcd_base::args::password::stripped;
 use etcd_base::types::hex::hex;
 use etcd_cli::command::failure::{ExitKind, Failure, describe};
 use etcd_net::transport::random;
 use etcd_proto::etcdserverpb::{
-    AuthDisableRequest, AuthUserAddRequest, AuthUserDeleteRequest, AuthUserGrantRoleRequest,
-    AuthUserListRequest,
+    AuthDisableRequest, AuthEnableRequest, AuthRoleListRequest, AuthUserAddRequest,
+    AuthUserDeleteRequest, AuthUserGrantRoleRequest, AuthUserListRequest,
 };
 
 const TEMPORARY: &str = "etcd:enabling";
@@ -57,13 +57,18 @@ pub(super) async fn enable(
         passwords::change(session, ROOT, password).await?;
     }
     let mut auth = session.client.auth();
-    let user = TEMPORARY.to_owned();
-    let add =
-        AuthUserAddRequest { name: user.clone(), password: secret.clone(), ..Default::default() };
+    let name = TEMPORARY.to_owned();
+    let add = AuthUserAddRequest { name, password: secret.clone(), ..Default::default() };
     session.request(auth.user_add(add)).await?;
-    let grant = AuthUserGrantRoleRequest { user, role: ROOT.to_owned() };
-    session.request(auth.user_grant_role(grant)).await?;
-    enable_with_root(session).await?;
+    let roles = session.request(auth.role_list(AuthRoleListRequest {})).await?.roles;
+    if !roles.iter().any(|role| role == ROOT) {
+        add_role(session, ROOT).await?;
+    }
+    for user in [ROOT, TEMPORARY] {
+        let grant = AuthUserGrantRoleRequest { user: user.to_owned(), role: ROOT.to_owned() };
+        session.request(auth.user_grant_role(grant)).await?;
+    }
+    session.request(auth.auth_enable(AuthEnableRequest {})).await?;
 
     let temporary = session.as_user(TEMPORARY, &secret).await?;
     let is_root_random = !has_root && known.is_none();
