@@ -1,8 +1,6 @@
 //! Remembers in an empty data directory that its member has lost data, so that the refusal holds at
 //! a later start which reaches no other member.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use etcd_base::files::Reading;
@@ -13,6 +11,7 @@ use etcd_config::Config;
 use etcd_lifecycle::HistoryRecord;
 use etcd_storage::StorageError;
 use etcd_storage::datadir::{DataDir, as_owner};
+use etcd_storage::encryption::MasterKeys;
 use etcd_storage::history_file::HistoryFile;
 
 /// `peer_urls` are those of the members that have the data, if this start has found them out.
@@ -36,10 +35,10 @@ pub fn remember_contact(
     contact: &Url,
 ) -> Result<(), StorageError> {
     let root = &config.member.data_dir;
-    let _owner = as_owner(root, config.member.wal_dir.as_deref(), Reading::All)?;
-    let dir = root.join("member");
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-    created.map_err(StorageError::io("create", &dir))?;
+    let wal_dir = config.member.wal_dir.as_deref();
+    let _owner = as_owner(root, wal_dir, Reading::All)?;
+    // This is an unfinished first start, which the member begins anew with its own master key.
+    let _begun = DataDir::open_without_log(root, wal_dir, &MasterKeys::default())?;
     let mut record = HistoryRecord { lost: true, ..HistoryRecord::new(former, History::Blank) };
     record.departure.peer_urls = vec![contact.to_string()];
     HistoryFile::of(root).write(&record)
