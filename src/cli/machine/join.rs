@@ -174,7 +174,7 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
 }
 
 /// Says so if the directory is that of a member of a cluster with others.
-fn member_of_others(layout: &Layout) -> Option<String> {
+pub(super) fn member_of_others(layout: &Layout) -> Option<String> {
     let file = MemberFile::read(&layout.member_file()).ok()??;
     let is_needed = file.members.len() > 1 && layout.pair(Purpose::Peer, "").key.exists();
     is_needed.then(|| {

@@ -77,6 +77,12 @@ fn a_voter_does_not_follow_a_reinstalled_machine_and_says_how_that_returns() {
         assert_refused(&refusal, "etcd rejoin TOKEN --force");
     }
     second.enter("join --force --accept-loss=quorum --dry-run", &token).good();
+    let file = second.certs.home.path("etcd.conf.yml");
+    let settings = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, format!("{settings}heartbeat-interval: often\n")).unwrap();
+    assert_ne!(second.enter("join --force", &token).code, Some(0));
+    assert!(file.exists());
+    std::fs::write(&file, settings).unwrap();
     assert_eq!(second.certs.read("ca.crt"), root);
 
     let token = second.token("m1", &["--can-issue"]);

@@ -12,7 +12,9 @@ use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::guard::{DRY_RUN, Harm, Plan};
 use crate::machine::Machine;
-use crate::machine::join::{CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT};
+use crate::machine::join::{
+    CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT, member_of_others,
+};
 use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::settings::{
     self, INITIAL_CLUSTER, INITIAL_STATE, NAME, NEAR_QUOTA, STANDBY, Settings, is_foreign,
@@ -56,14 +58,17 @@ impl<'a> Member<'a> {
     ) -> Result<Self, CommandError> {
         args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
         let layout = context::layout(args)?;
-        let dry_run = args.consent()?.dry_run;
+        let consent = args.consent()?;
+        // The guard needs the settings of a member with peers, so an invalid file is an error there.
+        let keeps_file = consent.dry_run
+            || (member_of_others(&layout).is_some() && !consent.accepted.contains(&Harm::Quorum));
         let given = args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT));
         if args.get(&CONFIG_FILE).is_some() {
             args.warn_of(&[*CONFIG_OUT], "beside --config-file");
         }
         let force = args.on(&FORCE);
         let machine = match token {
-            Some(_) if dry_run && force => Machine::find(layout, given, context)?,
+            Some(_) if keeps_file && force => Machine::find(layout, given, context)?,
             Some(_) => Machine::to_configure(layout, given, force, context)?,
             None if force => {
                 return Err(CommandError::Usage(
