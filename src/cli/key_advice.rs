@@ -31,5 +31,6 @@ pub(crate) fn chmod_command(key: &Path, context: &Context) -> String {
     let mut servers = service(context).ok().flatten().into_iter().chain(Installation::running());
     let reader = servers.find(reads_key).as_ref().and_then(account);
     let owner = || fs::metadata(key).map_or(Account::current(), |found| Account::owning(&found));
-    reader.unwrap_or_else(owner).chmod_command(key)
+    let account = reader.unwrap_or_else(owner);
+    account.chmod_command(key).unwrap_or_else(|| account.chmod_instruction(key))
 }

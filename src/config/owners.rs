@@ -49,8 +49,16 @@ impl Config {
         let member_file = member.member_file.as_ref().map(|file| directory.join(file));
         files.extend(member_file.filter(|file| is_private(file)));
         files.retain(|file| file.is_file() && account.is_locked_out_of(file));
+        // The user may have written the settings, and named any file of root's.
+        files.retain(|file| {
+            is_in_directory_of(account, file) || file.extension() == Some("log".as_ref())
+        });
         account.chown_command(&[paths, files].concat())
     }
+}
+
+fn is_in_directory_of(account: Account, path: &Path) -> bool {
+    fs::metadata(parent(path)).is_ok_and(|above| above.uid() == account.uid)
 }
 
 fn is_private(path: &Path) -> bool {
@@ -66,9 +74,6 @@ fn is_rotated_from(path: &Path, log: &Path) -> bool {
 fn holds_only(dir: &Path, account: Account, is_own: impl Fn(&Path) -> bool) -> bool {
     match list(dir) {
         Ok(paths) => paths.iter().all(|path| is_own(path)),
-        Err(_) => {
-            dir.to_string_lossy().contains("etcd")
-                || fs::metadata(parent(dir)).is_ok_and(|above| above.uid() == account.uid)
-        }
+        Err(_) => dir.to_string_lossy().contains("etcd") || is_in_directory_of(account, dir),
     }
 }

@@ -161,7 +161,7 @@ impl Advice {
             Self::OwnFiles => {
                 on.load().ok()?.config.chown_command(account(on)?, &on.launch.directory)
             }
-            Self::ProtectKey { path } => Some(account(on)?.chmod_command(path)),
+            Self::ProtectKey { path } => account(on)?.chmod_command(path),
             Self::SyncClock => on.unit().map(|_| "timedatectl set-ntp true".to_owned()),
             Self::MakeCertificates => Some("etcd init".to_owned()),
             Self::CreateToken { member, can_issue, issuer } => {

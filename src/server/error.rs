@@ -54,9 +54,9 @@ pub enum ServerError {
     /// Other users can access a data directory, and `--allow-loose-modes` is false.
     #[error(
         "the directory {directory} has mode {mode:04o}, so that other users of this machine can \
-         reach what is stored in it; expected 0700: run `{chmod}`, or set \
+         reach what is stored in it; expected 0700: {chmod}, or set \
          --allow-loose-modes=true where the mode cannot be changed, as in some containers",
-        chmod = Account::of_server().chmod_command(directory)
+        chmod = Account::of_server().chmod_instruction(directory)
     )]
     LooseMode {
         /// The data or WAL directory that other users can access.

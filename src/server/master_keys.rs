@@ -36,8 +36,8 @@ fn check_key_files(config: &Config) -> Result<(), KeyError> {
         if let Some(mode) = loose_mode(path) {
             let text = format!(
                 "the master key {source} has mode {mode:04o}, so that other users of this machine can \
-                 reach it: run `{}`",
-                Account::of_server().chmod_command(path)
+                 reach it: {}",
+                Account::of_server().chmod_instruction(path)
             );
             if !config.tls.loose_keys {
                 return Err(KeyError(format!("{text}, or set --allow-loose-modes=true")));

@@ -7,7 +7,8 @@ use std::sync::OnceLock;
 
 use rustix::process::{getegid, geteuid};
 
-use super::Resolved;
+use super::parent;
+use super::resolved::MAX_LINKS;
 use crate::types::shell::{shell_path, shell_word};
 
 static SERVER: OnceLock<Account> = OnceLock::new();
@@ -52,13 +53,16 @@ impl Account {
     }
 
     /// The command that closes a key or a directory to other users, and leaves it usable for this
-    /// one.
-    pub fn chmod_command(self, path: &Path) -> String {
+    /// one. `None` if a link may have been planted to make root change another file.
+    pub fn chmod_command(self, path: &Path) -> Option<String> {
+        if is_redirected(path) {
+            return None;
+        }
         let shown = shell_path(path);
         let mode = if path.is_dir() { 700 } else { 600 };
         let chmod = format!("chmod {mode} {shown}");
         let owner = fs::metadata(path).map_or(self.uid, |found| found.uid());
-        if self.uid == 0 || self.uid == owner {
+        Some(if self.uid == 0 || self.uid == owner {
             chmod
         } else if path.is_dir() {
             format!("chown -R {} {shown} && {chmod}", self.for_chown())
@@ -67,13 +71,30 @@ impl Account {
         } else {
             // Its owner is another service, which needs the key too.
             format!("chgrp {} {shown} && chmod 640 {shown}", self.gid)
+        })
+    }
+
+    /// [`Self::chmod_command`] as a clause for a sentence.
+    pub fn chmod_instruction(self, path: &Path) -> String {
+        match self.chmod_command(path) {
+            Some(command) => format!("run `{command}`"),
+            None => format!(
+                "check where {} leads, because one user's link names another's file there, and \
+                 name the right file itself",
+                path.display()
+            ),
         }
     }
 
     /// The command that gives `paths` to this user. It names the targets of links, which `chown -R`
-    /// would not follow, and leaves out those that [`Resolved`] refuses.
+    /// would not follow, and leaves out those that may have been planted.
     pub fn chown_command(self, paths: &[PathBuf]) -> Option<String> {
-        let target = |path: &PathBuf| fs::canonicalize(Resolved::new(path).ok()?.path()).ok();
+        let target = |path: &PathBuf| {
+            let target = fs::canonicalize(path).ok()?;
+            let owner = fs::metadata(&target).ok()?.uid();
+            let is_same = || fs::canonicalize(path).is_ok_and(|again| again == target);
+            (!passes_foreign_link(path, owner, &mut 0) && is_same()).then_some(target)
+        };
         let mut targets: Vec<_> = paths.iter().filter_map(target).collect();
         targets.sort();
         targets.dedup_by(|inner, outer| inner.starts_with(outer));
@@ -103,6 +124,29 @@ impl Account {
             None => self.uid.to_string(),
         }
     }
+}
+
+fn is_redirected(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|target| passes_foreign_link(path, target.uid(), &mut 0))
+}
+
+/// Whether a user other than root and `owner` controls a symbolic or hard link on the way to `path`.
+fn passes_foreign_link(path: &Path, owner: u32, followed: &mut usize) -> bool {
+    let is_foreign = |file: &Metadata| file.uid() != 0 && file.uid() != owner;
+    let path: PathBuf = path.components().collect();
+    path.ancestors().any(|name| {
+        let Ok(found) = name.symlink_metadata() else { return false };
+        if !found.is_symlink() && (found.is_dir() || found.nlink() == 1) {
+            return false;
+        }
+        *followed += 1;
+        let dir = parent(name);
+        *followed > MAX_LINKS
+            || is_foreign(&found)
+            || fs::metadata(dir).is_ok_and(|dir| is_foreign(&dir))
+            || fs::read_link(name)
+                .is_ok_and(|to| passes_foreign_link(&dir.join(to), owner, followed))
+    })
 }
 
 fn accounts() -> Vec<(String, Account)> {

@@ -16,6 +16,7 @@ use super::{Account, Resolved};
 const MAX_DEPTH: usize = 12;
 /// Longer than a key with its certificate chain.
 const KEY_BYTES: u64 = 64 * 1024;
+const MIN_SECRET_BYTES: usize = 24;
 
 /// What a name in a directory is to a store.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,7 +87,7 @@ impl Handover {
         if found.nlink() > 1 || (is_linkable && !is_closed) {
             return Err(io::Error::other(format!("{name:?} may be a link to another file")));
         }
-        if !found.is_file() || holds_private_key(&file)? {
+        if !found.is_file() || (!is_closed && may_be_secret(&file)?) {
             return Err(foreign(name));
         }
         self.give(&file, pass)
@@ -132,10 +133,16 @@ fn foreign(name: &str) -> io::Error {
     io::Error::other(format!("{name:?} is not part of a store"))
 }
 
-/// The user can give any name to a key that root keeps in that user's directory. A store's files may
-/// have keys among their values, but they are binary.
-fn holds_private_key(file: &File) -> io::Result<bool> {
+/// The user can give any name to a key or a token that root keeps in that user's directory. Each has
+/// a line that is one long word. A store's files are binary, or have spaces in their long lines.
+fn may_be_secret(file: &File) -> io::Result<bool> {
     let mut start = Vec::new();
     file.take(KEY_BYTES).read_to_end(&mut start)?;
-    Ok(!start.contains(&0) && String::from_utf8_lossy(&start).contains("PRIVATE KEY-----"))
+    let text = String::from_utf8_lossy(&start);
+    let is_encoded =
+        |line: &str| line.len() >= MIN_SECRET_BYTES && line.bytes().all(|it| it.is_ascii_graphic());
+    let is_public = text.starts_with("-----BEGIN X509 CRL-----");
+    let has_secret =
+        text.contains("PRIVATE KEY-----") || (!is_public && text.lines().any(is_encoded));
+    Ok(has_secret && !start.contains(&0))
 }

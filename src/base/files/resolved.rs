@@ -13,7 +13,7 @@ use rustix::fs::{CWD, Mode, OFlags, PROC_SUPER_MAGIC, fstatfs, openat, readlinka
 use rustix::io::Errno;
 
 /// The kernel's limit on the links in one path.
-const MAX_LINKS: usize = 40;
+pub(super) const MAX_LINKS: usize = 40;
 const READ: u32 = 0o4;
 const SEARCH: u32 = 0o1;
 

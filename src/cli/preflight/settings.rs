@@ -74,12 +74,10 @@ fn loose_directories(config: &Config) -> Vec<String> {
     let directories = std::iter::once(&config.member.data_dir).chain(&config.member.wal_dir);
     let refusals = directories.filter_map(|directory| {
         let mode = fs::metadata(directory).ok()?.mode() & 0o777;
-        let chmod = Account::of_server().chmod_command(directory);
+        let chmod = Account::of_server().chmod_instruction(directory);
         let directory = directory.display();
         (mode & 0o077 != 0).then(|| {
-            format!(
-                "{directory} has mode {mode:04o}, and --allow-loose-modes is false: run `{chmod}`"
-            )
+            format!("{directory} has mode {mode:04o}, and --allow-loose-modes is false: {chmod}")
         })
     });
     refusals.collect()

@@ -27,9 +27,9 @@ pub enum TlsError {
     KeyMismatch { key: PathBuf, cert: PathBuf },
     #[error(
         "private key {key} has mode {mode:04o}: every user of this machine can access it; \
-         expected 0600 or 0640: run `{chmod}`, or set --allow-loose-modes=true if the \
+         expected 0600 or 0640: {chmod}, or set --allow-loose-modes=true if the \
          mode cannot be changed",
-        chmod = etcd_base::files::Account::of_server().chmod_command(key)
+        chmod = etcd_base::files::Account::of_server().chmod_instruction(key)
     )]
     LooseMode { key: PathBuf, mode: u32 },
     /// The certificate has expired or is not valid yet. Only a reload fails on this; a start merely

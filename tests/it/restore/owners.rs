@@ -3,6 +3,8 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use etcd::files::Account;
+
 use super::planted::Host;
 use crate::support::command::err;
 use crate::support::process::Process;
@@ -78,6 +80,7 @@ fn only_the_files_of_the_store_go_to_its_owner() {
     let defrag = "etcdutl defrag --data-dir lib/data";
     for plant in [
         "echo '-----BEGIN PRIVATE KEY-----' >7",
+        "etcdutl encryption keygen 7",
         "mkdir 7; touch 7/lock 7/root.key",
         "mkdir 7; ln ../../../vault/secret 7/lock",
     ] {
@@ -147,4 +150,20 @@ fn the_advice_for_roots_open_key_keeps_it_readable_for_the_service() {
     host.succeed("etcdutl encryption keygen key; chmod 644 key");
     let flags = "--data-dir=lib/own --encryption-key=key --allow-loose-modes=false";
     serves_after_advice(&host, flags, "chown 12345 key && chmod 600");
+}
+
+#[test]
+fn no_advice_changes_roots_file_behind_a_users_link() {
+    let Some(host) = Host::new() else { return };
+    host.succeed(
+        "touch open; ln -s ../open lib/soft; ln open lib/hard; ln -s .. lib/up; ln -s lib/soft chain
+         ln -s open roots; ln -s data lib/own",
+    );
+    let user = Account::of_uid(USER);
+    for name in ["lib/soft", "lib/hard", "lib/up/open", "lib/up/", "chain", "roots", "lib/own"] {
+        let path = host.0.home().join(name);
+        let is_safe = ["roots", "lib/own"].contains(&name);
+        assert_eq!(user.chmod_command(&path).is_some(), is_safe, "{name}");
+        assert_eq!(user.chown_command(&[path]).is_some(), is_safe, "{name}");
+    }
 }

@@ -126,9 +126,9 @@ impl Pki {
         let found = fs::metadata(&ca).map_err(to_error)?;
         if found.permissions().mode() & 0o077 != 0 {
             let detail = format!(
-                "other users can access it, and it holds the CAs' keys; run `{}`, and \
+                "other users can access it, and it holds the CAs' keys; {}, and \
                  consider whether they were read",
-                Account::owning(&found).chmod_command(&ca)
+                Account::owning(&found).chmod_instruction(&ca)
             );
             return Err(CertError::Content { what: ca.display().to_string(), detail });
         }

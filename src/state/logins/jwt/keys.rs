@@ -24,9 +24,9 @@ pub enum KeyError {
     /// All users of the machine can read or write the private key file.
     #[error(
         "auth: invalid auth options: private key {}: mode {mode:04o} lets every user of this \
-         machine access it; expected 0600 or 0640: run `{}`, or set \
+         machine access it; expected 0600 or 0640: {}, or set \
          --allow-loose-modes=true if the mode cannot be changed",
-        path.display(), etcd_base::files::Account::of_server().chmod_command(path)
+        path.display(), etcd_base::files::Account::of_server().chmod_instruction(path)
     )]
     Loose { path: PathBuf, mode: u32 },
     #[error(
