@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use etcd_base::files::Reading;
+use etcd_base::files::{Reading, pinned};
 use etcd_base::types::history::History;
 use etcd_base::types::identity::Identity;
 use etcd_base::types::url::Url;
@@ -34,11 +34,11 @@ pub fn remember_contact(
     former: Identity,
     contact: &Url,
 ) -> Result<(), StorageError> {
-    let root = &config.member.data_dir;
-    let wal_dir = config.member.wal_dir.as_deref();
-    let _owner = as_owner(root, wal_dir, Reading::All)?;
+    let root = pinned(&config.member.data_dir);
+    // Nothing is written to the WAL directory, which may have another owner.
+    let _owner = as_owner(root, None, Reading::All)?;
     // This is an unfinished first start, which the member begins anew with its own master key.
-    let _begun = DataDir::open_without_log(root, wal_dir, &MasterKeys::default())?;
+    let _begun = DataDir::open_without_log(root, None, &MasterKeys::default())?;
     let mut record = HistoryRecord { lost: true, ..HistoryRecord::new(former, History::Blank) };
     record.departure.peer_urls = vec![contact.to_string()];
     HistoryFile::of(root).write(&record)
