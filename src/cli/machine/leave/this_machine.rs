@@ -26,7 +26,10 @@ impl Departure<'_> {
         let mut revoked = self.revoked_at(&issuers)?;
         check_ca_keys_can_go(layout)?;
         let certificates = context::certificates(&peer.certificate)?;
-        let is_revoked = certificates.first().is_some_and(|info| revoked.contains(&info.serial));
+        let has_own = |serials: &BTreeSet<Vec<u8>>| {
+            certificates.first().is_some_and(|info| serials.contains(&info.serial))
+        };
+        let is_revoked = has_own(&revoked);
         let mut id = None;
         if !is_revoked {
             check_records_can_be_fetched(&issuers, layout)?;
@@ -46,9 +49,18 @@ impl Departure<'_> {
                  that `etcdctl member list` no longer has it");
         } else {
             self.remove(id, &mut report)?;
-            context::block_on(EnrolClient::of(&issuers).leave(&peer))?.map_err(|error| CommandError::Failed(format!("the member is removed, but its certificates are not known to be revoked: {error}; \
-                     run this command on another machine that can issue, and then here again")))?;
-            revoked = self.revoked_at(&issuers)?;
+            let left = context::block_on(EnrolClient::of(&issuers).leave(&peer))?;
+            let listed = self.revoked_at(&issuers);
+            // An issuer may revoke after its call has timed out, and the next one then refuses.
+            if let Err(error) = left
+                && !listed.as_ref().is_ok_and(has_own)
+            {
+                return Err(CommandError::Failed(format!(
+                    "the member is removed, but its certificates are not known to be revoked: \
+                     {error}; run this command on another machine that can issue, and then here again"
+                )));
+            }
+            revoked = listed?;
         }
         let own = [Purpose::Client, Purpose::Server, Purpose::Peer]
             .map(|purpose| layout.pair(purpose, ADMIN));
