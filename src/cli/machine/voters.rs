@@ -122,6 +122,9 @@ impl Voters {
             return None;
         }
         let remedy = self.outage(on).unwrap_or_else(|| "Add a voter first".to_owned());
+        if size == 0 {
+            return Some(format!("{lost} is the only voter. {remedy}."));
+        }
         Some(format!("without {lost}, {left} of {size} voters would be up. {remedy}."))
     }
 
