@@ -239,6 +239,11 @@ impl CommandError {
 
     pub(crate) fn finish(self, program: &str, output: Output) -> Exit {
         let (code, message) = match self {
+            // The server's usage text does not mention the command's own flags.
+            Self::Ended(exit) if output == Output::Text && exit.code == USAGE_EXIT_CODE => {
+                let stderr = format!("{}hint: `{program} --help` lists the flags\n", exit.stderr);
+                return Exit { stderr, ..exit };
+            }
             Self::Ended(exit) if output == Output::Text || exit.code == 0 => return exit,
             Self::Ended(exit) => (exit.code, config_errors(&exit.stderr)),
             Self::Usage(message) => (USAGE_EXIT_CODE, message),

@@ -344,7 +344,7 @@ impl Recovery {
             }
         } else {
             next.push(format!(
-                "start the member; the former members stop when they reach it:\n{}",
+                "the former members stop when they reach this one; to bring it up:\n{}",
                 self.machine.how_to_start()
             ));
         }
