@@ -8,7 +8,7 @@ mount -t proc proc /proc
 export ETCDCTL_DIAL_TIMEOUT=1m ETCDCTL_COMMAND_TIMEOUT=1m
 mkdir disk; mount -t tmpfs -o size=400m disk disk
 ./etcdutl encryption keygen master.key >&2
-flags='--name a --data-dir disk/a'
+flags='--name a --data-dir disk/a --initial-advertise-peer-urls http://localhost:2380'
 key='--encryption-key master.key'
 ./etcd $flags $key &
 ./etcdctl put k kept >&2
