@@ -154,7 +154,10 @@ impl Advice {
             Self::Recover => on.member_command("recover"),
             Self::RecoverBackup => on.member_command("recover BACKUP"),
             Self::Leave { member } => cert(&format!("leave {}", shell_word(member))),
-            Self::RejoinWithToken => on.member_command("rejoin TOKEN"),
+            Self::RejoinWithToken => {
+                let file = on.launch.file().filter(|_| on.unit().is_none());
+                Some(cert("rejoin TOKEN")? + &flag("config-file", file.as_deref()))
+            }
             Self::Join => Some(cert("join TOKEN")? + on.unit().map_or("", |_| " --now")),
             Self::SaveStore { file } => Some(save_store(on, file)),
             Self::SetStoreAside => set_store_aside(on),
@@ -220,7 +223,9 @@ impl Advice {
             Self::Leave { member } => {
                 format!("remove the member {member}, and have its certificates revoked")
             }
-            Self::RejoinWithToken => format!("run `etcd rejoin TOKEN`{SELECT}"),
+            Self::RejoinWithToken => {
+                "run `etcd rejoin TOKEN`, with --pki-dir unless it has the package".to_owned()
+            }
             Self::Join => "run `etcd join TOKEN`".to_owned(),
             Self::SaveStore { .. } => "save the member's data directory".to_owned(),
             Self::SetStoreAside => "move away its data, its WAL and its member file".to_owned(),

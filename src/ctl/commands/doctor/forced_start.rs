@@ -1,5 +1,6 @@
 //! The findings about a `--force-new-cluster` that was not removed.
 
+use super::quorum::before_restart;
 use super::report::Report;
 use super::service::LocalService;
 use super::survey::{Seen, Survey};
@@ -10,25 +11,26 @@ const EFFECT: &str = "removes the other members whenever they have no quorum wit
 
 pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mut Report) {
     let forced = service.filter(|it| it.config.as_ref().is_some_and(|it| it.cluster.force_new));
-    report.add_all(forced.map(of_service));
+    report.add_all(forced.map(|service| of_service(survey, service)));
     for Seen { name, probe, .. } in survey.seen() {
         let is_reported = probe.is_here && forced.is_some();
         if probe.metrics.is_set("etcd_rs_force_new_cluster") && !is_reported {
             let summary =
                 format!("{name} was started with --force-new-cluster. Such a start {EFFECT}.");
             let finding = Finding::new(Severity::Warning, "force-new-cluster", summary);
-            report.add(with_removal(finding, &survey.installation_at(probe)));
+            report
+                .add(with_removal(before_restart(survey, finding), &survey.installation_at(probe)));
         }
     }
 }
 
-fn of_service(service: &LocalService) -> Finding {
+fn of_service(survey: &Survey, service: &LocalService) -> Finding {
     let summary = format!("This machine's member has --force-new-cluster, so its start {EFFECT}.");
     let mut settings = service.loaded.iter().flat_map(|loaded| &loaded.provenance);
     let origin = settings.find(|it| it.name == "force-new-cluster").map(|it| &it.origin);
     let finding = Finding::new(Severity::Warning, "force-new-cluster", summary)
         .evidence(origin.map(|origin| format!("it is set by: {origin}")));
-    with_removal(finding, &service.installation)
+    with_removal(before_restart(survey, finding), &service.installation)
 }
 
 fn with_removal(finding: Finding, on: &Installation) -> Finding {

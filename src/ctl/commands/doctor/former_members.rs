@@ -1,13 +1,12 @@
 //! Findings about machines that were removed from the cluster and still have access.
 
-use std::path::Path;
-
 use tokio::time::Instant;
 
 use super::blocking;
 use super::judgement::Facts;
 use super::report::Report;
-use crate::session::Session;
+use crate::global_flags::CACERT;
+use etcd_base::args::Values;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
 use etcd_cli::Holdings;
@@ -18,8 +17,8 @@ use etcd_pki::certs::{CertificateInfo, Layout, Pki};
 const SUBJECT: &str = "certificates of former members";
 
 /// The directory of `etcd cert` from which the trusted CA is taken, if any.
-pub(super) fn layout(session: &Session) -> Option<Layout> {
-    let root: &Path = session.options().tls.as_ref()?.trusted_ca_file.as_ref()?;
+pub(super) fn layout(values: &Values) -> Option<Layout> {
+    let root = values.non_empty(&CACERT)?;
     let layout = Layout::around(&std::path::absolute(root).ok()?);
     layout.issuer().is_file().then_some(layout)
 }

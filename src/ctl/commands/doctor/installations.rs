@@ -7,29 +7,34 @@ use super::service::LocalService;
 use super::survey::{Probe, Survey};
 use etcd_base::types::url::Url;
 use etcd_cli::checklist::Finding;
-use etcd_config::{Config, Launch};
+use etcd_config::{Config, Launch, MemberFile};
 use etcd_installation::{Advice, Certificates, ClientTask, Installation};
 use etcd_pki::certs::Layout;
 use etcd_proto::etcdserverpb::Member;
 
-/// The servers that run on this machine, other than pods.
+/// The servers that run on this machine.
 #[derive(Default)]
-pub(super) struct Processes(Vec<(Installation, Config)>);
+pub(super) struct Processes(Vec<Installation>);
 
 impl Processes {
     pub(super) fn find() -> Self {
-        let with_config = |process: Installation| {
-            let config = process.launch.load_unchecked();
-            (process, config)
-        };
-        let all = Installation::running().into_iter().map(with_config);
-        Self(all.filter(|(_, config)| !config.statefulset.is_on()).collect())
+        Self(Installation::running())
     }
 
-    /// `None` unless exactly one listens at this client URL.
+    /// `None` unless exactly one listens at this client URL, and is no pod.
     pub(super) fn at(&self, url: &Url) -> Option<&Installation> {
-        let mut found = self.0.iter().filter(|(_, config)| listens_at(config, url));
-        found.next().filter(|_| found.next().is_none()).map(|(process, _)| process)
+        let port = url.port()?.to_string();
+        // This spares loading the settings of each server.
+        let has_other_port = |process: &Installation| {
+            let mut words = process.launch.args.iter().filter_map(|word| word.to_str());
+            let flag = words.rfind(|word| word.starts_with("--listen-client-urls="));
+            flag.is_some_and(|urls| !urls.contains(&port))
+        };
+        let mut found = self.0.iter().filter(|it| !has_other_port(it)).filter(|process| {
+            let config = process.launch.load_unchecked();
+            !config.statefulset.is_on() && listens_at(&config, url)
+        });
+        found.next().filter(|_| found.next().is_none())
     }
 }
 
@@ -61,18 +66,24 @@ impl Installations {
         layout: Option<&Layout>,
         endpoint: Option<&Url>,
     ) -> Self {
-        let of_ca_keys = layout.filter(|layout| layout.has_ca()).map(|layout| {
-            let mut flags: Vec<OsString> = vec!["--pki-dir".into(), layout.dir().into()];
-            for kind in ["listen", "advertise"] {
-                flags.extend(endpoint.map(|url| format!("--{kind}-client-urls={url}").into()));
-            }
-            Installation::by_hand(Launch { args: flags, ..Launch::default() })
-        });
+        let of_ca_keys =
+            layout.filter(|layout| layout.has_ca()).map(|layout| of_directory(layout, endpoint));
         let own = own.map(|own| {
             (own.installation.clone(), own.peer_urls().iter().map(Url::to_string).collect())
         });
         Self { own, of_ca_keys, processes }
     }
+}
+
+/// All that a directory of `etcd cert` shows of a member.
+pub(super) fn of_directory(layout: &Layout, endpoint: Option<&Url>) -> Installation {
+    let mut flags: Vec<OsString> = vec!["--pki-dir".into(), layout.dir().into()];
+    let member = MemberFile::read(&layout.member_file()).ok().flatten();
+    flags.push(format!("--name={}", member.map_or("NAME".to_owned(), |it| it.name)).into());
+    for kind in ["listen", "advertise"] {
+        flags.extend(endpoint.map(|url| format!("--{kind}-client-urls={url}").into()));
+    }
+    Installation::by_hand(Launch { args: flags, ..Launch::default() })
 }
 
 impl Survey {

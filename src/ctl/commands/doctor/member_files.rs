@@ -11,6 +11,7 @@ use super::security::expiry;
 use etcd_base::files::Account;
 use etcd_cli::checklist::{Finding, Severity};
 use etcd_installation::{Advice, Certificates, Installation};
+use etcd_net::transport::Material;
 use etcd_pki::certs::{ADMIN, Layout, Purpose, certificates_in};
 
 pub(super) struct MemberFiles {
@@ -29,7 +30,9 @@ pub(super) struct MemberFiles {
 
 impl MemberFiles {
     pub(super) fn read(installation: Installation) -> Self {
-        let config = installation.launch.load_unchecked();
+        let loaded = installation.load().map(|loaded| loaded.config);
+        let mut config = loaded.unwrap_or_else(|_| installation.launch.load_unchecked());
+        config.tls.loose_keys = true;
         let ports = [&config.client_tls, &config.peer_tls];
         let paths = |files: [&Option<PathBuf>; 2]| {
             let mut paths: Vec<_> =
@@ -46,13 +49,22 @@ impl MemberFiles {
             Certificates::None | Certificates::Foreign | Certificates::Unknown => None,
         };
         let account = installation.user.as_deref().and_then(Account::named);
-        let is_wrong = |key: &PathBuf| account.is_some_and(|it| has_wrong_access(key, it));
+        // A setting that names another file than the certificate's key gives the user no right to it.
+        let keys = ports.map(|tls| {
+            let is_wrong = tls
+                .key_file
+                .as_ref()
+                .zip(account)
+                .is_some_and(|(key, it)| has_wrong_access(key, it));
+            tls.key_file.clone().filter(|_| is_wrong && Material::load(tls, &config.tls).is_ok())
+        });
+
         Self {
             name: config.member.name.clone(),
             expiries: paths(ports.map(|tls| &tls.cert_file)).filter_map(with_expiry).collect(),
             needs_token: layout.as_ref().is_some_and(|layout| !layout.has_ca()),
             has_left: layout.as_ref().is_some_and(has_left),
-            wrong_keys: paths(ports.map(|tls| &tls.key_file)).filter(is_wrong).collect(),
+            wrong_keys: paths(keys.each_ref()).collect(),
             is_locked_out: Advice::OwnFiles.command(&installation).is_some(),
             installation,
         }
@@ -85,8 +97,7 @@ fn has_left(layout: &Layout) -> bool {
 pub(super) fn retirement(facts: &Facts) -> Option<Report> {
     let survey = &facts.survey;
     let files = facts.files.as_ref()?;
-    let (service, found) = facts.service.as_ref()?;
-    if found.start.is_none() || survey.members.iter().any(|member| survey.is_own(member)) {
+    if !is_silent(facts) || survey.members.iter().any(|member| survey.is_own(member)) {
         return None;
     }
     let evidence = if files.has_left {
@@ -96,10 +107,10 @@ pub(super) fn retirement(facts: &Facts) -> Option<Report> {
     } else {
         return None;
     };
-    let on = &service.installation;
+    let on = &files.installation;
     let summary = "This machine is retired, so its member is not to be started.";
-    let mut finding = Finding::new(Severity::warning_if(!files.has_left), "retired", summary)
-        .evidence([evidence.to_owned()]);
+    let severity = if files.has_left { Severity::Note } else { Severity::Critical };
+    let mut finding = Finding::new(severity, "retired", summary).evidence([evidence.to_owned()]);
     if !files.has_left {
         finding = finding.advise("Keep it off:", &Advice::KeepOff, on);
     }
@@ -112,11 +123,13 @@ pub(super) fn retirement(facts: &Facts) -> Option<Report> {
     Some(report)
 }
 
+fn is_silent(Facts { survey, service, .. }: &Facts) -> bool {
+    service.as_ref().map_or(survey.seen().is_empty(), |(_, found)| found.responder.is_none())
+}
+
 /// A member that responds reports its certificates itself.
-pub(super) fn check(Facts { files, survey, service, now, .. }: &Facts, report: &mut Report) {
-    let is_silent =
-        service.as_ref().map_or(survey.seen().is_empty(), |(_, it)| it.responder.is_none());
-    let Some(files) = files.as_ref().filter(|_| is_silent) else { return };
+pub(super) fn check(facts @ Facts { files, survey, now, .. }: &Facts, report: &mut Report) {
+    let Some(files) = files.as_ref().filter(|_| is_silent(facts)) else { return };
     let expired = files.expired(*now);
     if expired.is_empty() {
         return;

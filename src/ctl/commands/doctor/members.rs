@@ -231,7 +231,11 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     }
     let advise = |finding: Finding, text: &str| match &survey.pods {
         Some(pods) => pods.finish_rollout(finding),
-        None => finding.advise(text, &Advice::Restart, &survey.elsewhere()),
+        None => quorum::before_restart(survey, finding).advise(
+            text,
+            &Advice::Restart,
+            &survey.elsewhere(),
+        ),
     };
     if let Some(evidence) = disagreement(&versions) {
         let finding = Finding::new(

@@ -126,7 +126,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let endpoints = session.iter().flatten().flat_map(|session| session.client.endpoints());
     let urls: Vec<_> = endpoints.map(|endpoint| endpoint.url.clone()).collect();
     let service = LocalService::choose(unit, &processes, &urls, deadlines.login).await;
-    let layout = session.iter().flatten().find_map(former_members::layout);
+    let layout = former_members::layout(values);
     let mut survey = match session {
         Ok(Ok(session)) => Survey::take(&session, service.as_ref(), environment, deadlines).await,
         Ok(Err(failure)) => {
@@ -142,8 +142,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     if has_unit && sources.is_empty() {
         sources = backups::of_units(environment);
     }
-    let is_local = service.is_some() || urls.iter().any(|url| url.is_local());
-    let keeper = if service.is_some() { survey.here() } else { survey.for_certificates() };
+    let beside = layout.as_ref().filter(|_| urls.iter().all(|url| url.is_local()));
+    let beside = beside.map(|layout| installations::of_directory(layout, urls.first()));
+    let keeper = service.as_ref().map(|service| service.installation.clone()).or(beside);
     let peer_urls = peer_certificates::plan(service.as_ref(), &survey);
     let responder = survey.probes.iter().find(|probe| probe.is_here && probe.responds());
     let responder = responder.and_then(|probe| probe.url().cloned());
@@ -159,7 +160,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         async { Some(former_members::read(layout.clone()?, deadlines.end).await) },
         async { Some(ca_keys::read(layout.clone()?, deadlines.end).await) },
         blocking(deadlines.end, applications::read),
-        blocking(deadlines.end, move || is_local.then(|| MemberFiles::read(keeper))),
+        blocking(deadlines.end, move || keeper.map(MemberFiles::read)),
         peer_certificates::call(service.as_ref(), peer_urls, deadlines.end),
     );
     let service = service.zip(examination);

@@ -4,7 +4,7 @@ use super::report::Report;
 use super::service::LocalService;
 use super::survey::Survey;
 use etcd_cli::checklist::{Finding, Severity};
-use etcd_installation::Advice;
+use etcd_installation::{Advice, Installation};
 
 pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mut Report) {
     let serves = survey.probes.iter().any(|probe| probe.is_here && probe.responds());
@@ -18,6 +18,7 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
         Some(it.cluster) != survey.cluster
             && it.members.iter().any(|member| member.has_urls(service.peer_urls()))
     });
+    let have_data = others.clone().any(|(_, it)| it.position.is_some_and(|at| at.revision > 1));
     let others: Vec<String> = others
         .map(|(url, it)| format!("{url} expects this machine in the cluster {:x}", it.cluster))
         .collect();
@@ -30,17 +31,23 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
         let summary = "This machine's member is a cluster of its own, and refuses the peers in \
                        its settings.";
         let cause = "that setting counts only at the first start, and it has run alone before";
-        let on = &service.installation;
+        // No command takes the only copy of any keys out of service for an empty cluster.
+        let is_empty = survey.seen().iter().all(|it| it.probe.revision() == Some(1));
+        let on = &if is_empty || have_data { survey.here() } else { Installation::unknown() };
+        let keep = "If it has keys that you need, keep it running, and add the others to it with \
+                    empty data directories.";
         let finding = Finding::new(Severity::Critical, "other-cluster", summary)
             .evidence([named, cause.to_owned()])
             .evidence(others)
-            .advise("To give up its own keys for those of the others, first:", &Advice::Stop, on)
+            .advice(keep)
+            .advise(
+                "Only to give up its own keys for those of the others, first:",
+                &Advice::Stop,
+                on,
+            )
             .advise("Then set its store aside; nothing is deleted:", &Advice::SetStoreAside, on)
             .advise("Then let it join them:", &Advice::Restart, on);
-        return report.add(finding.advice(
-            "If its keys are the right ones, keep it running, and add the others to it with \
-             empty data directories.",
-        ));
+        return report.add(finding);
     }
     if has_shrunk.is_none() {
         report.unchecked(format!("why this cluster lacks {names}: its peer port does not say"));

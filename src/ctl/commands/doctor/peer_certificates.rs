@@ -106,7 +106,9 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
         if has_odd_ca || service.peer_urls().contains(url) {
             own.push(evidence);
         } else {
-            let name = member.map_or_else(|| url.host().to_owned(), name_of);
+            let initial = config.cluster.initial_members.iter().find(|(_, it)| it.contains(url));
+            let name = initial.map_or(url.host(), |(name, _)| name);
+            let name = member.map_or_else(|| name.to_owned(), name_of);
             let on = member.map_or_else(|| survey.elsewhere(), |it| survey.installation_of(it));
             report.add(wrong(survey, &name, vec![evidence], &on));
         }

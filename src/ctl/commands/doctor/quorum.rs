@@ -146,6 +146,16 @@ pub(super) fn check(survey: &Survey, report: &mut Report) -> Tolerance {
     Tolerance { has_quorum, members: spare }
 }
 
+/// Adds the first step for advice that restarts a member which the quorum needs now.
+pub(super) fn before_restart(survey: &Survey, finding: Finding) -> Finding {
+    let total = survey.voters().count();
+    let working = survey.voters().filter(|it| presence(survey, it).has_leader()).count();
+    if working == total || working != total / 2 + 1 {
+        return finding;
+    }
+    finding.advice("First bring back the missing members: a restart now interrupts the quorum.")
+}
+
 fn absence(survey: &Survey, member: &Member) -> Option<String> {
     let state = match presence(survey, member) {
         Presence::Serving | Presence::Heard => return None,

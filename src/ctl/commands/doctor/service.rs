@@ -99,7 +99,7 @@ pub(super) enum Membership {
     /// What `etcd rejoin` would repair.
     Repairable {
         plan: String,
-        is_removed: bool,
+        cause: Option<Cause>,
     },
     /// An error that says itself what to do, and the command among that.
     Broken(String, Option<Advice>),
@@ -316,8 +316,9 @@ async fn membership(config: &Config) -> Membership {
     if matches!(inquiry.facts.contents, Contents::Empty(_) | Contents::Member(_)) {
         match rejoin::diagnose(config, credentials.as_ref()).await {
             Ok(repair) if repair.is_needed() => {
-                let is_removed = matches!(repair, Repair::Rejoin { cause: Cause::Removed, .. });
-                return Membership::Repairable { plan: repair.to_string(), is_removed };
+                let cause =
+                    if let Repair::Rejoin { cause, .. } = repair { Some(cause) } else { None };
+                return Membership::Repairable { plan: repair.to_string(), cause };
             }
             Ok(repair) if !repair.is_checked() => return Membership::Unchecked(repair.to_string()),
             // A machine without a store and without others may bootstrap a cluster.

@@ -9,6 +9,7 @@ use super::report::Report;
 use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_cli::rejoin::Cause;
 use etcd_installation::{Advice, Installation};
 
 /// Returns whether this machine's member needs more than a start.
@@ -188,9 +189,17 @@ fn advise(
             &Advice::Start,
             on,
         ),
-        (Membership::Repairable { plan, is_removed }, _) => {
+        (Membership::Repairable { plan, cause }, _) => {
             let finding = finding.evidence([format!("`etcd rejoin` finds: {plan}")]);
-            if *is_removed {
+            if *cause == Some(Cause::OtherHistory) {
+                let text =
+                    "Only if they have begun empty by mistake, stop them, and keep this data:";
+                finding.advise("If the others have the right data:", &Advice::Rejoin, on).advise(
+                    text,
+                    &Advice::Recover,
+                    on,
+                )
+            } else if *cause == Some(Cause::Removed) {
                 finding.advise("If it is to return:", &Advice::Rejoin, on).advise(
                     "If it is retired:",
                     &Advice::KeepOff,

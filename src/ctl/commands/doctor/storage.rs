@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::data::save;
 use super::judgement::checked_on;
 use super::members::replace;
+use super::quorum::before_restart;
 use super::report::Report;
 use super::survey::{Seen, Survey, name_of};
 use etcd_base::types::byte_size::byte_size;
@@ -65,6 +66,7 @@ fn set(survey: &Survey, finding: Finding, text: &str, name: &'static str, value:
         let variable = name.to_uppercase().replace('-', "_");
         return finding.remedy(text, pods.set(&format!("ETCD_{variable}={value}")));
     }
+    let finding = before_restart(survey, finding);
     let advice = Advice::Set { name, value: value.to_owned() };
     if survey.has_go_members() {
         return finding.advise(text, &advice, &Installation::unknown());

@@ -45,9 +45,13 @@ async fn a_machine_that_ran_alone_before_it_got_the_settings_of_three() {
     cluster.restart(0).await;
     cluster.stop(0);
     cluster.members[0].bootstrap = together;
+    cluster.restart(0).await;
+    let operator = Operator::beside(&cluster, 0);
+    operator.succeed("etcdctl put key alone");
+    assert_lacks(&operator.finds("other-cluster", "also names m1, m2"), "systemctl");
+
     cluster.launch(1);
     cluster.restart(2).await;
-    cluster.restart(0).await;
     let other = Operator::beside(&cluster, 1);
     other.succeed("etcdctl put key value");
     let report = other.until("the foreign member", |report| {
@@ -56,8 +60,8 @@ async fn a_machine_that_ran_alone_before_it_got_the_settings_of_three() {
     });
     assert_lacks(&report, "m0 is down");
 
-    let operator = Operator::beside(&cluster, 0);
-    let found = operator.finds("other-cluster", "expects this machine");
+    let found = operator.finds("other-cluster", "systemctl");
+    assert_has(&found["evidence"], "expects this machine");
     assert_eq!(found["severity"], "critical");
     assert_eq!(kinds(&found), ["stop", "set-store-aside", "restart"]);
     cluster.stop(0);
@@ -114,4 +118,7 @@ async fn files_of_another_user_than_the_service_get_their_chown() {
     assert_eq!(advised(&found, "chown -R"), format!("chown -R 54321 {}", data.display()));
     assert_has(&advised(&found, "server.key"), " 54321 ");
     assert_eq!(kinds(&found).last(), Some(&"restart"));
+
+    fs::copy(cluster.pki().file("client.key"), &key).unwrap();
+    assert_lacks(&operator.finds("service", "cannot write its files")["remedies"], "server.key");
 }
