@@ -206,10 +206,10 @@ class Yaml(Setup):
 
 
 class ExecStart(Setup):
-    """all flags are in ExecStart, and there is no /etc/etcd, as with kubeasz"""
+    """all flags are in ExecStart, and there is no /etc/etcd, as with kubeasz; the unit has Type=simple"""
 
     user = "root"
-    service = "WorkingDirectory=/var/lib/etcd\nExecStart=/usr/local/bin/etcd {flags}"
+    service = "Type=simple\nWorkingDirectory=/var/lib/etcd\nExecStart=/usr/local/bin/etcd {flags}"
 
     def configure(self, host: Host, settings: Settings) -> None:
         change_flags(host.path("/etc/systemd/system/etcd.service"), settings)
@@ -291,7 +291,7 @@ class Readme(Flags):
                 self.enrol(host, f"cert init --name {host.name} --address {host.address}")
             else:
                 self.join(host)
-            host.spawn("issuer", "cd /srv/etcd && etcd cert serve --pki-dir pki")
+            host.spawn("issuer", f"cd /srv/etcd && etcd cert serve --pki-dir pki --advertise {self.url(host, 2382)}")
             self.start(host)
             eventually(lambda host=host: host.run("etcdctl endpoint health"))
 

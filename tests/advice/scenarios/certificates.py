@@ -9,7 +9,7 @@ from scenario import scenario
 from setups import token_in
 
 # A certificate is overdue after about two thirds of this, and so is its successor.
-SHORT_TTL = "45s"
+SHORT_TTL = "60s"
 
 
 @scenario("start-issuer", where=lambda setup: setup.has_our_ca)
@@ -37,8 +37,10 @@ def expired_certificate(cluster: Cluster) -> None:
     """a certificate of another CA has expired, for which there is no command"""
     db1, _, db3 = cluster.hosts
     cluster.setup.stop(db3)
-    expire = ["openssl", "x509", "-in", "db3.crt", "-CA", "ca.crt", "-CAkey", "ca.key", "-days", "0"]
-    db3.write("/etc/ssl/etcd/db3.crt", subprocess.check_output(expire, cwd=db1.folder, text=True))
+    request = "openssl req -new -key db3.key -subj /CN=db3"
+    expire = f"{request} | openssl x509 -req -CA ca.crt -CAkey ca.key -days 0"
+    signed = subprocess.run(expire, shell=True, cwd=db1.folder, capture_output=True, text=True, check=True)
+    db3.write("/etc/ssl/etcd/db3.crt", signed.stdout)
     cluster.advised(db3, "certificate", "renew-certificates", has_command=False)
     restart = cluster.advised(db3, "service", "restart")
     cluster.setup.issue(db3, db3.name)

@@ -29,6 +29,7 @@ def growing_history(cluster: Cluster) -> None:
             setup.configure(host, {"auto-compaction-retention": "24h"})
         if not setup.has_unit:
             cluster.restart(host)
+        cluster.wait_until_whole()
     cluster.wait_until_gone(cluster.hosts[0], "history", "settings-differ")
 
 
