@@ -37,7 +37,7 @@ impl Handshakes {
     }
 }
 
-/// The URLs to call; none while all members reach each other.
+/// The URLs to call; none while all members reach each other, and none has refused a peer.
 pub(super) fn plan(service: Option<&LocalService>, survey: &Survey) -> Vec<Url> {
     let Some(config) = service.and_then(|it| it.config.as_ref()) else { return Vec::new() };
     let reaches_all = |member: &Member| {
@@ -45,6 +45,10 @@ pub(super) fn plan(service: Option<&LocalService>, survey: &Survey) -> Vec<Url> 
         let probe = survey.probe_of(member.id);
         probe.is_some_and(|probe| probe.has_leader && others.all(|it| probe.reaches(it.id)))
     };
+    // A link counts as up also if only one side can open it.
+    let name = "etcd_rs_tls_handshake_failures_total";
+    let mut failures = survey.probes.iter().flat_map(|probe| probe.metrics.all(name));
+    let has_refused = failures.any(|it| it.label("listener") == "peer" && it.value > 0.0);
     let mut urls = Vec::new();
     if survey.members.is_empty() {
         let file = config.member.member_file.as_deref();
@@ -54,7 +58,7 @@ pub(super) fn plan(service: Option<&LocalService>, survey: &Survey) -> Vec<Url> 
             let initial = config.cluster.initial_members.iter().flat_map(|(_, urls)| urls);
             urls.extend(initial.map(Url::to_string));
         }
-    } else if !survey.members.iter().all(reaches_all) {
+    } else if has_refused || !survey.members.iter().all(reaches_all) {
         urls.extend(survey.members.iter().flat_map(|member| member.peer_ur_ls.clone()));
     }
     urls.iter().filter_map(|url| Url::parse(url).ok()).filter(|url| url.scheme.is_tls()).collect()
