@@ -88,12 +88,13 @@ impl Member<'_> {
         } else {
             format!("on a member that can issue (`etcd cert recover ROOT-KEY{dir}` makes this one)")
         };
+        let own_dir = if dir.is_empty() { "" } else { " with that machine's --pki-dir" };
         let stop =
             if self.machine.is_service { "" } else { "stop the member and its issuer, and " };
         Some(format!(
             "If {name} was installed anew and has made this token, it is the one to bring back: run \
              `etcd cert token create --role member --name {} --can-issue{dir}` {at}; then, on \
-             {name}, {stop}run `etcd rejoin TOKEN --force{dir}`. ",
+             {name}, {stop}run `etcd rejoin TOKEN --force`{own_dir}. ",
             shell_word(&name)
         ))
     }
