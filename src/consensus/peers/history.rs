@@ -351,8 +351,8 @@ impl HistoryGuard {
             self.0.quiet.log(|_| {
                 tracing::error!(
                     "remote-peer-id" = %by,
-                    "--force-new-cluster on a peer has removed this member, whose store may have \
-                     writes that the forced one lacks; keep this data directory, or save it with \
+                    "`etcd recover` or --force-new-cluster on a peer has removed this member, whose \
+                     store may have writes that the peer lacks; keep this data directory, or save it with \
                      `etcdutl snapshot save`, until you know that they are not needed, even if \
                      the log says that it must be removed"
                 );

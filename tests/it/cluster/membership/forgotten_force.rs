@@ -156,7 +156,7 @@ async fn members_that_were_down_during_a_forced_start_keep_their_stores_and_say_
     for (member, flags) in [(1, &[][..]), (2, &["--auto-rejoin"])] {
         cluster.launch_with(member, flags);
         assert_eq!(cluster.members[member].wait_end().code(), Some(0), "{flags:?}");
-        logs(&cluster, member, "may have writes that the forced one lacks");
+        logs(&cluster, member, "may have writes that the peer lacks");
         logs(&cluster, member, "even if the log says that it must be removed");
         assert!(!cluster.members[member].data().join("set-aside").exists());
     }
