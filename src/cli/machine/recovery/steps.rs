@@ -240,6 +240,9 @@ impl Recovery {
     ) -> Result<RecoveryPlan, CommandError> {
         let was_started = self.machine.is_managed() && systemctl::is_started();
         if !shown.is_done {
+            if !self.machine.is_managed() {
+                self.check_is_stopped()?;
+            }
             self.dir.begin().map_err(|error| self.space.explain(&error))?;
             eprintln!("Recovering. If this is interrupted, repeat the command.");
         }
@@ -265,6 +268,11 @@ impl Recovery {
         Ok(plan)
     }
 
+    fn check_is_stopped(&self) -> Result<(), CommandError> {
+        let runs = "the member runs, and not as etcd.service; stop it, and repeat the command";
+        self.dir.check_is_stopped().map_err(|_| failed(&runs))
+    }
+
     fn build(
         &mut self,
         shown: &RecoveryPlan,
@@ -272,11 +280,7 @@ impl Recovery {
         accepted: &[Harm],
         report: &mut Report,
     ) -> Result<(Option<PathBuf>, RecoveryPlan), CommandError> {
-        if self.dir.check_is_stopped().is_err() {
-            return Err(failed(
-                &"the member runs, and not as etcd.service; stop it, and repeat the command",
-            ));
-        }
+        self.check_is_stopped()?;
         // Members may have returned while the prompt waited.
         let (_, mut plan) = self.examine()?;
         consent::check_again(&plan, accepted)?;
