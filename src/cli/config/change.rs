@@ -1,7 +1,7 @@
 //! `etcd config set` and `etcd config unset`: change settings in the files that the member reads.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::cert::command::{Args, OUTPUT, command, perform_as};
 use crate::cert::context::{self, Context};
@@ -15,6 +15,7 @@ use etcd_config::stack::Layer;
 use etcd_config::{Launch, Loaded, server_flags};
 use etcd_installation::{Advice, Change, Edit, Installation, Syntax};
 use etcd_pki::certs::{Step, read, remove_file};
+use etcd_storage::datadir::may_hold_data;
 
 flags! { FLAGS + [DRY_RUN, OUTPUT];
     CONFIG_FILE: String = "config-file",
@@ -90,7 +91,12 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
 pub(crate) fn make(on: &Installation, changes: &[Change<'_>]) -> Result<Vec<Step>, CommandError> {
     let edits = on.edits(changes)?;
     let unknown = on.launch.unknown_settings().len();
-    let check = || verify(&on.read_again().map_err(CommandError::Failed)?, changes, unknown);
+    let store = on.load().ok().map(|it| it.config.member.data_dir).filter(|dir| may_hold_data(dir));
+    let check = || {
+        let after = on.read_again().map_err(CommandError::Failed)?;
+        verify(&after, changes, unknown)?;
+        store.map_or(Ok(()), |store| check_keeps_data(&store, &after))
+    };
     let steps = write(&edits, check)?;
     if edits.iter().any(|edit| edit.syntax == Syntax::Unit) && systemctl::is_booted() {
         systemctl::reload_units()?;
@@ -166,6 +172,20 @@ fn verify(
         return Err(CommandError::Failed(why.to_owned()));
     }
     Ok(())
+}
+
+/// The name counts too, because the default data directory follows from it.
+fn check_keeps_data(store: &Path, after: &Installation) -> Result<(), CommandError> {
+    let new = with_flags(after, &[])?.config.member.data_dir;
+    if may_hold_data(&new) {
+        return Ok(());
+    }
+    Err(CommandError::Failed(format!(
+        "nothing was changed, because the member's data is in {}, and {} holds none; stop the \
+         member and move its data first",
+        store.display(),
+        new.display()
+    )))
 }
 
 /// Whether the setting is back at the default that the package's unit gives it.

@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::Host;
+use crate::support::server::{Kind, Server};
 
 const YAML: &str = "# mine\nname: db1\nelection-timeout: 5000\nheartbeat-interval: 900\n";
 
@@ -49,4 +50,15 @@ fn a_few_flags_do_not_stand_for_the_settings_of_the_service() {
     for flag in [data.as_str(), "--name=db1"] {
         host.etcd(&["recover", flag, "--yes"], &[]).assert(2, &["leave the flags out"]);
     }
+}
+
+#[test]
+fn a_member_is_not_pointed_away_from_its_data() {
+    let host = Host::new();
+    let server = Server::start(&Kind::Ours);
+    let text = format!("data-dir: {}\n", server.home().join("data").display());
+    let file = host.write("etcd.yml", &text);
+    host.etcd(&["config", "set", "data-dir=typo", "--config-file", &file], &[])
+        .assert(1, &["holds none"]);
+    assert_eq!(fs::read_to_string(&file).unwrap(), text);
 }
