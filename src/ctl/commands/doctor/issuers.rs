@@ -67,7 +67,8 @@ pub(super) fn with_token(
 /// The member on an issuer's machine. One may know its own issuer by a loopback address.
 fn machine_of(survey: &Survey, issuer: &Url, poller: &str) -> String {
     if issuer.is_local() {
-        return poller.to_owned();
+        let is_shared = survey.members.iter().filter(|it| host(it) == "localhost").count() > 1;
+        return if is_shared { issuer.authority.clone() } else { poller.to_owned() };
     }
     let serves_as = |id| {
         let certificate = survey.probe_of(id).and_then(|probe| probe.certificate.as_ref());
@@ -175,7 +176,8 @@ fn unusable(facts: &Facts, machine: &str, outage: Outage) -> Finding {
     let text = format!("{condition}, make a token on the machine that has the new keys:");
     let member = survey.members.iter().find(|member| member.name == machine);
     let on = member.map_or_else(|| survey.elsewhere(), |member| survey.installation_of(member));
-    create_token(survey, finding.evidence(outage.evidence), text, machine, true).advise(
+    let name = member.map_or("NAME", |member| member.name.as_str());
+    create_token(survey, finding.evidence(outage.evidence), text, name, true).advise(
         format!("Then, on {machine}:"),
         &Advice::Join,
         &on,

@@ -97,12 +97,16 @@ fn has_left(layout: &Layout) -> bool {
 pub(super) fn retirement(facts: &Facts) -> Option<Report> {
     let survey = &facts.survey;
     let files = facts.files.as_ref()?;
-    if !is_silent(facts) || survey.members.iter().any(|member| survey.is_own(member)) {
+    // A member that was removed while it was down still lists itself.
+    let is_current = survey.has_leader() || survey.standings.iter().any(|(_, it)| it.has_quorum);
+    let is_listed = is_current && survey.members.iter().any(|member| survey.is_own(member));
+    let own = facts.service.as_ref().map(|(service, _)| service.peer_urls()).unwrap_or_default();
+    if !is_silent(facts) || is_listed {
         return None;
     }
     let evidence = if files.has_left {
         "it has its certificates without their keys, as after `etcd leave`"
-    } else if facts.handshakes.is_own_revoked() {
+    } else if facts.handshakes.is_own_revoked(own) {
         "the members refuse its peer certificate as revoked"
     } else {
         return None;

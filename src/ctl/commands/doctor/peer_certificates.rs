@@ -26,9 +26,10 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Handshakes(Vec<(Url, HandshakeFailure)>);
 
 impl Handshakes {
-    pub(super) fn is_own_revoked(&self) -> bool {
+    pub(super) fn is_own_revoked(&self, own: &[Url]) -> bool {
         let revoked = HandshakeFailure::Certificate("CertificateRevoked".to_owned());
-        self.0.iter().any(|(_, failure)| *failure == revoked)
+        let listed = HandshakeFailure::Untrusted(VerifyFailure::Revoked);
+        self.0.iter().any(|(url, it)| *it == revoked || (*it == listed && own.contains(url)))
     }
 
     /// Whether the member runs, and a certificate has ended the handshake with it.

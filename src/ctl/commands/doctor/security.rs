@@ -193,7 +193,12 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         let summary =
             if is_ongoing { "Clients are being refused." } else { "Clients have been refused." };
         let finding = Finding::new(Severity::warning_if(is_ongoing), "clients-refused", summary);
-        let finding = finding.evidence(evidence);
+        let mut finding = finding.evidence(evidence);
+        let mut samples =
+            seen.iter().flat_map(|it| &it.probe.metrics.0).filter(|it| it.value > 0.0);
+        if samples.any(|it| it.label("listener") == "peer" && it.label("reason") == "revoked") {
+            finding = finding.advice("If a retired member still runs, stop it.");
+        }
         let text = "Unless another finding explains it, fix the client, its role or the limit. For \
                     limits and handshakes, the member's log names the client:";
         let filter = "grep -E 'request refused|rate limit|rejected connection'";

@@ -1,6 +1,7 @@
 //! Members that `etcd cert` has set up, and the advice to run it or `etcd rejoin`.
 
 use std::fs;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -9,6 +10,7 @@ use super::{Operator, advised, assert_has, assert_lacks, finding, kinds};
 use crate::support::clock::ClockOffset;
 use crate::support::cluster::address;
 use crate::support::process::Process;
+use crate::support::wait::eventually;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -117,6 +119,13 @@ fn broken_settings_a_lost_disk_and_a_lost_machine() {
     member.kill();
     first.run("etcd leave m3");
     assert_eq!(kinds(&spare.operator.finds("retired", "as revoked"))[0], "keep-off");
+    let mut member = spare.start();
+    eventually("the start of the retired member", || {
+        let listens = TcpStream::connect(spare.peer.trim_start_matches("https://")).is_ok();
+        (listens || member.has_ended()).then_some(())
+    });
+    spare.operator.finds("retired", "as revoked");
+    drop(member);
     spare.run("etcd leave m3");
     spare.operator.finds("retired", "without their keys");
     let report = spare.operator.report();
@@ -157,7 +166,9 @@ fn an_issuer_that_waits_for_new_ca_keys_is_not_called_down() {
             && finding(report, "sole-issuer", "").is_none()
     });
     first.run(&format!("etcd cert rotate-ca start --endpoints={}", first.client));
-    assert_has(&first.operator.finds("issuer-waits", &second.issuer), "--can-issue");
+    let waits = first.operator.finds("issuer-waits", &second.issuer);
+    assert_has(&waits, "--can-issue");
+    assert_lacks(&waits["summary"], "m1");
     assert_lacks(&first.operator.report(), "is down");
 }
 
