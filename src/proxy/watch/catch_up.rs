@@ -46,6 +46,8 @@ struct CatchUp {
     /// The first revision whose events this catch-up watch has not received.
     next: i64,
     slot: Option<Slot<WatchStream>>,
+    /// Until the Go etcd has confirmed a watch, it holds back the events, but not a progress response.
+    is_confirmed: bool,
 }
 
 /// The cluster's responses to a watch that starts at revision `next`.
@@ -60,7 +62,7 @@ pub(super) fn watch_from(
     let slots = Arc::clone(slots);
     let caller = caller.clone();
     let spec = spec.clone();
-    let catch_up = CatchUp { upstream, slots, caller, spec, next, slot: None };
+    let catch_up = CatchUp { upstream, slots, caller, spec, next, slot: None, is_confirmed: false };
     let received = unfold(Some(catch_up), |catch_up| async {
         let mut catch_up = catch_up?;
         let received = catch_up.next().await;
@@ -84,12 +86,15 @@ impl CatchUp {
                 received = next_in(slot) => received,
                 // This timer also notices a preemption of the catch-up watch, which wakes no task.
                 () = sleep(PROGRESS_INTERVAL) => {
-                    request_progress();
+                    if self.is_confirmed {
+                        request_progress();
+                    }
                     continue;
                 }
             };
             match received {
                 Some(Ok(response)) if response.created && !response.canceled => {
+                    self.is_confirmed = true;
                     request_progress();
                 }
                 Some(Ok(response)) => {
@@ -106,6 +111,7 @@ impl CatchUp {
                     // link its next time slice must be longer.
                     time_slice *= if received.is_none() { 2 } else { 1 };
                     self.slot = None;
+                    self.is_confirmed = false;
                     sleep(PAUSE).await;
                 }
             }

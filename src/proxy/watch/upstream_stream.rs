@@ -270,9 +270,10 @@ impl UpstreamStream {
             for id in std::mem::take(&mut self.progress.awaited) {
                 let Some(watch) = self.watches.get(&id) else { continue };
                 // A progress response from before the watch was created does not cover the events
-                // that the watch has yet to deliver.
-                let covers_watch =
-                    self.progress.responses > watch.requests_before || reached > watch.created_at;
+                // that the watch has yet to deliver. Nor does one that overtakes its confirmation.
+                let covers_watch = watch.created_at != i64::MAX
+                    && (self.progress.responses > watch.requests_before
+                        || reached > watch.created_at);
                 let reached = if covers_watch { reached } else { 0 };
                 publish_progress(&watch.group, response.clone(), reached);
             }
@@ -319,6 +320,20 @@ mod tests {
     fn response(watch_id: i64, revision: i64) -> WatchResponse {
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
         WatchResponse { header, watch_id, ..WatchResponse::default() }
+    }
+
+    #[tokio::test]
+    async fn progress_that_overtakes_the_confirmation_of_a_watch_hides_none_of_its_events() {
+        let upstream = Arc::new(Upstream::new(Options::default()).unwrap());
+        let hub = Hub::new(&upstream, Namespace::default(), Supervisor::new(), &Registry::new());
+        let caller = Caller::default();
+        let mut stream = UpstreamStream::new(Arc::downgrade(&hub), upstream, caller.clone());
+        let spec = WatchSpec::of(&WatchCreateRequest::default(), &caller, None);
+        let group = Arc::new(Group::new(7, spec, 5, Arc::default()));
+        stream.handle_command(StreamCommand::Open(Arc::clone(&group)), None);
+        stream.handle_command(StreamCommand::Progress(7), None);
+        stream.handle_response(response(-1, 6));
+        assert_eq!(group.next_revision(), 5);
     }
 
     #[tokio::test]
