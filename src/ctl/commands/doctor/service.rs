@@ -143,7 +143,9 @@ impl LocalService {
             let main = shown.property("MainPID").and_then(|id| id.parse().ok());
             let may_run_it =
                 main == process.process() || endpoints.iter().any(|url| unit.has_url(url));
-            if may_run_it && shown.state() != Some("inactive") {
+            let has_ended =
+                process.process().is_some_and(|id| !Path::new(&format!("/proc/{id}")).exists());
+            if has_ended || (may_run_it && shown.state() != Some("inactive")) {
                 return Some(unit);
             }
         }
