@@ -61,6 +61,9 @@ class Setup:
     def data_dir(self, host: Host) -> str:
         return self.data.format(name=host.name)
 
+    def compacts_near_quota(self) -> bool:
+        return self.is_packaged or self.has_our_ca
+
     def url(self, host: Host, port: int = 2379) -> str:
         return f"{'https' if self.has_tls else 'http'}://{host.address}:{port}"
 

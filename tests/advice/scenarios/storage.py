@@ -7,7 +7,7 @@ from scenario import scenario
 
 def fill_quota(cluster: Cluster) -> None:
     settings = {"quota-backend-bytes": "2000000"}
-    if cluster.setup.has_our_ca:
+    if cluster.setup.compacts_near_quota():
         settings["compact-near-quota"] = "false"
     cluster.configure(settings, *cluster.hosts)
     put = "head -c 200000 /dev/urandom | etcdctl put /large/value"
@@ -18,7 +18,7 @@ def fill_quota(cluster: Cluster) -> None:
 def growing_history(cluster: Cluster) -> None:
     """nothing compacts the history"""
     setup = cluster.setup
-    if setup.has_our_ca:
+    if setup.compacts_near_quota():
         cluster.configure({"compact-near-quota": "false"}, *cluster.hosts)
     has_file = setup.has_unit or bool(setup.file)
     commands = [cluster.advised(host, "history", "set", has_command=has_file) for host in cluster.hosts]
