@@ -482,7 +482,7 @@ fn an_octal_number_gets_a_warning_in_every_source() {
     std::fs::write(&file, "name: 010\nmax-txn-ops: 0200\n").unwrap();
     let args = ["--snapshot-count=010000".into(), "--config-file".into(), file.path().into()];
     let variables = [("ETCD_HEARTBEAT_INTERVAL".to_owned(), "0100".to_owned())];
-    let warnings = crate::load(&args, variables).unwrap().warnings;
+    let warnings = load(&args, variables).unwrap().warnings;
     let octal = warnings.iter().filter(|warning| warning.contains("octal"));
     let values: Vec<_> = octal.filter_map(|warning| warning.rsplit(' ').next()).collect();
     assert_eq!(values, ["128", "64", "4096"]);
