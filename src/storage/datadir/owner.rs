@@ -159,7 +159,8 @@ fn hand_over(layout: &Layout) -> io::Result<()> {
         let _ = handover.give_entry(root, name);
     }
     if handover.has_given() {
-        let (root, uid) = (root.display(), owner.uid);
+        let root = root.display();
+        let uid = owner.uid;
         let note = format!("gave root's files of the store to the owner of {root}, user {uid}\n");
         journal_stream::print(Severity::Warn, &note);
     }
