@@ -52,6 +52,7 @@ impl Installation {
     fn change_of_directory(&self, settings: &[Provenance]) -> String {
         let is_relative = |Provenance { name, value, .. }: &Provenance| {
             let path = match *name {
+                "convert-data-dir" => None,
                 "encryption-key" => value.strip_prefix("file:"),
                 _ => (name.ends_with("-dir") || name.ends_with("-file")).then_some(value.as_str()),
             };
