@@ -367,7 +367,8 @@ fn the_sample_file_is_valid_and_shows_the_defaults() {
     }
     for setting in settings::all().filter(|setting| setting.no_effect.is_none()) {
         let in_file = !setting.is_gate() && setting.paths().next().is_some();
-        assert!(!in_file || keys.contains(&setting.name), "{} is not in the sample", setting.name);
+        let name = setting.name;
+        assert!(!in_file || keys.contains(&name) != setting.is_hidden, "{name} in the sample");
     }
 }
 
