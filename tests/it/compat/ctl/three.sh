@@ -92,6 +92,7 @@ show etcdctl $all alarm disarm
 show etcdctl $all snapshot save s.db
 show etcdctl $all check datascale --load=z
 
+leads() { [ "$(ids 'B, true, false')" = "$1" ]; }
 # `move-leader` must be sent to the current leader.
 for format in simple json protobuf fields table; do
   leader=$(ids 'B, true, false') follower=$(ids 'B, false, false' | head -n 1)
@@ -99,7 +100,7 @@ for format in simple json protobuf fields table; do
   show etcdctl --endpoints=$at move-leader $follower -w $format | sed 's/:[123]2379/:PORT/'
   show etcdctl $all move-leader $leader -w $format
   show etcdctl $all move-leader $follower -w $format
-  until now=$(ids 'B, true, false'); [ "$now" = $follower ]; do sleep 0.1; done
+  eventually leads $follower
   echo moved
 done
 show etcdctl $all move-leader 123
