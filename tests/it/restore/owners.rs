@@ -78,8 +78,9 @@ fn root_recovers_its_store_in_and_below_another_users_directory() {
 fn only_the_files_of_the_store_go_to_its_owner() {
     let Some(host) = Host::new() else { return };
     let defrag = "etcdutl defrag --data-dir lib/data";
+    let key = format!("echo '{}' >7", rcgen::KeyPair::generate().unwrap().serialize_pem());
     for plant in [
-        "echo '-----BEGIN PRIVATE KEY-----' >7",
+        key.as_str(),
         "etcdutl encryption keygen 7",
         "mkdir 7; touch 7/lock 7/root.key",
         "mkdir 7; ln ../../../vault/secret 7/lock",
