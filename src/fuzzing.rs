@@ -9,6 +9,7 @@ use prost::Message;
 
 use etcd_api::grpc::fuzz as api;
 use etcd_api::json_gateway::fuzz as gateway;
+use etcd_archive::fuzz as archive;
 use etcd_backup::migration::fuzz as migration;
 use etcd_base::telemetry::logging;
 use etcd_base::types::url::Url;
@@ -19,7 +20,6 @@ use etcd_cluster::startup::{Identity, fuzz as bootstrap};
 use etcd_cluster::statefulset::fuzz as statefulset;
 use etcd_config::fuzz as config;
 use etcd_consensus::fuzz as consensus;
-use etcd_ctl::archive::fuzz as archive;
 use etcd_ctl::fuzz as ctl;
 use etcd_net::transport::dns::fuzz as dns;
 use etcd_net::transport::fuzz as transport;

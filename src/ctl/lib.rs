@@ -1,7 +1,6 @@
-//! The `etcdctl` program: its commands, the continuous backup (`archive`), and `undo`.
+//! The `etcdctl` program: its commands, and `undo`.
 #![cfg(feature = "tools")]
 
-pub mod archive;
 mod commands;
 mod concurrency;
 #[cfg(any(test, feature = "testing"))]

@@ -24,13 +24,12 @@ const LIBRARIES: [(&str, &[&str]); 3] = [
 ];
 
 /// Paths of `src`, each with the only modules of its own crate that it may use.
-const LOWER_MODULES: [(&str, &[&str]); 6] = [
+const LOWER_MODULES: [(&str, &[&str]); 5] = [
     ("base/types/", &["types"]),
     ("base/args/", &["args", "types"]),
     ("net/transport/", &["transport"]),
     ("pki/certs/", &["certs"]),
     ("state/logins/", &["logins"]),
-    ("ctl/archive/", &["archive"]),
 ];
 
 /// A larger crate takes too long to compile after an edit.

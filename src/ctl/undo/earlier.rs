@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::{Origin, Undo, UndoError};
-use crate::archive::history::{Point, Source, Target, keys_at, locate};
-use crate::archive::names::TimelineId;
+use etcd_archive::history::{Point, Source, Target, keys_at, locate};
+use etcd_archive::names::TimelineId;
 use etcd_proto::mvccpb::KeyValue;
 
 /// The state to revert to.

@@ -15,9 +15,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tonic::Status;
 
-use crate::archive::ArchiveError;
-use crate::archive::history::{Point, Source, Target};
-use crate::archive::names::TimelineId;
+use etcd_archive::ArchiveError;
+use etcd_archive::history::{Point, Source, Target};
+use etcd_archive::names::TimelineId;
 use etcd_base::types::range::KeyRange;
 use etcd_net::client::Client;
 use etcd_proto::mvccpb::KeyValue;

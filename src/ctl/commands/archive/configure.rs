@@ -3,10 +3,10 @@
 use super::flags::{
     ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, failed, keep, offline, recipients, store,
 };
-use crate::archive::ArchiveError;
-use crate::archive::names::Heartbeat;
-use crate::archive::settings::{Keep, Settings};
 use crate::commands::command;
+use etcd_archive::ArchiveError;
+use etcd_archive::names::Heartbeat;
+use etcd_archive::settings::{Keep, Settings};
 use etcd_base::args::{Parsed, flags};
 use etcd_cli::command::failure::Failure;
 use etcd_cli::command::output::show;

@@ -6,9 +6,9 @@ use super::flags::{
     ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, offline, source, target,
 };
 use super::report::reporter;
-use crate::archive::export;
-use crate::archive::moment::display;
 use crate::commands::command;
+use etcd_archive::export;
+use etcd_archive::moment::display;
 use etcd_base::args::{Parsed, flags};
 use etcd_cli::command::Command;
 use etcd_cli::command::failure::Failure;

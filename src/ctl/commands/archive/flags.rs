@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-use crate::archive::history::{Source, Target};
-use crate::archive::names::Time;
-use crate::archive::settings::Keep;
-use crate::archive::store::Store;
-use crate::archive::{ArchiveError, moment};
 use crate::session::settings::warn_of_unknown_variables;
 use crate::session::{Environment, block_on};
+use etcd_archive::history::{Source, Target};
+use etcd_archive::names::Time;
+use etcd_archive::settings::Keep;
+use etcd_archive::store::Store;
+use etcd_archive::{ArchiveError, moment};
 use etcd_backup::BackupError;
 use etcd_base::args::{Flag, Values};
 use etcd_base::types::duration;

@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::flags::{ARCHIVE, IDENTITY, TIMELINE, failed, store};
-use crate::archive::history::Source;
-use crate::archive::key_history::{self, Change, Query, Searched};
-use crate::archive::moment::{self, display};
-use crate::archive::names::Time;
 use crate::commands::command;
 use crate::global_flags::WRITE_OUT;
 use crate::session::settings::Settings;
 use crate::session::{Environment, block_on};
+use etcd_archive::history::Source;
+use etcd_archive::key_history::{self, Change, Query, Searched};
+use etcd_archive::moment::{self, display};
+use etcd_archive::names::Time;
 use etcd_base::args::{Parsed, flags};
 use etcd_base::types::go_formats::{hex_id, quote};
 use etcd_base::types::range::KeyRange;

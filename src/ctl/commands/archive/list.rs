@@ -5,14 +5,14 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::flags::{ARCHIVE, failed, store};
-use crate::archive::catalog::{Catalog, Position, Timeline};
-use crate::archive::moment::{display, display_length};
-use crate::archive::names::{Heartbeat, Time};
-use crate::archive::settings;
 use crate::commands::command;
 use crate::global_flags::{WRITE_OUT, level};
 use crate::session::settings::Settings;
 use crate::session::{Environment, block_on};
+use etcd_archive::catalog::{Catalog, Position, Timeline};
+use etcd_archive::moment::{display, display_length};
+use etcd_archive::names::{Heartbeat, Time};
+use etcd_archive::settings;
 use etcd_base::args::{Parsed, flags};
 use etcd_base::types::byte_size::byte_size as size;
 use etcd_base::types::version::Level;

@@ -1,10 +1,10 @@
 //! `archive prune`: applies the retention once.
 
 use super::flags::{ARCHIVE, KEEP_FOR, KEEP_SNAPSHOTS, failed, keep, offline, store};
-use crate::archive::names::Time;
-use crate::archive::retention::{self, Pruned};
-use crate::archive::settings::Settings;
 use crate::commands::command;
+use etcd_archive::names::Time;
+use etcd_archive::retention::{self, Pruned};
+use etcd_archive::settings::Settings;
 use etcd_base::args::{Parsed, flags};
 use etcd_base::types::byte_size::byte_size as size;
 use etcd_cli::command::failure::Failure;

@@ -4,9 +4,9 @@ use std::io::{Write, stdout};
 
 use parking_lot::Mutex;
 
-use crate::archive::job::Step;
-use crate::archive::moment::display;
 use crate::progress::Progress;
+use etcd_archive::job::Step;
+use etcd_archive::moment::display;
 use etcd_base::types::byte_size::byte_size as size;
 
 /// Prints results and warnings as lines, and everything else as progress on a terminal.

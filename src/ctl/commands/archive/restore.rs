@@ -4,10 +4,10 @@ use super::flags::{
     ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, offline, source, target,
 };
 use super::report::reporter;
-use crate::archive::history::Target;
-use crate::archive::moment::display;
-use crate::archive::restore::{self, NewMember, Restored};
 use crate::commands::command;
+use etcd_archive::history::Target;
+use etcd_archive::moment::display;
+use etcd_archive::restore::{self, NewMember, Restored};
 use etcd_base::args::{Parsed, flags};
 use etcd_cli::command::failure::Failure;
 use etcd_cli::command::output::show;

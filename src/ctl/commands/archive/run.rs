@@ -15,11 +15,11 @@ use super::flags::{
     ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, failed, keep, recipients,
     scratch_dir, store,
 };
-use crate::archive::agent::{Agent, Event, Monitor, Settings};
 use crate::commands::command;
 use crate::progress::Progress;
 use crate::session::settings::SERVICE;
 use crate::session::{Environment, Session, block_on};
+use etcd_archive::agent::{Agent, Event, Monitor, Settings};
 use etcd_base::args::{Flag, Parsed, Values, flags};
 use etcd_base::tasks::{Signals, Stage, Stop, Supervisor};
 use etcd_base::telemetry::metrics::{self, Registry};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::flags::{ARCHIVE, failed, offline, store};
-use crate::archive::moment::display;
-use crate::archive::request;
 use crate::commands::command;
+use etcd_archive::moment::display;
+use etcd_archive::request;
 use etcd_base::args::{Parsed, flags};
 use etcd_cli::command::failure::Failure;
 use etcd_cli::command::output::show;

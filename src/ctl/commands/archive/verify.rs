@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::flags::{ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, failed, offline, source};
 use super::report::reporter;
-use crate::archive::moment::{self, display, display_length};
-use crate::archive::names::Time;
-use crate::archive::verify::{self, Verified};
 use crate::commands::command;
+use etcd_archive::moment::{self, display, display_length};
+use etcd_archive::names::Time;
+use etcd_archive::verify::{self, Verified};
 use etcd_base::args::{Parsed, flags};
 use etcd_base::types::duration;
 use etcd_cli::command::failure::{ExitKind, Failure};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::judgement::checked_on;
 use super::report::Report;
 use super::survey::Survey;
-use crate::archive::moment::display_length;
+use etcd_archive::moment::display_length;
 use etcd_cli::checklist::{Finding, Severity};
 use etcd_installation::Advice;
 

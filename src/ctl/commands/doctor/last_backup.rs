@@ -6,7 +6,7 @@ use super::backups::{MAX_SNAPSHOT_AGE, Source};
 use super::clocks::common_lead;
 use super::report::Report;
 use super::survey::Survey;
-use crate::archive::moment::display_length;
+use etcd_archive::moment::display_length;
 use etcd_cli::checklist::{Finding, Severity};
 use etcd_installation::ClientTask;
 

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::archive::moment;
 use crate::undo::{Action, Applied, Change, Origin, Plan, Reason};
+use etcd_archive::moment;
 use etcd_base::types::go_formats::quote;
 
 /// Keys in each list on a terminal.

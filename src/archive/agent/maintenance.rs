@@ -8,11 +8,11 @@ use tokio::time::sleep;
 use super::Agent;
 use super::monitor::Operation;
 use super::timeline::Timeline;
-use crate::archive::merge::merge;
-use crate::archive::names::{Folder, Time, TimelineId};
-use crate::archive::retention::{Retention, prune};
-use crate::archive::settings::Settings;
-use crate::archive::{ArchiveError, catalog};
+use crate::merge::merge;
+use crate::names::{Folder, Time, TimelineId};
+use crate::retention::{Retention, prune};
+use crate::settings::Settings;
+use crate::{ArchiveError, catalog};
 use etcd_base::types::byte_size::byte_size;
 use etcd_proto::etcdserverpb::ResponseHeader;
 

@@ -12,8 +12,8 @@ use super::Agent;
 use super::monitor::Operation;
 use super::standby::Standby;
 use super::uploads::Uploads;
-use crate::archive::ArchiveError;
-use crate::archive::names::{HEARTBEAT, Heartbeat};
+use crate::ArchiveError;
+use crate::names::{HEARTBEAT, Heartbeat};
 use etcd_base::tasks::Stop;
 use etcd_proto::etcdserverpb::ResponseHeader;
 

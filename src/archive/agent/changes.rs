@@ -14,7 +14,7 @@ use super::probe::Probe;
 use super::revisions::Assembler;
 use super::timeline::Timeline;
 use super::{REQUEST_TIMEOUT, within};
-use crate::archive::ArchiveError;
+use crate::ArchiveError;
 use etcd_backup::BackupError;
 use etcd_backup::cluster::Cluster;
 use etcd_proto::etcdserverpb::ResponseHeader;

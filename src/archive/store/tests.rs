@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::archive::scratch::scratch_file;
+use crate::scratch::scratch_file;
 use etcd_backup::encryption::{DecryptError, Identities, Recipients};
 use etcd_storage::scratch::ScratchFile;
 
@@ -204,7 +204,7 @@ async fn serve_in_fragments(listener: &TcpListener, object: &[u8], end: usize) {
 #[tokio::test]
 async fn a_broken_download_resumes_while_it_advances_and_is_never_damage() {
     let plain = b"a snapshot that takes several connections";
-    let object = crate::archive::seal::seal(plain, &Recipients::default()).unwrap();
+    let object = crate::seal::seal(plain, &Recipients::default()).unwrap();
     for end in [object.len(), 25] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());

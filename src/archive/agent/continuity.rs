@@ -7,11 +7,11 @@
 use std::collections::VecDeque;
 
 use super::revisions::{Revision, Salt};
-use crate::archive::ArchiveError;
-use crate::archive::catalog::{self, Position};
-use crate::archive::folder::Listing;
-use crate::archive::names::{SegmentName, Time, TimelineId};
-use crate::archive::store::Store;
+use crate::ArchiveError;
+use crate::catalog::{self, Position};
+use crate::folder::Listing;
+use crate::names::{SegmentName, Time, TimelineId};
+use crate::store::Store;
 use etcd_proto::etcdserverpb::ResponseHeader;
 
 /// How many of a timeline's last revisions are compared, as far as the cluster still has them.
@@ -244,7 +244,7 @@ impl Overlap {
 mod tests {
     use super::super::revisions::tests::{revisions, salt};
     use super::*;
-    use crate::archive::names::Folder;
+    use crate::names::Folder;
 
     const TIMELINE: TimelineId = TimelineId { began: Time(1), cluster: 7, nonce: 0 };
     const ARCHIVED: [(i64, &str); 4] = [(2, "a"), (3, "b"), (4, "c"), (5, "d")];

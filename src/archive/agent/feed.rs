@@ -8,8 +8,8 @@ use futures::FutureExt;
 use tonic::Status;
 
 use super::Agent;
-use crate::archive::ArchiveError;
-use crate::archive::scratch::scratch_file;
+use crate::ArchiveError;
+use crate::scratch::scratch_file;
 use etcd_backup::BackupError;
 use etcd_backup::cluster::Cluster;
 use etcd_backup::spool::Spool;

@@ -11,7 +11,7 @@ use std::task::Poll;
 use tokio::runtime::{Builder, Runtime};
 
 use super::Cause;
-use crate::archive::names::TimelineId;
+use crate::names::TimelineId;
 use etcd_base::files::{self, OwnerIds, Reading};
 
 pub(super) struct Owner {

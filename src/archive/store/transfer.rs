@@ -16,7 +16,7 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::{JoinError, spawn_blocking};
 
 use super::{Backend, Cause, Store, s3};
-use crate::archive::{ArchiveError, seal};
+use crate::{ArchiveError, seal};
 use etcd_backup::encryption::{DecryptError, Identities, Recipients};
 use etcd_storage::scratch::ScratchFile;
 
@@ -59,7 +59,7 @@ impl Store {
 
     /// Writes the object `name` from `head` and from other objects, which must still have the given
     /// sizes. A failure leaves no object.
-    pub(in crate::archive) async fn concatenate(
+    pub(crate) async fn concatenate(
         &self,
         name: &str,
         head: Vec<u8>,
@@ -148,7 +148,7 @@ impl Store {
     }
 
     /// Reads parts of an object; `None` if it does not exist.
-    pub(in crate::archive) async fn get_ranges(
+    pub(crate) async fn get_ranges(
         &self,
         name: &str,
         ranges: &[Range<u64>],

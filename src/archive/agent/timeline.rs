@@ -11,7 +11,7 @@ use super::Agent;
 use super::continuity::{Divergence, Overlap, Tail};
 use super::revisions::{Body, Revision, encode};
 use super::uploads::{Position, Uploads};
-use crate::archive::names::{End, Folder, SegmentName, Time, TimelineId};
+use crate::names::{End, Folder, SegmentName, Time, TimelineId};
 use etcd_proto::archive::record::Kind;
 use etcd_proto::archive::{Record, Segment};
 use etcd_proto::etcdserverpb::ResponseHeader;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::archive::ArchiveError;
-use crate::archive::moment::display_length;
-use crate::archive::names::{Heartbeat, Time, UNCHECKED};
+use crate::ArchiveError;
+use crate::moment::display_length;
+use crate::names::{Heartbeat, Time, UNCHECKED};
 use etcd_base::telemetry::metrics::{IntCounter, IntCounterVec, IntGauge, Registry};
 
 /// The interval at which a persistent failure is reported again.

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 
 use super::feed::revision_of;
-use crate::archive::ArchiveError;
-use crate::archive::names::Time;
-use crate::archive::scratch::scratch_file;
+use crate::ArchiveError;
+use crate::names::Time;
+use crate::scratch::scratch_file;
 use etcd_backup::encryption::Recipients;
 use etcd_base::types::hash::sha256;
 use etcd_proto::archive::record::Kind;

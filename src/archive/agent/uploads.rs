@@ -10,10 +10,10 @@ use tokio::sync::watch;
 use super::Agent;
 use super::monitor::Operation;
 use super::revisions::Body;
-use crate::archive::ArchiveError;
-use crate::archive::names::{End, SegmentName, Time, TimelineId};
-use crate::archive::scratch::scratch_file;
-use crate::archive::seal::seal;
+use crate::ArchiveError;
+use crate::names::{End, SegmentName, Time, TimelineId};
+use crate::scratch::scratch_file;
+use crate::seal::seal;
 use etcd_backup::spool::Spool;
 use etcd_storage::scratch::ScratchFile;
 

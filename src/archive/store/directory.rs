@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 
 use super::Cause;
 use super::owner::Owner;
-use crate::archive::names::{FORMAT, HEARTBEAT, MERGED, TimelineId};
+use crate::names::{FORMAT, HEARTBEAT, MERGED, TimelineId};
 use etcd_base::files::{self, Access, Replacement};
 use etcd_base::types::byte_size::byte_size;
 
