@@ -271,7 +271,7 @@ impl HistoryRecord {
         self.lineage.history == History::Blank && witness.lineage.history.id().is_some()
     }
 
-    /// What a blank store keeps even of a member that it refuses: that there is data, so that it
+    /// What a blank store keeps even after a refusal, by either side: that there is data, so that it
     /// elects no empty leader. Returns whether that is new.
     pub fn heed(&mut self, witness: &Witness) -> bool {
         let is_new = self.lineage.history == History::Blank

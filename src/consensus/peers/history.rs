@@ -295,9 +295,7 @@ impl HistoryGuard {
         };
         let mut kept = self.0.kept.lock();
         if let Some(conflict) = kept.record.conflict_with(&caller, roster) {
-            if caller.store.as_ref().is_some_and(|witness| kept.record.heed(witness)) {
-                self.update(&mut kept, |_| ());
-            }
+            self.heed(&mut kept, &caller);
             drop(kept);
             return Err(self.refuse(&caller, conflict));
         }
@@ -306,6 +304,13 @@ impl HistoryGuard {
             self.update(&mut kept, |record| record.learn(&witness, is_present));
         }
         Ok(())
+    }
+
+    /// Keeps what a blank store must know of a peer that it cannot work with.
+    fn heed(&self, kept: &mut Kept, peer: &Caller) {
+        if peer.store.as_ref().is_some_and(|witness| kept.record.heed(witness)) {
+            self.update(kept, |_| ());
+        }
     }
 
     /// Counts and logs the refusal of a caller, and returns the error to send back.
@@ -340,7 +345,10 @@ impl HistoryGuard {
                 let theirs = caller.store.as_ref().map_or(History::Unnamed.to_string(), describe);
                 let reason = format!("{OTHER_HISTORY}: caller has {theirs}, receiver has {own}");
                 self.log_other_history(from, &reason);
-                Status::failed_precondition(reason)
+                let mut status = Status::failed_precondition(reason);
+                // This member may stop before it makes a call of its own.
+                self.add_lineage(from, status.metadata_mut());
+                status
             }
         }
     }
@@ -360,10 +368,11 @@ impl HistoryGuard {
         }
     }
 
-    /// Counts and logs that `by` has refused a call of this member for its history.
-    pub(super) fn was_refused(&self, by: MemberId, reason: &str) {
+    /// Notes that `by` has refused a call of this member for its history.
+    pub(super) fn was_refused(&self, by: MemberId, status: &Status) {
+        self.heed(&mut self.0.kept.lock(), &caller(by, status.metadata()));
         self.0.refusals.inc();
-        self.log_other_history(by, reason);
+        self.log_other_history(by, status.message());
     }
 
     fn log_other_history(&self, peer: MemberId, reason: &str) {

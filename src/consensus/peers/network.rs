@@ -114,7 +114,7 @@ impl Network {
         match (self.links.history(), lost_data_in(status, self.links.identity().member)) {
             (Some(history), Some(conflict)) => history.judge(by, conflict),
             (Some(history), None) if is_history_error(status) => {
-                history.was_refused(by, status.message());
+                history.was_refused(by, status);
             }
             (Some(history), None) => history.heed_refusal(by, status),
             (None, _) => {}

@@ -74,6 +74,10 @@ impl World {
             return Ok(true);
         };
         record.heed(caller.store.as_ref().unwrap());
+        let refuser = record.witness();
+        if conflict == Conflict::OtherHistory && !self.has_bug(from, Bug::StoresHaveNoOrigin) {
+            self.store_mut(from).record.heed(&refuser);
+        }
         if self.accidents.is_empty() && !matches!(conflict, Conflict::Suspected(_)) {
             return Err(Violation::FalseVerdict);
         }

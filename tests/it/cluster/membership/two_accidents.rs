@@ -72,12 +72,16 @@ async fn a_founder_that_refuses_a_restored_member_elects_no_empty_leader() {
     logs(&cluster, 1, OTHER_HISTORY);
     logs(&cluster, 0, OTHER_HISTORY);
     cluster.kill(0);
+    let knows_of_data = |cluster: &Cluster, member: usize| {
+        let history = fs::read_to_string(cluster.members[member].data().join("member/history"));
+        history.unwrap().contains(r#""origin":"restored"#)
+    };
+    assert!(knows_of_data(&cluster, 1), "whichever of the two called the other");
 
     (2..4).for_each(|member| cluster.launch(member));
     for member in 2..4 {
         logs(&cluster, member, RAFT_RUNS);
-        let history = fs::read_to_string(cluster.members[member].data().join("member/history"));
-        assert!(history.unwrap().contains(r#""origin":"restored"#));
+        eventually("the news of the data", || knows_of_data(&cluster, member).then_some(()));
     }
     assert!(try_get(&cluster.client(3), "k").await.is_err(), "an empty store serves");
     (1..4).for_each(|member| has_not_logged(&cluster, member, ELECTED));
