@@ -63,7 +63,7 @@ pub use settings::features::{Features, Gate};
 pub use settings::initial_cluster::{InitialMember, members as initial_members};
 pub use settings::logging::{Log, LogFormat, LogLevel, Tracing};
 #[doc(hidden)]
-pub use settings::mask_arguments;
+pub use settings::masked_command_line;
 pub use settings::member::{Member, MetricsMode};
 pub use settings::process::{Hardening, LooseDirectories};
 pub use settings::statefulset::StatefulSet;

@@ -7,7 +7,7 @@ use etcd_base::types::shell::shell_path;
 use etcd_base::types::url::Url;
 use etcd_base::types::version;
 use etcd_cluster::startup::Identity;
-use etcd_config::{ClusterState, Config, Loaded, Retention, mask_arguments};
+use etcd_config::{ClusterState, Config, Loaded, Retention, masked_command_line};
 use etcd_lifecycle::Contents;
 use etcd_pki::certs::{Files, Layout};
 use etcd_state::quota;
@@ -15,8 +15,7 @@ use etcd_storage::go_etcd_data;
 
 /// Logs the command line, the notes and warnings from loading, and the effective settings.
 pub(super) fn configuration(loaded: &Loaded) {
-    let arguments: Vec<String> = std::env::args().collect();
-    tracing::info!(args = ?mask_arguments(&arguments), "Running: ");
+    tracing::info!(args = ?masked_command_line(), "Running: ");
     for note in &loaded.notes {
         tracing::info!("{note}");
     }

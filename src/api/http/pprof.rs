@@ -12,6 +12,7 @@ use axum::routing::any;
 use super::health::Pairs;
 use super::respond;
 use etcd_base::telemetry::profile;
+use etcd_config::masked_command_line;
 
 /// The duration of a CPU profile if the request has no `seconds` parameter.
 const DEFAULT: Duration = Duration::from_secs(30);
@@ -45,8 +46,7 @@ async fn moved() -> Response {
 }
 
 async fn cmdline() -> Response {
-    let args: Vec<_> = std::env::args_os().map(|a| a.to_string_lossy().into_owned()).collect();
-    respond::text(StatusCode::OK, args.join("\0"))
+    respond::text(StatusCode::OK, masked_command_line().join("\0"))
 }
 
 async fn symbol() -> Response {

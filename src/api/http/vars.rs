@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::respond;
 use crate::Backend;
 use etcd_base::telemetry::metrics;
+use etcd_config::masked_command_line;
 
 /// Serves etcd's four variables. `memstats` has only the fields that apply without Go's runtime.
 pub(super) async fn vars(State(backend): State<Arc<Backend>>, method: Method) -> Response {
@@ -18,10 +19,9 @@ pub(super) async fn vars(State(backend): State<Arc<Backend>>, method: Method) ->
         return respond::method_not_allowed();
     }
     let process = metrics::process();
-    let cmdline: Vec<_> = std::env::args_os().map(|a| a.to_string_lossy().into_owned()).collect();
     let memory = json!({ "Alloc": process.resident_bytes, "Sys": process.virtual_bytes });
     let vars: [(&str, Value); 4] = [
-        ("cmdline", json!(cmdline)),
+        ("cmdline", json!(masked_command_line())),
         ("file_descriptor_limit", json!(process.file_limit)),
         ("memstats", memory),
         ("raft.status", backend.raft_status()),

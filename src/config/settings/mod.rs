@@ -36,7 +36,7 @@ use cluster::Cluster;
 use compaction::{AutoCompaction, CorruptionChecks, RetentionFlags};
 use discovery::{DiscoveryFlags, Proxying};
 use encryption::Encryption;
-use etcd_base::types::url::mask_login;
+use etcd_base::types::url::{mask_login, mask_logins};
 use etcd_lifecycle::Contents;
 use etcd_storage::datadir::inspect;
 use features::Features;
@@ -243,7 +243,7 @@ pub(super) fn display(entry: &Entry) -> String {
 }
 
 /// A setting's value without its secrets. Only a proxy's URL can lack the scheme by which
-/// [`etcd_base::types::url::mask_logins`] finds a login.
+/// [`mask_logins`] finds a login.
 pub(super) fn mask(setting: &Setting, text: &str) -> String {
     match setting.kind {
         Kind::Secret => setting.kind.display(&text.into()),
@@ -252,16 +252,18 @@ pub(super) fn mask(setting: &Setting, text: &str) -> String {
     }
 }
 
-/// A command line without its secrets.
-pub fn mask_arguments(arguments: &[String]) -> Vec<String> {
+/// The command line of this process without its secrets, for everything that shows it.
+pub fn masked_command_line() -> Vec<String> {
+    let arguments: Vec<String> =
+        std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     let setting = |word: &str| by_flag(word.strip_prefix('-')?.trim_start_matches('-'));
     let previous = [""].into_iter().chain(arguments.iter().map(String::as_str));
-    let masked = previous.zip(arguments).map(|(previous, word)| {
+    let masked = previous.zip(&arguments).map(|(previous, word)| {
         let word = setting(previous).map_or_else(|| word.clone(), |setting| mask(setting, word));
         let joined = word.split_once('=');
         let joined =
             joined.and_then(|(flag, text)| Some(format!("{flag}={}", mask(setting(flag)?, text))));
-        joined.unwrap_or(word)
+        mask_logins(&joined.unwrap_or(word)).into_owned()
     });
     masked.collect()
 }

@@ -2,6 +2,8 @@
 
 use etcd::types::url::mask_logins;
 
+use crate::support::http;
+use crate::support::proxy::Proxy;
 use crate::support::server::{Kind, Server};
 
 fn assert_masked(text: &str) {
@@ -32,6 +34,22 @@ fn a_start_logs_no_password() {
     ] {
         assert_masked(&server.process.output().join("\n"));
     }
+}
+
+#[test]
+fn no_debug_page_shows_a_password() {
+    let flags = [
+        "--enable-pprof",
+        "--discovery-password=SECRET",
+        "--discovery-proxy",
+        "u:SECRET@127.0.0.1:0",
+    ];
+    let server = Server::start_with(&Kind::Ours, "http", &flags);
+    for path in ["/debug/vars", "/debug/pprof/cmdline"] {
+        assert_masked(&http::request(server.address(), "GET", path).body);
+    }
+    let proxy = Proxy::start(&format!("http://u:SECRET@{}", server.address()), &["--enable-pprof"]);
+    assert_masked(&http::request(&proxy.address, "GET", "/debug/pprof/cmdline").body);
 }
 
 #[test]
