@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 use super::hash::baseline::Comparable;
 use super::hash::recent::RecentHashes;
@@ -26,6 +26,7 @@ pub(crate) struct Shared {
     pub(super) reported_hashes: ReportedHashes,
     pub(super) leases: Arc<Leases>,
     pub(super) lease_events: broadcast::Sender<LeaseEvent>,
+    pub(super) auth_changes: watch::Sender<()>,
     pub(super) recent: RecentEvents,
     pub(super) holds: Holds,
     pub(super) tokens: Arc<SimpleTokens>,

@@ -13,6 +13,7 @@ use super::history::{self, CatchUpGroup, Scan};
 use super::lag::Watchers;
 use super::large_revision::{Step, Transfer};
 use super::metrics::Metrics;
+use super::response;
 use super::send_queue::{SendQueue, Totals};
 use super::stream::{StreamOptions, WatchStream};
 use super::watcher_table::{Store, WatcherTable};
@@ -66,7 +67,8 @@ impl Hub {
         let ranges = metrics.ranges.clone();
         let events = metrics.events.clone();
         let (pages, requests) = mpsc::unbounded_channel();
-        let table = Mutex::new(WatcherTable::new(*published.borrow(), metrics));
+        let table =
+            Mutex::new(WatcherTable::new(*published.borrow(), metrics, source.auth_changes()));
         let source: Arc<dyn Source> = Arc::new(source);
         let (opened, catch_up) = Default::default();
         let inner =
@@ -119,6 +121,7 @@ impl Hub {
 impl Inner {
     async fn follow(&self, mut published: watch::Receiver<i64>, stop: &Stop, serving: &Stop) {
         let mut open = true;
+        let mut auth_changes = self.table.lock().auth_changes.clone();
         loop {
             // While no watch stream is open, do not wake up for each new revision: that would cost
             // more than the write itself.
@@ -132,6 +135,7 @@ impl Inner {
                     self.table.lock().stop();
                 }
                 () = self.opened.notified() => {}
+                Ok(()) = auth_changes.changed() => self.table.lock().cancel_forbidden(&*self.source),
                 changed = published.changed(), if has_streams => {
                     if changed.is_err() {
                         break;
@@ -164,13 +168,17 @@ impl Inner {
     fn dispatch_pending(&self) {
         let waiting = self.source.recent(self.table.lock().dispatched);
         let Some(batches) = waiting else {
-            self.table.lock().skip_to(self.published());
+            let mut table = self.table.lock();
+            let published = self.published();
+            table.cancel_forbidden(&*self.source);
+            table.skip_to(published);
             self.catch_up.notify_one();
             return;
         };
         let mut refused = false;
         for step in batches.chunks(STEP) {
             let mut table = self.table.lock();
+            table.cancel_forbidden(&*self.source);
             for batch in step {
                 refused |= table.dispatch(batch);
             }
@@ -259,6 +267,9 @@ impl Inner {
             self.dispatch_pending();
         }
         let mut table = self.table.lock();
+        if table.refuse_forbidden(stream, request, &*self.source) {
+            return;
+        }
         if table.create(stream, request, self.store()) {
             self.catch_up.notify_one();
         }
@@ -270,9 +281,15 @@ impl Inner {
         }
     }
 
+    pub(super) fn set_user(&self, stream: u32, user: Arc<str>) {
+        if let Some(entry) = self.table.lock().streams.get_mut(stream) {
+            entry.user = Some(user);
+        }
+    }
+
     pub(super) fn cancel(&self, stream: u32, id: i64) {
         let mut table = self.table.lock();
-        table.cancel(stream, id, self.source.revision());
+        table.cancel(stream, response::canceled(self.source.revision(), id));
     }
 
     pub(super) fn bytes(&self, stream: u32) -> usize {

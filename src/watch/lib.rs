@@ -22,6 +22,7 @@ mod lag;
 mod large_revision;
 pub mod limits;
 mod metrics;
+mod permissions;
 mod previous;
 mod response;
 mod send_queue;

@@ -17,6 +17,9 @@ use etcd_state::Ranges;
 pub(super) const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 /// etcd's cancel reason for a watch ID that is in use.
 pub(super) const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
+/// etcd's cancel reason for a range that the user may not read.
+pub(super) const PERMISSION_DENIED: &str =
+    "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 /// The watch ID of a response that is for no watcher, or for all watchers of a stream.
 pub(super) const ALL_WATCHERS: i64 = -1;
 
@@ -36,6 +39,10 @@ pub(super) fn refused(revision: i64, reason: String) -> WatchResponse {
 
 pub(super) fn canceled(revision: i64, id: i64) -> WatchResponse {
     WatchResponse { canceled: true, ..response(revision, id) }
+}
+
+pub(super) fn forbidden(revision: i64, id: i64) -> WatchResponse {
+    WatchResponse { cancel_reason: PERMISSION_DENIED.to_owned(), ..canceled(revision, id) }
 }
 
 /// The cancellation of a compacted watcher. As in etcd, its header revision is zero.

@@ -80,6 +80,13 @@ impl WatchStream {
         }
     }
 
+    /// Makes each watcher end once `user` may no longer read its range.
+    pub fn set_user(&mut self, user: Arc<str>) {
+        if let Some(number) = self.number {
+            self.hub.set_user(number, user);
+        }
+    }
+
     /// Whether the watch stream accepts more requests; if not, its responses must be read first.
     pub fn is_open_for_requests(&self) -> bool {
         self.send_queue.is_short()

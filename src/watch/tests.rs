@@ -5,6 +5,7 @@ mod held_history;
 mod install_snapshot;
 mod large_revision;
 mod many;
+mod permissions;
 mod streams;
 mod unwatched;
 
@@ -23,6 +24,7 @@ use super::limits::QUEUED_RESPONSES;
 use super::{Hub, StreamOptions, WatchStream};
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::range::KeyRange;
 use etcd_base::types::revision::Revision;
 use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use etcd_proto::mvccpb::event::EventType;
@@ -38,6 +40,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 struct Store {
     state: Arc<Mutex<State>>,
     published: watch::Sender<i64>,
+    auth_changes: watch::Sender<()>,
 }
 
 struct State {
@@ -53,6 +56,8 @@ struct State {
     ring_reads: usize,
     /// Whether the newest revision is committed but its events are not published yet.
     late: bool,
+    /// Whether users have lost all permissions.
+    is_revoked: bool,
 }
 
 impl State {
@@ -83,8 +88,13 @@ impl Store {
             scanned: 0,
             ring_reads: 0,
             late: false,
+            is_revoked: false,
         };
-        Self { state: Arc::new(Mutex::new(state)), published: watch::Sender::new(1) }
+        Self {
+            state: Arc::new(Mutex::new(state)),
+            published: watch::Sender::new(1),
+            auth_changes: watch::Sender::new(()),
+        }
     }
 
     fn put(&self, key: &str, value: &str) -> i64 {
@@ -123,6 +133,11 @@ impl Store {
         revision
     }
 
+    fn revoke(&self) {
+        self.state.lock().is_revoked = true;
+        self.auth_changes.send_replace(());
+    }
+
     fn compact(&self, revision: i64) {
         self.state.lock().compacted = revision;
     }
@@ -144,6 +159,14 @@ impl Source for Store {
 
     fn hold(&self) -> (Hold, watch::Receiver<i64>) {
         (Hold::default(), watch::channel(-1).1)
+    }
+
+    fn auth_changes(&self) -> watch::Receiver<()> {
+        self.auth_changes.subscribe()
+    }
+
+    fn may_read(&self, _: &Arc<str>, _: &KeyRange) -> bool {
+        !self.state.lock().is_revoked
     }
 
     fn published(&self) -> watch::Receiver<i64> {

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tokio::sync::watch;
+
 use super::limits::WATCHER_BYTES;
 use super::metrics::Metrics;
 use super::response;
@@ -12,7 +14,7 @@ use super::watcher::{WatchOptions, Watcher, range_bytes, range_of};
 use super::watcher_index::WatcherIndex;
 use etcd_base::types::range::KeyRange;
 use etcd_net::transport::ClientIdentity;
-use etcd_proto::etcdserverpb::WatchCreateRequest;
+use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use etcd_state::mvcc::recent_events::RevisionEvents;
 
 /// Slot number that marks a watcher cancelled by compaction. Its watch ID stays in use until the
@@ -24,6 +26,8 @@ const ENDED: u32 = u32::MAX;
 pub(super) struct Entry {
     pub(super) send_queue: Arc<SendQueue>,
     pub(super) client: ClientIdentity,
+    /// The user whose permissions the watchers depend on.
+    pub(super) user: Option<Arc<str>>,
     ids: BTreeMap<i64, u32>,
     next_id: i64,
     range_bytes: usize,
@@ -54,6 +58,7 @@ pub(super) struct WatcherTable {
     pub(super) round: u64,
     hits: Vec<(u32, u32)>,
     pub(super) metrics: Metrics,
+    pub(super) auth_changes: watch::Receiver<()>,
     stopped: bool,
 }
 
@@ -65,7 +70,11 @@ pub(super) struct Store {
 }
 
 impl WatcherTable {
-    pub(super) fn new(dispatched: i64, metrics: Metrics) -> Self {
+    pub(super) fn new(
+        dispatched: i64,
+        metrics: Metrics,
+        auth_changes: watch::Receiver<()>,
+    ) -> Self {
         Self {
             by_key: WatcherIndex::default(),
             watchers: Slab::default(),
@@ -79,6 +88,7 @@ impl WatcherTable {
             round: 0,
             hits: Vec::new(),
             metrics,
+            auth_changes,
             stopped: false,
         }
     }
@@ -91,6 +101,7 @@ impl WatcherTable {
         let entry = Entry {
             send_queue,
             client: ClientIdentity::default(),
+            user: None,
             ids: BTreeMap::new(),
             next_id: 0,
             range_bytes: 0,
@@ -164,12 +175,12 @@ impl WatcherTable {
         !synced
     }
 
-    /// Handles a cancel request. An unknown watch ID is ignored.
-    pub(super) fn cancel(&mut self, stream: u32, id: i64, revision: i64) {
+    /// Ends a watcher with its `last` response. An unknown watch ID is ignored.
+    pub(super) fn cancel(&mut self, stream: u32, last: WatchResponse) {
         let Some(entry) = self.streams.get_mut(stream) else { return };
-        let Some(number) = entry.ids.remove(&id) else { return };
+        let Some(number) = entry.ids.remove(&last.watch_id) else { return };
         entry.send_queue.set_watchers(entry.ids.len());
-        entry.send_queue.push_control(response::canceled(revision, id));
+        entry.send_queue.push_control(last);
         if let Some(watcher) = self.drop_watcher(number)
             && let Some(entry) = self.streams.get_mut(stream)
         {

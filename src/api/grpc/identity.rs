@@ -234,6 +234,11 @@ impl LongLivedCaller {
         &self.credentials
     }
 
+    /// The user that [`Self::admit`] has identified.
+    pub(super) fn name(&self) -> Option<Arc<str>> {
+        self.name.clone()
+    }
+
     /// Checks that the caller has the permission `demand`.
     pub(super) async fn admit(
         &mut self,

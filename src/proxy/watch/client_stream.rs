@@ -327,8 +327,9 @@ impl ClientStream {
                 Next::UpToDate => match subscription.subscriber.ending() {
                     None => {}
                     Some(WatchEnd::Stream(status)) => return Err(status),
-                    Some(WatchEnd::Compacted(response)) => {
-                        if watcher.next < response.compact_revision {
+                    Some(WatchEnd::Canceled(response)) => {
+                        let is_revoked = response.compact_revision == 0;
+                        if is_revoked || watcher.next < response.compact_revision {
                             self.end(id, &response);
                         } else {
                             // The events this watcher needs were not compacted: it can catch up.

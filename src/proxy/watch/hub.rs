@@ -176,8 +176,8 @@ impl Hub {
         ending: &WatchEnd,
     ) {
         let mut state = self.state.lock();
-        // A refusal ends only the watchers with the refused credentials; a compaction ends all.
-        let for_all = matches!(ending, WatchEnd::Compacted(_));
+        // A refusal ends only the watchers with the refused credentials; a cancellation ends all.
+        let for_all = matches!(ending, WatchEnd::Canceled(_));
         let (ended, others): (Vec<_>, Vec<_>) = group
             .subscribers()
             .into_iter()

@@ -256,8 +256,10 @@ impl UpstreamStream {
         if response.canceled {
             let id = confirmed.unwrap_or(response.watch_id);
             let Some(UpstreamWatch { group, .. }) = self.watches.remove(&id) else { return };
-            let ending = if response.compact_revision > 0 {
-                WatchEnd::Compacted(Box::new(response))
+            // Only a revocation cancels a running watch with a reason.
+            let is_revoked = !response.created && !response.cancel_reason.is_empty();
+            let ending = if is_revoked || response.compact_revision > 0 {
+                WatchEnd::Canceled(Box::new(response))
             } else {
                 let reason = &response.cancel_reason;
                 let text = format!("the cluster cancelled a watch: {reason}");

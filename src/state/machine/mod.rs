@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 use super::alarm::Alarms;
 use super::apply::Tables;
@@ -119,6 +119,7 @@ impl Machine {
             reported_hashes: ReportedHashes::default(),
             leases: Arc::clone(&tables.leases),
             lease_events: broadcast::Sender::new(LEASE_EVENTS),
+            auth_changes: watch::Sender::new(()),
             recent: RecentEvents::new(revision, compacted, options.recent_bytes),
             holds: Holds::default(),
             tokens: Arc::clone(&options.tokens),
@@ -192,6 +193,11 @@ impl Machine {
         }
         if !Arc::ptr_eq(&before.limits, &state.limits) {
             self.shared.has_rates.store(state.limits.has_rates(), Ordering::Relaxed);
+        }
+        if before.auth.revision() != state.auth.revision()
+            || before.auth.is_enabled() != state.auth.is_enabled()
+        {
+            self.shared.auth_changes.send_replace(());
         }
         self.shared.metrics.published(&state);
     }

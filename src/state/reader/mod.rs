@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 use super::alarm::Alarms;
 use super::apply::check_permission::{Demand, authorize};
@@ -446,6 +446,11 @@ impl Reader {
 
     pub fn auth(&self) -> Arc<Auth> {
         Arc::clone(&self.shared.published.load().auth)
+    }
+
+    /// Subscribes to changes of permissions. Each is announced before the events of later writes.
+    pub fn auth_changes(&self) -> watch::Receiver<()> {
+        self.shared.auth_changes.subscribe()
     }
 
     pub fn is_auth_enabled(&self) -> bool {

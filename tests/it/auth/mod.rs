@@ -11,3 +11,4 @@ mod permissions;
 mod rules;
 mod stricter;
 mod waiting;
+mod watches;

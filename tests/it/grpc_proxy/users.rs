@@ -5,7 +5,7 @@ use etcd::proto::authpb::Permission;
 use etcd::proto::authpb::permission::Type;
 use etcd::proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest,
-    AuthRoleRevokePermissionRequest, AuthUserAddRequest, AuthUserDeleteRequest,
+    AuthRoleRevokePermissionRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
     AuthUserGrantRoleRequest, RangeRequest, WatchCreateRequest,
 };
 use http::HeaderValue;
@@ -160,10 +160,15 @@ async fn a_shared_watch_goes_on_when_the_token_that_opened_it_ends() {
     enable(server.address()).await;
     let (mut first, _) = watch(&user("reader", &proxy.address).await).await;
     let root = user("root", server.address()).await;
-    root.auth().user_delete(AuthUserDeleteRequest { name: "reader".to_owned() }).await.unwrap();
+    let change = AuthUserChangePasswordRequest {
+        name: "reader".to_owned(),
+        password: "new".to_owned(),
+        ..Default::default()
+    };
+    root.auth().user_change_password(change).await.unwrap();
     let (mut second, reason) = watch(&user("root", &proxy.address).await).await;
     assert_eq!(reason, "");
-    // The restart makes the proxy reopen its upstream watch with the deleted user's token.
+    // The restart makes the proxy reopen its upstream watch with the outdated token.
     server.restart();
     within("the end of the first watch", first.receive()).await.unwrap_err();
     user("root", server.address()).await.kv().put(put_request("k", "v")).await.unwrap();

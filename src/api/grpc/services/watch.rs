@@ -71,7 +71,7 @@ struct WatchCall {
 
 struct Waiting {
     request: WatchCreateRequest,
-    admitted: BoxFuture<'static, Result<(), Status>>,
+    admitted: BoxFuture<'static, Result<Caller, Status>>,
 }
 
 /// Checks that the caller may read the range of a watcher.
@@ -79,9 +79,11 @@ fn admit(
     shared: &Shared,
     caller: Result<Caller, Status>,
     request: &WatchCreateRequest,
-) -> Result<(), Status> {
+) -> Result<Caller, Status> {
+    let caller = caller?;
     let demand = Demand::Read { key: &first_key(request), range_end: &request.range_end };
-    shared.backend.reader.authorize(&caller?, demand).map_err(errors::of_apply)
+    shared.backend.reader.authorize(&caller, demand).map_err(errors::of_apply)?;
+    Ok(caller)
 }
 
 /// A watcher treats an empty key as the smallest key.
@@ -93,8 +95,8 @@ fn first_key(request: &WatchCreateRequest) -> Bytes {
 async fn record(
     mut audit: AuditedCall,
     request: &WatchCreateRequest,
-    admitted: Result<(), Status>,
-) -> Result<(), Status> {
+    admitted: Result<Caller, Status>,
+) -> Result<Caller, Status> {
     audit.entry().key(Access::Watch, first_key(request), request.range_end.clone());
     if request.start_revision > 0 {
         audit.entry().number("at_revision", request.start_revision);
@@ -165,13 +167,17 @@ impl WatchCall {
     /// the stream continues.
     fn create_if(
         &mut self,
-        admitted: Result<(), Status>,
+        admitted: Result<Caller, Status>,
         request: &WatchCreateRequest,
     ) -> Result<(), Status> {
         let _span = self.credentials.trace().map(|trace| trace.watch(request));
-        if let Err(refused) = admitted {
-            self.stream.refuse(errors::as_go_prints(&refused));
-            return Ok(());
+        match admitted {
+            Ok(Caller::User { name, .. }) => self.stream.set_user(name),
+            Ok(Caller::Member | Caller::Nobody) => {}
+            Err(refused) => {
+                self.stream.refuse(errors::as_go_prints(&refused));
+                return Ok(());
+            }
         }
         if self.watchers.bytes() == 0 {
             self.stream.set_client(self.credentials.client(&self.shared.backend));

@@ -1,0 +1,100 @@
+//! A watch lasts as long as its user may read the watched keys.
+
+use etcd::proto::etcdserverpb::{
+    AuthRoleDeleteRequest, AuthRoleRevokePermissionRequest, AuthUserChangePasswordRequest,
+    AuthUserDeleteRequest, AuthUserRevokeRoleRequest, WatchCreateRequest,
+};
+use etcd::proto::v3electionpb::LeaderRequest;
+
+use super::lifetimes::{add_role, begin, grant_role, login, stranger};
+use crate::support::cluster::requests::{put, rpc};
+use crate::support::proxy::Proxy;
+use crate::support::server::{Kind, Server};
+use crate::support::session::{WatchSession, opening};
+use crate::support::wait::within;
+
+async fn assert_canceled(streams: &mut [WatchSession], watch_id: i64) {
+    let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+    for stream in streams {
+        let response = stream.next().await;
+        assert!(response.canceled && !response.created, "{response:?}");
+        assert_eq!((response.watch_id, response.cancel_reason.as_str()), (watch_id, reason));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_ends_with_its_permission_and_not_with_its_token() {
+    let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
+    begin(&stranger(&server.url())).await;
+    let proxy = Proxy::before(&server);
+    let root = login(&server.url(), "root", "rootpw").await;
+    let mut auth = root.auth();
+    for role in ["b", "c", "d"] {
+        add_role(&root, role).await;
+        grant_role(&root, "alice", role).await.unwrap();
+    }
+    let direct = login(&server.url(), "alice", "pw").await;
+    let proxied = login(&proxy.address, "alice", "pw").await;
+    let mut streams = [WatchSession::over(&direct), WatchSession::over(&proxied)];
+    for key in ["a", "b", "c", "d"] {
+        for stream in &mut streams {
+            stream
+                .send(opening(WatchCreateRequest { key: key.into(), ..Default::default() }))
+                .await;
+            assert!(!stream.next().await.canceled);
+        }
+        // Only an event shows that the proxy's own watch has reached the member.
+        put(&root, key, "first").await;
+        for stream in &mut streams {
+            assert_eq!(stream.next().await.events.len(), 1);
+        }
+    }
+
+    // This invalidates the tokens of both streams.
+    let change = AuthUserChangePasswordRequest {
+        name: "alice".into(),
+        password: "new".into(),
+        ..Default::default()
+    };
+    rpc(auth.user_change_password(change)).await.unwrap();
+
+    let permission = AuthRoleRevokePermissionRequest {
+        role: "a".into(),
+        key: "a".into(),
+        range_end: "b".into(),
+    };
+    rpc(auth.role_revoke_permission(permission)).await.unwrap();
+    put(&root, "a", "secret").await;
+    assert_canceled(&mut streams, 0).await;
+
+    let role = AuthUserRevokeRoleRequest { name: "alice".into(), role: "b".into() };
+    rpc(auth.user_revoke_role(role)).await.unwrap();
+    assert_canceled(&mut streams, 1).await;
+
+    rpc(auth.role_delete(AuthRoleDeleteRequest { role: "c".into() })).await.unwrap();
+    assert_canceled(&mut streams, 2).await;
+
+    put(&root, "d", "permitted").await;
+    for stream in &mut streams {
+        assert_eq!(stream.next().await.events[0].kv.as_ref().unwrap().value, "permitted");
+    }
+    rpc(auth.user_delete(AuthUserDeleteRequest { name: "alice".into() })).await.unwrap();
+    assert_canceled(&mut streams, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_user_no_longer_observes_an_election() {
+    let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
+    begin(&stranger(&server.url())).await;
+    let root = login(&server.url(), "root", "rootpw").await;
+    let alice = login(&server.url(), "alice", "pw").await;
+    put(&root, "a/1", "first").await;
+    let mut leaders =
+        rpc(alice.election().observe(LeaderRequest { name: "a".into() })).await.unwrap();
+    within("the leader", leaders.message()).await.unwrap().unwrap();
+
+    rpc(root.auth().user_delete(AuthUserDeleteRequest { name: "alice".into() })).await.unwrap();
+    put(&root, "a/1", "secret").await;
+    let ended = within("the end of the stream", leaders.message()).await.unwrap_err();
+    assert!(ended.message().contains("permission denied"), "{ended:?}");
+}
