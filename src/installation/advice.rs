@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use crate::{Certificates, ClientTask, Installation, Starter};
+use crate::{CertTask, Certificates, ClientTask, Installation, Starter};
 use etcd_base::files::Account;
 use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_base::types::url::Url;
@@ -18,6 +18,8 @@ pub enum Advice {
     /// Stop the member, also for the next boot.
     KeepOff,
     ReadLog,
+    /// Read why the package has made no certificates.
+    ReadPkiLog,
     /// Give the setting with this flag name a value, and restart the member.
     Set {
         name: &'static str,
@@ -63,6 +65,8 @@ pub enum Advice {
         listen: Option<String>,
     },
     RenewCertificates,
+    /// Have a timer renew the certificates in the default directory of a machine without a member.
+    ScheduleRenewal,
     RenewApplications,
     RotateCas {
         step: RotationStep,
@@ -87,16 +91,6 @@ pub enum RotationStep {
     Finish,
 }
 
-impl RotationStep {
-    fn words(self) -> &'static str {
-        match self {
-            Self::Start => "cert rotate-ca start",
-            Self::Status => "cert rotate-ca status",
-            Self::Finish => "cert rotate-ca finish",
-        }
-    }
-}
-
 impl Advice {
     /// The name of the variant in JSON output.
     pub fn kind(&self) -> &'static str {
@@ -106,6 +100,7 @@ impl Advice {
             Self::Stop => "stop",
             Self::KeepOff => "keep-off",
             Self::ReadLog => "read-log",
+            Self::ReadPkiLog => "read-pki-log",
             Self::Set { .. } => "set",
             Self::Unset { .. } => "unset",
             Self::Rejoin => "rejoin",
@@ -123,6 +118,7 @@ impl Advice {
             Self::CreateToken { .. } => "create-token",
             Self::StartIssuer { .. } => "start-issuer",
             Self::RenewCertificates => "renew-certificates",
+            Self::ScheduleRenewal => "schedule-renewal",
             Self::RenewApplications => "renew-applications",
             Self::RotateCas { .. } => "rotate-cas",
             Self::MakeBackup => "make-backup",
@@ -137,7 +133,7 @@ impl Advice {
     /// The shell command. `None` where the installation has none, or where it would be a guess.
     pub fn command(&self, on: &Installation) -> Option<String> {
         let systemctl = |verb: &str| Some(format!("systemctl {verb} {}", on.unit_name()?));
-        let cert = |words: &str| Some(format!("etcd {words}{}", on.pki_flag()?));
+        let cert = |task: CertTask<'_>| Some(task.command(&on.pki_dir()?));
         let with_unit = |unit, command: &str| {
             (on.is_packaged() || on.has_unit(unit)).then(|| command.to_owned())
         };
@@ -148,17 +144,23 @@ impl Advice {
             Self::Stop => systemctl("stop"),
             Self::KeepOff => systemctl("disable --now"),
             Self::ReadLog => Some(format!("journalctl -u {} -n 50", on.unit_name()?)),
+            Self::ReadPkiLog => with_unit("etcd-pki.service", "journalctl -u etcd-pki"),
             Self::Set { name, value } => configure(on, name, Some(value)),
             Self::Unset { name } => configure(on, name, None),
             Self::Rejoin => on.member_command("rejoin"),
             Self::Recover => on.member_command("recover"),
             Self::RecoverBackup => on.member_command("recover BACKUP"),
-            Self::Leave { member } => cert(&format!("leave {}", shell_word(member))),
+            Self::Leave { member } => cert(CertTask::Leave { member }),
             Self::RejoinWithToken => {
                 let file = on.launch.file().filter(|_| on.unit().is_none());
-                Some(cert("rejoin TOKEN")? + &flag("config-file", file.as_deref()))
+                Some(
+                    cert(CertTask::Rejoin { force: false })?
+                        + &flag("config-file", file.as_deref()),
+                )
             }
-            Self::Join => Some(cert("join TOKEN")? + on.unit().map_or("", |_| " --now")),
+            Self::Join => {
+                Some(cert(CertTask::Join { token: "TOKEN" })? + on.unit().map_or("", |_| " --now"))
+            }
             Self::SaveStore { file } => Some(save_store(on, file)),
             Self::SetStoreAside => set_store_aside(on),
             Self::OwnFiles => {
@@ -166,22 +168,27 @@ impl Advice {
             }
             Self::ProtectKey { path } => account(on)?.chmod_command(path),
             Self::SyncClock => on.unit().map(|_| "timedatectl set-ntp true".to_owned()),
-            Self::MakeCertificates => Some("etcd init".to_owned()),
+            Self::MakeCertificates => Some(CertTask::Init.without_dir()),
             Self::CreateToken { member, can_issue, issuer } => {
-                Some(cert(&token_words(member, *can_issue))? + &flag("issuer", issuer.as_deref()))
+                Some(cert(token_task(member, *can_issue))? + &flag("issuer", issuer.as_deref()))
             }
             Self::StartIssuer { listen } => {
                 let flags = flag("listen", listen.as_deref()) + &endpoints_flag(on);
                 with_unit("etcd-issuer.service", "systemctl restart etcd-issuer")
-                    .or_else(|| Some(cert("cert serve")? + &flags))
+                    .or_else(|| Some(cert(CertTask::Serve)? + &flags))
             }
-            Self::RenewCertificates => cert("cert renew"),
+            Self::RenewCertificates => cert(CertTask::Renew),
+            Self::ScheduleRenewal => on
+                .has_unit("etcd-renew.timer")
+                .then(|| "systemctl enable --now etcd-renew.timer".to_owned()),
             Self::RenewApplications => {
                 let timer = " && systemctl enable --now etcd-applications.timer";
                 let timer = with_unit("etcd-applications.timer", timer).unwrap_or_default();
                 Some(format!("etcd cert renew --applications{timer}"))
             }
-            Self::RotateCas { step } => Some(cert(step.words())? + &endpoints_flag(on)),
+            Self::RotateCas { step } => {
+                Some(cert(CertTask::RotateCas(*step))? + &endpoints_flag(on))
+            }
             Self::MakeBackup => backup("systemctl start etcd-backup"),
             Self::EnableBackups => {
                 backup("systemctl enable --now etcd-backup.timer && systemctl start etcd-backup")
@@ -215,6 +222,7 @@ impl Advice {
             Self::Stop => "stop the member".to_owned(),
             Self::KeepOff => "stop the member, and keep it from starting again".to_owned(),
             Self::ReadLog => "read the member's log".to_owned(),
+            Self::ReadPkiLog => "read the log of etcd-pki.service".to_owned(),
             Self::Set { name, value } => format!("restart the member with --{name}={value}"),
             Self::Unset { name } => format!("restart the member without the setting {name}"),
             Self::Rejoin => format!("run `etcd rejoin`{SELECT}"),
@@ -236,7 +244,7 @@ impl Advice {
             Self::SyncClock => "turn on the synchronization of its clock".to_owned(),
             Self::MakeCertificates => "make certificates".to_owned(),
             Self::CreateToken { member, can_issue, .. } => {
-                format!("run `etcd {}` with its --pki-dir", token_words(member, *can_issue))
+                format!("run `{}` with its --pki-dir", token_task(member, *can_issue).without_dir())
             }
             Self::StartIssuer { .. } => "start the issuer of the certificates".to_owned(),
             Self::RenewCertificates if on.certificates() == Certificates::Unknown => {
@@ -245,7 +253,10 @@ impl Advice {
             Self::RenewCertificates | Self::RenewApplications => {
                 "get a new certificate from the CA that made it".to_owned()
             }
-            Self::RotateCas { step } => format!("run `etcd {}` with its --pki-dir", step.words()),
+            Self::RotateCas { step } => {
+                format!("run `{}` with its --pki-dir", CertTask::RotateCas(*step).without_dir())
+            }
+            Self::ScheduleRenewal => "run `etcd cert renew` every day".to_owned(),
             Self::MakeBackup => "save a snapshot with etcdctl".to_owned(),
             Self::EnableBackups => "run `etcdctl snapshot backup` every day".to_owned(),
             Self::EncryptBackups => "give the backups a key with --encrypt-to".to_owned(),
@@ -280,9 +291,8 @@ fn account(on: &Installation) -> Option<Account> {
     Account::named(on.user.as_deref()?)
 }
 
-fn token_words(member: &str, can_issue: bool) -> String {
-    let right = if can_issue { " --can-issue" } else { "" };
-    format!("cert token create --role member --name {}{right}", shell_word(member))
+fn token_task(name: &str, can_issue: bool) -> CertTask<'_> {
+    CertTask::CreateMemberToken { name, can_issue, standby: false }
 }
 
 /// Nothing if the member listens where the commands of `etcd cert` expect it.

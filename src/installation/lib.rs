@@ -2,6 +2,7 @@
 //! certificates it has. The daemon and every command find that out here, and word their advice here.
 
 mod advice;
+mod cert_task;
 mod client_task;
 mod description;
 mod edit;
@@ -13,6 +14,7 @@ mod trust;
 mod yaml_lines;
 
 pub use advice::{Advice, RotationStep};
+pub use cert_task::CertTask;
 pub use client_task::ClientTask;
 pub use description::{Certificates, Installation, Starter};
 pub use edit::{Change, Edit, EditError, Syntax};

@@ -1,9 +1,9 @@
 //! The flags by which a command such as `etcd rejoin` finds a member that has no unit.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use crate::cert_task::dir_flag;
 use crate::{Certificates, Installation, Starter};
-use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_config::stack::Layer;
 use etcd_config::{Provenance, server_flags};
@@ -34,11 +34,10 @@ impl Installation {
         Some(format!("{prefix}etcd --config-file {}", shell_word(&file)))
     }
 
-    /// ` --pki-dir DIR`, or nothing for the default. `None` unless the certificates are ours.
-    pub(crate) fn pki_flag(&self) -> Option<String> {
+    /// `None` unless the certificates are ours.
+    pub(crate) fn pki_dir(&self) -> Option<PathBuf> {
         match self.certificates() {
-            Certificates::Ours(dir) if dir == Path::new(DEFAULT_DIR) => Some(String::new()),
-            Certificates::Ours(dir) => Some(format!(" --pki-dir {}", shell_path(&dir))),
+            Certificates::Ours(dir) => Some(dir),
             Certificates::None | Certificates::Foreign | Certificates::Unknown => None,
         }
     }
@@ -46,7 +45,7 @@ impl Installation {
     /// With a directory that the unit does not name in this way, a command would not take the unit.
     fn unit_pki_flag(&self) -> String {
         let is_named = self.launch.variable("ETCD_PKI_DIR").is_some_and(|dir| !dir.is_empty());
-        self.pki_flag().filter(|_| is_named).unwrap_or_default()
+        self.pki_dir().filter(|_| is_named).map(|dir| dir_flag(&dir)).unwrap_or_default()
     }
 
     fn change_of_directory(&self, settings: &[Provenance]) -> String {

@@ -115,6 +115,10 @@ pub(crate) fn absolute(path: &str) -> Result<PathBuf, CommandError> {
     std::path::absolute(path).map_err(|error| CommandError::Failed(format!("{path}: {error}")))
 }
 
+pub(crate) fn is_default_dir(layout: &Layout) -> bool {
+    layout.dir() == Path::new(DEFAULT_DIR)
+}
+
 /// ` --pki-dir DIR` for suggested commands; empty for the default directory.
 pub(crate) fn dir_flag(layout: &Layout) -> String {
     if layout.dir() == Path::new(DEFAULT_DIR) {

@@ -1,0 +1,120 @@
+//! Advice whose command depends on a certificate directory alone, which need not be a member's.
+
+use std::path::Path;
+
+use crate::RotationStep;
+use etcd_base::types::pki_files::DEFAULT_DIR;
+use etcd_base::types::shell::{shell_path, shell_word};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CertTask<'a> {
+    Init,
+    /// Make the certificates of a member that other machines can reach.
+    InitAtAddress,
+    Join {
+        token: &'a str,
+    },
+    Rejoin {
+        force: bool,
+    },
+    Leave {
+        member: &'a str,
+    },
+    CreateMemberToken {
+        name: &'a str,
+        can_issue: bool,
+        standby: bool,
+    },
+    CreateClientToken,
+    ListTokens,
+    Serve,
+    Issue {
+        kind: &'a str,
+        name: &'a str,
+        force: bool,
+    },
+    Renew,
+    /// Renew a certificate that is not due.
+    RenewNow {
+        name: &'a str,
+    },
+    /// `hosts` are separated by commas.
+    AddHosts {
+        name: &'a str,
+        hosts: &'a str,
+    },
+    /// Add a name to the server certificates of all members.
+    AddSharedName,
+    Revoke {
+        serial: &'a str,
+    },
+    List,
+    Status,
+    RecoverCas,
+    RotateCas(RotationStep),
+}
+
+impl CertTask<'_> {
+    /// A token for one more member, which also issues.
+    pub const ADD_ISSUER: Self =
+        Self::CreateMemberToken { name: "NAME", can_issue: true, standby: false };
+
+    /// The shell command for the certificates in `dir`.
+    pub fn command(self, dir: &Path) -> String {
+        self.without_dir() + &dir_flag(dir)
+    }
+
+    /// The command in backquotes, for another machine. Its directory is known only if `own_dir`,
+    /// that of this machine, is the default.
+    pub fn elsewhere(self, own_dir: &Path) -> String {
+        let is_default = own_dir == Path::new(DEFAULT_DIR);
+        let remark = if is_default { "" } else { " with that machine's --pki-dir" };
+        format!("`{}`{remark}", self.without_dir())
+    }
+
+    /// The shell command for a machine that has yet to choose its directory.
+    pub fn without_dir(self) -> String {
+        let switch = |flag: &'static str, is_on: bool| if is_on { flag } else { "" };
+        let words = match self {
+            Self::Init => "init",
+            Self::InitAtAddress => "init --name NAME --address ADDRESS",
+            Self::Join { token } => &format!("join {token}"),
+            Self::Rejoin { force } => &format!("rejoin TOKEN{}", switch(" --force", force)),
+            Self::Leave { member } => &format!("leave {}", shell_word(member)),
+            Self::CreateMemberToken { name, can_issue, standby } => &format!(
+                "cert token create --role member --name {}{}{}",
+                shell_word(name),
+                switch(" --can-issue", can_issue),
+                switch(" --standby", standby)
+            ),
+            Self::CreateClientToken => "cert token create --role client --name NAME",
+            Self::ListTokens => "cert token list",
+            Self::Serve => "cert serve",
+            Self::Issue { kind, name, force } => {
+                &format!("cert issue {kind} {}{}", shell_word(name), switch(" --force", force))
+            }
+            Self::Renew => "cert renew",
+            Self::RenewNow { name } => &format!("cert renew {} --force", shell_word(name)),
+            Self::AddHosts { name, hosts } => {
+                &format!("cert renew {} --san {}", shell_word(name), shell_word(hosts))
+            }
+            Self::AddSharedName => "cert names add NAME",
+            Self::Revoke { serial } => &format!("cert revoke {serial}"),
+            Self::List => "cert list",
+            Self::Status => "cert status",
+            Self::RecoverCas => "cert recover ROOT-KEY",
+            Self::RotateCas(RotationStep::Start) => "cert rotate-ca start",
+            Self::RotateCas(RotationStep::Status) => "cert rotate-ca status",
+            Self::RotateCas(RotationStep::Finish) => "cert rotate-ca finish",
+        };
+        format!("etcd {words}")
+    }
+}
+
+/// ` --pki-dir DIR`, or nothing for the default.
+pub(crate) fn dir_flag(dir: &Path) -> String {
+    if dir == Path::new(DEFAULT_DIR) {
+        return String::new();
+    }
+    format!(" --pki-dir {}", shell_path(dir))
+}
