@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use super::ArchiveError;
 use super::names::{FORMAT, HEARTBEAT, Heartbeat};
 use directory::Directory;
+use etcd_base::files::unpinned_text;
 
 /// The contents of the object [`FORMAT`], and those from before settings and merged objects.
 const VERSION: &str = "etcd archive 2\n";
@@ -272,7 +273,7 @@ impl Store {
         };
         let mut why = match tokio::time::timeout(TIMEOUT, request).await {
             Ok(Ok(response)) => return Ok(response),
-            Ok(Err(cause)) => describe(cause.as_ref()),
+            Ok(Err(cause)) => unpinned_text(&describe(cause.as_ref())),
             Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
         };
         if let Backend::Bucket(bucket) = &self.backend {

@@ -11,6 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
+use object_store::path::Path as ObjectPath;
+use object_store::prefix::PrefixStore;
 use rustix::fs::{Advice, fadvise, statvfs};
 use rustix::process::geteuid;
 use tokio::task::spawn_blocking;
@@ -42,7 +44,9 @@ impl Directory {
         if fs::metadata(&root).is_ok_and(|found| !found.is_dir()) {
             return Err("it is not a directory".to_owned());
         }
-        let owner = Owner::of(&root).map_err(|error| error.to_string())?;
+        let describe = |error: io::Error| files::unpinned_text(&error.to_string());
+        let root = files::as_root(|| Ok(files::pinned(&root).to_owned())).map_err(describe)?;
+        let owner = Owner::of(&root).map_err(describe)?;
         Ok(Self { root: root.into(), owner: owner.map(Arc::new) })
     }
 
@@ -81,9 +85,7 @@ impl Directory {
                     "the archive's file `format` is gone: is its file system mounted?".into()
                 );
             }
-            let client = LocalFileSystem::new_with_prefix(root)?;
-            Ok(Arc::new(client.with_fsync(true).with_automatic_cleanup(true))
-                as Arc<dyn ObjectStore>)
+            client_of(root)
         })
         .await
     }
@@ -163,6 +165,16 @@ impl Directory {
         let root = Arc::clone(&self.root);
         spawn_blocking(move || work(&root)).await?
     }
+}
+
+fn client_of(root: &Path) -> Result<Arc<dyn ObjectStore>, Cause> {
+    let durable = |client: LocalFileSystem| client.with_fsync(true).with_automatic_cleanup(true);
+    if files::unpinned(root) == root {
+        return Ok(Arc::new(durable(LocalFileSystem::new_with_prefix(root)?)));
+    }
+    // `new_with_prefix` would resolve a pinned path to the name that another user can redirect.
+    let prefix = ObjectPath::from_absolute_path(root)?;
+    Ok(Arc::new(PrefixStore::new(durable(LocalFileSystem::new()), prefix)))
 }
 
 /// Removes abandoned files and empty folders among the selected entries of `dir`, and below them.

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf, absolute};
 use parking_lot::Mutex;
 
 use super::control::untrusted_owner_on_way;
+use super::resolved::{RootsLinks, are_hard_links_protected};
 use super::{Resolved, has_roots_ids};
 
 pub(super) const DESCRIPTORS: &str = "/proc/self/fd/";
@@ -18,6 +19,9 @@ static PINS: Mutex<Vec<(PathBuf, File)>> = Mutex::new(Vec::new());
 
 /// A path to the same place that no other user can redirect, or `path` itself if none is needed or
 /// possible. It is valid only in this process.
+///
+/// Root's own link counts as if its directory stood there. The user may have renamed either, so pin
+/// only the place of a store, an archive or a snapshot, and never that of a key.
 pub fn pinned(path: &Path) -> &Path {
     match pin(path) {
         Some(pinned) => Box::leak(pinned.into_boxed_path()),
@@ -30,9 +34,13 @@ fn pin(path: &Path) -> Option<PathBuf> {
         return None;
     }
     let path = absolute(path).ok()?;
-    untrusted_owner_on_way(&path).ok()??;
     let name = path.ancestors().find(|above| above.is_dir())?;
-    let dir = Resolved::open(name).ok()?;
+    if untrusted_owner_on_way(&path).ok()?.is_none() && Resolved::new(name).is_ok() {
+        return None;
+    }
+    // Otherwise the user could bring any of root's symbolic links here.
+    let links = if are_hard_links_protected() { RootsLinks::Followed } else { RootsLinks::Checked };
+    let dir = File::open(Resolved::with(name, links).ok()?.path()).ok()?;
     let fixed = Path::new(DESCRIPTORS).join(dir.as_raw_fd().to_string());
     fs::metadata(&fixed).ok().filter(|found| found.is_dir() && found.uid() == 0)?;
     PINS.lock().push((name.components().collect(), dir));

@@ -112,6 +112,41 @@ fn roots_own_folder_below_another_users_stays_roots() {
 }
 
 #[test]
+fn roots_archive_below_another_users_directory_stays_where_it_was_opened() {
+    let Some(host) = Host::new() else { return };
+    host.succeed(
+        "mkdir lib/own; touch log; etcdctl put k v
+         etcdctl archive run --archive lib/own/archive >log 2>&1 &
+         trap \"kill $!; wait\" EXIT
+         until grep -q Restorable log; do kill -0 $!; sleep 0.1; done
+         mv lib/own lib/moved; install -d -o 12345 lib/own lib/own/archive; etcdctl put k later
+         until etcdctl archive export vault/e.db --archive lib/moved/archive --to-revision 3
+         do kill -0 $!; sleep 1; done",
+    );
+    host.succeed(
+        "ln -s moved/archive lib/link; etcdctl archive verify --archive lib/link
+         etcdctl archive restore --archive lib/moved/archive --data-dir lib/new",
+    );
+    let strays = "ls -A lib/own/archive; find lib/moved ! -uid 0; find lib/new ! -uid 12345";
+    assert_eq!(host.succeed(strays), "");
+}
+
+#[test]
+fn roots_link_to_its_own_directory_leads_to_a_store_but_to_no_key() {
+    let Some(host) = Host::new() else { return };
+    host.succeed(&format!(
+        "mkdir vault/empty vault/wal; ln -s ../vault/empty lib/empty; ln -s $PWD/vault lib/link
+         {RESTORE} lib/empty; {RESTORE} lib/link/new; etcdutl defrag --data-dir lib/empty
+         test -d vault/empty/member -a -d vault/new/member; etcdutl encryption keygen vault/key"
+    ));
+    for flag in ["--encryption-key lib/link/key", "--wal-dir lib/link/wal"] {
+        let said = err(&host.run(&format!("{RESTORE} lib/new {flag}")));
+        assert!(said.contains("name the target itself"), "{flag}: {said}");
+    }
+    assert_eq!(host.succeed("find vault ! -uid 0"), "");
+}
+
+#[test]
 fn a_new_wal_directory_gets_the_owner_of_the_data_directory() {
     let Some(host) = Host::new() else { return };
     host.succeed(&format!(

@@ -191,7 +191,7 @@ fn root_uses_an_archive_as_its_owner() {
     let verify = "etcdctl archive verify --archive lib/archive";
     let said = err(&host.run(&format!("chown 0 lib/archive/format; {verify}")));
     assert!(said.contains("Permission denied"), "{said}");
-    let said = err(&host.run(&format!("chown -R 0 lib/archive; {verify}")));
+    let said = err(&host.run(&format!("chown 0 lib/archive; {verify}")));
     assert!(said.contains("can redirect"), "{said}");
     host.succeed(&format!(
         "ETCD_TRUSTED_UIDS=12345 {verify}; chown -R 12345 lib/archive; {verify}"
@@ -207,6 +207,7 @@ fn roots_empty_target_goes_to_the_owner_of_its_parent() {
     ));
     assert_eq!(host.succeed("find lib ! -uid 12345"), "lib/disk/lost+found\n");
     host.succeed("mkdir -p vault/empty lib/full/deep; ln -s ../vault/empty lib/link");
+    host.succeed("chown -h 12345 lib/link");
     for target in ["link", "link/", "full"] {
         assert!(!host.run(&format!("{restore} lib/{target}")).status.success(), "{target}");
         assert_eq!(host.succeed("find vault lib/full ! -uid 0"), "", "{target}");
