@@ -93,7 +93,7 @@ pub(super) fn as_owner_of(
     if !files::is_roots_command() {
         return Ok(None);
     }
-    if reading == Reading::All {
+    if reading == Reading::All && present == PresentStore::Changed {
         for target in std::iter::once(root).chain(wal_dir) {
             // If it exists and stays root's, the checks below refuse it and say what to do.
             let _ = files::chown_empty_dir(target);

@@ -16,7 +16,7 @@ use crate::format;
 use crate::history_file::HistoryFile;
 use crate::new_data_dir::STAGING;
 use etcd_base::failpoint::{self, Point};
-use etcd_base::files::{self, AsOwner, Reading};
+use etcd_base::files::{self, AsOwner, Reading, Resolved};
 use etcd_base::types::history::{History, HistoryId};
 use etcd_lifecycle::HistoryRecord;
 
@@ -27,18 +27,30 @@ const REQUEST: &str = "request";
 pub struct RecoveryDir {
     root: PathBuf,
     wal_dir: Option<PathBuf>,
-    is_root_new: bool,
+    /// The directories that this run has created, innermost first.
+    made: Vec<PathBuf>,
+    is_dry_run: bool,
     _lock: Lock,
 }
 
 impl RecoveryDir {
     pub fn claim(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
-        let (root, wal_dir) = pinned(pinned_target(root, None).0, wal_dir);
-        let _owner = as_owner(root, wal_dir, Self::is_unfinished(root))?;
+        Self::open(pinned_target(root, None).0, wal_dir, false)
+    }
+
+    /// Like [`Self::claim`], but changes no owner, and keeps what an interrupted run has recorded.
+    pub fn for_dry_run(root: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
+        Self::open(root, wal_dir, true)
+    }
+
+    fn open(root: &Path, wal_dir: Option<&Path>, is_dry_run: bool) -> Result<Self, StorageError> {
+        let (root, wal_dir) = pinned(root, wal_dir);
+        let _owner = as_owner(root, wal_dir, !is_dry_run && Self::is_unfinished(root))?;
         let dir = Self {
             root: root.to_owned(),
             wal_dir: wal_dir.map(Path::to_owned),
-            is_root_new: !root.exists(),
+            made: root.ancestors().take_while(|dir| !dir.exists()).map(Path::to_owned).collect(),
+            is_dry_run,
             _lock: claim(&root.join(RECOVERING), "data-dir")?,
         };
         dir.clear()?;
@@ -48,7 +60,8 @@ impl RecoveryDir {
 
     /// What must be held while anything is written here.
     pub fn as_owner(&self) -> Result<Option<AsOwner>, StorageError> {
-        as_owner(&self.root, self.wal_dir.as_deref(), Self::is_unfinished(&self.root))
+        let moves_store = !self.is_dry_run && Self::is_unfinished(&self.root);
+        as_owner(&self.root, self.wal_dir.as_deref(), moves_store)
     }
 
     /// A directory whose contents no later run needs.
@@ -174,10 +187,13 @@ impl RecoveryDir {
     }
 
     fn clear(&self) -> Result<(), StorageError> {
-        if !self.is_exchanging() {
+        if !self.is_dry_run && !self.is_exchanging() {
             remove(&self.staged())?;
         }
-        remove(&self.scratch())
+        // A killed run may have left a copy that root made with its own IDs.
+        let scratch = self.scratch();
+        remove(&scratch)
+            .or_else(|error| files::as_root(|| Resolved::remove_dir_all(&scratch)).or(Err(error)))
     }
 }
 
@@ -186,23 +202,24 @@ impl Drop for RecoveryDir {
         // The next run removes what stays.
         let Ok(_owner) = self.as_owner() else { return };
         let _ = self.clear();
-        if files::read(self.request()).unwrap_or_default().is_empty() && !self.is_exchanging() {
+        let keeps_request =
+            files::read(self.request()).is_ok_and(|request| self.is_dry_run || !request.is_empty());
+        if !keeps_request && !self.is_exchanging() {
             let _ = remove(&self.root.join(RECOVERING));
         }
-        if self.is_root_new {
-            let _ = fs::remove_dir(&self.root);
+        for dir in &self.made {
+            let _ = fs::remove_dir(dir);
         }
     }
 }
 
-/// A preview changes no owner, unless root could not read the store otherwise.
+/// Only a run that moves the store changes its owner.
 fn as_owner(
     root: &Path,
     wal_dir: Option<&Path>,
     moves_store: bool,
 ) -> Result<Option<AsOwner>, StorageError> {
-    let is_needed = moves_store || !files::can_read_all();
-    let present = if is_needed { PresentStore::Changed } else { PresentStore::Untouched };
+    let present = if moves_store { PresentStore::Changed } else { PresentStore::Untouched };
     as_owner_of(root, wal_dir, Reading::All, present)
 }
 

@@ -75,6 +75,33 @@ fn root_recovers_its_store_in_and_below_another_users_directory() {
 }
 
 #[test]
+fn a_dry_run_of_a_recovery_changes_no_file_and_no_owner() {
+    let Some(host) = Host::new() else { return };
+    host.succeed("rm -r lib/data/*");
+    serve_once(&mut daemon(&host, "--data-dir=lib/data"));
+    host.succeed(
+        "mkdir lib/empty lib/wal; chown -R 0:0 lib/data/*; cp -a lib/data lib/killed
+         mkdir -m 700 lib/killed/recovering; cd lib/killed/recovering; touch lock request
+         chown -R 12345:12345 .",
+    );
+    let list = "find lib -printf '%p %U %G %m\\n' -type f -printf '%p %s %T@\\n' | sort";
+    let before = host.succeed(list);
+    for (launcher, flags) in [
+        ("", "--data-dir lib/empty"),
+        ("", "--data-dir lib/missing/data --wal-dir lib/wal"),
+        ("", "--data-dir lib/killed"),
+        ("setpriv --bounding-set -dac_read_search", "--data-dir lib/data"),
+    ] {
+        let said = host.succeed(&format!(
+            "{launcher} etcd recover vault/s.db --dry-run --force --pki-dir pki --name default \
+             --initial-advertise-peer-urls {ALONE} --listen-peer-urls {ALONE} {flags}"
+        ));
+        assert!(said.contains("Nothing was changed") && !said.contains("unread"), "{said}");
+        assert_eq!(host.succeed(list), before, "{flags}");
+    }
+}
+
+#[test]
 fn only_the_files_of_the_store_go_to_its_owner() {
     let Some(host) = Host::new() else { return };
     let defrag = "etcdutl defrag --data-dir lib/data";

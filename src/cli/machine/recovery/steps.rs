@@ -72,19 +72,20 @@ impl Recovery {
         args: &Args,
         context: &Context,
     ) -> Result<Self, CommandError> {
-        let accepts_data_loss = consent::given(args)?.accepted.contains(&Harm::Data);
+        let given = consent::given(args)?;
+        let accepts_data_loss = given.accepted.contains(&Harm::Data);
         let mut config = usable_config(&machine)?;
         let is_key_unchecked = take_master_key(&mut config, &machine, args)?;
         let space = DiskSpace::measure(&config, &source);
         let credentials = startup::peer_credentials(&config)?;
         let keys = key_sources::load(&config.encryption).map_err(|error| failed(&error))?;
-        let dir =
-            match RecoveryDir::claim(&config.member.data_dir, config.member.wal_dir.as_deref()) {
-                Err(StorageError::Locked { .. }) => {
-                    return Err(failed(&"another `etcd recover` runs on this machine"));
-                }
-                claimed => claimed.map_err(|error| space.explain(&error))?,
-            };
+        let claim = if given.dry_run { RecoveryDir::for_dry_run } else { RecoveryDir::claim };
+        let dir = match claim(&config.member.data_dir, config.member.wal_dir.as_deref()) {
+            Err(StorageError::Locked { .. }) => {
+                return Err(failed(&"another `etcd recover` runs on this machine"));
+            }
+            claimed => claimed.map_err(|error| space.explain(&error))?,
+        };
         // With another master key, the member could not open the new store either.
         let (root, wal_dir) = dir.store();
         if let Ok(files) = StoreFiles::read(&root, wal_dir)
