@@ -36,6 +36,11 @@ const FULL_DIVISOR: u64 = 8;
 /// Polling interval while waiting for disk space.
 pub(super) const STEP: Duration = Duration::from_millis(100);
 
+/// The free bytes that a member with `stored` bytes of tables needs to accept writes.
+pub fn reserve_for(stored: u64) -> u64 {
+    MARGIN + stored.min(MAX_MERGE)
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FreeSpace {
     /// The disk is so full that even accepted writes must wait.

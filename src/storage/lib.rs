@@ -32,6 +32,7 @@ pub mod new_data_dir;
 pub mod proxy_dir;
 pub mod read_at;
 pub mod scratch;
+pub mod store_size;
 pub mod wal;
 
 pub use error::REPAIR;

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | `journal` | refuses a torn batch, and takes damage for the end | journal encoding, `N.jnl`, `version`, rotation at 64 MB |
 //! | `journal_repair` | trusts a journal after a failed fsync | foreign files in its directory are ignored |
-//! | `table_archive` | allocates before it verifies a section list | the `sfa` trailer, the manifest's `tables` section |
+//! | `table_archive` | allocates before it verifies a section list | the `sfa` trailer, the manifest's `tables` section, a table's `meta` section |
 //! | `verify` | does not verify manifests, names no damaged file | `keyspaces/N/{current,vN,tables}`, error variants |
 //! | `write_stall` | can stall a commit for ever | its limits of 4 sealed memtables and 30 runs |
 //! | `pending_writes` | syncs under the locks that commits need | the public API only |
@@ -30,7 +30,7 @@ pub(super) mod journal;
 pub(super) mod journal_repair;
 pub(super) mod memtable_release;
 pub(super) mod pending_writes;
-mod table_archive;
+pub(super) mod table_archive;
 pub(super) mod verify;
 pub(super) mod write_stall;
 pub(super) mod writeback;

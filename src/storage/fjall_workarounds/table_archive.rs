@@ -11,6 +11,7 @@
 //! trailer    "SFA!" | version 1 u8 | kind of checksum 0 u8 | XXH3 of the list u128 | its position u64 | its length u64
 //! "tables"   of a manifest: levels u8 | each: runs u8 | each: tables u32 | each: number u64, kind of checksum u8,
 //!            checksum u128, number of the newest batch u64
+//! "meta"     of a table: an uncompressed block, in which each number is: its name, 8 u8, its value u64
 //! ```
 
 use std::fs::File;
@@ -77,15 +78,30 @@ impl Trailer {
 
 /// The IDs of the live tables in a manifest; `None` if it cannot be parsed.
 pub(crate) fn tables(manifest: &Path) -> Option<Vec<u64>> {
-    let list = list(manifest).ok()?.ok()?;
-    let (position, length) = section(&list, b"tables")?;
-    let file = File::open(manifest).ok()?;
+    numbers(&read_section(manifest, b"tables")?)
+}
+
+/// The number of items in a table, and their bytes before compression.
+pub(crate) fn contents(table: &Path) -> Option<(u64, u64)> {
+    let meta = read_section(table, b"meta")?;
+    let number = |name: &[u8]| {
+        let start = meta.windows(name.len()).position(|found| found == name)?;
+        let mut value = meta.get(start + name.len()..)?.strip_prefix(b"\x08")?;
+        Some(u64::from_le_bytes(take(&mut value)?))
+    };
+    Some((number(b"item_count")?, number(b"user_data_size")?))
+}
+
+fn read_section(archive: &Path, name: &[u8]) -> Option<Vec<u8>> {
+    let list = list(archive).ok()?.ok()?;
+    let (position, length) = section(&list, name)?;
+    let file = File::open(archive).ok()?;
     if length > file.metadata().ok()?.len() {
         return None;
     }
     let mut bytes = vec![0; usize::try_from(length).ok()?];
     file.read_exact_at(&mut bytes, position).ok()?;
-    numbers(&bytes)
+    Some(bytes)
 }
 
 fn numbers(mut rest: &[u8]) -> Option<Vec<u64>> {

@@ -22,6 +22,7 @@ mount -t tmpfs -o remount,size=$size --options-mode ignore disk disk
 ./etcd recover $flags $key --yes 2> refusal || echo "exit $?"
 cat refusal
 more=$(sed -n 's/.*Free \([0-9]*\) MB.*/\1/p' refusal)
+test "$more" -le 70 && echo 'the number is modest'
 mount -t tmpfs -o remount,size=$((size + more * 1000000)) --options-mode ignore disk disk
 
 printf 'name: a\ndata-dir: disk/a\nencryption-key: credential:master\n' > credential.yml
@@ -39,6 +40,7 @@ fn an_intact_store_is_never_called_unreadable_and_the_advised_space_suffices() {
     for text in ["no key is given", "no damage was found", "has 30 MB free", "k\nkept\nOK\n"] {
         assert!(printed.contains(text), "no {text:?} in {printed}");
     }
+    assert!(printed.contains("the number is modest"), "{printed}");
     assert_eq!(printed.matches("exit 1\n").count(), 2, "{printed}");
     assert!(!printed.contains("cannot be read") && !printed.contains("--skip-wal"), "{printed}");
 }

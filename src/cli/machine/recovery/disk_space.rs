@@ -1,40 +1,56 @@
 //! Says how much disk space a recovery lacks.
 
+use std::cell::Cell;
 use std::error::Error;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::{fs, io, iter};
+use std::{io, iter};
 
 use super::sources::Source;
 use crate::cert::report::CommandError;
 use etcd_config::Config;
-use etcd_storage::disk_space::{Space, is_full};
+use etcd_storage::datadir::StoppedMember;
+use etcd_storage::disk_space::{Space, is_full, reserve_for};
+use etcd_storage::store_size::StoreSize;
 
 const MEGABYTE: u64 = 1_000_000;
-/// For the WAL segments that the copy and the new store allocate.
-const MARGIN: u64 = 32 << 20;
+/// A running member's WAL segment and its two spares.
+const NEW_WAL: u64 = 48 << 20;
 
 /// The space in the data directory before the recovery has written there. The need is an estimate,
 /// so it only explains a write that has failed, and refuses nothing.
 pub(super) struct DiskSpace {
     dir: PathBuf,
     free: u64,
-    needed: u64,
+    own: StoreSize,
+    /// That of the step which needs most, since each step frees its copies.
+    needed: Cell<u64>,
 }
 
 impl DiskSpace {
+    /// Until [`Self::set_source`], a source that is no file is taken to be like this machine's store.
     pub(super) fn measure(config: &Config, source: &Source) -> Self {
         let dir = &config.member.data_dir;
         let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir);
         let space = Space::new(&existing.join("member"), existing);
         space.refresh();
-        let mut inputs = vec![dir.join("member")];
-        inputs.extend(config.member.wal_dir.clone());
-        if let Source::Backup(path) = source {
-            inputs.extend(path.canonicalize());
-        }
-        let needed = MARGIN + inputs.iter().map(|path| needed_for(path)).sum::<u64>();
-        Self { dir: dir.clone(), free: space.free(), needed }
+        let own = StoreSize::of(&dir.join("member"), config.member.wal_dir.as_deref());
+        let file = match source {
+            Source::Backup(path) => path.metadata().ok().filter(|found| found.is_file()),
+            Source::Store | Source::Archive(..) => None,
+        };
+        let new_store = file.map_or_else(|| to_rebuild(&own), |file| to_serve(file.len()));
+        let needed = Cell::new(own.to_read().max(new_store));
+        Self { dir: dir.clone(), free: space.free(), own, needed }
+    }
+
+    /// Notes that the data comes from the store at `path`, which the recovery itself has put on this
+    /// disk if it `is_restored`.
+    pub(super) fn set_source(&self, path: &Path, wal_dir: Option<&Path>, is_restored: bool) {
+        let Some(member) = StoppedMember::locate(path) else { return };
+        let source = StoreSize::of(&member, wal_dir);
+        let to_read = source.to_read() + if is_restored { source.on_disk() } else { 0 };
+        let to_compare = source.snapshot() + self.own.to_read();
+        self.needed.set(to_read.max(to_compare).max(to_rebuild(&source)));
     }
 
     /// The error for the operator. If the disk is full, it says how much to free.
@@ -42,8 +58,8 @@ impl DiskSpace {
         if !is_disk_full(error) {
             return CommandError::Failed(error.to_string());
         }
-        // Data that compresses well takes more than the estimate.
-        let missing = self.needed.checked_sub(self.free).unwrap_or(self.free);
+        // If the estimate was met, something else has filled the disk or limits it.
+        let missing = self.needed.get().checked_sub(self.free).unwrap_or(self.free);
         CommandError::Failed(format!(
             "the disk of {} has {} MB free, which is too little for the copies that a recovery \
              makes ({error}). No data was lost. Free {} MB there, and repeat the command",
@@ -59,14 +75,12 @@ pub(super) fn is_disk_full(error: &(dyn Error + 'static)) -> bool {
     causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).any(is_full)
 }
 
-/// A file is copied with its holes filled. Its data then goes into a snapshot and the new store.
-fn needed_for(path: &Path) -> u64 {
-    match path.symlink_metadata() {
-        Ok(file) if file.is_dir() => {
-            let entries = fs::read_dir(path).into_iter().flatten().flatten();
-            entries.map(|entry| needed_for(&entry.path())).sum()
-        }
-        Ok(file) => file.len() + 2 * 512 * file.blocks(),
-        Err(_) => 0,
-    }
+/// The space for a new store of `data` bytes, whose member accepts writes.
+fn to_serve(data: u64) -> u64 {
+    data + NEW_WAL + reserve_for(data)
+}
+
+/// The snapshot of `source` is on the disk until the new store is complete.
+fn to_rebuild(source: &StoreSize) -> u64 {
+    to_serve(source.snapshot()).max(2 * source.snapshot() + NEW_WAL)
 }

@@ -118,8 +118,9 @@ impl SourceReader<'_> {
                 let member = &self.config.member;
                 let name = path.strip_prefix(&member.data_dir).ok();
                 let wal_dir = member.wal_dir.as_ref().zip(name).map(|(dir, name)| dir.join(name));
-                self.store(path, wal_dir.as_deref().filter(|dir| dir.is_dir()))
-                    .map_err(|error| self.space.explain(&error))?
+                let wal_dir = wal_dir.as_deref().filter(|dir| dir.is_dir());
+                self.space.set_source(path, wal_dir, false);
+                self.store(path, wal_dir).map_err(|error| self.space.explain(&error))?
             }
             Source::Backup(path) if path.is_dir() => {
                 return Err(CommandError::Failed(format!(
@@ -193,6 +194,7 @@ impl SourceReader<'_> {
             .for_each(|line| eprintln!("{line}"));
         let printed = String::from_utf8_lossy(&output.stdout);
         let time = printed.split(' ').find_map(|word| OffsetDateTime::parse(word, &Rfc3339).ok());
+        self.space.set_source(&target, None, true);
         let data = self.store(&target, None).map_err(|error| self.space.explain(&error))?;
         Resolved::remove_dir_all(&target).map_err(StorageError::io("remove", &target))?;
         Ok(Data {
