@@ -30,7 +30,7 @@ pub async fn export(
         part.push(".part");
         let part = Path::new(&part);
         let parent = files::parent(&path);
-        let dir = Resolved::new(parent).map_err(StorageError::io("create", part))?;
+        let dir = Resolved::new(files::pinned(parent)).map_err(StorageError::io("create", part))?;
         let entry = dir.entry(part);
         let file = File::create_new(&entry).map_err(StorageError::io("create", part))?;
         let written = write(job, target, file, part).and_then(|point| {

@@ -62,6 +62,14 @@ impl StoreFiles {
     }
 }
 
+/// Keeps the last name, by which `member` is told from a copy of it.
+fn past_roots_link(member: PathBuf) -> PathBuf {
+    match member.parent().zip(member.file_name()) {
+        Some((root, name)) if files::check_path(root).is_err() => files::pinned(root).join(name),
+        _ => member,
+    }
+}
+
 /// A stopped member, locked so that it cannot start while this value exists. A missing format
 /// header is tolerated, because the identity is not needed.
 #[derive(Debug)]
@@ -88,6 +96,7 @@ impl StoppedMember {
     /// format version.
     pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
         let member = Self::locate(path).ok_or_else(|| no_member(&Layout::new(path, None)))?;
+        let member = past_roots_link(member);
         let root = member.parent().unwrap_or(&member).to_path_buf();
         let lock = root.join(LOCK);
         let lock = match member.ends_with(MEMBER).then(|| files::open(&lock)) {

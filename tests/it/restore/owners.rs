@@ -164,6 +164,7 @@ fn roots_link_to_its_own_directory_leads_to_a_store_but_to_no_key() {
     host.succeed(&format!(
         "mkdir vault/empty vault/wal; ln -s ../vault/empty lib/empty; ln -s $PWD/vault lib/link
          {RESTORE} lib/empty; {RESTORE} lib/link/new; etcdutl defrag --data-dir lib/empty
+         etcdutl snapshot save lib/link/new.db --data-dir lib/empty; test -f vault/new.db
          test -d vault/empty/member -a -d vault/new/member; etcdutl encryption keygen vault/key"
     ));
     for flag in ["--encryption-key lib/link/key", "--wal-dir lib/link/wal"] {

@@ -71,7 +71,8 @@ pub(super) static STATUS: Command = Command {
 fn status(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let keys = master_keys(&parsed.values)?;
-    let files = StoreFiles::read(&data_dir, wal_dir.as_deref()).map_err(|error| failed(&error))?;
+    let (root, wal) = etcd_storage::datadir::pinned(&data_dir, wal_dir.as_deref());
+    let files = StoreFiles::read(root, wal).map_err(|error| failed(&error))?;
     let id = files.master_key_id();
     let is_changing = files.is_changing_key();
     let others = id.map(|id| set_aside_under_other_keys(&data_dir, id)).transpose();

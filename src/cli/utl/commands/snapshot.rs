@@ -31,6 +31,7 @@ use etcd_backup::snapshot_file;
 use etcd_backup::status::{self, Status};
 use etcd_base::args::{Flag, Parsed, Spec, flags};
 use etcd_base::files;
+use etcd_base::files::pinned;
 use etcd_base::types::byte_size::byte_size as size;
 use etcd_base::types::version::Level;
 use etcd_storage::datadir::{StoppedMember, flock_with_timeout};
@@ -69,7 +70,7 @@ fn save(parsed: &Parsed) -> Result<(), Failure> {
     let member = member.map_err(|error| failed(&error))?;
     let stop = interrupt_flag()?;
     let skip_wal = parsed.values.get(&SKIP_WAL);
-    let revision = snapshot::save(&member, &keys, &target, &recipients, skip_wal, &stop)
+    let revision = snapshot::save(&member, &keys, pinned(&target), &recipients, skip_wal, &stop)
         .map_err(backup_failure)?;
     eprintln!("saved revision {revision} of {}", data_dir.display());
     if skip_wal {
