@@ -2,12 +2,11 @@
 
 use super::{ENCRYPTION_KEY, KEY_FILE};
 use crate::cert::command::Args;
-use crate::cert::context::dir_flag;
 use crate::cert::report::CommandError;
 use crate::machine::Machine;
 use crate::machine::settings::is_foreign;
 use etcd_config::{Config, KeySource};
-use etcd_installation::Certificates;
+use etcd_installation::{Advice, CertTask, Certificates};
 
 /// The settings of the member. Fails if it could not start with them.
 pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
@@ -19,9 +18,12 @@ pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
     }
     let config = machine.config()?;
     if let Some(url) = config.member.listen_peer_urls.iter().find(|url| is_foreign(url)) {
+        let rejoin = Advice::Rejoin.command(&machine.as_written()).filter(|_| !machine.is_foreign);
+        let remedy = rejoin.map_or("put its present address into the member's settings".to_owned(), |rejoin| {
+            format!("run `{rejoin} --address ADDRESS`, which updates the settings also without a quorum")
+        });
         return Err(CommandError::Failed(format!(
-            "this machine no longer has the address of {url}; first run `etcd rejoin --address ADDRESS`, \
-             which updates the settings also without a quorum"
+            "this machine no longer has the address of {url}; first {remedy}"
         )));
     }
     // The service's first start would make new CAs, which no client trusts.
@@ -34,17 +36,19 @@ pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
                 file.display()
             )));
         }
-        let dir = dir_flag(&machine.layout);
+        let dir = machine.layout.dir();
         let cas = if machine.layout.has_ca() {
             String::new()
         } else {
             format!(
-                "`etcd cert recover ROOT-KEY{dir}`, if clients are to keep their certificates, and then "
+                "`{}`, if clients are to keep their certificates, and then ",
+                CertTask::RecoverCas.command(dir)
             )
         };
         return Err(CommandError::Failed(format!(
-            "{} does not exist; first run {cas}`etcd init --name NAME --address ADDRESS{dir}`",
-            file.display()
+            "{} does not exist; first run {cas}`{}`",
+            file.display(),
+            CertTask::InitAtAddress.command(dir)
         )));
     }
     Ok(config)

@@ -8,7 +8,7 @@ use super::disk_space::{DiskSpace, is_disk_full};
 use super::member_settings::{take_master_key, usable_config};
 use super::sources::{Data, Date, Source, SourceReader, date_of_store};
 use crate::cert::command::Args;
-use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::guard::Harm;
 use crate::machine::settings::STANDBY;
@@ -21,7 +21,7 @@ use etcd_base::types::ids::{ClusterId, MemberId};
 use etcd_cluster::startup::{self, Identity, Inquiry};
 use etcd_config::Config;
 use etcd_config::key_sources;
-use etcd_installation::{Advice, Certificates};
+use etcd_installation::{Advice, CertTask, Certificates};
 use etcd_lifecycle::{Contents, ListedMember, RecoveryFacts, RecoveryPlan, plan_recovery};
 use etcd_net::transport::{Credentials, random};
 use etcd_storage::StorageError;
@@ -215,7 +215,9 @@ impl Recovery {
 
     fn no_data(&self) -> CommandError {
         let dir = self.config.member.data_dir.display();
-        let backup = Advice::RecoverBackup.instruction(&self.machine.as_written());
+        let installation = self.machine.as_written();
+        let backup = Advice::RecoverBackup.instruction(&installation);
+        let save = Advice::SaveStore { file: "rest.db".to_owned() };
         let advice = format!("run the command on another member, or {backup}");
         CommandError::Failed(match &self.read_error {
             Some(error) if !is_damage(error) => format!(
@@ -223,8 +225,9 @@ impl Recovery {
                  and no damage was found in it; fix the cause, and repeat the command"
             ),
             Some(error) => format!(
-                "the store in {dir} cannot be read ({error}). If only its WAL is damaged, `etcdutl snapshot \
-                 save --skip-wal` saves the rest; otherwise {advice}"
+                "the store in {dir} cannot be read ({error}). If only its WAL is damaged, \
+                 `{} --skip-wal` saves the rest; otherwise {advice}",
+                save.command(&installation).unwrap_or_default()
             ),
             None => format!("{dir} holds no data; mount its disk if that is missing, {advice}"),
         })
@@ -341,10 +344,12 @@ impl Recovery {
         if self.machine.is_managed() {
             systemctl::start()?;
             report.say(systemctl::await_voter(timeout)?);
+            let rejoin =
+                Advice::Rejoin.instruction(&self.machine.as_written().for_other_machines());
             for name in context::block_on(self.still_running(plan))? {
                 report.code = 1;
                 report.warn(format!(
-                    "{name} still runs with the former history; run `etcd rejoin` there at once"
+                    "{name} still runs with the former history; at once, on that machine, {rejoin}"
                 ));
             }
         } else {
@@ -389,7 +394,7 @@ impl Recovery {
 
     fn advice(&self, plan: &RecoveryPlan) -> Vec<String> {
         let layout = &self.machine.layout;
-        let dir = dir_flag(layout);
+        let dir = layout.dir();
         let installation = self.machine.as_written();
         let mut advice = Vec::new();
         let names: Vec<String> = plan.removed.iter().map(ListedMember::label).collect();
@@ -405,10 +410,11 @@ impl Recovery {
         {
             if !layout.has_ca() {
                 advice.push(format!(
-                    "if no machine with the CA keys is left:\netcd cert recover ROOT-KEY{dir}"
+                    "if no machine with the CA keys is left:\n{}",
+                    CertTask::RecoverCas.command(dir)
                 ));
             }
-            advice.push(format!("for each new machine:\netcd cert token create --role member --name NAME --can-issue{dir}"));
+            advice.push(format!("for each new machine:\n{}", CertTask::ADD_ISSUER.command(dir)));
         }
         // A backup now could push out the one that the operator needs for a second attempt.
         if let Some(backup) = Advice::MakeBackup.command(&installation) {
