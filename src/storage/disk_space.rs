@@ -315,7 +315,7 @@ impl Space {
 /// Classifies free bytes. Returning to `Ample` takes more space than staying there, so that writes
 /// do not flap.
 fn classify(bytes: Capacity, sizes: Sizes, was_ample: bool) -> FreeSpace {
-    let margin = (MARGIN + sizes.stored.min(MAX_MERGE)).min(bytes.total / MARGIN_DIVISOR);
+    let margin = reserve_for(sizes.stored).min(bytes.total / MARGIN_DIVISOR);
     measure(bytes.free, margin, sizes.buffered, was_ample)
 }
 
