@@ -12,9 +12,10 @@ use crate::command::{Arguments, Command};
 use crate::utl::data_dir::{DATA_DIR, WAL_DIR, directory, failed};
 use crate::utl::encryption::{KEY, master_keys};
 use etcd_base::args::Parsed;
+use etcd_base::files::unpinned_text;
 use etcd_base::types::go_formats::io_error;
 use etcd_config::key_sources::create_key_file;
-use etcd_storage::datadir::{OWN, StoreFiles, is_within, list, set_aside_under_other_keys};
+use etcd_storage::datadir::{OWN, StoreFiles, is_within, list, pinned, set_aside_under_other_keys};
 
 const UNFINISHED: &str = "a key change is unfinished, so files may be encrypted with either key \
     or be in plaintext: the next start with the old and new keys completes it";
@@ -71,13 +72,14 @@ pub(super) static STATUS: Command = Command {
 fn status(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let keys = master_keys(&parsed.values)?;
-    let (root, wal) = etcd_storage::datadir::pinned(&data_dir, wal_dir.as_deref());
+    let (root, wal) = pinned(&data_dir, wal_dir.as_deref());
     let files = StoreFiles::read(root, wal).map_err(|error| failed(&error))?;
     let id = files.master_key_id();
     let is_changing = files.is_changing_key();
-    let others = id.map(|id| set_aside_under_other_keys(&data_dir, id)).transpose();
+    let others = id.map(|id| set_aside_under_other_keys(root, id)).transpose();
     let others = others.map_err(|error| failed(&error))?.unwrap_or_default();
-    let others: Vec<_> = others.iter().map(|store| store.to_string_lossy()).collect();
+    let others: Vec<_> =
+        others.iter().map(|store| unpinned_text(&store.to_string_lossy())).collect();
     let text = match (parsed.values.text(&WRITE_OUT), id) {
         ("json", _) => {
             let status = json!({

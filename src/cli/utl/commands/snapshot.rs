@@ -31,7 +31,6 @@ use etcd_backup::snapshot_file;
 use etcd_backup::status::{self, Status};
 use etcd_base::args::{Flag, Parsed, Spec, flags};
 use etcd_base::files;
-use etcd_base::files::pinned;
 use etcd_base::types::byte_size::byte_size as size;
 use etcd_base::types::version::Level;
 use etcd_storage::datadir::{StoppedMember, flock_with_timeout};
@@ -70,8 +69,9 @@ fn save(parsed: &Parsed) -> Result<(), Failure> {
     let member = member.map_err(|error| failed(&error))?;
     let stop = interrupt_flag()?;
     let skip_wal = parsed.values.get(&SKIP_WAL);
-    let revision = snapshot::save(&member, &keys, pinned(&target), &recipients, skip_wal, &stop)
-        .map_err(backup_failure)?;
+    let revision =
+        snapshot::save(&member, &keys, files::pinned(&target), &recipients, skip_wal, &stop)
+            .map_err(backup_failure)?;
     eprintln!("saved revision {revision} of {}", data_dir.display());
     if skip_wal {
         eprintln!(
