@@ -19,9 +19,12 @@ pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
     let config = machine.config()?;
     if let Some(url) = config.member.listen_peer_urls.iter().find(|url| is_foreign(url)) {
         let rejoin = Advice::Rejoin.command(&machine.as_written()).filter(|_| !machine.is_foreign);
-        let remedy = rejoin.map_or("put its present address into the member's settings".to_owned(), |rejoin| {
-            format!("run `{rejoin} --address ADDRESS`, which updates the settings also without a quorum")
-        });
+        let remedy = match rejoin {
+            Some(rejoin) => format!(
+                "run `{rejoin} --address ADDRESS`, which updates the settings also without a quorum"
+            ),
+            None => "put its present address into the member's settings".to_owned(),
+        };
         return Err(CommandError::Failed(format!(
             "this machine no longer has the address of {url}; first {remedy}"
         )));
