@@ -267,6 +267,18 @@ impl Advice {
     }
 }
 
+impl Installation {
+    /// How to let the package's unit write to another directory, which takes an editor.
+    pub fn how_to_allow_writes(&self) -> Option<String> {
+        Some(format!(
+            "give it to the user {}, run `systemctl edit {}`, and add [Service] \
+             ReadWriteDirectories=DIRECTORY",
+            self.user.as_ref()?,
+            self.unit_name()?
+        ))
+    }
+}
+
 /// Without a unit, `etcd config` says that the member needs a restart.
 fn configure(on: &Installation, name: &str, value: Option<&str>) -> Option<String> {
     on.edits(&[(name, value)]).ok()?;

@@ -11,6 +11,8 @@ pub enum CertTask<'a> {
     Init,
     /// Make the certificates of a member that other machines can reach.
     InitAtAddress,
+    /// Move the service from localhost to an address.
+    SetAddress,
     Join {
         token: &'a str,
     },
@@ -33,7 +35,12 @@ pub enum CertTask<'a> {
         name: &'a str,
         force: bool,
     },
+    Sign {
+        kind: &'a str,
+        file: &'a str,
+    },
     Renew,
+    RenewAtNewIssuer,
     /// Renew a certificate that is not due.
     RenewNow {
         name: &'a str,
@@ -45,12 +52,16 @@ pub enum CertTask<'a> {
     },
     /// Add a name to the server certificates of all members.
     AddSharedName,
+    /// A name or a file may stand for the serial number.
     Revoke {
         serial: &'a str,
     },
     List,
     Status,
     RecoverCas,
+    /// Restore the member whose configuration file `etcd init` writes beside the directory.
+    RecoverBackup,
+    ReplaceExpiredCas,
     RotateCas(RotationStep),
 }
 
@@ -67,9 +78,15 @@ impl CertTask<'_> {
     /// The command in backquotes, for another machine. Its directory is known only if `own_dir`,
     /// that of this machine, is the default.
     pub fn elsewhere(self, own_dir: &Path) -> String {
-        let is_default = own_dir == Path::new(DEFAULT_DIR);
-        let remark = if is_default { "" } else { " with that machine's --pki-dir" };
-        format!("`{}`{remark}", self.without_dir())
+        format!("`{}`{}", self.without_dir(), remark(own_dir))
+    }
+
+    /// Like [`Self::elsewhere`], for the end of a line. A shell ignores the remark.
+    pub fn line_elsewhere(self, own_dir: &Path) -> String {
+        match remark(own_dir) {
+            "" => self.without_dir(),
+            remark => format!("{}  #{remark}", self.without_dir()),
+        }
     }
 
     /// The shell command for a machine that has yet to choose its directory.
@@ -78,6 +95,7 @@ impl CertTask<'_> {
         let words = match self {
             Self::Init => "init",
             Self::InitAtAddress => "init --name NAME --address ADDRESS",
+            Self::SetAddress => "init --address ADDRESS --now",
             Self::Join { token } => &format!("join {token}"),
             Self::Rejoin { force } => &format!("rejoin TOKEN{}", switch(" --force", force)),
             Self::Leave { member } => &format!("leave {}", shell_word(member)),
@@ -93,22 +111,30 @@ impl CertTask<'_> {
             Self::Issue { kind, name, force } => {
                 &format!("cert issue {kind} {}{}", shell_word(name), switch(" --force", force))
             }
+            Self::Sign { kind, file } => &format!("cert sign {kind} {}", shell_word(file)),
             Self::Renew => "cert renew",
+            Self::RenewAtNewIssuer => "cert renew --issuer URL-OF-THIS-ISSUER",
             Self::RenewNow { name } => &format!("cert renew {} --force", shell_word(name)),
             Self::AddHosts { name, hosts } => {
                 &format!("cert renew {} --san {}", shell_word(name), shell_word(hosts))
             }
             Self::AddSharedName => "cert names add NAME",
-            Self::Revoke { serial } => &format!("cert revoke {serial}"),
+            Self::Revoke { serial } => &format!("cert revoke {}", shell_word(serial)),
             Self::List => "cert list",
             Self::Status => "cert status",
             Self::RecoverCas => "cert recover ROOT-KEY",
+            Self::RecoverBackup => "recover BACKUP",
+            Self::ReplaceExpiredCas => "cert rotate-ca start --force",
             Self::RotateCas(RotationStep::Start) => "cert rotate-ca start",
             Self::RotateCas(RotationStep::Status) => "cert rotate-ca status",
             Self::RotateCas(RotationStep::Finish) => "cert rotate-ca finish",
         };
         format!("etcd {words}")
     }
+}
+
+fn remark(own_dir: &Path) -> &'static str {
+    if own_dir == Path::new(DEFAULT_DIR) { "" } else { " with that machine's --pki-dir" }
 }
 
 /// ` --pki-dir DIR`, or nothing for the default.

@@ -37,7 +37,7 @@ pub enum Refusal {
     LogWithoutStore,
     #[error(
         "`etcd cert recover` has given this machine the CAs of a lost cluster, and it lacks that \
-         cluster's data: run `etcd recover BACKUP`; to continue without the data on purpose, \
+         cluster's data: restore a backup; to continue without the data on purpose, \
          delete {}", .0.display()
     )]
     AwaitsRecovery(PathBuf),
@@ -131,15 +131,14 @@ pub enum MemberFileError {
     #[error(
         "the data directory {} holds no usable store, and {} records this machine as the only member \
          of a cluster, so nobody else has its data: mount the disk if it is missing, or restore a \
-         backup with `etcd recover FILE`, `etcdutl snapshot restore` or `etcdctl archive restore`; to begin \
-         empty on purpose, delete {}",
+         backup or an archive; to begin empty on purpose, delete {}",
         data_dir.display(), path.display(), path.display()
     )]
     OnlyMember { path: PathBuf, data_dir: PathBuf },
     #[error(
         "the data directory {} is empty, {} records this machine as member {member:x} of a cluster, \
-         and {reason}: mount the disk if it is missing, or run `etcd rejoin`; if all members have \
-         lost their data, restore a backup with `etcd recover FILE`, or delete {} to begin empty on purpose",
+         and {reason}: mount the disk if it is missing, or rejoin the cluster; if all members have \
+         lost their data, restore a backup, or delete {} to begin empty on purpose",
         data_dir.display(), path.display(), path.display()
     )]
     NotExpected { path: PathBuf, data_dir: PathBuf, member: u64, reason: String },

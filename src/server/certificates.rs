@@ -3,8 +3,10 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use super::hint::Hints;
 use super::listeners::Listeners;
 use super::service_status::StatusReporter;
 use etcd_base::tasks::{Stage, Supervisor, until_tick};
@@ -13,6 +15,7 @@ use etcd_base::types::clock::unix_time;
 use etcd_cluster::renewal;
 use etcd_config::Config;
 use etcd_consensus::Node;
+use etcd_installation::Advice;
 use etcd_net::transport::{Credentials, Expiry};
 
 /// New connections check the files too. Polling covers an idle server, and open connections whose
@@ -39,6 +42,11 @@ pub(super) fn start(
     let watched = credentials.clone();
     let counters = listeners.counters().clone();
     let stop = supervisor.stop_token(Stage::Maintenance);
+    let config = config.clone();
+    let remedy = LazyLock::new(move || {
+        let hint = Hints::of_this_process(&config).say("to get a new one", &Advice::Rejoin);
+        hint.map(|hint| format!("; {hint}")).unwrap_or_default()
+    });
     supervisor.spawn("certificates", Stage::Maintenance, async move {
         let mut warnings = ExpiryWarnings::default();
         let mut was_expired = false;
@@ -50,7 +58,8 @@ pub(super) fn start(
                     tracing::warn!("{warning}");
                 }
             }
-            let expired = expired(&watched, &renewed, unix_time());
+            let expired =
+                expired(&watched, &renewed, unix_time()).map(|cause| cause + remedy.as_str());
             if let Some(problem) = expired.as_ref().filter(|_| !was_expired) {
                 tracing::error!("{problem}");
             }
@@ -64,13 +73,13 @@ pub(super) fn start(
     credentials
 }
 
-/// The cause and remedy if one of the certificates that an issuer renews has expired. The other
+/// The cause if one of the certificates that an issuer renews has expired. The other
 /// members then refuse this one, which otherwise looks like a lost quorum.
 fn expired(credentials: &[Credentials], renewed: &[PathBuf], now: Duration) -> Option<String> {
     let expiries = credentials.iter().flat_map(|held| held.live().expiries.to_vec());
     let mut expiries = expiries.filter(|one| one.not_after < now.as_secs().cast_signed());
     let file = expiries.find(|one| renewed.contains(&one.file))?.file;
-    Some(format!("{} HAS EXPIRED, so others refuse this member: run `etcd rejoin`", file.display()))
+    Some(format!("{} HAS EXPIRED, so others refuse this member", file.display()))
 }
 
 /// The number of expiry warnings already logged for each certificate, by file, name and expiry

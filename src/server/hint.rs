@@ -1,4 +1,4 @@
-//! The command that an operator should run when the member ends, as it works on this installation.
+//! The command that an operator should run when the member needs help, as it works on this installation.
 
 use std::error::Error;
 use std::io::ErrorKind;
@@ -63,9 +63,11 @@ impl<'a> Hints<'a> {
             | Refusal::MemberFile(MemberFileError::OnlyMember { .. }) => {
                 self.say("to restore a backup", &Advice::RecoverBackup)
             }
-            Refusal::MemberFile(MemberFileError::NotExpected { .. }) | Refusal::Damaged(_) => {
-                self.rejoin()
+            Refusal::MemberFile(MemberFileError::NotExpected { .. }) => {
+                let recover = self.say("if none has any", &Advice::RecoverBackup)?;
+                Some(format!("{}; {recover}", self.rejoin()?))
             }
+            Refusal::Damaged(_) => self.rejoin(),
             Refusal::AlreadyBootstrapped(_) | Refusal::Join(_) => self.after_failure(),
             Refusal::MemberFile(_)
             | Refusal::Founding(_)
@@ -79,10 +81,8 @@ impl<'a> Hints<'a> {
     fn for_system_error(&self, error: &ServerError) -> Option<String> {
         match system_error(error)? {
             ErrorKind::ReadOnlyFilesystem if self.installation.is_packaged() => Some(format!(
-                "the unit lets the service write only to its own directories; for another one, give it to the \
-                 user {}, run `systemctl edit {}`, and add [Service] ReadWriteDirectories=DIRECTORY",
-                self.installation.user.as_ref()?,
-                self.installation.unit_name()?
+                "the unit lets the service write only to its own directories; for another one, {}",
+                self.installation.how_to_allow_writes()?
             )),
             ErrorKind::AddrNotAvailable if self.installation.is_packaged() => {
                 self.say("if this machine's address has changed", &Advice::Rejoin)
@@ -100,7 +100,7 @@ impl<'a> Hints<'a> {
     }
 
     /// A pod repairs itself, and takes no commands while it restarts.
-    fn say(&self, purpose: &str, advice: &Advice) -> Option<String> {
+    pub(super) fn say(&self, purpose: &str, advice: &Advice) -> Option<String> {
         let is_pod = !self.config.statefulset.name.is_empty();
         (!is_pod).then(|| format!("{purpose}, {}", advice.instruction(&self.installation)))
     }

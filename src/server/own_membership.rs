@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::hint::Hints;
 use etcd_base::tasks::blocking::run_blocking;
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::telemetry::metrics::Registry;
@@ -12,6 +13,7 @@ use etcd_base::types::clock::unix_time;
 use etcd_cluster::startup::{Identity, keep_member_file, peer_url_mismatch};
 use etcd_config::Config;
 use etcd_consensus::{Change, ChangeError, Node};
+use etcd_installation::Advice;
 use etcd_storage::contact_mark;
 
 const CONTACT_INTERVAL: Duration = Duration::from_secs(30);
@@ -54,6 +56,7 @@ fn keep_contact_mark(config: &Config, node: &Node, supervisor: &Supervisor) {
 fn record_standby(config: &Config, node: Node, supervisor: &Supervisor) {
     let stop = supervisor.stop_token(Stage::Maintenance);
     let pause = config.member.election_timeout;
+    let config = config.clone();
     supervisor.spawn("standby", Stage::Maintenance, async move {
         let quiet = RateLimitedLog::default();
         while !node.changes().is_standby(node.id()) {
@@ -62,7 +65,9 @@ fn record_standby(config: &Config, node: Node, supervisor: &Supervisor) {
             match changed {
                 Ok(_) => break,
                 Err(ChangeError::NotLearner) => {
-                    tracing::warn!("--standby is set, and this member votes; `etcd rejoin` makes it a standby");
+                    let hints = Hints::of_this_process(&config);
+                    let hint = hints.say("to make it a standby", &Advice::Rejoin);
+                    tracing::warn!(hint, "--standby is set, and this member votes");
                     break;
                 }
                 Err(error) => quiet.log(|hidden| {
@@ -92,14 +97,15 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
     if !updates_itself(config, node)
         && let Some(moved) = peer_url_mismatch(config, node.id(), &own.peer_urls).await
     {
+        let hint = Hints::of_this_process(config).say("to change the list", &Advice::Rejoin);
         tracing::warn!(
             "local-member-id" = %node.id(),
             "listed-peer-urls" = own.peer_urls.join(","),
             "peer-urls-of-this-start" = moved.to,
             "tell-the-cluster" = moved.command,
+            hint,
             "the member list has other peer URLs than this member's settings, and other members \
-             use the list; if the new ones are right, change it with `etcd rejoin` or `member \
-             update`"
+             use the list; if the new ones are right, change the list"
         );
     }
 }

@@ -8,6 +8,7 @@ use etcd_base::types::url::Url;
 use etcd_base::types::version;
 use etcd_cluster::startup::Identity;
 use etcd_config::{ClusterState, Config, Loaded, Retention, masked_command_line};
+use etcd_installation::CertTask;
 use etcd_lifecycle::Contents;
 use etcd_pki::certs::{Files, Layout};
 use etcd_state::quota;
@@ -145,8 +146,6 @@ pub(super) fn next_steps(config: &Config, served_before: bool) {
     let Some(dir) = dir else { return };
     let is_default_dir = dir.as_os_str() == pki_files::DEFAULT_DIR;
 
-    let flag = format!(" --pki-dir {}", shell_path(dir));
-    let flag = if is_default_dir { "" } else { flag.as_str() };
     let flags = if is_default_dir {
         String::new()
     } else {
@@ -163,8 +162,9 @@ pub(super) fn next_steps(config: &Config, served_before: bool) {
     let endpoint = endpoint.unwrap_or_default();
     tracing::info!(
         "try-it" = format!("etcdctl --endpoints {endpoint}{flags} put foo bar"),
-        "let-a-program-in" = format!("etcd cert issue client NAME{flag}"),
-        "see-what-ends-when" = format!("etcd cert status{flag}"),
+        "let-a-program-in" =
+            CertTask::Issue { kind: "client", name: "NAME", force: false }.command(dir),
+        "see-what-ends-when" = CertTask::Status.command(dir),
         "started a new member; run these commands as root, or as the owner of the CA keys"
     );
 }

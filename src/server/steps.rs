@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use super::awaited_call::is_called;
 use super::conversion;
 use super::error::ServerError;
+use super::hint::Hints;
 use super::listeners::{Interim, Listeners};
 use super::open_stores::{OpenLog, StoreOpener, Stores};
 use super::service_status::{Phase, StatusReporter};
@@ -18,6 +19,7 @@ use etcd_cluster::startup::{self, Identity, Inquiry, PlanError, RejoinError, mar
 use etcd_cluster::statefulset::Pod;
 use etcd_config::Config;
 use etcd_consensus::Bootstrap;
+use etcd_installation::Advice;
 use etcd_lifecycle::{
     Contents, ListedMember, Note, Obstacle, OpenStore, PodWait, Refusal, Repair, Step, Wait,
     Witness, decide, is_new_cluster,
@@ -190,7 +192,7 @@ impl<'a> Steps<'a> {
         let config = self.config;
         match step {
             Step::Resume(note) => {
-                log_note(&note);
+                log_note(&note, config);
                 let needs_operator = note.needs_operator();
                 let entry = self.with_store(Bootstrap::Resume);
                 return Ok(entry.map(|entry| Entry { needs_operator, ..entry }));
@@ -435,7 +437,7 @@ fn refused(config: &Config, inquiry: &Inquiry<'_>, refusal: Refusal) -> ServerEr
     detailed.unwrap_or_else(|| PlanError::from(inquiry.explain(refusal)).into())
 }
 
-fn log_note(note: &Note) {
+fn log_note(note: &Note, config: &Config) {
     match note {
         Note::None => {}
         Note::Unchecked(reason) => tracing::info!("{}", Repair::Unchecked(reason.clone())),
@@ -443,8 +445,9 @@ fn log_note(note: &Note) {
             tracing::warn!(%error, "cannot repair this member; starting with its existing store");
         }
         Note::OtherHistory => tracing::error!(
+            hint = Hints::of_this_process(config).say("to give up this history", &Advice::Rejoin),
             "this member has another history than the other members, and only an operator can say \
-             which is right; to give up this one, run `etcd rejoin` or empty the data directory"
+             which is right; to give up this one, rejoin or empty the data directory"
         ),
         Note::WithoutApi(error) => {
             tracing::warn!(error, "this pod starts with its store, without the Kubernetes API");

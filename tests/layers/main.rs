@@ -39,6 +39,14 @@ const MAX_CRATE_LINES: usize = 30_000;
 /// the tools that recognise these errors.
 const WIRE: (&str, [&str; 3]) = ("etcdserver: ", ["api/errors/", "cli/", "ctl/"]);
 
+/// Parts of commands that differ between installations, and the paths whose texts may have them:
+/// where advice is worded, and where `etcd.service` is known to be what runs.
+const ADVICE: ([&str; 3], [&str; 2]) =
+    (["systemctl ", "journalctl ", "--pki-dir {"], ["installation/", "cli/machine/systemctl.rs"]);
+
+/// A help text shows this as the value of a flag.
+const EXAMPLE: &str = "systemctl reload patroni";
+
 #[test]
 fn no_file_breaks_a_rule() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
@@ -87,6 +95,10 @@ fn a_broken_rule_is_found_and_a_kept_one_is_not() {
         ("api/a.rs", "use rustls::crypto::{CryptoProvider, aws_lc_rs};", 1),
         ("api/a.rs", "let fjall = 1; self.fjall.len();", 0),
         ("api/a.rs", "format!(\"etcdserver: {x}\")", 1),
+        ("pki/a.rs", "f(\"run `systemctl stop etcd`\", \"see journalctl -u etcd\")", 2),
+        ("cli/a.rs", "format!(\"etcd cert list --pki-dir {dir}\")", 1),
+        ("cli/a.rs", "run(\"systemctl\")", 0),
+        ("installation/a.rs", "\"systemctl stop etcd\"", 0),
         ("api/errors/auth.rs", "\"etcdserver: x\"", 0),
         ("api/a.rs", "fn f() {}\n#[cfg(test)]\nmod tests { f(\"etcdserver: x\"); }", 0),
         ("api/a/tests.rs", "f(\"etcdserver: x\");", 0),
@@ -145,6 +157,13 @@ fn check(file: &str, text: &str) -> Vec<String> {
     for (at, _) in texts.iter().filter(|(at, text)| *at < end && text.starts_with(prefix)) {
         if !is_in(&homes) {
             report(*at, format!("texts that begin with `{prefix}` belong in src/{}", homes[0]));
+        }
+    }
+    let (parts, homes) = ADVICE;
+    for (at, text) in texts.iter().filter(|(at, _)| *at < end && !is_in(&homes)) {
+        let text = text.replace(EXAMPLE, "");
+        if let Some(part) = parts.iter().find(|part| text.contains(**part)) {
+            report(*at, format!("advice with `{part}` comes from `Advice` or `CertTask`"));
         }
     }
     violations

@@ -91,7 +91,10 @@ pub(crate) fn perform_as(
     let context = Context { now: unix_time(), env: env.clone().into_iter().collect() };
     show_exit(&match run(&args, &context) {
         Ok(report) => report.finish(output),
-        Err(error) => error.finish(program, output),
+        Err(error) => match super::context::layout(&args) {
+            Ok(layout) => error.with_advice(layout.dir()).finish(program, output),
+            Err(_) => error.finish(program, output),
+        },
     })
 }
 

@@ -16,7 +16,7 @@ use etcd_base::types::hash::sha256;
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_base::types::url::Url;
-use etcd_installation::Installation;
+use etcd_installation::{CertTask, Installation, RotationStep};
 use etcd_pki::certs::{
     CertError, CertificateInfo, Files, Layout, Lifetimes, Owner, Purpose,
     make_dir as make_cert_dir, read,
@@ -144,9 +144,9 @@ pub(crate) fn root_key_advice(layout: &Layout) -> Option<String> {
     let key = layout.root_key();
     let text = format!(
         "move {} to a safe location off this machine; it is needed only by `etcd cert recover`, \
-         and at its present path to replace the CAs: etcd cert rotate-ca start{}",
+         and at its present path to replace the CAs: {}",
         key.display(),
-        dir_flag(layout)
+        CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );
     key.exists().then_some(text)
 }

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
+use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
@@ -9,7 +10,8 @@ use super::command::{OUTPUT, WRITE_OUT};
 use crate::guard::GuardError;
 use etcd_base::args::{Dialect, SyntaxErrorKind, Token, Tokenizer};
 use etcd_config::Exit;
-use etcd_pki::certs::{Action, Step};
+use etcd_installation::CertTask;
+use etcd_pki::certs::{Action, CertError, Step};
 
 /// Exit code for an invalid command line.
 pub(crate) const USAGE_EXIT_CODE: i32 = 2;
@@ -176,13 +178,20 @@ pub(crate) enum CommandError {
     /// The command line is invalid.
     Usage(String),
     Failed(String),
+    /// A failure, and what repairs it in the command's certificate directory.
+    Repairable(String, CertTask<'static>),
     /// The configuration loader ended the command with its own output, such as an error or help.
     Ended(Exit),
 }
 
-impl From<etcd_pki::certs::CertError> for CommandError {
-    fn from(error: etcd_pki::certs::CertError) -> Self {
-        Self::Failed(error.to_string())
+impl From<CertError> for CommandError {
+    fn from(error: CertError) -> Self {
+        let task = match error {
+            CertError::Ended { .. } => CertTask::ReplaceExpiredCas,
+            CertError::ShutOut { .. } => CertTask::RenewNow { name: "NAME" },
+            _ => return Self::Failed(error.to_string()),
+        };
+        Self::Repairable(error.to_string(), task)
     }
 }
 
@@ -194,7 +203,10 @@ impl From<etcd_pki::certs::InvalidCertificate> for CommandError {
 
 impl From<etcd_pki::issuer::IssuerError> for CommandError {
     fn from(error: etcd_pki::issuer::IssuerError) -> Self {
-        Self::Failed(error.to_string())
+        match error {
+            etcd_pki::issuer::IssuerError::Certs(error) => error.into(),
+            error => Self::Failed(error.to_string()),
+        }
     }
 }
 
@@ -237,6 +249,15 @@ impl CommandError {
         Self::Failed(format!("{outcome}: {}", config_errors(&exit.stderr)))
     }
 
+    pub(crate) fn with_advice(self, pki_dir: &Path) -> Self {
+        match self {
+            Self::Repairable(message, task) => {
+                Self::Failed(format!("{message}: {}", task.command(pki_dir)))
+            }
+            other => other,
+        }
+    }
+
     pub(crate) fn finish(self, program: &str, output: Output) -> Exit {
         let (code, message) = match self {
             // The server's usage text does not mention the command's own flags.
@@ -247,7 +268,7 @@ impl CommandError {
             Self::Ended(exit) if output == Output::Text || exit.code == 0 => return exit,
             Self::Ended(exit) => (exit.code, config_errors(&exit.stderr)),
             Self::Usage(message) => (USAGE_EXIT_CODE, message),
-            Self::Failed(message) => (1, message),
+            Self::Failed(message) | Self::Repairable(message, _) => (1, message),
         };
         let stdout = match output {
             Output::Text => String::new(),

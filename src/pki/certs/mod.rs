@@ -60,8 +60,7 @@ pub enum CertError {
     #[error("{path} is not here, so nothing can be signed: {detail}")]
     NoCa { path: PathBuf, detail: String },
     #[error(
-        "the CA {name:?} has expired, so nothing that it signs would be valid; replace the CAs: \
-         etcd cert rotate-ca start --force"
+        "the CA {name:?} has expired, so nothing that it signs would be valid; replace the CAs"
     )]
     Ended { name: String },
     #[error(
@@ -78,8 +77,8 @@ pub enum CertError {
     /// Another rotation would lock out clients that still trust only an older root CA.
     #[error(
         "clients that were not given a new ca.crt when the CAs were last replaced would be \
-         locked out: {names}; reissue their certificates (etcd cert renew --force NAME), copy \
-         them to the clients with ca.crt, and repeat the command"
+         locked out: {names}; before you repeat the command, give them ca.crt and reissued \
+         certificates"
     )]
     ShutOut { names: String },
     #[error("{name:?} cannot be the name of a certificate: {detail}")]

@@ -195,7 +195,7 @@ impl Cluster {
         }
         if let Some((id, _)) = token.member {
             return Err(NotYet::Never(format!(
-                "the token was used already, for member {id:x}; make another: etcd cert token create"
+                "the token was used already, for member {id:x}; `etcd cert token create` makes another"
             )));
         }
         check_reachable(&members, peer_urls)?;

@@ -166,8 +166,8 @@ impl AllIssuers {
             self.exchange(&revoked).await;
         }
         Err(IssuerError::Later(format!(
-            "{} certificates were revoked, but other issuers keep signing more; stop them \
-             (systemctl stop etcd-issuer), start one, and repeat the command",
+            "{} certificates were revoked, but other issuers keep signing more; stop all \
+             issuers, start one, and repeat the command",
             total.certificates.len()
         )))
     }

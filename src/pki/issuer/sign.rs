@@ -82,7 +82,7 @@ impl CsrSigner {
         let now = unix_time();
         let mut record = self.known(request.credential.as_ref())?;
         if record.expires <= now.as_secs() {
-            let hint = "make another: etcd cert token create";
+            let hint = "`etcd cert token create` makes another";
             return Err(Refusal::Denied(format!("the token has expired; {hint}")));
         }
         let wanted = wanted(request, &record)?;
@@ -99,7 +99,7 @@ impl CsrSigner {
         let keys = hex(&sha256(&keys.copied().collect::<Vec<u8>>()));
         let is_repeated = record.keys.contains(&keys);
         if !is_repeated && record.uses_left == 0 {
-            let hint = "each new key counts as one use; make another: etcd cert token create";
+            let hint = "each new key counts as one use; `etcd cert token create` makes another";
             return Err(Refusal::Denied(format!("the token was used already; {hint}")));
         }
         let admission = Admission {
@@ -179,7 +179,7 @@ impl CsrSigner {
             return denied("no certificate was signed for this token yet");
         }
         if record.expires.saturating_add(REGISTRATION_GRACE_SECONDS) <= unix_time().as_secs() {
-            return denied("the token has expired; make another: etcd cert token create");
+            return denied("the token has expired; `etcd cert token create` makes another");
         }
         Ok(record)
     }

@@ -327,7 +327,7 @@ fn setup_moves_the_cas_and_renews_only_expired_certificates_that_are_genuine() {
     assert_ne!(certs.read("client.crl"), list);
     // A server that deletes its files gets no others, once revoking is in use.
     std::fs::remove_file(certs.path("server.crt")).unwrap();
-    assert_refused(&setup(&machine), "`etcd init` makes it");
+    assert_refused(&setup(&machine), "not made automatically; `etcd init --pki-dir /");
 }
 
 #[test]

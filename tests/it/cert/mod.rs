@@ -1,6 +1,7 @@
 //! End-to-end tests of `etcd cert …`.
 
 mod access;
+mod advice;
 mod applications;
 mod audit;
 mod commands;

@@ -4,12 +4,12 @@
 use std::path::Path;
 
 use crate::cert::command::{Args, FORCE, KEY_TYPE, SAN, TTL, command, perform};
-use crate::cert::context::{self, Context, dir_flag, timestamp};
+use crate::cert::context::{self, Context, timestamp};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use etcd_base::args::flags;
 use etcd_base::types::hex::hex;
-use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_installation::CertTask;
 use etcd_pki::certs::{
     Action, Key, Leaf, Lifetimes, New, Owner, Pki, Present, Purpose, Request, Step, Validity,
     Wanted, check_name, is_reserved, own_names, read, sibling, verdict, write_all,
@@ -87,10 +87,10 @@ pub(crate) fn request(args: &Args, context: &Context) -> Result<Report, CommandE
         report.say(format!("\nrequests {}", leaf.hosts.join(", ")));
     }
     report.set("names", leaf.hosts.into());
-    let file = shell_word(&csr.file_name().unwrap_or_default().to_string_lossy());
+    let file = csr.file_name().unwrap_or_default().to_string_lossy();
     report.next(&[
         format!("copy {} to the machine with the CA", csr.display()),
-        format!("there: etcd cert sign {kind} {file}"),
+        format!("there: {}", CertTask::Sign { kind, file: &file }.line_elsewhere(own.dir())),
         format!(
             "copy the certificate back to {}, and with it ca.crt, client-ca.crt, peer-ca.crt, \
              client.crl and peer.crl if they are not here",
@@ -220,9 +220,8 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
     report.next(&[
         format!("copy {} back to the machine that has the key", out.display()),
         format!(
-            "revoke it if it was a mistake: etcd cert revoke {}{}",
-            shell_path(&out),
-            dir_flag(pki.layout())
+            "revoke it if it was a mistake: {}",
+            CertTask::Revoke { serial: &out.to_string_lossy() }.command(pki.layout().dir())
         ),
     ]);
     Ok(report)

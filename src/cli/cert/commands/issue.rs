@@ -1,14 +1,16 @@
 //! `etcd cert issue`: issues a certificate for another machine or a client.
 
 use crate::cert::command::{Args, FORCE, KEY_TYPE, SAN, TTL, command, perform};
-use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use crate::machine::settings::client_urls;
 use etcd_base::args::flags;
 use etcd_base::files::parent;
 use etcd_base::types::hex::hex;
-use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_base::types::pki_files::DEFAULT_DIR;
+use etcd_base::types::shell::shell_path;
+use etcd_installation::CertTask;
 use etcd_pki::certs::{
     Action, Files, Layout, Leaf, Owner, Pki, Purpose, Step, check_name, write_all,
 };
@@ -120,9 +122,11 @@ fn issuer(pki: &Pki, purpose: Purpose, args: &Args) -> Result<Option<IssuerAddre
         return Ok(None);
     }
     if purpose == Purpose::Client {
-        let hint = "--issuer is for servers and members; a client that renews by itself joins with a \
-                    token: etcd cert token create --role client --name NAME";
-        return Err(CommandError::Usage(hint.to_owned()));
+        return Err(CommandError::Usage(format!(
+            "--issuer is for servers and members; a client that renews by itself joins with a \
+             token: {}",
+            CertTask::CreateClientToken.command(pki.layout().dir())
+        )));
     }
     let issuers = context::issuers(given, String::new())?;
     let root = context::pin(pki.layout())?;
@@ -232,8 +236,9 @@ fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> V
                 (Purpose::Server, "server")
             };
             let dir = trust.dir().display();
-            let mut next =
-                vec![format!("copy the contents of {dir} to /etc/etcd/pki of that machine")];
+            let target =
+                if context::is_default_dir(pki.layout()) { DEFAULT_DIR } else { "the --pki-dir" };
+            let mut next = vec![format!("copy the contents of {dir} to {target} of that machine")];
             if !trust.pair(other, name).certificate.exists() {
                 let is_default = trust.dir() == pki.layout().nodes_dir().join(name);
                 let out = if is_default {
@@ -242,9 +247,8 @@ fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> V
                     format!(" --out {}", shell_path(trust.dir()))
                 };
                 next.push(format!(
-                    "a member needs both kinds; the other one: etcd cert issue {kind} {}{out}{}",
-                    shell_word(name),
-                    dir_flag(pki.layout())
+                    "a member needs both kinds; the other one: {}{out}",
+                    CertTask::Issue { kind, name, force: false }.command(pki.layout().dir())
                 ));
             }
             next

@@ -1,9 +1,10 @@
 //! `etcd cert names`: the names that every member's server certificate has.
 
 use crate::cert::command::{Args, command, perform};
-use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
+use etcd_installation::CertTask;
 use etcd_pki::certs::{Pki, Purpose, Wanted};
 
 pub(crate) static COMMAND: Command = Command {
@@ -50,8 +51,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     report.set("names", all.into());
     if is_present.is_some() {
         report.note_next(&[format!(
-            "members that reach an issuer renew within 15 seconds; to check: etcd cert list{}",
-            dir_flag(&layout)
+            "members that reach an issuer renew within 15 seconds; to check: {}",
+            CertTask::List.command(layout.dir())
         )]);
     }
     Ok(report)
@@ -65,7 +66,8 @@ fn check_known(pki: &Pki, names: &[String]) -> Result<(), CommandError> {
         servers.flat_map(|(info, _)| info.hosts).chain(hosts).chain(removed_hosts).collect();
     match names.iter().find(|name| !known.iter().any(|one| one.eq_ignore_ascii_case(name))) {
         Some(name) => Err(CommandError::Failed(format!(
-            "no server certificate has the name {name:?}; `etcd cert list` shows their names"
+            "no server certificate has the name {name:?}; `{}` shows their names",
+            CertTask::List.command(pki.layout().dir())
         ))),
         None => Ok(()),
     }

@@ -2,7 +2,7 @@
 
 use crate::cert::command::{Args, command, perform};
 use crate::cert::commands::{renew, setup};
-use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use crate::machine::Machine;
@@ -13,7 +13,7 @@ use etcd_base::types::origin::Origin;
 use etcd_cluster::renewal::TrustUpdater;
 use etcd_cluster::startup::awaited_recovery_file;
 use etcd_config::MemberFile;
-use etcd_installation::Advice;
+use etcd_installation::{Advice, CertTask};
 use etcd_pki::certs::{
     CertError, CertificateInfo, Key, Layout, New, Pki, Purpose, RevocationList, Side, Step,
     certificates_in, read, rename, set_cas_aside, write_all,
@@ -73,7 +73,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         if let Some((url, _)) = poll.reached().first() {
             return Err(CommandError::Failed(format!(
                 "the issuer at {url} runs, so nothing needs recovering; for this machine to issue too, run \
-                 `etcd cert token create --role member --name NAME --can-issue` there, and `etcd join TOKEN` here"
+                 {} there, and `{}` here",
+                CertTask::ADD_ISSUER.elsewhere(layout.dir()),
+                CertTask::Join { token: "TOKEN" }.command(layout.dir())
             )));
         }
     }
@@ -102,14 +104,15 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     drop(pki);
     steps.extend(aside);
     report.steps(&steps);
+    let dir = layout.dir();
     let mut next = vec![format!("take {path} off this machine again")];
     if is_new_machine {
         warn_of_gaps(&layout, &lists, &mut report);
-        let dir = dir_flag(&layout);
         next.push(format!(
-            "make this machine's certificates: etcd init --name NAME --address ADDRESS{dir}"
+            "make this machine's certificates: {}",
+            CertTask::InitAtAddress.command(dir)
         ));
-        next.push(format!("restore the data and start: etcd recover BACKUP{dir}"));
+        next.push(format!("restore the data and start: {}", CertTask::RecoverBackup.command(dir)));
     } else if machine.is_managed() && systemctl::is_active() {
         systemctl::restart_issuer()?;
         report.say("\netcd-issuer.service runs.");
@@ -119,15 +122,17 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     } else {
         next.push(Advice::StartIssuer { listen: None }.instruction(&machine.installation));
     }
-    next.push("let another member issue too: etcd cert token create --role member --name NAME --can-issue".to_owned());
-    next.push(
-        "on each client that renews by itself: etcd cert renew --issuer URL-OF-THIS-ISSUER"
-            .to_owned(),
-    );
-    next.push(
-        "if the cluster has a load balancer, set its name again: etcd cert names add NAME"
-            .to_owned(),
-    );
+    next.extend([
+        format!("let another member issue too: {}", CertTask::ADD_ISSUER.command(dir)),
+        format!(
+            "on each client that renews by itself: {}",
+            CertTask::RenewAtNewIssuer.line_elsewhere(dir)
+        ),
+        format!(
+            "if the cluster has a load balancer, set its name again: {}",
+            CertTask::AddSharedName.command(dir)
+        ),
+    ]);
     report.next(&next);
     Ok(report)
 }

@@ -9,6 +9,7 @@ use crate::command::Command;
 use crate::machine::applications::{self, APPLICATIONS_DIR};
 use etcd_base::args::flags;
 use etcd_cluster::renewal::{Outcome, Poll, Renewal, Signer, TrustUpdater};
+use etcd_installation::CertTask;
 use etcd_pki::certs::{
     Action, Cas, CertError, CertificateInfo, Files, Layout, Pki, Reason, ServerNames, Step,
     TrustState, Verdict, Wanted, certificates_in,
@@ -79,10 +80,11 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
             known.issuers = context::issuers(args.list(&ISSUER), String::new())?;
         }
         if life.is_some() || !more.is_empty() {
-            let hint = "the issuer renews a certificate with its present names and validity; \
-                --san and --ttl work only on a machine with the CA keys; a member gets a new \
-                address with `etcd rejoin TOKEN`";
-            return Err(CommandError::Usage(hint.to_owned()));
+            return Err(CommandError::Usage(format!(
+                "the issuer renews a certificate with its present names and validity; --san and \
+                 --ttl work only on a machine with the CA keys; a member gets a new address with `{}`",
+                CertTask::Rejoin { force: false }.command(layout.dir())
+            )));
         }
         return by_issuer(layout, known, leaves, args, context);
     }
@@ -110,7 +112,8 @@ fn locally(
     if let Some(host) = more.iter().find(|host| names.wanted().drops(host)) {
         return Err(CommandError::Failed(format!(
             "{host} was removed from the cluster's names, so members drop it; add it again with \
-             `etcd cert names add`"
+             `{}`",
+            CertTask::AddSharedName.command(pki.layout().dir())
         )));
     }
     let signer = Signer::Local { pki, life };

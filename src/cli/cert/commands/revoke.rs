@@ -14,7 +14,7 @@ use crate::command::Command;
 use crate::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
 use etcd_base::types::hex::hex;
-use etcd_installation::Advice;
+use etcd_installation::{Advice, CertTask};
 use etcd_pki::certs::{Action, CertificateInfo, Layout, Pki, Purpose, RevokedName, Side, Step};
 use etcd_pki::issuer::Target;
 use harms::Impact;
@@ -65,9 +65,10 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         let unreached: String =
             issuers.warnings().iter().map(|warning| format!("\n{warning}")).collect();
         return Err(CommandError::Failed(format!(
-            "no certificate with the name or serial number {which:?} was signed here; `etcd cert \
-             list` shows all, and a file may be given as well. The name is recorded as revoked, for \
-             what other issuers have made until now{unreached}"
+            "no certificate with the name or serial number {which:?} was signed here; `{}` \
+             shows all, and a file may be given as well. The name is recorded as revoked, for \
+             what other issuers have made until now{unreached}",
+            CertTask::List.command(layout.dir())
         )));
     }
     issuers.warnings().into_iter().for_each(|warning| report.warn(warning));
@@ -75,8 +76,9 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         let name = member.label();
         let leave = Advice::Leave { member: name.clone() }.instruction(&machine.installation);
         report.warn(format!(
-            "{name} is still a member, and its peer certificate is revoked. To keep it, run `etcd \
-             rejoin TOKEN` there with a new token; to retire it, {leave}"
+            "{name} is still a member, and its peer certificate is revoked. To keep it, run {} \
+             there with a new token; to retire it, {leave}",
+            CertTask::Rejoin { force: false }.elsewhere(layout.dir())
         ));
     }
     let pki = open()?;

@@ -8,13 +8,15 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::cert::command::{Args, ENDPOINTS, command, perform};
-use crate::cert::context::{self, Context, dir_flag, root_key_advice, timestamp};
+use crate::cert::context::{self, Context, root_key_advice, timestamp};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use etcd_base::args::flags;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
+use etcd_base::types::shell::shell_word;
+use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::{
     Action, CertError, CertificateInfo, Layout, Lifetimes, Phase, Pki, Reason, Side, Step, Trusted,
     Verdict, read, write_all,
@@ -83,6 +85,8 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
 struct Rotation {
     layout: Layout,
     cluster: Cluster,
+    /// The `--endpoints` of this call, which the next step needs too.
+    endpoints_flag: String,
     timeout: Duration,
     force: bool,
 }
@@ -96,9 +100,18 @@ impl Rotation {
         // The issuer service normally creates its own client certificate, but may not have run yet.
         ensure_own(&Pki::open(layout.clone(), context.now)?)?;
         let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
+        let endpoints_flag = if args.is_given(&ENDPOINTS.spec) {
+            format!(" --endpoints {}", shell_word(&endpoints.join(",")))
+        } else {
+            String::new()
+        };
         let cluster = Cluster::of(&layout, endpoints);
         let force = args.on(&FORCE);
-        Ok(Self { layout, cluster, timeout, force })
+        Ok(Self { layout, cluster, endpoints_flag, timeout, force })
+    }
+
+    fn command(&self, step: RotationStep) -> String {
+        CertTask::RotateCas(step).command(self.layout.dir()) + &self.endpoints_flag
     }
 
     /// Locks the CA directory. Callers hold the lock only briefly, because the issuer needs it too.
@@ -121,7 +134,8 @@ impl Rotation {
             for (url, error) in context::sync_issuers(&self.layout)?.unreached {
                 report.warn(format!("the issuer at {url} was not reached ({error}); what it has signed lately needs a new token"));
             }
-            review::approve(&self.open()?, args.get(&REVIEWED), &mut report)?;
+            let status = self.command(RotationStep::Status);
+            review::approve(&self.open()?, args.get(&REVIEWED), &status, &mut report)?;
         } else {
             args.warn_of(&[*REVIEWED], "once the new CAs sign");
         }
@@ -134,13 +148,12 @@ impl Rotation {
         report.say(format!("\nThe new CAs sign from now on (generation {}).", trusted.generation));
         report.set("phase", trusted.phase.as_str().into());
         report.set("generation", trusted.generation.into());
-        let dir = dir_flag(&self.layout);
         report.next(&[
             "members now renew their certificates by themselves; copy the new files above to \
              the clients that use them, and the new ca.crt to all clients when convenient"
                 .to_owned(),
-            format!("see what is left: etcd cert rotate-ca status{dir}"),
-            format!("then drop the old CAs: etcd cert rotate-ca finish{dir}"),
+            format!("see what is left: {}", self.command(RotationStep::Status)),
+            format!("then drop the old CAs: {}", self.command(RotationStep::Finish)),
         ]);
         Ok(report)
     }
@@ -150,8 +163,8 @@ impl Rotation {
         match trusted.phase {
             Phase::Settled => return self.settled(),
             Phase::Trusting => {
-                let hint = "`etcd cert rotate-ca start` continues the replacement, and `abort` \
-                    cancels it";
+                let start = self.command(RotationStep::Start);
+                let hint = format!("`{start}` continues the replacement, and `abort` cancels it");
                 return Err(CommandError::Failed(format!(
                     "the old CAs still sign, so they cannot be dropped; {hint}"
                 )));
@@ -169,7 +182,8 @@ impl Rotation {
         match trusted.phase {
             Phase::Settled => return self.settled(),
             Phase::Finishing => {
-                let hint = "finish the replacement: etcd cert rotate-ca finish";
+                let hint =
+                    format!("finish the replacement: {}", self.command(RotationStep::Finish));
                 return Err(CommandError::Failed(format!("the old CAs are gone already; {hint}")));
             }
             Phase::Trusting => {}
@@ -187,8 +201,7 @@ impl Rotation {
     /// Handles `finish` or `abort` when no rotation is in progress, completing an interrupted
     /// earlier run.
     fn settled(&self) -> Result<Report, CommandError> {
-        let dir = dir_flag(&self.layout);
-        let next = format!("begin a replacement: etcd cert rotate-ca start{dir}");
+        let next = format!("begin a replacement: {}", self.command(RotationStep::Start));
         self.end("No CA is being replaced", Some(next))
     }
 
@@ -226,8 +239,10 @@ impl Rotation {
         let mut next = Vec::from_iter(next.or_else(|| root_key_advice(&self.layout)));
         for url in if was_replaced { OtherIssuers::read(&self.layout)? } else { Vec::new() } {
             next.push(format!(
-                "the issuer at {url} has only the old keys; if that machine is still trusted: `etcd cert token \
-                 create --role member --name NAME --can-issue` here, and `etcd join TOKEN` there"
+                "the issuer at {url} has only the old keys; if that machine is still trusted: \
+                 `{}` here, and {} there",
+                CertTask::ADD_ISSUER.command(self.layout.dir()),
+                CertTask::Join { token: "TOKEN" }.elsewhere(self.layout.dir())
             ));
         }
         report.next(&next);
@@ -264,7 +279,7 @@ impl Rotation {
         }
         let serials: Vec<_> = view.outstanding.iter().map(|info| hex(&info.serial)).collect();
         report.set("outstanding", serials.into());
-        review::show(&self.open()?, &mut report)?;
+        review::show(&self.open()?, &self.command(RotationStep::Start), &mut report)?;
         Ok(report)
     }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::cert::command::{Args, ENDPOINTS, command, perform};
-use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use etcd_audit::AuditLog;
@@ -16,6 +16,7 @@ use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::url::Url;
 use etcd_cluster::renewal::TrustUpdater;
 use etcd_config::{Audit, AuditMode, AuditOutput};
+use etcd_installation::CertTask;
 use etcd_pki::certs::Layout;
 use etcd_pki::issuer::{Addresses, Issuer, IssuerAddress, IssuerOptions, PORT};
 
@@ -164,7 +165,8 @@ async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result
         }
     };
     for url in issuer.urls() {
-        let next = format!("etcd cert token create --role member --name NAME{}", dir_flag(layout));
+        let token = CertTask::CreateMemberToken { name: "NAME", can_issue: false, standby: false };
+        let next = token.command(layout.dir());
         tracing::info!(address = %url, next, "serving certificates");
     }
     notifier.ready("serving certificates");

@@ -14,7 +14,7 @@ use crate::key_advice::chmod_command;
 use etcd_base::args::flags;
 use etcd_base::types::hex::hex;
 use etcd_cluster::renewal::TrustUpdater;
-use etcd_installation::Advice;
+use etcd_installation::{Advice, CertTask};
 use etcd_net::transport::{ChainError, TlsError, verify_chain};
 use etcd_pki::certs::{CertError, CertificateInfo, Files, Layout, Pki, RevocationList, Side, read};
 use etcd_pki::issuer::{IssuerAddress, IssuerError};
@@ -107,8 +107,10 @@ fn check_issuers(
         let error = response.as_ref().err().map(IssuerError::reason);
         match &error {
             None => report.note(format!("issuer {url} responds")),
-            Some(_) if is_optional => report
-                .note(format!("issuer {url} does not run; `etcd cert renew` works without it")),
+            Some(_) if is_optional => report.note(format!(
+                "issuer {url} does not run; `{}` works without it",
+                CertTask::Renew.command(layout.dir())
+            )),
             Some(error) => {
                 let there = context::installation(layout, context).for_other_machines();
                 let start = Advice::StartIssuer { listen: None }.instruction(&there);
@@ -308,8 +310,8 @@ fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, CommandE
     if rows.is_empty() {
         let dir = layout.dir().display();
         return Err(CommandError::Failed(format!(
-            "there are no certificates in {dir}; `etcd init` makes them, --pki-dir names \
-             another directory"
+            "there are no certificates in {dir}; `{}` makes them, --pki-dir names another directory",
+            CertTask::Init.command(layout.dir())
         )));
     }
     Ok(rows)

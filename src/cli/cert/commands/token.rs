@@ -6,15 +6,14 @@ use serde_json::json;
 use zeroize::Zeroizing;
 
 use crate::cert::command::{Args, command, perform};
-use crate::cert::context::{self, Context, dir_flag, short_duration, timestamp};
+use crate::cert::context::{self, Context, short_duration, timestamp};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use etcd_base::args::{Flag, flags, octal};
 use etcd_base::types::go_formats;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
-use etcd_base::types::shell::shell_word;
-use etcd_installation::{Advice, Installation};
+use etcd_installation::{Advice, CertTask, Installation};
 use etcd_net::transport::{TlsError, random};
 use etcd_pki::certs::{Pki, Side, check_name, full_name, host_name};
 use etcd_pki::issuer::{Addresses, PORT, Record, Role, Token, Tokens};
@@ -160,7 +159,7 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     let now = if installation.is_packaged() && role == Role::Member { " --now" } else { "" };
     let start = Advice::StartIssuer { listen: None }.instruction(installation);
     report.note_next(&[
-        format!("on the new machine:  etcd join {text}{now}"),
+        format!("on the new machine:  {}{now}", CertTask::Join { token: &text }.without_dir()),
         format!(
             "the issuer must be reachable from that machine at {}; if it does not run, {start}",
             urls.join(", ")
@@ -173,10 +172,8 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
 fn own_url(packaged: Option<&Addresses>, role: Role) -> Result<String, CommandError> {
     match packaged.map(|packaged| packaged.advertise.first()) {
         Some(Some(url)) => Ok(url.clone()),
-        Some(None) if role == Role::Member => Err(CommandError::Failed(
-            "this member runs on localhost, where no other machine can reach it; give it an address, \
-             which keeps its data: etcd init --address ADDRESS --now"
-                .to_owned(),
+        Some(None) if role == Role::Member => Err(CommandError::Repairable("this member runs on localhost, where no other machine can reach it; give it an address, \
+             which keeps its data".to_owned(), CertTask::SetAddress,
         )),
         Some(None) => Ok(format!("https://127.0.0.1:{PORT}")),
         None => {
@@ -244,7 +241,8 @@ fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandErr
     let tokens = Tokens::beside(&pki.layout().ca_dir());
     let Some(mut record) = tokens.find(id)? else {
         return Err(CommandError::Failed(format!(
-            "there is no token {id:?}; `etcd cert token list` shows all"
+            "there is no token {id:?}; `{}` shows all",
+            CertTask::ListTokens.command(pki.layout().dir())
         )));
     };
     let mut report = Report::default();
@@ -268,10 +266,8 @@ fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandErr
     }
     if !record.keys.is_empty() {
         report.next(&[format!(
-            "certificates that were issued for it stay valid; to revoke them: etcd cert revoke \
-             {}{}",
-            shell_word(&record.name),
-            dir_flag(pki.layout())
+            "certificates that were issued for it stay valid; to revoke them: {}",
+            CertTask::Revoke { serial: &record.name }.command(pki.layout().dir())
         )]);
     }
     Ok(report)

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cert::checks::render;
 use crate::cert::command::{Args, CACERT, TIMEOUT, command, perform};
-use crate::cert::context::{self, Context, dir_flag, short_duration, timestamp};
+use crate::cert::context::{self, Context, short_duration, timestamp};
 use crate::cert::handshake::{self, Probe, Prober, load_pair};
 use crate::cert::report::{CommandError, Report};
 use crate::checklist::Checklist;
@@ -13,8 +13,8 @@ use crate::command::Command;
 use crate::key_advice::chmod_command;
 use etcd_base::args::flags;
 use etcd_base::types::hex::hex;
-use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
+use etcd_installation::CertTask;
 use etcd_net::transport::{ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain};
 use etcd_pki::certs::{CertificateInfo, Layout, Purpose, RevocationList, Side, read};
 
@@ -83,7 +83,7 @@ fn server(word: &str, args: &Args, context: &Context) -> Result<Report, CommandE
                     &mut checks,
                 );
                 dates(&chain, context, &mut checks);
-                serving(leaf, &name, &mut checks);
+                serving(leaf, &name, &layout, &mut checks);
                 client(&probe, &prober, &layout, context, &mut checks);
             }
         }
@@ -194,7 +194,11 @@ fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checklist) {
         let left = info.not_after - now;
         if left < 0 {
             let detail = format!("{name:?} expired {} ago, at {until}", short_duration(-left));
-            checks.fail("dates", detail, "etcd cert renew, or have its CA issue a new one");
+            checks.fail(
+                "dates",
+                detail,
+                "have its CA issue a new one (`etcd cert renew`, if `etcd cert` made it)",
+            );
         } else if now < info.not_before {
             let from = timestamp(info.not_before);
             let detail = format!(
@@ -212,14 +216,14 @@ fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checklist) {
 }
 
 /// Checks that the certificate has `serverAuth` and a SAN for `name`.
-fn serving(leaf: &CertificateInfo, name: &str, checks: &mut Checklist) {
+fn serving(leaf: &CertificateInfo, name: &str, layout: &Layout, checks: &mut Checklist) {
     if leaf.serves {
         checks.pass("purpose", "it may serve (serverAuth)");
     } else {
         checks.fail(
             "purpose",
             "it may not serve: its purposes (extended key usage) lack serverAuth",
-            "give the server a server certificate: etcd cert issue server NAME",
+            "give the server a server certificate (`etcd cert issue`, or its own CA)",
         );
     }
     let hosts = if leaf.hosts.is_empty() { "nothing".to_owned() } else { leaf.hosts.join(", ") };
@@ -229,7 +233,10 @@ fn serving(leaf: &CertificateInfo, name: &str, checks: &mut Checklist) {
         checks.fail(
             "name",
             format!("requested: {name}; the certificate is valid for: {hosts}"),
-            &format!("use one of its names, or etcd cert renew server --san {name} on the server"),
+            &format!(
+                "use one of its names, or on the server {}",
+                CertTask::AddHosts { name: "server", hosts: name }.elsewhere(layout.dir())
+            ),
         );
     }
 }
@@ -291,11 +298,10 @@ fn refusal_reason(
     };
     let name = &leaf.common_name;
     let issuer = &leaf.issuer;
-    let another =
-        format!("etcd cert issue client {} --force{}", shell_word(name), dir_flag(layout));
+    let another = CertTask::Issue { kind: "client", name, force: true }.command(layout.dir());
     if leaf.not_after < now {
         let text = format!("{name:?} expired at {}", timestamp(leaf.not_after));
-        return (text, format!("etcd cert renew, or {another}"));
+        return (text, format!("{}, or {another}", CertTask::Renew.command(layout.dir())));
     }
     if now < leaf.not_before {
         let text = format!("{name:?} is not valid before {}", timestamp(leaf.not_before));
@@ -410,7 +416,7 @@ fn private_key(certificate: &Path, path: &Path, context: &Context, checks: &mut 
         Err(why @ TlsError::KeyMismatch { .. }) => checks.fail(
             "key",
             why.to_string(),
-            "use the matching key, or replace both: etcd cert renew",
+            "use the matching key, or replace both (`etcd cert renew`, if `etcd cert` made them)",
         ),
         Err(why) => checks.fail(
             "key",

@@ -69,8 +69,7 @@ impl Pki {
         if force {
             return Err(CertError::Exists {
                 path: self.cas.root(),
-                detail: "the CAs are being replaced; complete that first: etcd cert rotate-ca \
-                    finish, or abort"
+                detail: "the CAs are being replaced; finish or abort `etcd cert rotate-ca` first"
                     .to_owned(),
             });
         }

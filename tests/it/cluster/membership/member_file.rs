@@ -73,7 +73,7 @@ async fn first_member_moves_grows_and_is_wiped(plan: Plan, moves: bool) {
     exits_with(&mut cluster, 0, &[], "no other member can be asked");
     (1..3).for_each(|member| cluster.launch(member));
     cluster.wait_ready(1).await;
-    exits_with(&mut cluster, 0, &[], "run `etcd rejoin`");
+    exits_with(&mut cluster, 0, &[], "etcd rejoin --");
 
     let request = ReplaceRequest { id, peer_urls: vec![cluster.members[0].peer_url()] };
     let client = cluster.client(1);

@@ -7,6 +7,7 @@ use super::{Args, CommandError, Config, Context, Report, config, context};
 use crate::cert::command::PKI_DIR;
 use crate::machine::new_cluster;
 use etcd_config::{ClusterState, Tls};
+use etcd_installation::{Advice, CertTask};
 use etcd_pki::certs::{Layout, Lifetimes, Pki};
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
@@ -46,14 +47,17 @@ pub(crate) fn prepare(
         return Err(CommandError::Failed(format!(
             "this member's cluster has other members, and {dir_name} has no certificates of \
              their CA: issue them on the machine with the CA keys (`etcd cert issue`, then copy \
-             nodes/NAME here), or run `etcd join TOKEN`; if there is no CA yet, \
-             `etcd init` makes one"
+             nodes/NAME here), or run `{}`; if there is no CA yet, `{}` makes one",
+            CertTask::Join { token: "TOKEN" }.command(layout.dir()),
+            CertTask::Init.command(layout.dir())
         )));
     }
     let may_write_cas = rustix::process::geteuid().is_root()
         || rustix::fs::access(layout.of_issuer().dir(), rustix::fs::Access::WRITE_OK).is_ok();
     if layout.is_separated() && !may_write_cas {
-        let hint = "etcd-pki.service makes them; see `journalctl -u etcd-pki`";
+        let log = Advice::ReadPkiLog.command(&context::installation(&layout, context));
+        let log = log.map_or_else(|| "its log".to_owned(), |command| format!("`{command}`"));
+        let hint = format!("etcd-pki.service makes them; see {log}");
         return Err(CommandError::Failed(format!("{dir_name} has no certificates: {hint}")));
     }
     let pki = Pki::create(layout, context::owner(args.get(&super::OWNER))?, context.now).map_err(
@@ -67,8 +71,10 @@ pub(crate) fn prepare(
     // The server could delete its revoked files, and have the next start make others.
     if pki.layout().is_separated() && pki.has_revocations()? {
         let file = missing.first().map(|path| path.display().to_string()).unwrap_or_default();
-        let hint = "certificates have been revoked, so it is not made automatically; \
-             `etcd init` makes it";
+        let hint = format!(
+            "certificates have been revoked, so it is not made automatically; `{}` makes it",
+            CertTask::Init.command(pki.layout().dir())
+        );
         return Err(CommandError::Failed(format!("{file} is missing; {hint}")));
     }
     let steps = super::make(&pki, config, args, Lifetimes::default(), false, report)?;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::cert::command::{ADDRESS, Args, FORCE, KEY_TYPE, NOW, SAN, TTL, command, perform_as};
 use crate::cert::commands::init::described_set::Set;
-use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use crate::guard::{ACCEPT_LOSS, DRY_RUN, YES};
@@ -20,6 +20,7 @@ use crate::machine::{new_cluster, systemctl};
 use etcd_base::args::{Flag, flags};
 use etcd_base::types::url::Url;
 use etcd_config::{self as config, Config};
+use etcd_installation::CertTask;
 use etcd_pki::certs::{
     ADMIN, Action, Layout, Leaf, Lifetimes, Pki, Purpose, Side, Step, full_name, host_name, no_ca,
     own_names, separate_cas, write_all,
@@ -364,10 +365,9 @@ fn check_kept(
         let stem = path.file_name().unwrap_or_default().to_string_lossy();
         let stem = stem.split('.').next().unwrap_or_default().to_owned();
         let missing = missing.join(",");
-        let dir = dir_flag(pki.layout());
+        let renew = CertTask::AddHosts { name: &stem, hosts: &missing }.command(pki.layout().dir());
         report.warn(format!(
-            "{} was kept and is not valid for {missing}; to add that: etcd cert renew {stem} --san \
-             {missing}{dir}",
+            "{} was kept and is not valid for {missing}; to add that: {renew}",
             path.display()
         ));
     }

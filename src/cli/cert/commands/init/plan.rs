@@ -4,10 +4,11 @@ use std::path::Path;
 
 use super::{Configured, OWNER, SET, wanted};
 use crate::cert::command::{Args, FORCE, NOW, SAN};
-use crate::cert::context::{self, dir_flag};
+use crate::cert::context;
 use crate::cert::report::CommandError;
 use crate::guard::{Harm, Plan};
 use etcd_config::{Config, MemberFile};
+use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::{ADMIN, Layout, Purpose, Side, certificates_in, read};
 
 /// The files that are made or replaced, and what that costs. The settings play no part in it.
@@ -31,8 +32,8 @@ pub(super) fn of_certificates(layout: &Layout, args: &Args) -> Plan {
     }
     let access = format!(
         "a member has run with these CAs, and would refuse all its clients. To replace the CAs \
-         while it serves, run `etcd cert rotate-ca start{}` on a machine with the CA keys",
-        dir_flag(layout)
+         while it serves, run `{}` on a machine with the CA keys",
+        CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );
     plan.harm(Harm::Access, access);
     if !matches!(member, Ok(Some(file)) if file.others().next().is_none()) {

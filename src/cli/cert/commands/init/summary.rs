@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cert::command::{Args, NOW};
-use crate::cert::context::{self, dir_flag, root_key_advice};
+use crate::cert::context::{self, root_key_advice};
 use crate::cert::report::{CommandError, Report};
 use crate::machine::Machine;
 use crate::machine::settings::{initial_cluster, secure};
@@ -11,7 +11,7 @@ use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::awaited_recovery_file;
 use etcd_config::Config;
-use etcd_installation::{Advice, Installation};
+use etcd_installation::{Advice, CertTask, Installation};
 use etcd_pki::certs::{Action, Layout, Purpose, Step};
 
 pub(super) fn report_files(
@@ -50,16 +50,15 @@ pub(super) fn report_next(
     let start =
         machine.map_or_else(|| format!("etcd {}", words.join(" \\\n  ")), Machine::how_to_start);
     let first = if awaited_recovery_file(&layout.member_file()).exists() {
-        format!("restore the data:\netcd recover BACKUP{}", dir_flag(layout))
+        let recover = machine.and_then(|it| Advice::RecoverBackup.command(&it.as_written()));
+        let recover = recover.unwrap_or_else(|| CertTask::RecoverBackup.command(layout.dir()));
+        format!("restore the data:\n{recover}")
     } else {
         format!("start the server:\n{start}")
     };
     let mut next = Vec::from_iter((!args.on(&NOW)).then_some(first));
     if machine.is_some_and(|machine| machine.is_service) {
-        next.push(
-            "add a member:\netcd cert token create --role member --name NAME --can-issue"
-                .to_owned(),
-        );
+        next.push(format!("add a member:\n{}", CertTask::ADD_ISSUER.command(layout.dir())));
     } else {
         next.push(format!("use it:\n{ctl}"));
     }

@@ -1,7 +1,7 @@
 //! What a revocation would do to the quorum, and to the caller's access.
 
 use crate::cert::command::Args;
-use crate::cert::context::{self, dir_flag};
+use crate::cert::context;
 use crate::cert::report::CommandError;
 use crate::guard::{Harm, Plan};
 use crate::machine::Machine;
@@ -10,6 +10,7 @@ use crate::machine::voters::Voters;
 use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;
 use etcd_config::Config;
+use etcd_installation::CertTask;
 use etcd_lifecycle::ListedMember;
 use etcd_pki::certs::{CertificateInfo, Layout, Pki, Purpose, certificates_in};
 use etcd_pki::issuer::{Cluster, Holdings, Target};
@@ -104,11 +105,11 @@ fn find_voters(
 fn loss_of_access(layout: &Layout, covered: &[CertificateInfo]) -> Option<String> {
     let path = layout.admin().certificate;
     let own = certificates_in(&path).into_iter().next().filter(|own| covered.contains(own))?;
-    let dir = dir_flag(layout);
+    let renew = CertTask::RenewNow { name: "admin" }.command(layout.dir());
+    let revoke = CertTask::Revoke { serial: &hex(&own.serial) }.command(layout.dir());
     Some(format!(
         "etcdctl and the backups of this machine connect with {}. To replace it without a gap, run \
-         `etcd cert renew admin --force{dir}`, and then `etcd cert revoke {}{dir}`.",
-        path.display(),
-        hex(&own.serial)
+         `{renew}`, and then `{revoke}`.",
+        path.display()
     ))
 }

@@ -1,9 +1,11 @@
 //! Which members and certificates a CA rotation still waits for.
 
+use std::path::PathBuf;
+
 use super::describe;
-use crate::cert::context::dir_flag;
 use crate::cert::report::CommandError;
 use etcd_base::types::hex::hex;
+use etcd_installation::CertTask;
 use etcd_pki::certs::{CertificateInfo, Pki, Purpose, Trusted, read};
 use etcd_pki::issuer::{Holder, Holdings, NotYet, Reports};
 
@@ -27,8 +29,8 @@ pub(super) struct View {
     pub(super) outstanding: Vec<CertificateInfo>,
     /// Old CAs of whose certificates there are no records.
     unrecorded: Vec<String>,
-    /// The ` --pki-dir DIR` to append to suggested commands.
-    dir: String,
+    /// The certificate directory, for advice.
+    dir: PathBuf,
 }
 
 impl View {
@@ -36,7 +38,7 @@ impl View {
         pki: &Pki,
         members: Result<Vec<(u64, String)>, NotYet>,
     ) -> Result<Self, CommandError> {
-        let dir = dir_flag(pki.layout());
+        let dir = pki.layout().dir().to_owned();
         let trusted = pki.trusted()?;
         let unrecorded = pki.unrecorded_cas()?;
         let mut outstanding = pki.outstanding()?;
@@ -112,8 +114,8 @@ impl View {
         self.outstanding.iter().map(|info| {
             let what = describe(info);
             let serial = hex(&info.serial);
-            let dir = &self.dir;
-            format!("{what}; its holder must renew it, or if nobody uses it any more: etcd cert revoke {serial}{dir}")
+            let revoke = CertTask::Revoke { serial: &serial }.command(&self.dir);
+            format!("{what}; its holder must renew it, or if nobody uses it any more: {revoke}")
         })
     }
 

@@ -1,7 +1,6 @@
 //! Shows the certificates that new CAs renew, and holds `start` to the list that was reviewed.
 
 use super::describe;
-use crate::cert::context::dir_flag;
 use crate::cert::report::{CommandError, Report};
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
@@ -35,16 +34,16 @@ fn set_json(list: &[CertificateInfo], report: &mut Report) {
     report.set("renewable_sha256", digest(list).into());
 }
 
-pub(super) fn show(pki: &Pki, report: &mut Report) -> Result<(), CommandError> {
+/// `start` is the command that begins the rotation.
+pub(super) fn show(pki: &Pki, start: &str, report: &mut Report) -> Result<(), CommandError> {
     let list = pki.renewable()?;
     report.say(format!("\n{}", text(&list)));
     set_json(&list, report);
     if matches!(pki.trusted()?.phase, Phase::Settled | Phase::Trusting) {
         report.say(format!(
             "\nTo replace the CAs only if this list is unchanged:\n  \
-             etcd cert rotate-ca start --reviewed {}{}",
-            digest(&list),
-            dir_flag(pki.layout())
+             {start} --reviewed {}",
+            digest(&list)
         ));
     }
     Ok(())
@@ -54,14 +53,14 @@ pub(super) fn show(pki: &Pki, report: &mut Report) -> Result<(), CommandError> {
 pub(super) fn approve(
     pki: &Pki,
     reviewed: Option<&str>,
+    status_command: &str,
     report: &mut Report,
 ) -> Result<(), CommandError> {
     let list = pki.renewable()?;
     if reviewed.is_some_and(|reviewed| reviewed != digest(&list)) {
         return Err(CommandError::Failed(format!(
             "the certificates to renew are not those that were reviewed, so the old CAs still sign; \
-             review them again: etcd cert rotate-ca status{}",
-            dir_flag(pki.layout())
+             review them again: {status_command}"
         )));
     }
     eprintln!("{}", text(&list));
