@@ -8,8 +8,8 @@ use futures::future::join_all;
 use super::sync::{Caller, Revoked, locked};
 use super::{IssuerError, OtherIssuers, Record, Role, Tokens, ensure_own};
 use crate::certs::{
-    CertError, CertificateInfo, IssuedRecord, Layout, Pki, RevokedName, Side, Step, condemned,
-    member_mark,
+    CertError, CertificateInfo, IssuedRecord, Layout, Pki, Purpose, RevokedName, Side, Step,
+    condemned, member_mark,
 };
 use etcd_base::types::url::Url;
 
@@ -76,11 +76,19 @@ pub struct Revocation {
 }
 
 impl Target {
-    /// The certificates that it covers, as far as this issuer knows them.
+    /// The certificates that it covers, as far as this issuer knows them, sorted by kind and age.
     pub fn covered(&self, pki: &Pki) -> Result<Vec<CertificateInfo>, CertError> {
         let mut certificates = pki.held(|info| self.names.iter().any(|name| name.covers(info)))?;
         certificates.retain(|info| !self.certificates.contains(info));
         certificates.extend(self.certificates.iter().cloned());
+        certificates.sort_by_cached_key(|info| {
+            let rank = match Purpose::stated_in(info) {
+                Purpose::Peer => 0,
+                Purpose::Server => 1,
+                Purpose::Client => 2,
+            };
+            (rank, info.not_before, info.serial.clone())
+        });
         Ok(certificates)
     }
 

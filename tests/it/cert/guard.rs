@@ -1,5 +1,9 @@
 //! `leave`, `revoke` and `join --force` keep the quorum and the caller's access without a consent.
 
+use etcd::certs::certificates_in;
+use etcd::types::hex::hex;
+use serde_json::json;
+
 use crate::cert::machines::{Machine, assert_refused};
 use crate::cert::{CertDir, enrol};
 use crate::support::command::CommandOutput;
@@ -16,12 +20,27 @@ fn a_member_that_the_quorum_needs_is_revoked_only_with_consent() {
     let [first, mut second, mut third] = Machine::three(&[]);
     third.ensure_put("k", "1");
     let lists = first.certs.read("peer.crl");
-    for (machine, words) in [(&first, "leave"), (&second, "leave"), (&first, "cert revoke")] {
+    let changes = |machine: &Machine, words: &str| {
         let line = format!("etcd {words} m2 --dry-run --config-file=etcd.conf.yml --output=json");
         let shown = CommandOutput::run(&mut machine.certs.home.command(&line)).good().json();
-        assert!(shown["plan"]["changes"][0].to_string().contains("m2"), "{shown}");
         assert_eq!(shown["changed"], false);
+        shown["plan"]["changes"].clone()
+    };
+    let id = second.id_in(&second.wait_for_voters(3));
+    for machine in [&first, &second] {
+        assert_eq!(changes(machine, "leave")[0], format!("remove member {id} \"m2\""));
     }
+    let revocation = |file: &str, kind: &str, name: &str| {
+        let serial = hex(&certificates_in(&second.certs.path(file))[0].serial);
+        format!("revoke {serial}, the {kind} certificate for {name:?}")
+    };
+    let expected = json!([
+        revocation("peer.crt", "member", "m2"),
+        revocation("server.crt", "server", "m2"),
+        revocation("clients/admin.crt", "client", "admin"),
+        "revoke all tokens and other certificates of \"m2\"",
+    ]);
+    assert_eq!(changes(&first, "cert revoke"), expected);
     third.power_off();
     second.ensure_put("k", "2");
     for refusal in [
