@@ -7,9 +7,9 @@ use zeroize::Zeroizing;
 
 use etcd_base::files::parent;
 use etcd_pki::certs::{
-    Action, Ca, CertError, CertificateInfo, Files, Key, KeyType, Layout, Leaf, New, Owner, Pki,
-    Present, Purpose, Reason, Secret, Step, TrustState, Verdict, Wanted, certificates_in, make_dir,
-    read, verdict, write_all,
+    Action, Ca, Cas, CertError, CertificateInfo, Files, Key, KeyType, Layout, Leaf, New, Owner,
+    Pki, Present, Purpose, Reason, Secret, Step, TrustState, Verdict, Wanted, certificates_in,
+    make_dir, read, verdict, write_all,
 };
 use etcd_pki::issuer::{EnrolClient, IssuerAddress, IssuerError};
 
@@ -75,6 +75,7 @@ impl Renewal<'_> {
                 info.hosts.retain(|host| !wanted.drops(host));
                 let new = new_key(KeyType::choose(key_type, Some(&info))).await?;
                 let renewed = EnrolClient::of(address).renew(&info, &old, &new).await?;
+                check_not_outdated(address, files, &renewed.certificate)?;
                 write(files.clone(), renewed.certificate, new).await?;
                 Ok(Outcome::Replaced {
                     steps: step("renewed by the issuer, with a new key"),
@@ -146,8 +147,30 @@ pub async fn request_admin(address: &IssuerAddress, layout: &Layout) -> Result<(
     let replaced = certificates_in(&layout.admin().certificate);
     let new = new_key(KeyType::choose(None, replaced.first())).await?;
     let chain = EnrolClient::of(address).administer(&peer, &key, &new).await?;
+    check_not_outdated(address, &layout.admin(), &chain)?;
     make_dir(&layout.clients_dir(), 0o700, Owner::of(layout.dir())?)?;
     write(layout.admin(), chain, new).await
+}
+
+/// Fails if new CAs took over during the request to `called`, and an old one has signed `chain`. The
+/// issuer with the new CAs gets no record of that certificate, and would never renew it.
+fn check_not_outdated(
+    called: &IssuerAddress,
+    files: &Files,
+    chain: &str,
+) -> Result<(), IssuerError> {
+    let layout = Layout::around(&files.certificate);
+    let known = IssuerAddress::read(&layout.issuer()).ok().flatten();
+    if known.is_some_and(|known| known.root != called.root)
+        && let Cas::Except(retired) = layout.current_cas()
+        && let Some(info) = CertificateInfo::from_pem("the new certificate", chain)?.first()
+        && retired.iter().any(|ca| info.is_signed_by(ca))
+    {
+        return Err(IssuerError::Later(
+            "the CAs were replaced during the renewal, so it must be repeated".to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 async fn new_key(key_type: KeyType) -> Result<Key, IssuerError> {
@@ -173,4 +196,44 @@ async fn write(files: Files, chain: String, key: Key) -> Result<(), IssuerError>
         )])
     });
     Ok(written.await.map_err(|error| IssuerError::BadResponse(error.to_string()))??)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use etcd_base::types::clock::unix_time;
+    use etcd_base::types::url::Url;
+    use etcd_pki::certs::Side;
+
+    #[test]
+    fn what_an_old_ca_signs_while_new_ones_take_over_is_discarded() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::of(dir.path());
+        let life = Duration::from_secs(365 * 86_400);
+        let pki = Pki::create(layout.clone(), None, unix_time()).unwrap();
+        pki.ensure_cas(life, false).unwrap();
+        let leaf = Leaf {
+            common_name: "admin".to_owned(),
+            hosts: Vec::new(),
+            purpose: Purpose::Client,
+            validity: pki.validity(life / 4),
+        };
+        let sign = || issue_chain(&pki.ca(Side::Client).unwrap(), &leaf).unwrap().0;
+        let of_old_ca = sign();
+        pki.start_rotation(life).unwrap();
+        pki.sign_with(true).unwrap();
+        pki.publish().unwrap();
+        let [before, after] = [1, 2].map(|byte| IssuerAddress {
+            issuers: vec![Url::parse("https://db1:2382").unwrap()],
+            root: vec![byte; 32],
+            generation: 0,
+        });
+        write_all(&[after.file(&layout.issuer(), None)]).unwrap();
+
+        let files = layout.admin();
+        let outdated = check_not_outdated(&before, &files, &of_old_ca);
+        assert!(matches!(outdated, Err(IssuerError::Later(_))), "{outdated:?}");
+        check_not_outdated(&before, &files, &sign()).unwrap();
+        check_not_outdated(&after, &files, &of_old_ca).unwrap();
+    }
 }
