@@ -20,7 +20,8 @@ use crate::support::wait::{LIMIT, comes_true, within};
 
 /// A client that has not logged in.
 pub(crate) fn stranger(url: &str) -> Client {
-    Client::lazy(&Options { endpoints: vec![url.to_owned()], ..Options::default() }).unwrap()
+    let endpoints = vec![url.to_owned()];
+    Client::lazy(&Options { endpoints, dial_timeout: LIMIT, ..Options::default() }).unwrap()
 }
 
 pub(crate) async fn login(url: &str, name: &str, password: &str) -> Client {

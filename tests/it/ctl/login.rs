@@ -85,14 +85,12 @@ async fn commands_log_in_again_when_their_token_is_gone() {
 #[test]
 fn a_password_file_from_windows_logs_in_whether_or_not_its_extra_bytes_were_stored() {
     let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
-    let with_file = |line: &str| {
-        run_with(bare_etcdctl(server.address()).args(line.split(' ')), "\u{feff}pw\r\n").good()
-    };
+    let with_file = |line: &str| run_with(&mut server.etcdctl(line), "\u{feff}pw\r\n").good();
     with_file("user add root --interactive=false");
     let old = ended(&server, &["user", "add", "old:\u{feff}pw"]).good();
     assert!(old.stderr.contains("begins with a byte order mark"), "{old:?}");
     with_file("auth enable");
     for login in ["root:pw", "root:pw\r", "root", "old"] {
-        with_file(&format!("--user={login} --dial-timeout=1m member list"));
+        with_file(&format!("--user={login} member list"));
     }
 }

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use crate::compat::ctl::{four_ways, line, mask_errors, run, run_all, start};
 use crate::support::cluster::requests;
 use crate::support::server::{Kind, Server};
-use crate::support::wait::{comes_true, eventually};
+use crate::support::wait::{LIMIT, comes_true, eventually};
 
 fn held(server: &Server) -> String {
     run(&Kind::Ours, server, &[], &line("get '' --prefix"))
@@ -84,7 +84,7 @@ fn check_perf_and_datascale_match_etcd() {
     four_ways(|program, server| {
         let server = Server::start(server);
         let mut scale = start(program, &server, "check datascale --auto-compact --auto-defrag");
-        let mut record = vec![format!("{:?}", scale.wait_end().code())];
+        let mut record = vec![format!("{:?}", scale.wait_end_for(5 * LIMIT).code())];
         record.extend(without_measures(&scale.printed()));
         record.push(held(&server));
         let mut perf = start(program, &server, "check perf --auto-compact --auto-defrag");

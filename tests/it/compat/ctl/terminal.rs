@@ -1,6 +1,7 @@
 //! Password prompts and progress lines, which need a terminal.
 
 use crate::compat::ctl::{level_flag, line, run, run_all};
+use crate::support::command::TIMEOUTS;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
 use crate::support::terminal::Terminal;
@@ -18,7 +19,7 @@ fn start(program: &Kind, server: &Server, words: &str) -> Terminal {
 /// Types a reply to each prompt, and returns the exit code and the screen. Ours must never echo a
 /// reply; etcd's turns the echo off only after the prompt, so a quick reply may show.
 fn dialogue(program: &Kind, server: &Server, words: &str, steps: &[(&str, &str)]) -> String {
-    let mut terminal = start(program, server, words);
+    let mut terminal = start(program, server, &format!("{} {words}", TIMEOUTS.join(" ")));
     for (question, response) in steps {
         terminal.wait(question);
         terminal.type_line(response);
