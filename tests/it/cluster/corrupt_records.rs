@@ -124,7 +124,7 @@ async fn the_periodic_check_names_a_member_that_lacks_the_newest_records() {
 /// With `ETCD_EARLIER_DIR`, the last member runs the programs there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn equal_records_raise_no_alarm_however_far_a_compaction_has_got() {
-    let mut cluster = Cluster::found(Plan::of(3).flags(&KEPT).flags(&EVERYTHING));
+    let mut cluster = Cluster::found(Plan::of(3).steady().flags(&KEPT).flags(&EVERYTHING));
     if let Ok(earlier) = std::env::var("ETCD_EARLIER_DIR") {
         let run = "shift && exec \"$0/etcd\" \"$@\"";
         cluster.members[THIRD].by = ["sh", "-c", run, &earlier].map(str::to_owned).into();

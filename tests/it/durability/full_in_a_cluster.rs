@@ -5,7 +5,7 @@ use std::fs;
 use tonic::Code;
 
 use super::full::SmallDisk;
-use crate::support::cluster::requests::{move_leader, put, try_put};
+use crate::support::cluster::requests::{put, try_put};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::wait::comes_true;
 use crate::support::{http, session};
@@ -21,12 +21,6 @@ async fn accepts(cluster: &Cluster, member: usize, key: &str, value: &str) {
         .await;
 }
 
-async fn make_leader(cluster: &Cluster, member: usize) {
-    let id = cluster.id(member).await;
-    let moved = async || move_leader(&cluster.client(cluster.leader().await), id).await.ok();
-    comes_true("leadership to move", moved).await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_is_filled_steps_back_stays_up_and_resumes() {
     let mut cluster = Cluster::found(Plan::production().variable("STORAGE_SCALE", "16"));
@@ -36,7 +30,7 @@ async fn a_leader_whose_disk_is_filled_steps_back_stays_up_and_resumes() {
     cluster.launch(1);
     cluster.restart(2).await;
     cluster.wait_ready(0).await;
-    make_leader(&cluster, 0).await;
+    cluster.make_leader(0).await;
 
     let ballast = disk.fill_at_once();
     // Write more than the WAL's prepared segments can hold.
@@ -75,7 +69,7 @@ fn set_rules(cluster: &Cluster, member: usize, rules: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_goes_only_to_a_member_with_space() {
     let cluster = Cluster::start(plan()).await;
-    make_leader(&cluster, 0).await;
+    cluster.make_leader(0).await;
     // Fill the disk of the follower with the higher ID, which would otherwise be chosen as leader.
     let (full, roomy) = if cluster.id(1).await > cluster.id(2).await { (1, 2) } else { (2, 1) };
     for member in [full, 0] {

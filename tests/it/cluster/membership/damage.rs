@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use etcd::proto::etcdserverpb::{CompactionRequest, DefragmentRequest, StatusRequest};
 
-use super::{MEMBER_FILE, NO_RECONFIG_CHECK, has_not_logged, logs};
+use super::{MEMBER_FILE, NO_RECONFIG_CHECK, has_not_logged, logs, write};
 use crate::durability::damage::{flip, flip_all};
 use crate::support::cluster::requests::{
     get, local, move_leader, prefix, put, range, rpc, rpc_briefly, try_get,
@@ -186,7 +186,7 @@ async fn a_damaged_member_keeps_voting_while_the_quorum_needs_it() {
     cluster.stop(2);
     flip_all(&cluster.members[0].data(), TABLES);
     logs(&cluster, 0, "the damaged store cannot be replaced yet");
-    super::write(&cluster, 1, "with two").await;
+    write(&cluster, 1, "with two").await;
     assert!(!cluster.members[0].has_ended());
     cluster.launch(2);
     is_replaced(&mut cluster, 0, old).await;
@@ -254,7 +254,7 @@ async fn scrubs_beside_compactions_defragmentations_and_a_snapshot_find_nothing(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_history_file_is_named_at_every_start() {
     let mut cluster = Cluster::start(Plan::production()).await;
-    put(&cluster.client(0), "key", "value").await;
+    write(&cluster, 0, "key").await;
     cluster.same_everywhere().await;
     cluster.stop(2);
     flip_all(&cluster.members[2].data(), "member/history");

@@ -6,8 +6,9 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::{NO_RECONFIG_CHECK, exits_with, has_not_logged, logs, write};
-use crate::support::cluster::requests::put;
+use crate::support::cluster::requests::try_put;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::session::put_request;
 use crate::support::wait::comes_true;
 
 const RAFT_RUNS: &str = "now serving peer/client/metrics";
@@ -71,7 +72,7 @@ async fn a_founder_that_is_emptied_before_any_quorum_joins_once_the_others_have_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_lasts_while_an_added_member_that_the_flags_do_not_name_is_silent() {
-    let mut cluster = Cluster::start(Plan::of(2).flags(&[NO_RECONFIG_CHECK])).await;
+    let mut cluster = Cluster::start(Plan::of(2).steady().flags(&[NO_RECONFIG_CHECK])).await;
     let added = cluster.grow(0).await;
     write(&cluster, 1, "kept").await;
     cluster.kill(0);
@@ -88,10 +89,11 @@ async fn a_refusal_lasts_while_an_added_member_that_the_flags_do_not_name_is_sil
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_founder_that_was_refused_under_a_later_id_does_not_bootstrap_under_its_first() {
-    let mut cluster = Cluster::start(Plan::of(3).flags(&[NO_RECONFIG_CHECK])).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady().flags(&[NO_RECONFIG_CHECK])).await;
     write(&cluster, 2, "kept").await;
     cluster.stop(0);
     cluster.members[0].wipe();
+    write(&cluster, 1, "kept").await;
     exits_with(&mut cluster, 0, &[], "has already been bootstrapped");
     follow_hint(&cluster, 0);
     cluster.restart(0).await;
@@ -111,10 +113,12 @@ async fn a_founder_that_was_refused_under_a_later_id_does_not_bootstrap_under_it
 
 /// The joining member dies twice after it has acknowledged a part of the log.
 async fn joins_after_it_was_killed_and_emptied(plan: Plan) {
-    let mut cluster = Cluster::start(plan.flags(&[NO_RECONFIG_CHECK])).await;
+    let mut cluster = Cluster::start(plan.steady().flags(&[NO_RECONFIG_CHECK])).await;
     let leader = cluster.leader().await;
     for key in 0..12 {
-        put(&cluster.client(leader), &key.to_string(), &"x".repeat(500_000)).await;
+        let request = put_request(&key.to_string(), &"x".repeat(500_000));
+        let attempt = async || try_put(&cluster.client(leader), request.clone()).await.ok();
+        comes_true("a large put", attempt).await;
     }
     let added = cluster.add(leader, false).await;
     let new = added.node;

@@ -8,7 +8,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
 use super::{logs, update, write};
-use crate::support::cluster::requests::move_leader;
 use crate::support::cluster::{Cluster, Plan, accepted};
 use crate::support::relay::Relay;
 use crate::support::wait::{comes_true, within};
@@ -23,7 +22,7 @@ async fn list_at(cluster: &Cluster, member: usize, url: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_change_their_scheme_before_the_list_does() {
-    let mut cluster = Cluster::start(Plan::of(3)).await;
+    let mut cluster = Cluster::start(Plan::of(3).steady()).await;
     for scheme in ["https", "http"] {
         for member in 0..3 {
             cluster.stop(member);
@@ -53,7 +52,8 @@ async fn pass_on(mut stream: TcpStream, url: String) {
 }
 
 async fn with_a_short_log() -> Cluster {
-    Cluster::start(Plan::of(3).flags(&["--snapshot-count=5", "--snapshot-catchup-entries=1"])).await
+    let flags = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];
+    Cluster::start(Plan::of(3).steady().flags(&flags)).await
 }
 
 /// Lists the first member at `proxy`, and restarts it so far behind that it needs a snapshot.
@@ -65,8 +65,7 @@ async fn catches_up(mut cluster: Cluster, proxy: Relay) {
         write(&cluster, 1, "missed").await;
     }
     // An append in flight may have kept the leader from purging its log, but not the follower.
-    let leader = cluster.leader().await;
-    move_leader(&cluster.client(leader), cluster.id(follower).await).await.unwrap();
+    cluster.make_leader(follower).await;
     cluster.restart(0).await;
     logs(&cluster, 0, "receiving database snapshot");
     cluster.same_everywhere().await;
@@ -102,6 +101,7 @@ async fn calls_stay_in_the_tunnel_while_the_peer_url_is_useless() {
     list_at(&cluster, 0, &format!("http://{}", proxy.address)).await;
     cluster.stop(0);
     cluster.restart(0).await;
+    write(&cluster, 1, "k").await;
     let entered = "calls to it go through its connection";
     logs(&cluster, 1, entered);
     let entries = || cluster.members[1].output().iter().filter(|it| it.contains(entered)).count();

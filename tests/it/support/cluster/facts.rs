@@ -7,7 +7,7 @@ use etcd::proto::etcdserverpb::{
 use tonic::Status;
 
 use super::Cluster;
-use super::requests::{local, one, range, rpc, rpc_briefly, try_get};
+use super::requests::{local, move_leader, one, range, rpc, rpc_briefly, try_get};
 use crate::support::http;
 use crate::support::wait::comes_true;
 
@@ -79,6 +79,13 @@ impl Cluster {
         let own = |status: &StatusResponse| status.header.map(|header| header.member_id);
         let found = reported.iter().find(|(_, status)| own(status) == Some(leader));
         found.filter(|_| agreed && leader != 0).map(|(member, _)| *member)
+    }
+
+    /// Moves leadership to a member, across elections.
+    pub(crate) async fn make_leader(&self, member: usize) {
+        let id = self.id(member).await;
+        let moved = async || move_leader(&self.client(self.leader().await), id).await.ok();
+        comes_true("leadership to move", moved).await;
     }
 
     pub(crate) async fn follower(&self) -> usize {
