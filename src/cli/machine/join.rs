@@ -17,6 +17,7 @@ use etcd_base::args::{Spec, flags};
 use etcd_base::files::Resolved;
 use etcd_base::types::url::Url;
 use etcd_config::MemberFile;
+use etcd_installation::{Advice, CertTask};
 use etcd_pki::certs::{Layout, Purpose, check_name};
 use etcd_pki::issuer::{Role, Token};
 
@@ -147,15 +148,13 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let endpoints = reached(token, enrolment.enrolled.client_urls);
     let mut report = Report::default();
     let service = super::service(context).ok().flatten();
-    let has_timer = service.is_some_and(|it| it.has_unit("etcd-renew.timer"));
-    let renewal = match registration {
-        Some(registration) => registration.complete(&mut steps, &mut report)?,
-        None if context::dir_flag(&layout).is_empty() && has_timer => {
-            Some("have it renewed: systemctl enable --now etcd-renew.timer".to_owned())
-        }
-        None => Some(format!(
-            "no timer renews it, as one would with --owner; run daily: etcd cert renew{}",
-            context::dir_flag(&layout)
+    let timer = service.and_then(|it| Advice::ScheduleRenewal.command(&it));
+    let renewal = match (registration, timer.filter(|_| context::is_default_dir(&layout))) {
+        (Some(registration), _) => registration.complete(&mut steps, &mut report)?,
+        (None, Some(command)) => Some(format!("have it renewed: {command}")),
+        (None, None) => Some(format!(
+            "no timer renews it, as one would with --owner; run daily: {}",
+            CertTask::Renew.command(layout.dir())
         )),
     };
     Login { name: token.name.clone(), endpoints: endpoints.clone() }.write(&layout)?;

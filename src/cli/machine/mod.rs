@@ -101,7 +101,7 @@ impl Machine {
             _ if !flags.is_empty() => None,
             _ if usual.is_service => Some(usual.installation.clone()),
             Some(file) => service(context).ok().flatten().filter(|it| it.launch.reads(file)),
-            None if context::dir_flag(&usual.layout).is_empty() => service(context)?,
+            None if context::is_default_dir(&usual.layout) => service(context)?,
             None => None,
         };
         let has_variables = context.variable("ETCD_DATA_DIR").is_some()
@@ -188,7 +188,7 @@ impl Machine {
         let is_set = !config.member.data_dir_follows || config.member.default_data_dir.is_some();
         let dir = if has_store || is_set {
             config.member.data_dir
-        } else if context::dir_flag(&self.layout).is_empty() {
+        } else if context::is_default_dir(&self.layout) {
             Path::new("/var/lib/etcd").join(name)
         } else {
             self.layout.dir().with_file_name(format!("{name}.etcd"))

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::cert::command::{Args, command, perform_as};
 use crate::cert::commands::{revoke, setup};
-use crate::cert::context::{self, Context, dir_flag};
+use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use crate::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
@@ -16,6 +16,7 @@ use crate::machine::voters::Voters;
 use etcd_base::args::flags;
 use etcd_base::files::Stamp;
 use etcd_config::Config;
+use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::{Action, CertificateInfo, Layout, Pki, Purpose, Side, Step};
 use etcd_pki::issuer::{Cluster, EnrolClient, IssuerAddress, IssuerError, NotYet, dismiss};
 use etcd_proto::enrol::{DismissResponse, Dismissed};
@@ -198,15 +199,17 @@ impl Departure<'_> {
                 EnrolClient::of(&known).dismiss(&layout.pair(Purpose::Peer, ""), &dismissed),
             )?,
         };
-        result.map_err(|error| CommandError::Failed(match error {
-IssuerError::Refused(why) => format!("{state}, because {why}"),
-IssuerError::Unreachable(_) => format!(
-                    "{state}: {error}. Start an issuer on another machine than {:?}, or run `etcd cert \
-                     recover` if none is left, and repeat the command",
-self.name
-),
-_ => format!("{state}: {error}"),
-}))
+        let explain = |error: IssuerError| match error {
+            IssuerError::Refused(why) => format!("{state}, because {why}"),
+            IssuerError::Unreachable(_) => format!(
+                "{state}: {error}. Start an issuer on another machine than {:?}, or run {} if none \
+                 is left, and repeat the command",
+                self.name,
+                CertTask::RecoverCas.elsewhere(layout.dir())
+            ),
+            _ => format!("{state}: {error}"),
+        };
+        result.map_err(|error| CommandError::Failed(explain(error)))
     }
 
     fn of_another_machine(
@@ -281,13 +284,10 @@ _ => format!("{state}: {error}"),
         } else {
             report.code = 1;
             report.say(format!("\nThe CAs must be replaced: {}.", done.exposure));
-            next.insert(
-                0,
-                format!(
-                    "begin on a machine that can issue: etcd cert rotate-ca status{}",
-                    if layout.has_ca() { dir_flag(layout) } else { String::new() }
-                ),
-            );
+            let status = CertTask::RotateCas(RotationStep::Status);
+            let command =
+                if layout.has_ca() { status.command(layout.dir()) } else { status.without_dir() };
+            next.insert(0, format!("begin on a machine that can issue: {command}"));
         }
         report.next(&next);
         for Member { id, .. } in members.iter().filter(|member| member.name.is_empty()) {

@@ -12,6 +12,7 @@ use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
 use etcd_cluster::renewal::TrustUpdater;
 use etcd_config::Config;
+use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::{
     ADMIN, CertError, Files, Layout, Pki, Purpose, certificates_in, remove_file, remove_tree,
 };
@@ -142,10 +143,12 @@ fn check_records_can_be_fetched(
         ..others.clone()
     };
     if context::block_on(updater.poll(&own, 0))??.reached().is_empty() {
-        let text = "nothing was changed, because this machine's issuer must pass on its records \
-                    first; start etcd-issuer.service or `etcd cert serve --advertise URL`, and \
-                    repeat the command after ten seconds";
-        return Err(CommandError::Failed(text.to_owned()));
+        return Err(CommandError::Failed(format!(
+            "nothing was changed, because this machine's issuer must pass on its records first; \
+             start etcd-issuer.service or `{} --advertise URL`, and repeat the command after ten \
+             seconds",
+            CertTask::Serve.command(layout.dir())
+        )));
     }
     Ok(())
 }
@@ -154,9 +157,10 @@ fn check_records_can_be_fetched(
 fn check_ca_keys_can_go(layout: &Layout) -> Result<(), CommandError> {
     let dir = layout.ca_dir();
     dir.try_exists().map_err(|source| CertError::Read { path: dir.clone(), source })?;
+    let finish = CertTask::RotateCas(RotationStep::Finish).command(layout.dir());
     for (path, remedy) in [
-        (layout.rotation_dir(), "run `etcd cert rotate-ca finish`"),
-        (layout.root_key(), "move it off this machine"),
+        (layout.rotation_dir(), format!("run `{finish}`")),
+        (layout.root_key(), "move it off this machine".to_owned()),
     ] {
         if path.exists() {
             return Err(CommandError::Failed(format!(
@@ -183,8 +187,10 @@ fn report_certificates(
             report.say(format!("revoked   {serial}  {path}"));
         } else {
             report.code |= i32::from(own.contains(&files));
-            report.warn(format!("{path} is not revoked; if nobody needs it, run on a machine that can issue: etcd cert \
-                 revoke {serial}"));
+            report.warn(format!(
+                "{path} is not revoked; if nobody needs it, run on a machine that can issue: {}",
+                CertTask::Revoke { serial: &serial }.elsewhere(layout.dir())
+            ));
         }
     }
 }

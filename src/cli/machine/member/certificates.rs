@@ -8,10 +8,9 @@ use crate::cert::context;
 use crate::cert::report::CommandError;
 use crate::guard::DRY_RUN;
 use crate::machine::settings::NAME;
-use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 use etcd_cluster::renewal::request_admin;
-use etcd_installation::Certificates;
+use etcd_installation::{CertTask, Certificates};
 use etcd_pki::certs::{
     Action, Cas, CertError, Pki, Present, Purpose, Reason, Side, Step, TrustState, Verdict, Wanted,
     certificates_in, member_mark, own_names, verdict,
@@ -83,19 +82,15 @@ impl Member<'_> {
     /// A dry run only returns the changes.
     pub(super) fn renew_locally(&mut self) -> Result<Vec<String>, CommandError> {
         let layout = self.machine.layout.clone();
-        let name = if layout.root().exists() {
-            shell_word(&self.present.member.name)
-        } else {
-            "NAME".to_owned()
-        };
-        let standby = if self.present.cluster.standby { " --standby" } else { "" };
-        let dir = context::dir_flag(&layout);
-        let needs_token = |why: String| {
-            CommandError::Failed(format!(
-                "{why}. On a machine that can issue, run `etcd cert token create --role member --name {name}{standby}`, \
-                 and here `etcd rejoin TOKEN{dir}`"
-            ))
-        };
+        let name = if layout.root().exists() { self.present.member.name.as_str() } else { "NAME" };
+        let standby = self.present.cluster.standby;
+        let create = CertTask::CreateMemberToken { name, can_issue: false, standby };
+        let remedy = format!(
+            "On a machine that can issue, run {}, and here `{}`",
+            create.elsewhere(layout.dir()),
+            CertTask::Rejoin { force: false }.command(layout.dir())
+        );
+        let needs_token = |why: String| CommandError::Failed(format!("{why}. {remedy}"));
         let own = layout.pair(Purpose::Peer, "").certificate;
         let is_foreign = self.machine.installation.certificates() == Certificates::Foreign;
         if self.present.peer_tls.cert_file.as_ref() != Some(&own) || (is_foreign && own.exists()) {

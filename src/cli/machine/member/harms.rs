@@ -1,15 +1,14 @@
 //! What a join or a repair would cost the cluster that this machine belongs to.
 
 use super::Member;
-use crate::cert::context::{self, dir_flag};
+use crate::cert::context;
 use crate::cert::report::CommandError;
 use crate::machine::voters::{Voters, member_file, names};
 use etcd_base::types::origin::Origin;
-use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::{peer_credentials, standings, stored_identity};
 use etcd_config::Config;
-use etcd_installation::Advice;
+use etcd_installation::{Advice, CertTask};
 use etcd_lifecycle::{Cause, ListedMember, Repair, Standing};
 use etcd_pki::certs::{Present, Purpose, Reason, Verdict, Wanted, verdict};
 use etcd_pki::issuer::Token;
@@ -82,20 +81,23 @@ impl Member<'_> {
         };
         let name = down.max_by_key(|member| member.peer_urls.iter().any(is_issuer))?.label();
         let layout = &self.machine.layout;
-        let dir = dir_flag(layout);
-        let at = if layout.has_ca() {
-            "here".to_owned()
+        let dir = layout.dir();
+        let create = CertTask::CreateMemberToken { name: &name, can_issue: true, standby: false };
+        let create = if layout.has_ca() {
+            format!("`{}` here", create.command(dir))
         } else {
-            format!("on a member that can issue (`etcd cert recover ROOT-KEY{dir}` makes this one)")
+            format!(
+                "{} on a member that can issue (`{}` makes this one)",
+                create.elsewhere(dir),
+                CertTask::RecoverCas.command(dir)
+            )
         };
-        let own_dir = if dir.is_empty() { "" } else { " with that machine's --pki-dir" };
         let stop =
             if self.machine.is_service { "" } else { "stop the member and its issuer, and " };
         Some(format!(
             "If {name} was installed anew and has made this token, it is the one to bring back: run \
-             `etcd cert token create --role member --name {} --can-issue{dir}` {at}; then, on \
-             {name}, {stop}run `etcd rejoin TOKEN --force`{own_dir}. ",
-            shell_word(&name)
+             {create}; then, on {name}, {stop}run {}. ",
+            CertTask::Rejoin { force: true }.elsewhere(dir)
         ))
     }
 
