@@ -65,6 +65,16 @@ fn a_dry_run_of_init_writes_nothing_and_names_the_files_of_the_real_run() {
     }
     assert_eq!(home.ok(&format!("{INIT} --dry-run")), "Nothing was changed.\n");
     assert!(home.ok(&format!("{INIT} --dry-run --san=lb")).contains("server.crt to add lb"));
+
+    let named = format!("{INIT} --name=renamed");
+    let plan = home.ok(&format!("{named} --dry-run"));
+    let before = fs::read(home.path("pki/clients/admin.crt")).unwrap();
+    home.ok(&named);
+    assert_ne!(fs::read(home.path("pki/clients/admin.crt")).unwrap(), before);
+    for file in ["server.crt", "peer.crt", "admin.crt"] {
+        assert!(plan.contains(&format!("{file} to add the member's name renamed")), "{plan}");
+    }
+    assert!(!home.ok(&format!("{named} --dry-run")).contains("renew"));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::cert::report::CommandError;
 use crate::guard::{Harm, Plan};
 use etcd_config::{Config, MemberFile};
 use etcd_installation::{CertTask, RotationStep};
-use etcd_pki::certs::{ADMIN, Layout, Purpose, Side, certificates_in, read};
+use etcd_pki::certs::{ADMIN, Layout, Purpose, Side, certificates_in, member_mark, read};
 
 /// The files that are made or replaced, and what that costs. The settings play no part in it.
 pub(super) fn of_certificates(layout: &Layout, args: &Args) -> Plan {
@@ -50,11 +50,19 @@ pub(super) fn add_settings(
     args: &Args,
 ) -> Result<(), CommandError> {
     let force = args.on(&FORCE);
+    let revoked = machine.layout.trust_state().revoked;
     for (purpose, mut hosts) in wanted(config, &context::sans(args, &SAN)?) {
         let path = machine.layout.pair(purpose, ADMIN).certificate;
         let Some(present) = certificates_in(&path).into_iter().next() else { continue };
         hosts.retain(|host| !present.is_for(host));
-        if !force && !hosts.is_empty() {
+        let name = &config.member.name;
+        let is_covered = present.name() == name.as_str() || present.is_for(&member_mark(name));
+        if name != "default" && !is_covered && !revoked.contains(&present.serial) {
+            hosts.push(format!("the member's name {name}"));
+        }
+        let cas = certificates_in(&machine.layout.ca(purpose.side()));
+        let is_ours = cas.iter().any(|ca| present.is_signed_by(ca));
+        if !force && is_ours && !hosts.is_empty() {
             plan.change(format!("renew {} to add {}", path.display(), hosts.join(", ")));
         }
     }
