@@ -141,7 +141,35 @@ impl<'a> Inquiry<'a> {
 
     /// Takes the steps that only ask the other members, and returns the first one that does more.
     pub async fn next_step(&mut self) -> Result<Step, PlanError> {
-        self.take_steps(true).await
+        let step = self.take_steps(true).await?;
+        let is_founder = matches!(self.facts.initial, Some(Initial::Founder(_)));
+        match step.lost().filter(|_| is_founder && matches!(step, Step::Refuse(_))) {
+            Some(lost) => Ok(self.late_admission(lost.member).await.unwrap_or(step)),
+            None => Ok(step),
+        }
+    }
+
+    /// A founder waits only briefly for the member lists. Before it is refused as `lost`, the
+    /// members that were slow get the time of a join: one may expect it under a new ID.
+    async fn late_admission(&self, lost: MemberId) -> Option<Step> {
+        let heard = &self.facts.lists.as_ref()?.views;
+        let mut slow = self.sources();
+        slow.retain(|url| heard.iter().all(|(other, _)| other != url));
+        if slow.is_empty() {
+            return None;
+        }
+        tracing::info!(
+            "calling the silent members again, which may expect this one under a new ID"
+        );
+        let join = |url: &Url, cluster: &ListedCluster| {
+            let views = heard.iter().cloned().chain([(url.clone(), cluster.clone())]).collect();
+            let lists = Some(Survey { views, failures: Vec::new() });
+            let step = decide(&Facts { lists, ..self.facts.clone() });
+            matches!(step, Step::Join { member, .. } if member != lost).then_some(step)
+        };
+        let admits = |url: &Url, cluster: &ListedCluster| join(url, cluster).is_some();
+        let late = probe::clusters(&slow, self.dialer, probe::JOIN_TIMEOUT, admits).await;
+        late.views.iter().find_map(|(url, cluster)| join(url, cluster))
     }
 
     /// Like [`Self::next_step`], but stops before discovery, which registers this member. It

@@ -6,6 +6,7 @@ use super::{NO_RECONFIG_CHECK, exits_with, votes, write};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::CommandOutput;
 use crate::support::server::Kind;
+use crate::support::wait::eventually;
 
 /// A standing says that there is a quorum only if a read succeeds within the election timeout.
 fn plan(size: usize) -> Plan {
@@ -40,7 +41,17 @@ async fn a_member_of_another_ca_rejoins_by_its_flags_after_a_forced_start() {
     assert!(!cluster.members[1].data().join("set-aside").exists());
     assert_eq!(cluster.list(0).await.len(), 1);
     assert_eq!(rejoin(&cluster, 1, &["--output=json"]).good().json()["changed"], true);
-    returns_with(&mut cluster, 1, "after").await;
+
+    // The only member that knows the new ID is slow to respond.
+    cluster.pause(0);
+    cluster.launch(1);
+    eventually("the second call", || {
+        cluster.members[1].has_logged("calling the silent members again").then_some(())
+    });
+    cluster.resume(0);
+    cluster.wait_ready(1).await;
+    votes(&cluster, 1).await;
+    assert!(cluster.has_key(1, "after").await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
