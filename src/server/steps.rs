@@ -326,7 +326,10 @@ impl<'a> Steps<'a> {
 
     async fn repair(&mut self, repair: Repair) -> Result<(), ServerError> {
         tracing::warn!(%repair, "rejoining the cluster");
-        let repaired = startup::repair(self.config, self.bound.peer_credentials(), repair).await;
+        let on_wait =
+            |reason: &str| tracing::info!(reason, "waiting for the cluster to admit this member");
+        let repaired =
+            startup::repair(self.config, self.bound.peer_credentials(), repair, on_wait).await;
         let outcome = match repaired {
             Ok(lines) => {
                 for line in lines {

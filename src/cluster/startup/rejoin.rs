@@ -71,10 +71,12 @@ pub async fn standings(config: &Config, credentials: Option<&Credentials>) -> Ve
 
 /// Carries out a repair while the member is stopped, after which it starts with `config`. After an
 /// interruption, [`diagnose`] finds what is left to do. Returns lines for the operator.
+/// `on_wait` gets each new reason for which the cluster puts a change off.
 pub async fn repair(
     config: &Config,
     credentials: Option<&Credentials>,
     repair: Repair,
+    on_wait: fn(&str),
 ) -> Result<Vec<String>, RejoinError> {
     let dialer = Dialer::for_member(config, credentials);
     let promotion = |id| format!("Member {id} is promoted to a voter once it has caught up.");
@@ -82,18 +84,18 @@ pub async fn repair(
         Repair::Nothing | Repair::Expected { .. } | Repair::Unchecked(_) => Ok(Vec::new()),
         Repair::Move { contact, id, peer_urls } => {
             let line = format!("Member {id} now has the peer URLs {}.", peer_urls.join(","));
-            change(&contact, dialer, Step::Update { id: id.0, peer_urls }).await?;
+            change(&contact, dialer, on_wait, Step::Update { id: id.0, peer_urls }).await?;
             Ok(vec![line])
         }
         Repair::Promote { contact, id } => {
-            change(&contact, dialer, Step::PromoteLater { id: id.0 }).await?;
+            change(&contact, dialer, on_wait, Step::PromoteLater { id: id.0 }).await?;
             Ok(vec![promotion(id)])
         }
-        Repair::Rejoin { contact, entry, .. } => {
+        Repair::Rejoin { contact, cause, entry } => {
             // The store stays where it is until the cluster has agreed.
-            let (id, is_promoted) = enter(config, &contact, dialer, entry).await?;
+            let (id, is_promoted) = enter(config, &contact, dialer, on_wait, entry).await?;
             let mut lines = vec![format!("The cluster expects this machine as member {id}.")];
-            let kept = set_aside(config)?;
+            let kept = set_aside(config)?.filter(|_| cause != Cause::NoStore);
             lines.extend(kept.map(|kept| {
                 format!(
                     "The old store is in {}; delete it when you no longer need it.",
@@ -112,6 +114,7 @@ async fn enter(
     config: &Config,
     contact: &Contact,
     dialer: Dialer<'_>,
+    on_wait: fn(&str),
     entry: Entry,
 ) -> Result<(MemberId, bool), RejoinError> {
     let urls = config.member.initial_advertise_peer_urls.iter();
@@ -121,30 +124,32 @@ async fn enter(
         Entry::Listed { id, is_learner: true } => id,
         Entry::ReplaceVoter(old) => {
             let replace = Step::Replace { id: old.0, peer_urls };
-            return Ok((change(contact, dialer, replace).await?, true));
+            return Ok((change(contact, dialer, on_wait, replace).await?, true));
         }
         Entry::ReplaceLearner(old) | Entry::Standby(Some(old)) => {
-            change(contact, dialer, Step::Remove { id: old.0 }).await?;
-            change(contact, dialer, Step::AddLearner { peer_urls }).await?
+            change(contact, dialer, on_wait, Step::Remove { id: old.0 }).await?;
+            change(contact, dialer, on_wait, Step::AddLearner { peer_urls }).await?
         }
         Entry::Add | Entry::Standby(None) => {
-            change(contact, dialer, Step::AddLearner { peer_urls }).await?
+            change(contact, dialer, on_wait, Step::AddLearner { peer_urls }).await?
         }
     };
     if config.cluster.standby {
         return Ok((learner, false));
     }
-    Ok((change(contact, dialer, Step::PromoteLater { id: learner.0 }).await?, true))
+    Ok((change(contact, dialer, on_wait, Step::PromoteLater { id: learner.0 }).await?, true))
 }
 
 /// Has the cluster take one step, and returns the member that it concerns.
 async fn change(
     contact: &Contact,
     dialer: Dialer<'_>,
+    on_wait: fn(&str),
     step: Step,
 ) -> Result<MemberId, RejoinError> {
     let request = RepairRequest { cluster: contact.cluster, history: contact.history, step };
     let deadline = Instant::now() + CHANGE_TIMEOUT;
+    let mut last_reason = String::new();
     loop {
         let response =
             probe::post(&contact.url, REPAIR_PATH, &request, dialer, CHANGE_TIMEOUT).await;
@@ -155,6 +160,10 @@ async fn change(
         };
         if !refusal.is_transient || Instant::now() >= deadline {
             return Err(Obstacle::Refused { reason: refusal.reason }.into());
+        }
+        if refusal.reason != last_reason {
+            on_wait(&refusal.reason);
+            last_reason = refusal.reason;
         }
         sleep(RETRY).await;
     }

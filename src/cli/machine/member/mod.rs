@@ -373,7 +373,7 @@ impl<'a> Member<'a> {
                 match client.register(token, &peer_urls).await {
                     Err(IssuerError::Later(why)) if Instant::now() < deadline => {
                         if why != last_reason {
-                            eprintln!("waiting for the cluster to admit this member: {why}");
+                            report_wait(&why);
                             last_reason = why;
                         }
                         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -428,6 +428,10 @@ impl<'a> Member<'a> {
         }
         report
     }
+}
+
+fn report_wait(reason: &str) {
+    eprintln!("waiting for the cluster to admit this member: {reason}");
 }
 
 /// This machine's address towards the issuer of the token, or else towards the other members.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{DEFAULT_TIMEOUT, Member};
+use super::{DEFAULT_TIMEOUT, Member, report_wait};
 use crate::cert::command::NOW;
 use crate::cert::context;
 use crate::cert::report::{CommandError, Report};
@@ -72,6 +72,22 @@ impl Member<'_> {
         Ok(plan)
     }
 
+    /// Passes the guard. The cluster may change while a prompt waits, so that is checked again.
+    fn confirm(&self, wanted: &Config, repair: &Repair) -> Result<(), CommandError> {
+        let plan = self.plan_of(wanted, repair)?;
+        self.args.guard(&plan)?;
+        let accepted = self.args.consent()?.accepted;
+        let has_prompted = plan.harms.iter().any(|(harm, _)| !accepted.contains(harm));
+        if has_prompted && diagnose(wanted)? != *repair {
+            return Err(CommandError::Failed(
+                "the cluster has changed since the question, so the store and the member list stay \
+                 as they are; repeat the command"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Brings the member and the cluster to agree. The service is stopped only if that needs it, and
     /// started if it ran or `start` is set.
     pub(super) fn repair(&mut self, start: bool) -> Result<(), CommandError> {
@@ -79,7 +95,7 @@ impl Member<'_> {
         let is_managed = self.machine.is_managed();
         let credentials = startup::peer_credentials(&wanted)?;
         let repair = diagnose(&wanted)?;
-        self.args.guard(&self.plan_of(&wanted, &repair)?).inspect_err(|_| {
+        self.confirm(&wanted, &repair).inspect_err(|_| {
             if !self.steps.is_empty() {
                 eprintln!("the new certificates stay in {}", self.machine.layout.dir().display());
             }
@@ -120,7 +136,8 @@ impl Member<'_> {
             systemctl::stop()?;
         }
         self.has_changed_membership = repair.is_needed();
-        let repaired = context::block_on(startup::repair(&wanted, credentials.as_ref(), repair))?;
+        let repaired =
+            context::block_on(startup::repair(&wanted, credentials.as_ref(), repair, report_wait))?;
         if repaired.is_err() && was_active {
             systemctl::start()?;
         }

@@ -73,8 +73,10 @@ async fn a_file_that_names_no_other_member_stays_as_it_is() {
         member.peer_url()
     );
     fs::write(&file, &text).unwrap();
-    CommandOutput::run(Kind::Ours.command("etcd").args(["rejoin", "--config-file"]).arg(&file))
-        .good();
+    let mut command = Kind::Ours.command("etcd");
+    let said =
+        CommandOutput::run(command.args(["rejoin", "--config-file"]).arg(&file)).good().stdout;
+    assert!(said.contains("has no data") && !said.contains("old store"), "{said}");
     assert_eq!(fs::read_to_string(&file).unwrap(), text);
     cluster.launch_with(0, &[&format!("--initial-cluster={entry}")]);
     cluster.wait_ready(0).await;
