@@ -54,7 +54,8 @@ interrupted join can be repeated with the same token.
 
 A machine that is a member already keeps its data, and gets new certificates or the right to issue. No
 member can join while another is down; `etcd rejoin TOKEN` takes the place of a dead one. A voter of
-another cluster must first leave that. --dry-run does not call the issuer, and so spends no token.
+another cluster must first leave that. A machine that has run alone needs --force, and if its store has
+keys, that loss must be accepted. --dry-run does not call the issuer, and so spends no token.
 
 A client that is not root gets its certificate in ~/.config/etcdctl/pki, where etcdctl finds and renews it.",
     example: "join etcd1.… --now

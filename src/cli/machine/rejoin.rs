@@ -19,6 +19,7 @@ refused, and you start the member yourself.
   a damaged file         its store is set aside, and it is added again
   data that differs      the same
   after `etcd recover`   the same
+  it has run alone       the same; if its own store has keys, that loss must be accepted
   a new address          its settings, its certificates and the member list get the address
   expired certificates   they are renewed, and the member keeps its data
   a new machine          it takes the place of the dead member that the token names

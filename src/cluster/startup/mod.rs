@@ -33,7 +33,8 @@ pub use probe::peer_credentials;
 pub use programs::{Missing, PREPARED_PATH, Prepared, go_members, wait_for_majority};
 pub use proxied_cluster::{ClusterUrls, cluster_urls, initial_peer_urls};
 pub use rejoin::{
-    RejoinError, diagnose, next_repair, repair, set_aside, standings, stored_identity,
+    RejoinError, diagnose, is_sole_member, next_repair, repair, set_aside, standings,
+    stored_identity,
 };
 pub use repair_messages::{
     DEFAULTS_3_3_PATH, REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step,

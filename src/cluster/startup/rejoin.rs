@@ -14,7 +14,8 @@ use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;
 use etcd_config::Config;
 use etcd_lifecycle::{
-    self as lifecycle, Cause, Contact, Contents, Entry, Obstacle, Repair, Standing,
+    self as lifecycle, Cause, Contact, Contents, Entry, Facts, Flags, Obstacle, Repair, Standing,
+    Survey,
 };
 use etcd_net::transport::Credentials;
 use etcd_storage::{StorageError, datadir};
@@ -45,7 +46,36 @@ pub async fn diagnose(
         datadir::check_takes_a_store(&config.member.data_dir, config.member.wal_dir.as_deref())?;
     }
     let survey = inquiry.survey().await;
-    Ok(lifecycle::diagnose(&inquiry.facts, &survey)?)
+    match lifecycle::diagnose(&inquiry.facts, &survey) {
+        Err(Obstacle::OtherCluster { .. }) if is_sole_member(config)? => {
+            Ok(as_new_machine(inquiry.facts.flags, &survey)?)
+        }
+        found => Ok(found?),
+    }
+}
+
+/// Whether this machine has the store of a cluster without other members.
+pub fn is_sole_member(config: &Config) -> Result<bool, StorageError> {
+    let facts = Inquiry::new(config, None)?.facts;
+    Ok(facts.contents.data().is_some_and(|store| match &facts.member_file {
+        Ok(Some(file)) => file.others == 0,
+        Ok(None) | Err(_) => store.lineage.incarnations.len() <= 1,
+    }))
+}
+
+/// How a machine that gives up a cluster of its own gets into the one that its settings name.
+fn as_new_machine(flags: Flags, survey: &Survey<Standing>) -> Result<Repair, Obstacle> {
+    let cause = Cause::OtherHistory;
+    Ok(match lifecycle::diagnose(&Facts::new(flags, Contents::EMPTY), survey)? {
+        Repair::Expected { member: id, url, cluster } => {
+            let is_learner = cluster.members.iter().any(|it| it.id == id.0 && it.is_learner);
+            let history = cluster.witness.and_then(|witness| witness.lineage.history.id());
+            let contact = Contact { url, cluster: cluster.id.0, history };
+            Repair::Rejoin { contact, cause, entry: Entry::Listed { id, is_learner } }
+        }
+        Repair::Rejoin { contact, entry, .. } => Repair::Rejoin { contact, cause, entry },
+        other => other,
+    })
 }
 
 /// The repair that the next start of this running member would make by itself. `pods` has the peer

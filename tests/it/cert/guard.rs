@@ -108,9 +108,28 @@ fn a_voter_does_not_follow_a_reinstalled_machine_and_says_how_that_returns() {
     let spare = Machine::new("m1");
     spare.enter("join --dry-run", &token).good();
     assert!(!spare.certs.path("").exists());
+    assert_refused(&new.etcd(&format!("rejoin {token} --force --yes")), "Loss of data");
     new.power_off();
-    new.etcd(&format!("rejoin {token} --force")).good();
+    new.etcd(&format!("rejoin {token} --force --accept-loss=data")).good();
     new.start();
     new.wait_for_value("k", "2");
     third.wait_for_voters(3);
+}
+
+#[test]
+fn a_machine_that_has_run_without_keys_joins_by_force_without_a_question() {
+    let [mut first, mut second] = ["m1", "m2"].map(|name| {
+        let mut machine = Machine::new(name);
+        machine.certs.run(&["init", &format!("--issuer=https://{}", machine.issuer_at)]).good();
+        machine.member = Some(enrol::found(&machine.certs, machine.at));
+        machine.wait_for_voters(1);
+        machine
+    });
+    first.start_issuer();
+    let token = first.token("m2", &[]);
+    assert_refused(&second.enter("join", &token), "--force");
+    second.enter("join --force --dry-run", &token).good();
+    second.power_off();
+    let joined = second.enter("join --force", &token).good();
+    assert!(joined.stderr.contains("former store is kept in"), "{}", joined.stderr);
 }

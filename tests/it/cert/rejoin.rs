@@ -153,8 +153,12 @@ fn a_node_with_data_gets_a_name_and_an_address_and_a_started_one_joins_it_by_for
     assert!(first.wait_for_voters(1).contains(&format!("m1, {}", url(first.at.1))));
 
     let token = first.token("m2", &[]);
-    assert_refused(&second.enter("cert join", &token), "--force");
-    let joined = second.enter("cert join --force", &token).good();
+    for command in ["cert join", "join --force --yes"] {
+        let refusal = second.enter(command, &token);
+        assert_refused(&refusal, "has keys up to revision");
+        assert!(!refusal.stderr.contains("--force"), "{}", refusal.stderr);
+    }
+    let joined = second.enter("cert join --force --accept-loss=data", &token).good();
     assert!(joined.stderr.contains("former store is kept in"), "{}", joined.stderr);
     second.start();
     second.wait_for_voters(2);

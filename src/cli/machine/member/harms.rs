@@ -1,12 +1,13 @@
 //! What a join or a repair would cost the cluster that this machine belongs to.
 
-use super::Member;
+use super::{Member, sole_store};
 use crate::cert::context;
 use crate::cert::report::CommandError;
+use crate::guard::Harm;
 use crate::machine::voters::{Voters, member_file, names};
 use etcd_base::types::origin::Origin;
 use etcd_base::types::url::Url;
-use etcd_cluster::startup::{peer_credentials, standings, stored_identity};
+use etcd_cluster::startup::{is_sole_member, peer_credentials, standings, stored_identity};
 use etcd_config::Config;
 use etcd_installation::{Advice, CertTask};
 use etcd_lifecycle::{Cause, ListedMember, Repair, Standing};
@@ -14,16 +15,27 @@ use etcd_pki::certs::{Present, Purpose, Reason, Verdict, Wanted, verdict};
 use etcd_pki::issuer::Token;
 use etcd_storage::datadir::{inspect, may_hold_data};
 
-/// Why other members may depend on this machine's vote.
-pub(super) struct Vote {
+/// What this machine's cluster would lose with it: a vote, or its only store.
+pub(super) struct Loss {
+    pub(super) harm: Harm,
+    /// Whether it votes in a cluster that has a quorum.
     pub(super) is_live: bool,
     /// The state of the cluster, and the safe next step.
     pub(super) explanation: String,
 }
 
 impl Member<'_> {
+    pub(super) fn loss_by_leaving(&self, token: &Token) -> Result<Option<Loss>, CommandError> {
+        let vote = self.vote(token)?;
+        if vote.is_some() || !self.machine.is_set_up() || stored_identity(&self.present).is_none() {
+            return Ok(vote);
+        }
+        let keys = sole_store::loss(&self.present, &self.machine.as_written())?;
+        Ok(keys.map(|explanation| Loss { harm: Harm::Data, is_live: false, explanation }))
+    }
+
     /// `None` for a machine that is new, has run alone, is a learner, or was removed.
-    pub(super) fn vote(&self, token: &Token) -> Result<Option<Vote>, CommandError> {
+    fn vote(&self, token: &Token) -> Result<Option<Loss>, CommandError> {
         let config = &self.present;
         let file = member_file(config);
         let stored = stored_identity(config).filter(|_| self.machine.is_set_up());
@@ -38,9 +50,11 @@ impl Member<'_> {
                  its vote. Start them, or see `etcdctl doctor`.",
                 config.member.name
             );
-            return Ok(
-                (size > 1 && !self.has_left()).then_some(Vote { is_live: false, explanation })
-            );
+            return Ok((size > 1 && !self.has_left()).then_some(Loss {
+                harm: Harm::Quorum,
+                is_live: false,
+                explanation,
+            }));
         };
         let own = voters.all().find(|member| member.id == id);
         let Some(own) = own.filter(|_| voters.members.len() > 1) else { return Ok(None) };
@@ -57,7 +71,7 @@ impl Member<'_> {
                 .unwrap_or_default(),
             Advice::Leave { member: name.clone() }.instruction(&self.machine.installation),
         );
-        Ok(Some(Vote { is_live, explanation }))
+        Ok(Some(Loss { harm: Harm::Quorum, is_live, explanation }))
     }
 
     /// Whether the key of the peer certificate was deleted, or the certificate revoked.
@@ -110,6 +124,9 @@ impl Member<'_> {
         let Repair::Rejoin { cause: Cause::OtherHistory, contact, .. } = repair else {
             return Ok(None);
         };
+        if ends_own_cluster(config, repair)? {
+            return sole_store::loss(config, &self.machine.as_written());
+        }
         let contents = inspect(&config.member.data_dir, config.member.wal_dir.as_deref())?;
         // A store that has never met another member has only run alone.
         let shared = contents.intact_data().filter(|store| store.lineage.incarnations.len() > 1);
@@ -134,4 +151,11 @@ impl Member<'_> {
             Advice::Recover.instruction(&self.machine.as_written())
         )))
     }
+}
+
+/// Whether `repair` takes a machine that has run alone into another cluster.
+pub(super) fn ends_own_cluster(config: &Config, repair: &Repair) -> Result<bool, CommandError> {
+    let Repair::Rejoin { contact, .. } = repair else { return Ok(false) };
+    let is_other = stored_identity(config).is_some_and(|own| own.cluster.0 != contact.cluster);
+    Ok(is_other && is_sole_member(config)?)
 }

@@ -3,6 +3,7 @@
 mod certificates;
 mod harms;
 mod repair;
+mod sole_store;
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,7 @@ use etcd_config::{Config, MemberFile};
 use etcd_pki::certs::{Action, Side, Step, remove_file};
 use etcd_pki::issuer::{self, EnrolClient, IssuerAddress, IssuerError, Token};
 use etcd_proto::enrol::Applicant;
-use harms::Vote;
+use harms::Loss;
 
 /// How long to wait for the cluster to admit the member, and then for its promotion.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -178,11 +179,11 @@ impl<'a> Member<'a> {
         let store = stored_identity(&self.present).filter(|_| self.machine.is_set_up());
         let root = Root::of(&token, &layout);
         let is_for_this_member = root == Root::Same && self.present.member.name == token.name;
-        let vote = if is_for_this_member { None } else { self.vote(&token)? };
+        let loss = if is_for_this_member { None } else { self.loss_by_leaving(&token)? };
         if !force {
-            self.check_token(&token, root, store.is_some(), vote.as_ref())?;
+            self.check_token(&token, root, store.is_some(), loss.as_ref())?;
         }
-        if let Some(preview) = self.args.guard(&self.plan_with(&token, vote.as_ref())?)? {
+        if let Some(preview) = self.args.guard(&self.plan_with(&token, loss.as_ref())?)? {
             return Ok(preview);
         }
         let hosts = self.requested_hosts(&token)?;
@@ -200,7 +201,7 @@ impl<'a> Member<'a> {
         let enrolment =
             Enrolment::request(&token, &layout, &hosts, keys, Some(applicant), self.context)?;
         if enrolment.leaves_ca && !force {
-            return Err(other_root(&layout, vote.as_ref().map(|vote| vote.explanation.as_str())));
+            return Err(other_root(&layout, loss.as_ref().map(|loss| loss.explanation.as_str())));
         }
         for name in enrolment.lost_names(&self.args.list(&SAN)) {
             self.report.warn(format!("the new certificates are not valid for {name:?}; if clients use that name, see `etcd cert names --help`"));
@@ -216,7 +217,7 @@ impl<'a> Member<'a> {
         let leaves = force && (is_stranger || (enrolment.leaves_ca && !may_belong));
         // Only the issuer's response shows another cluster that has the same CA.
         if leaves && is_for_this_member {
-            self.args.guard(&self.plan_with(&token, self.vote(&token)?.as_ref())?)?;
+            self.args.guard(&self.plan_with(&token, self.loss_by_leaving(&token)?.as_ref())?)?;
         }
         let was_here =
             members.iter().any(|one| one.name == token.name && one.peer_urls == own_urls);
@@ -257,13 +258,13 @@ impl<'a> Member<'a> {
         token: &Token,
         root: Root,
         has_store: bool,
-        vote: Option<&Vote>,
+        loss: Option<&Loss>,
     ) -> Result<(), CommandError> {
-        let harm = vote.map(|vote| vote.explanation.as_str());
+        let harm = loss.map(|loss| loss.explanation.as_str());
         let name = &self.present.member.name;
         match root {
             Root::Other => Err(other_root(&self.machine.layout, harm)),
-            Root::MaybeRotated if vote.is_some_and(|vote| vote.is_live) => {
+            Root::MaybeRotated if loss.is_some_and(|loss| loss.is_live) => {
                 Err(other_root(&self.machine.layout, harm))
             }
             Root::Same if has_store && *name != token.name => Err(CommandError::Failed(format!(
@@ -276,14 +277,14 @@ impl<'a> Member<'a> {
         }
     }
 
-    fn plan_with(&self, token: &Token, vote: Option<&Vote>) -> Result<Plan, CommandError> {
+    fn plan_with(&self, token: &Token, loss: Option<&Loss>) -> Result<Plan, CommandError> {
         let mut plan = Plan::default();
         let dir = self.machine.layout.dir().display();
         plan.change(format!("use the token to get certificates for {:?} in {dir}", token.name));
         if self.args.on(&FORCE) {
             plan.change("set the CA keys and the store aside, if they are another cluster's");
-            if let Some(vote) = vote {
-                plan.harm(Harm::Quorum, &vote.explanation);
+            if let Some(loss) = loss {
+                plan.harm(loss.harm, &loss.explanation);
             }
         }
         self.plan_settings(&mut plan)?;

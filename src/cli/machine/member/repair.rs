@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::harms::ends_own_cluster;
 use super::{DEFAULT_TIMEOUT, Member, report_wait};
 use crate::cert::command::NOW;
 use crate::cert::context;
@@ -15,6 +16,7 @@ use etcd_base::types::url::Url;
 use etcd_cluster::startup;
 use etcd_config::Config;
 use etcd_lifecycle::{Cause, Repair};
+use etcd_pki::certs::remove_file;
 use etcd_pki::issuer;
 use etcd_storage::StorageError;
 use etcd_storage::datadir::{StoppedMember, inspect};
@@ -104,8 +106,9 @@ impl Member<'_> {
         if !is_managed && matches!(repair, Repair::Rejoin { .. }) {
             check_stopped(&wanted)?;
         }
+        let was_alone = ends_own_cluster(&wanted, &repair)?;
         let mut former = None;
-        match self.unrecorded_contact(&wanted, &repair) {
+        match self.unrecorded_contact(&wanted, &repair).filter(|_| !was_alone) {
             Some(contact) if self.machine.is_foreign => {
                 let contents = inspect(&wanted.member.data_dir, wanted.member.wal_dir.as_deref())?;
                 former =
@@ -134,6 +137,10 @@ impl Member<'_> {
         let starts = is_managed && (start || was_active || self.args.on(&NOW));
         if is_managed && (restarts || (starts && !was_active)) {
             systemctl::stop()?;
+        }
+        // The file goes before the store, without which it would refuse a repeated command.
+        if let Some(file) = wanted.member.member_file.as_ref().filter(|_| was_alone) {
+            remove_file(file)?;
         }
         self.has_changed_membership = repair.is_needed();
         let repaired =

@@ -103,3 +103,26 @@ async fn the_last_copy_of_the_data_is_set_aside_only_with_consent() {
     rejoin(&cluster, 2, &["--accept-loss=data"]).good();
     returns_with(&mut cluster, 2, "new").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_machine_that_ran_alone_needs_consent_only_for_its_keys() {
+    let mut cluster = Cluster::found(plan(2));
+    let alone = format!("--initial-cluster={}", cluster.entries([0]));
+    cluster.launch_with(0, &[&alone]);
+    cluster.wait_ready(0).await;
+    cluster.launch(1);
+    let shown = eventually("a plan without a loss", || {
+        Some(rejoin(&cluster, 0, &["--dry-run"])).filter(|it| it.code == Some(0))
+    });
+    assert!(shown.stdout.contains("aside"), "{}", shown.stdout);
+
+    write(&cluster, 0, "alone").await;
+    cluster.kill(0);
+    let refusal = rejoin(&cluster, 0, &["--yes"]);
+    assert!(refusal.stderr.contains("has keys up to revision"), "{}", refusal.stderr);
+    assert!(!cluster.members[0].data().join("set-aside").exists());
+    rejoin(&cluster, 0, &["--accept-loss=data"]).good();
+    cluster.restart(0).await;
+    assert_eq!(cluster.list(0).await.len(), 2);
+    assert!(!cluster.has_key(0, "alone").await);
+}
