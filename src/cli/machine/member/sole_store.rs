@@ -61,7 +61,16 @@ async fn served_revision(config: &Config) -> Result<i64, String> {
 fn stored_revision(config: &Config, member: &StoppedMember) -> Result<i64, String> {
     use etcd_backup::own_data::snapshot::MemberCopy;
     use etcd_config::key_sources;
+    use etcd_storage::store_size::StoreSize;
 
+    /// Far more than an unused store has. The temporary directory may be in memory.
+    const MAX_COPY_BYTES: u64 = 256 << 20;
+
+    let dirs = &config.member;
+    let bytes = StoreSize::of(&dirs.data_dir.join("member"), dirs.wal_dir.as_deref()).on_disk();
+    if bytes > MAX_COPY_BYTES {
+        return Err(format!("it holds {} MiB", bytes >> 20));
+    }
     let keys = key_sources::load(&config.encryption).map_err(|error| error.to_string())?;
     let folder = std::env::temp_dir().join(format!("etcd-join-{:x}", fastrand::u64(..)));
     let copy = MemberCopy::new(member, &keys, &folder, false).map_err(|error| error.to_string())?;
