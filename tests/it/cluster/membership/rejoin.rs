@@ -6,6 +6,7 @@ use super::{NO_RECONFIG_CHECK, exits_with, votes, write};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::CommandOutput;
 use crate::support::server::Kind;
+use crate::support::terminal::Terminal;
 use crate::support::wait::eventually;
 
 /// A standing says that there is a quorum only if a read succeeds within the election timeout.
@@ -19,6 +20,14 @@ fn rejoin(cluster: &Cluster, member: usize, more: &[&str]) -> CommandOutput {
     CommandOutput::run(
         command.current_dir(member.home()).arg("rejoin").args(member.arguments(more)),
     )
+}
+
+fn rejoin_at_a_terminal(cluster: &Cluster, member: usize) -> Terminal {
+    let member = &cluster.members[member];
+    let program = Kind::Ours.command("etcd").get_program().to_owned();
+    let words = [program, "rejoin".into()].into_iter().chain(member.arguments(&[]));
+    let words: Vec<String> = words.map(|word| format!("'{}'", word.to_string_lossy())).collect();
+    Terminal::start(&words.join(" "), member.home())
 }
 
 async fn returns_with(cluster: &mut Cluster, member: usize, key: &str) {
@@ -120,8 +129,20 @@ async fn a_machine_that_ran_alone_needs_consent_only_for_its_keys() {
     cluster.kill(0);
     let refusal = rejoin(&cluster, 0, &["--yes"]);
     assert!(refusal.stderr.contains("has keys up to revision"), "{}", refusal.stderr);
+
+    // The other member goes away while the question waits.
+    let mut terminal = rejoin_at_a_terminal(&cluster, 0);
+    terminal.wait("to accept that loss");
+    cluster.kill(1);
+    terminal.type_line("data");
+    let (said, code) = terminal.end();
+    assert!(code == Some(1) && said.contains("has changed since the question"), "{said}");
     assert!(!cluster.members[0].data().join("set-aside").exists());
-    rejoin(&cluster, 0, &["--accept-loss=data"]).good();
+
+    cluster.launch(1);
+    eventually("the repair", || {
+        (rejoin(&cluster, 0, &["--accept-loss=data"]).code == Some(0)).then_some(())
+    });
     cluster.restart(0).await;
     assert_eq!(cluster.list(0).await.len(), 2);
     assert!(!cluster.has_key(0, "alone").await);
