@@ -119,14 +119,6 @@ pub(crate) fn is_default_dir(layout: &Layout) -> bool {
     layout.dir() == Path::new(DEFAULT_DIR)
 }
 
-/// ` --pki-dir DIR` for suggested commands; empty for the default directory.
-pub(crate) fn dir_flag(layout: &Layout) -> String {
-    if layout.dir() == Path::new(DEFAULT_DIR) {
-        return String::new();
-    }
-    format!(" --pki-dir {}", shell_path(layout.dir()))
-}
-
 /// The beginning of an `etcdctl` command that connects with these files.
 pub(crate) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
     let endpoints: Vec<String> = endpoints.split(',').map(shell_word).collect();
