@@ -29,8 +29,10 @@ fn moved(survey: &Survey, member: &Member) -> Option<Finding> {
     );
     let finding = Finding::new(Severity::Warning, "member-moved", summary)
         .evidence([format!("it runs at {configured}, and {listed} accepts no connection")])
-        .advice(
-            "If it is a copy, stop it for good, and run `etcd rejoin` on the original machine.",
+        .advise(
+            "If it is a copy, stop it for good. Then, on the original machine:",
+            &Advice::Rejoin,
+            &survey.elsewhere(),
         );
     Some(finding.advise(
         "If it is to stay, on its machine:",

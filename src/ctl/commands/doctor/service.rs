@@ -268,8 +268,12 @@ impl LocalService {
         let (has_data, has_lost_it) = store.flatten().unwrap_or_default();
         // A machine that is gone holds up the diagnosis, but this much needs no other member.
         if has_lost_it && matches!(membership, Membership::Unchecked(_)) {
-            let error = "this machine was a member, and its store is missing or must not be used: mount its disk, or run `etcd rejoin` once the others have a quorum; if no member has data any more, run `etcd recover BACKUP`";
-            membership = Membership::Broken(error.to_owned(), Some(Advice::Rejoin));
+            let restore = Advice::RecoverBackup.instruction(&self.installation);
+            let error = format!(
+                "this machine was a member, and its store is missing or must not be used; if no \
+                 member has data any more, {restore}"
+            );
+            membership = Membership::Broken(error, Some(Advice::Rejoin));
         }
         Start { refusals, membership, last_error: log.as_deref().and_then(last_error), has_data }
     }
