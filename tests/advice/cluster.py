@@ -128,6 +128,13 @@ class Cluster:
             self.transcript.append(f"{host.name}: {remedy['text']}")
         return remedy["command"] or ""
 
+    def wait_for_summary(self, host: Host, beginning: str) -> None:
+        def check() -> None:
+            summaries = [each["summary"] for each in self.doctor(host)["findings"]]
+            require(any(each.startswith(beginning) for each in summaries), f"no {beginning!r} in {summaries}")
+
+        eventually(check)
+
     def wait_until_gone(self, host: Host, *findings: str) -> None:
         def check() -> None:
             left = [each for each in self.doctor(host)["findings"] if each["id"] in (*findings, "no-response")]

@@ -16,7 +16,7 @@ use etcd_base::types::url::Url;
 use etcd_config::Config;
 use etcd_consensus::Node;
 use etcd_net::transport::Credentials;
-use etcd_pki::certs::{Layout, Purpose, RevocationList, ServerNames, Side};
+use etcd_pki::certs::{Layout, Purpose, RevocationList, ServerNames, Side, certificates_in};
 use etcd_pki::issuer::{IssuerAddress, IssuerError, PORT};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -70,6 +70,10 @@ pub fn start_trust_updates(
             "etcd_rs_tls_trust_generation",
             "The generation of trusted CAs that this member has loaded, as its issuer counts them.",
         ),
+        roots_gauge: registry.gauge(
+            "etcd_rs_tls_trusted_roots",
+            "How many root CAs of its issuers this member trusts: two while they are replaced.",
+        ),
         up_gauge: registry.gauge_vec(
             "etcd_rs_tls_issuer_up",
             "Whether an issuer of certificates responded to this member's last poll.",
@@ -120,6 +124,7 @@ struct Follower {
     /// The trust bundle version in the loaded TLS credentials; `None` until a reload has succeeded.
     loaded_generation: Option<u64>,
     generation_gauge: IntGauge,
+    roots_gauge: IntGauge,
     up_gauge: IntGaugeVec,
     last_poll: LastPoll,
     error_log: RateLimitedLog,
@@ -227,6 +232,8 @@ impl Follower {
         }
         self.loaded_generation = good.then_some(known.generation);
         self.generation_gauge.set(self.loaded_generation.unwrap_or_default().cast_signed());
+        let roots = certificates_in(&self.updater.layout.root()).len();
+        self.roots_gauge.set(i64::try_from(roots).unwrap_or(i64::MAX));
     }
 }
 

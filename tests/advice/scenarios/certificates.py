@@ -8,6 +8,8 @@ from hosts import Host, eventually, require
 from scenario import scenario
 from setups import token_in
 
+from .members import rejoin
+
 # A certificate is overdue after about two thirds of this, and so is its successor.
 SHORT_TTL = "60s"
 
@@ -20,6 +22,29 @@ def stopped_issuer(cluster: Cluster) -> None:
     cluster.setup.stop_issuer(db2)
     cluster.follow_start(db2, "issuer", cluster.advised(db2, "issuer-down", "start-issuer"))
     cluster.wait_until_gone(db2, "issuer-down")
+
+
+@scenario("rejoin", where=lambda setup: setup.has_our_ca, is_final=True)
+def first_machine(cluster: Cluster) -> None:
+    """the first machine, whose certificates have its host name, is stopped and then left out of a recovery"""
+    db1, db2, db3 = cluster.hosts
+    setup = cluster.setup
+    eventually(lambda: db2.run(f"find /etc/etcd /srv -name {cluster.member_id(db1):x}.json | grep reports"))
+    setup.stop_issuer(db1)
+    cluster.wait_for_summary(db2, "The issuer on db1 is down")
+    with cluster.writer.paused:
+        eventually(lambda: cluster.writer.check(db2))
+        setup.stop(db1)
+        cluster.wait_for_summary(db2, "The issuer on db1 is down")
+        setup.stop(db3)
+        setup.stop(db2)
+    db2.run(setup.with_settings(db2, "recover --yes"))
+    setup.start(db2)
+    cluster.wait_for_summary(db2, "db1 is no longer a member")
+    command = cluster.advised(db2, "former-member", "rejoin", has_command=setup.has_unit)
+    for host in (db1, db3):
+        rejoin(cluster, host, command)
+    cluster.wait_until_gone(db2, "former-member")
 
 
 @scenario("renew-certificates", where=lambda setup: setup.has_our_ca, is_final=True)
@@ -115,9 +140,9 @@ def stolen_machine(cluster: Cluster) -> None:
     require(start, f"no command replaces the CAs: {status}")
     cluster.follow(db1, start[0])
     create_token = cluster.advised(db1, "issuer-waits", "create-token")
-    join = cluster.advised(db1, "issuer-waits", "join", has_command=cluster.setup.has_unit)
+    join = cluster.advised(db2, "issuer-waits", "join")
+    cluster.wait_until_gone(db2, "issuer-down")
     cluster.resolve(db1, "ca-rotation", "rotate-cas")
     cluster.writer.load_certificate(cluster.setup)
-    join = join or cluster.advised(db2, "issuer-down", "join")
     cluster.follow(db2, join.replace("TOKEN", token_in(cluster.follow(db1, create_token))))
     cluster.wait_until_gone(db1, "ca-exposed", "issuer-waits", "issuer-down")

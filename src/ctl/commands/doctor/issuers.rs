@@ -17,13 +17,16 @@ use etcd_pki::issuer::{IssuerAddress, PORT};
 struct Outage {
     url: Url,
     evidence: Vec<String>,
-    is_listening: bool,
+    /// What this machine has found at its URLs.
+    ports: Vec<Port>,
 }
 
-/// The issuers that the members poll.
+/// The issuers that the members poll, beginning with those that they can use.
 pub(super) fn known(survey: &Survey) -> Vec<Url> {
     let samples = survey.seen().into_iter().flat_map(|it| it.probe.metrics.all(ISSUER_UP));
-    samples.filter_map(|sample| Url::parse(sample.label("issuer")).ok()).collect()
+    let mut samples: Vec<_> = samples.collect();
+    samples.sort_by_key(|sample| sample.value < 1.0);
+    samples.iter().filter_map(|sample| Url::parse(sample.label("issuer")).ok()).collect()
 }
 
 fn if_unusual(url: &Url) -> Option<String> {
@@ -110,15 +113,15 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
                 continue;
             };
             let outage = outages.entry(machine_of(survey, &url, name));
-            let outage =
-                outage.or_insert(Outage { url, evidence: Vec::new(), is_listening: false });
+            let outage = outage.or_insert(Outage { url, evidence: Vec::new(), ports: Vec::new() });
             outage.evidence.push(evidence);
-            outage.is_listening |= probe.issuers.contains(&(issuer.to_owned(), Port::Open));
+            let tried = probe.issuers.iter().filter(|(url, _)| url == issuer);
+            outage.ports.extend(tried.map(|(_, port)| *port));
         }
     }
     for (machine, outage) in outages {
-        report.add(if outage.is_listening {
-            unusable(facts, &machine, outage)
+        report.add(if outage.ports.contains(&Port::Open) {
+            unusable(survey, &machine, outage, is_any_up && is_rotating(facts))
         } else {
             stopped(survey, &machine, outage, is_any_up)
         });
@@ -143,8 +146,9 @@ fn stopped(survey: &Survey, machine: &str, outage: Outage, is_any_up: bool) -> F
             .advise("Or keep an issuer running, which also lets machines join:", &start, &on);
     }
     let effect = if is_any_up { "it renews no certificates" } else { "no issuer is left" };
-    let summary = format!("The issuer on {machine} is down, so {effect}.");
-    Finding::new(Severity::Warning, "issuer-down", summary)
+    let state = if outage.ports.contains(&Port::Closed) { "is down" } else { "is not reached" };
+    let summary = format!("The issuer on {machine} {state}, so {effect}.");
+    let finding = Finding::new(Severity::Warning, "issuer-down", summary)
         .evidence(outage.evidence)
         .advise(
             format!("Start it on {machine}; the members notice within ten seconds:"),
@@ -152,34 +156,44 @@ fn stopped(survey: &Survey, machine: &str, outage: Outage, is_any_up: bool) -> F
             &on,
         )
         .advice(
-            "If that machine has just left, the members forget its issuer within a minute. If it \
-             or the CAs were replaced, it lacks the CA keys: make a token for its member with \
-             --can-issue, and run `etcd join TOKEN` there.",
-        )
-        .advice(
-            "If it runs, open its port. If every issuer is lost, see `etcd cert recover --help`.",
-        )
+            "If it runs, open its port. If that machine has just left, the members forget its \
+             issuer within a minute.",
+        );
+    if is_any_up {
+        with_ca_keys(survey, finding, "If that machine or the CAs were replaced", machine)
+    } else {
+        finding.advice("If every issuer is lost, see `etcd cert recover --help`.")
+    }
+}
+
+/// Members trust the old and the new root until the replacement is finished.
+fn is_rotating(facts: &Facts) -> bool {
+    let trusts_two =
+        |it: &Seen<'_>| it.probe.metrics.value("etcd_rs_tls_trusted_roots") > Some(1.0);
+    matches!(&facts.ca_keys, Some(Ok(keys)) if keys.is_rotating())
+        || facts.survey.seen().iter().any(trusts_two)
 }
 
 /// New CA keys stay on the machine that has made them, so the other issuers cannot sign.
-fn unusable(facts: &Facts, machine: &str, outage: Outage) -> Finding {
-    let survey = &facts.survey;
-    let (finding, condition) = if matches!(&facts.ca_keys, Some(Ok(keys)) if keys.is_rotating()) {
+fn unusable(survey: &Survey, machine: &str, outage: Outage, awaits_keys: bool) -> Finding {
+    let (finding, condition) = if awaits_keys {
         let summary = format!("The issuer on {machine} runs, and waits for the new CA keys.");
         (Finding::new(Severity::Note, "issuer-waits", summary), "Once the CAs are replaced")
     } else {
         let summary = format!("The issuer on {machine} runs, but members cannot use it.");
         let finding = Finding::new(Severity::Warning, "issuer-down", summary);
         let text = "If it has just started, wait ten seconds. Otherwise the members' logs say why.";
-        (finding.advice(text), "If the CAs are being replaced, finish that. After a replacement")
+        (finding.advice(text), "If the CAs were replaced")
     };
-    let text = format!("{condition}, make a token on the machine that has the new keys:");
+    with_ca_keys(survey, finding.evidence(outage.evidence), condition, machine)
+}
+
+/// Adds the two steps that give a machine the CA keys.
+fn with_ca_keys(survey: &Survey, finding: Finding, condition: &str, machine: &str) -> Finding {
+    let text = format!("{condition}, make a token on a machine that has the current CA keys:");
     let member = survey.members.iter().find(|member| member.name == machine);
     let on = member.map_or_else(|| survey.elsewhere(), |member| survey.installation_of(member));
     let name = member.map_or("NAME", |member| member.name.as_str());
-    create_token(survey, finding.evidence(outage.evidence), text, name, true).advise(
-        format!("Then, on {machine}:"),
-        &Advice::Join,
-        &on,
-    )
+    let finding = create_token(survey, finding, text, name, true);
+    finding.advise(format!("Then, on {machine}:"), &Advice::Join, &on)
 }

@@ -178,7 +178,7 @@ impl Probe {
         let issuers = self.metrics.all(ISSUER_UP).filter_map(|sample| {
             let url = Url::parse(sample.label("issuer")).ok()?;
             let is_in_reach = !url.is_local() || self.url().is_some_and(Url::is_local);
-            (self.is_here || (is_in_reach && sample.value < 1.0)).then_some(url)
+            (self.is_here || is_in_reach).then_some(url)
         });
         let issuers =
             join_all(issuers.map(|url| async move {

@@ -166,10 +166,15 @@ fn an_issuer_that_waits_for_new_ca_keys_is_not_called_down() {
             && finding(report, "sole-issuer", "").is_none()
     });
     first.run(&format!("etcd cert rotate-ca start --endpoints={}", first.client));
-    let waits = first.operator.finds("issuer-waits", &second.issuer);
-    assert_has(&waits, "--can-issue");
-    assert_lacks(&waits["summary"], "m1");
-    assert_lacks(&first.operator.report(), "is down");
+    for Host { operator, .. } in [&first, &second] {
+        let report = operator.until("an issuer that only waits", |report| {
+            finding(report, "issuer-waits", &second.issuer).is_some()
+                && finding(report, "issuer-down", "").is_none()
+        });
+        let waits = finding(&report, "issuer-waits", &second.issuer).unwrap();
+        assert_has(&waits, "--can-issue");
+        assert_lacks(&waits["summary"], "m1");
+    }
 }
 
 #[test]

@@ -4,10 +4,12 @@ use fastrand::Rng;
 
 use super::super::hashes::{Hash, Hashes};
 use super::super::metrics::Metrics;
+use super::super::probe::Port;
 use super::*;
 use etcd_base::types::history::{History, Lineage};
 use etcd_base::types::url::Url;
 use etcd_cli::rejoin::Standing;
+use etcd_pki::certs::CertificateInfo;
 use etcd_proto::etcdserverpb::{Member, ResponseHeader, StatusResponse};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -248,5 +250,36 @@ fn a_wrong_clock_is_named_and_the_issuer_is_not_blamed_for_it() {
         found.retain(|id| *id != "sole-issuer");
         assert_eq!(found, [id]);
         assert_eq!(report.json()["checked"].to_string().contains("issuers"), id != "clock");
+    }
+}
+
+#[test]
+fn an_issuer_has_its_members_name_and_its_true_state_on_any_machine() {
+    for (port, roots, other_is_up, id, state) in [
+        (Port::Open, 2, 1, "issuer-waits", "runs, and waits"),
+        (Port::Open, 2, 0, "issuer-down", "runs, but"),
+        (Port::Open, 1, 1, "issuer-down", "runs, but"),
+        (Port::Closed, 2, 1, "issuer-down", "is down"),
+        (Port::Unknown, 2, 1, "issuer-down", "is not reached"),
+    ] {
+        // Only the member's certificate shows that the second name is one of its machine.
+        for issuer in ["https://host1:2382", "https://alias:2382"] {
+            let world = World { hosts: vec![1, 2, 3], faults: Vec::new(), is_ours: true };
+            let mut survey = world.survey();
+            let hosts = vec!["alias".to_owned()];
+            survey.probes[0].certificate =
+                Some(CertificateInfo { hosts, ..CertificateInfo::default() });
+            let polls = Metrics::parse(&format!(
+                "etcd_rs_tls_issuer_up{{issuer=\"{issuer}\"}} 0\n\
+                 etcd_rs_tls_issuer_up{{issuer=\"https://host2:2382\"}} {other_is_up}\n\
+                 etcd_rs_tls_trusted_roots {roots}"
+            ));
+            survey.probes[2].metrics.0.extend(polls.0);
+            survey.probes[2].issuers.push((issuer.to_owned(), port));
+            let report = judge(&Facts { survey, ..Facts::default() });
+            let summary = format!("The issuer on m1 {state}");
+            let found = report.findings().find(|it| it.summary.starts_with(&summary));
+            assert_eq!(found.map(|it| it.id), Some(id), "{}", report.text());
+        }
     }
 }
