@@ -3,7 +3,7 @@
 import re
 import subprocess
 
-from cluster import Cluster
+from cluster import Cluster, quoted_commands
 from hosts import Host, eventually, require
 from scenario import scenario
 from setups import token_in
@@ -83,6 +83,43 @@ def overdue_application(cluster: Cluster) -> None:
     db1.run(f"etcd join {token} --pki-dir /etc/app --owner daemon && systemctl disable --now etcd-applications.timer")
     cluster.resolve(db1, "application-certificate", "renew-applications")
     db1.run("systemctl is-active etcd-applications.timer")
+
+
+@scenario("schedule-renewal", where=lambda setup: setup.is_packaged and setup.has_our_ca, is_final=True)
+def new_client(cluster: Cluster) -> None:
+    """a machine joins as a client, and nothing renews its certificate yet"""
+    new = cluster.add_host("client")
+    token = token_in(cluster.hosts[0].run("etcd cert token create --role client --name app"))
+    printed = new.run(f"etcd join {token}")
+    command = re.search(r"systemctl [^`\n]*", printed)
+    require(command, f"no command has the certificate renewed: {printed}")
+    cluster.kinds.add("schedule-renewal")
+    cluster.follow(new, command[0])
+    new.run("systemctl is-enabled etcd-renew.timer && systemctl is-active etcd-renew.timer")
+    new.run("systemctl start etcd-renew && runuser -u etcd -- etcd cert renew --force")
+    cluster.discard(new)
+
+
+@scenario("read-pki-log", where=lambda setup: setup.is_packaged and setup.has_our_ca, is_final=True)
+def failed_setup(cluster: Cluster) -> None:
+    """the unit that makes a new machine's certificates cannot write them"""
+    new = cluster.add_host("new")
+    drop_in = "/etc/systemd/system/etcd-pki.service.d/fault.conf"
+    new.write(drop_in, "[Service]\nReadWriteDirectories=\n")
+    new.run("systemctl daemon-reload && ! systemctl start etcd")
+
+    def read_cause() -> None:
+        log = cluster.setup.log(new)
+        commands = [command for command in quoted_commands(log) if "journalctl" in command]
+        require(commands, f"the member does not say where the cause is: {log}")
+        log = cluster.follow(new, commands[0])
+        require("read-only file system" in log.lower(), f"the log lacks the cause: {log}")
+
+    eventually(read_cause)
+    cluster.kinds.add("read-pki-log")
+    new.run(f"rm {drop_in} && systemctl daemon-reload")
+    eventually(lambda: new.run("systemctl restart etcd && etcdctl endpoint health"))
+    cluster.discard(new)
 
 
 @scenario("restart", where=lambda setup: setup.is_packaged and setup.has_our_ca)

@@ -22,7 +22,7 @@ fn every_kind_of_advice_has_a_scenario() {
         Start Restart Stop KeepOff ReadLog Set Unset Rejoin Recover RecoverBackup Leave
         RejoinWithToken Join SaveStore SetStoreAside OwnFiles ProtectKey SyncClock MakeCertificates
         CreateToken StartIssuer RenewCertificates RenewApplications RotateCas MakeBackup
-        EnableBackups EncryptBackups StartArchive ReadBackupLog;
+        EnableBackups EncryptBackups StartArchive ReadBackupLog ReadPkiLog ScheduleRenewal;
         Compact Defragment DisarmAlarms EnableAuthentication RemoveMember ListMembers ShowLoad
         ShowSpace SaveSnapshot SaveBackup RunArchive ForgetBackup
     };
