@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::{CertTask, Certificates, ClientTask, Installation, Starter};
 use etcd_base::files::Account;
-use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,8 +44,6 @@ pub enum Advice {
     SaveStore {
         file: String,
     },
-    /// Move the store of a stopped member away, so that its next start reads `--initial-cluster`.
-    SetStoreAside,
     /// Give the member's user the files that another user's run has left.
     OwnFiles,
     /// Make a private key readable for the member's user alone.
@@ -110,7 +108,6 @@ impl Advice {
             Self::RejoinWithToken => "rejoin-with-token",
             Self::Join => "join",
             Self::SaveStore { .. } => "save-store",
-            Self::SetStoreAside => "set-store-aside",
             Self::OwnFiles => "own-files",
             Self::ProtectKey { .. } => "protect-key",
             Self::SyncClock => "sync-clock",
@@ -162,7 +159,6 @@ impl Advice {
                 Some(cert(CertTask::Join { token: "TOKEN" })? + on.unit().map_or("", |_| " --now"))
             }
             Self::SaveStore { file } => Some(save_store(on, file)),
-            Self::SetStoreAside => set_store_aside(on),
             Self::OwnFiles => {
                 on.load().ok()?.config.chown_command(account(on)?, &on.launch.directory)
             }
@@ -236,7 +232,6 @@ impl Advice {
             }
             Self::Join => "run `etcd join TOKEN`".to_owned(),
             Self::SaveStore { .. } => "save the member's data directory".to_owned(),
-            Self::SetStoreAside => "move away its data, its WAL and its member file".to_owned(),
             Self::OwnFiles => "give the member's files to the user that runs it".to_owned(),
             Self::ProtectKey { path } => {
                 format!("let only the member's user read {}", path.display())
@@ -333,13 +328,4 @@ fn save_store(on: &Installation, file: &str) -> String {
         flag("encryption-key", key.map(|it| it.value.as_str()).filter(|key| !key.is_empty())),
     ];
     save + &flags.concat()
-}
-
-fn set_store_aside(on: &Installation) -> Option<String> {
-    let member = on.load().ok().filter(|_| on.has_known_settings())?.config.member;
-    let data_dir = shell_path(member.data_dir.components().as_path());
-    let mut paths = vec![format!("{data_dir}/member")];
-    paths.extend(member.wal_dir.map(|dir| format!("{0}/*.wal {0}/STORE", shell_path(&dir))));
-    paths.extend(member.member_file.filter(|file| file.exists()).map(|file| shell_path(&file)));
-    Some(format!("mv -v {} \"$(mktemp -d {data_dir}.former-XXXXXX)\"", paths.join(" ")))
 }

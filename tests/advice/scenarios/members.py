@@ -6,9 +6,9 @@ from scenario import scenario
 from setups import as_flags
 
 
-def rejoin(cluster: Cluster, host: Host, command: str) -> None:
+def rejoin(cluster: Cluster, host: Host, command: str, typed: str | None = None) -> None:
     """Where no command is printed, the advice is to add the member's own flags."""
-    cluster.follow(host, command or cluster.setup.with_settings(host, "rejoin"))
+    cluster.follow(host, command or cluster.setup.with_settings(host, "rejoin"), typed)
     if not cluster.setup.has_unit:
         cluster.setup.start(host)
     eventually(lambda: cluster.check_voter(host))
@@ -155,7 +155,7 @@ def lost_data(cluster: Cluster) -> None:
     recover(cluster, command.replace("BACKUP", "/root/last.db"), "")
 
 
-@scenario("stop", "set-store-aside", "restart", where=lambda setup: not setup.has_our_ca, starts_members=True)
+@scenario("rejoin", where=lambda setup: not setup.has_our_ca, starts_members=True)
 def ran_alone(cluster: Cluster) -> None:
     """a machine has run alone before it gets the settings of three"""
     db3 = cluster.hosts[2]
@@ -168,10 +168,8 @@ def ran_alone(cluster: Cluster) -> None:
         for host in cluster.hosts:
             setup.start(host)
         eventually(lambda: cluster.writer.put(cluster.hosts[0]))
-        stop = cluster.advised(db3, "other-cluster", "stop", has_command=setup.has_unit)
-        set_aside = cluster.advised(db3, "other-cluster", "set-store-aside")
-        restart = cluster.advised(db3, "other-cluster", "restart", has_command=setup.has_unit)
-        cluster.stop_as_advised(db3, stop)
-    cluster.follow(db3, set_aside)
-    cluster.restart_as_advised(db3, restart)
+        command = cluster.advised(db3, "other-cluster", "rejoin")
+        if not setup.has_unit:
+            cluster.stop_as_advised(db3, cluster.advised(db3, "other-cluster", "stop", has_command=False))
+        rejoin(cluster, db3, command, typed="data\n")
     cluster.wait_until_gone(db3, "other-cluster", "service")

@@ -171,7 +171,8 @@ fn comparisons(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
              writes. If none has stopped, start the missing members first. See \"Members that \
              differ\" in the manual.",
         );
-        let text = "Repair it on its machine, which keeps its store in set-aside:";
+        let text =
+            "Repair one that has stopped on its machine, which keeps its store in set-aside:";
         report.add(match survey.pods {
             Some(_) => finding.advice("Its pod sets that store aside at its next start."),
             None => finding.advise(text, &Advice::Rejoin, &survey.elsewhere()),

@@ -36,18 +36,16 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
         let on = &if is_empty || have_data { survey.here() } else { Installation::unknown() };
         let keep = "If it has keys that you need, keep it running, and add the others to it with \
                     empty data directories.";
+        let condition = if others.is_empty() {
+            "Only to give up its own keys, and once the others run"
+        } else {
+            "Only to give up its own keys for those of the others"
+        };
         let finding = Finding::new(Severity::Critical, "other-cluster", summary)
             .evidence([named, cause.to_owned()])
             .evidence(others)
-            .advice(keep)
-            .advise(
-                "Only to give up its own keys for those of the others, first:",
-                &Advice::Stop,
-                on,
-            )
-            .advise("Then set its store aside; nothing is deleted:", &Advice::SetStoreAside, on)
-            .advise("Then let it join them:", &Advice::Restart, on);
-        return report.add(finding);
+            .advice(keep);
+        return report.add(with_rejoin(finding, condition, on));
     }
     if has_shrunk.is_none() {
         report.unchecked(format!("why this cluster lacks {names}: its peer port does not say"));
@@ -58,4 +56,16 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
     let finding = Finding::new(Severity::Note, "members-missing", summary).evidence([named]);
     let text = "On each that is to return, as after a recovery:";
     report.add(finding.advise(text, &Advice::Rejoin, &survey.elsewhere()));
+}
+
+/// `etcd rejoin` stops and starts only the member of a unit.
+fn with_rejoin(finding: Finding, condition: &str, on: &Installation) -> Finding {
+    let effect = "set its store aside; nothing is deleted:";
+    if on.unit().is_some() {
+        return finding.advise(format!("{condition}, {effect}"), &Advice::Rejoin, on);
+    }
+    finding
+        .advise(format!("{condition}, first:"), &Advice::Stop, on)
+        .advise(format!("Then {effect}"), &Advice::Rejoin, on)
+        .advise("Then let it join them:", &Advice::Restart, on)
 }

@@ -48,7 +48,8 @@ async fn a_machine_that_ran_alone_before_it_got_the_settings_of_three() {
     cluster.restart(0).await;
     let operator = Operator::beside(&cluster, 0);
     operator.succeed("etcdctl put key alone");
-    assert_lacks(&operator.finds("other-cluster", "also names m1, m2"), "systemctl");
+    let found = operator.finds("other-cluster", "also names m1, m2");
+    assert_lacks(&found, r#""command":""#);
 
     cluster.launch(1);
     cluster.restart(2).await;
@@ -60,12 +61,12 @@ async fn a_machine_that_ran_alone_before_it_got_the_settings_of_three() {
     });
     assert_lacks(&report, "m0 is down");
 
-    let found = operator.finds("other-cluster", "systemctl");
+    let found = operator.finds("other-cluster", r#""command":"etcd rejoin""#);
     assert_has(&found["evidence"], "expects this machine");
     assert_eq!(found["severity"], "critical");
-    assert_eq!(kinds(&found), ["stop", "set-store-aside", "restart"]);
+    assert_eq!(kinds(&found), ["rejoin"]);
     cluster.stop(0);
-    operator.follow(&found, "mv ");
+    operator.succeed(&(advised(&found, "rejoin") + " --accept-loss data"));
     cluster.restart(0).await;
     assert_eq!(operator.succeed("etcdctl get key --print-value-only"), "value");
     assert_has(&operator.healthy()["summary"], "3 of 3");
