@@ -340,8 +340,11 @@ async fn membership(config: &Config) -> Membership {
     }
     match inquiry.preview().await {
         Ok(Step::Refuse(refusal)) => {
-            let advice =
-                matches!(refusal, Refusal::AwaitsRecovery(_)).then_some(Advice::RecoverBackup);
+            let advice = match &refusal {
+                Refusal::AwaitsRecovery(_) => Some(Advice::RecoverBackup),
+                Refusal::MemberFile(error) => after_member_file(error),
+                _ => None,
+            };
             Membership::Broken(format!("a start is refused: {refusal}"), advice)
         }
         Ok(step @ Step::Wait(_)) => Membership::Broken(format!("a start waits: {step}"), None),
@@ -353,9 +356,16 @@ async fn membership(config: &Config) -> Membership {
 fn after_obstacle(obstacle: &Obstacle) -> Option<Advice> {
     match obstacle {
         Obstacle::NoQuorum => Some(Advice::Rejoin),
-        Obstacle::DamagedAlone | Obstacle::MemberFile(MemberFileError::OnlyMember { .. }) => {
-            Some(Advice::RecoverBackup)
-        }
+        Obstacle::DamagedAlone => Some(Advice::RecoverBackup),
+        Obstacle::MemberFile(error) => after_member_file(error),
+        _ => None,
+    }
+}
+
+fn after_member_file(error: &MemberFileError) -> Option<Advice> {
+    match error {
+        MemberFileError::OnlyMember { .. } => Some(Advice::RecoverBackup),
+        MemberFileError::NotExpected { .. } => Some(Advice::Rejoin),
         _ => None,
     }
 }
