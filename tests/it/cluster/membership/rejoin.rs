@@ -27,7 +27,7 @@ fn rejoin_at_a_terminal(cluster: &Cluster, member: usize) -> Terminal {
     let program = Kind::Ours.command("etcd").get_program().to_owned();
     let words = [program, "rejoin".into()].into_iter().chain(member.arguments(&[]));
     let words: Vec<String> = words.map(|word| format!("'{}'", word.to_string_lossy())).collect();
-    Terminal::start(&words.join(" "), member.home())
+    Terminal::start(&format!("env -i {}", words.join(" ")), member.home())
 }
 
 async fn returns_with(cluster: &mut Cluster, member: usize, key: &str) {
