@@ -195,7 +195,7 @@ struct Backups {
 
 impl Backups {
     fn beside(new: &Path, keep: usize, percent: u64) -> io::Result<Self> {
-        let dir = create(files::parent(new))?;
+        let dir = create(files::pinned(files::parent(new)))?;
         let now = new.file_name().and_then(|name| timestamp(name.to_str()?));
         // With a date in the future either clock may be wrong, so the file is not counted or removed.
         let is_backup = |name: &str| timestamp(name).is_some_and(|time| Some(time) <= now);

@@ -125,7 +125,7 @@ impl PartFile {
             let why = io_error(&error);
             interrupted(format!("could not open {shown} (open {shown}: {why})"))
         };
-        let dir = Resolved::new(files::parent(&path)).map_err(to_failure)?;
+        let dir = Resolved::new(files::pinned(files::parent(&path))).map_err(to_failure)?;
         let entry = dir.entry(&path);
         let lock = |file: &std::fs::File| {
             let locked = retry_on_intr(|| flock(file, FlockOperation::NonBlockingLockExclusive));
@@ -200,7 +200,7 @@ async fn save(
     partial.is_renamed = true;
     // Sync the directory so that the rename survives a power cut. Some network file systems refuse
     // this and do not need it.
-    let _ = files::sync_dir(files::parent(path));
+    let _ = files::sync_dir(files::pinned(files::parent(path)));
     log("info", &[("msg", "saved"), ("path", &path.display().to_string())]);
     Ok(version)
 }
