@@ -143,13 +143,13 @@ class Cluster:
         eventually(check)
 
     def hint_after(self, host: Host, cause: Callable[[], None]) -> str:
-        """The command that the daemon logs when it ends."""
+        """The command that the daemon logs when it ends. Any further one in that hint is a fallback."""
         earlier = len(self.setup.log(host))
         cause()
 
         def find() -> str:
             lines = [line for line in self.setup.log(host)[earlier:].splitlines() if '"hint":' in line]
-            commands = [command for line in lines for command in quoted_commands(json.loads(line)["hint"])]
+            commands = [command for line in lines for command in quoted_commands(json.loads(line)["hint"])[:1]]
             require(commands, f"{host.name} logs no hint with a command")
             return commands[-1]
 
