@@ -5,14 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use etcd_base::types::range::{KeyRange, UNBOUNDED};
 use etcd_base::types::revision::Revision;
 use etcd_proto::mvccpb::KeyValue;
-use etcd_state::auth::Caller;
 use etcd_state::mvcc::holds::Hold;
 use etcd_state::mvcc::recent_events::RevisionEvents;
 use etcd_state::reader::{Change, Changes, Choose};
-use etcd_state::{Demand, ReadError, Reader};
+use etcd_state::{ReadError, Reader};
 
 /// Why history could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -47,8 +45,8 @@ pub trait Source: Send + Sync + 'static {
     /// See [`Reader::auth_changes`].
     fn auth_changes(&self) -> watch::Receiver<()>;
 
-    /// Whether the current users and roles let `user` read all of `range`.
-    fn may_read(&self, user: &Arc<str>, range: &KeyRange) -> bool;
+    /// Whether authentication is enabled, and has no such user.
+    fn is_deleted(&self, user: &str) -> bool;
 
     /// The events of all revisions after `revision`, in order, from the in-memory cache; `None` if
     /// the cache does not reach back that far.
@@ -97,15 +95,9 @@ impl Source for Reader {
         Self::auth_changes(self)
     }
 
-    fn may_read(&self, user: &Arc<str>, range: &KeyRange) -> bool {
-        let range_end = match range {
-            KeyRange::Single(_) => &b""[..],
-            KeyRange::Between(_, end) => &end[..],
-            KeyRange::From(_) => UNBOUNDED,
-        };
-        // A watch outlives its token, so the token's auth revision does not count.
-        let caller = Caller::User { name: Arc::clone(user), revision: u64::MAX };
-        self.authorize(&caller, Demand::Read { key: range.start(), range_end }).is_ok()
+    fn is_deleted(&self, user: &str) -> bool {
+        let auth = self.auth();
+        auth.is_enabled() && auth.user(user).is_none()
     }
 
     fn recent(&self, revision: i64) -> Option<Vec<Arc<RevisionEvents>>> {

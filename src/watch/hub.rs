@@ -267,7 +267,7 @@ impl Inner {
             self.dispatch_pending();
         }
         let mut table = self.table.lock();
-        if table.refuse_forbidden(stream, request, &*self.source) {
+        if table.refuse_forbidden(stream, &*self.source) {
             return;
         }
         if table.create(stream, request, self.store()) {

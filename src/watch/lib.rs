@@ -11,6 +11,7 @@
 //! [`WatchStream`] is polled by its connection.
 
 mod catchup;
+mod deleted_users;
 mod encoded;
 mod event_source;
 mod group;
@@ -22,7 +23,6 @@ mod lag;
 mod large_revision;
 pub mod limits;
 mod metrics;
-mod permissions;
 mod previous;
 mod response;
 mod send_queue;

@@ -80,7 +80,7 @@ impl WatchStream {
         }
     }
 
-    /// Makes each watcher end once `user` may no longer read its range.
+    /// Makes each watcher end once `user` is deleted.
     pub fn set_user(&mut self, user: Arc<str>) {
         if let Some(number) = self.number {
             self.hub.set_user(number, user);

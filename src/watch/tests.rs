@@ -1,11 +1,11 @@
 //! The in-memory store and the helpers that the tests of the watch hub share.
 
 mod catchup;
+mod deleted_users;
 mod held_history;
 mod install_snapshot;
 mod large_revision;
 mod many;
-mod permissions;
 mod streams;
 mod unwatched;
 
@@ -24,7 +24,6 @@ use super::limits::QUEUED_RESPONSES;
 use super::{Hub, StreamOptions, WatchStream};
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::telemetry::metrics::Registry;
-use etcd_base::types::range::KeyRange;
 use etcd_base::types::revision::Revision;
 use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use etcd_proto::mvccpb::event::EventType;
@@ -56,8 +55,7 @@ struct State {
     ring_reads: usize,
     /// Whether the newest revision is committed but its events are not published yet.
     late: bool,
-    /// Whether users have lost all permissions.
-    is_revoked: bool,
+    are_users_deleted: bool,
 }
 
 impl State {
@@ -88,7 +86,7 @@ impl Store {
             scanned: 0,
             ring_reads: 0,
             late: false,
-            is_revoked: false,
+            are_users_deleted: false,
         };
         Self {
             state: Arc::new(Mutex::new(state)),
@@ -133,8 +131,8 @@ impl Store {
         revision
     }
 
-    fn revoke(&self) {
-        self.state.lock().is_revoked = true;
+    fn delete_users(&self) {
+        self.state.lock().are_users_deleted = true;
         self.auth_changes.send_replace(());
     }
 
@@ -165,8 +163,8 @@ impl Source for Store {
         self.auth_changes.subscribe()
     }
 
-    fn may_read(&self, _: &Arc<str>, _: &KeyRange) -> bool {
-        !self.state.lock().is_revoked
+    fn is_deleted(&self, _: &str) -> bool {
+        self.state.lock().are_users_deleted
     }
 
     fn published(&self) -> watch::Receiver<i64> {

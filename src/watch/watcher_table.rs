@@ -26,7 +26,7 @@ const ENDED: u32 = u32::MAX;
 pub(super) struct Entry {
     pub(super) send_queue: Arc<SendQueue>,
     pub(super) client: ClientIdentity,
-    /// The user whose permissions the watchers depend on.
+    /// The user whose deletion ends the watchers.
     pub(super) user: Option<Arc<str>>,
     ids: BTreeMap<i64, u32>,
     next_id: i64,

@@ -328,8 +328,8 @@ impl ClientStream {
                     None => {}
                     Some(WatchEnd::Stream(status)) => return Err(status),
                     Some(WatchEnd::Canceled(response)) => {
-                        let is_revoked = response.compact_revision == 0;
-                        if is_revoked || watcher.next < response.compact_revision {
+                        let is_forbidden = response.compact_revision == 0;
+                        if is_forbidden || watcher.next < response.compact_revision {
                             self.end(id, &response);
                         } else {
                             // The events this watcher needs were not compacted: it can catch up.

@@ -100,7 +100,7 @@ impl Notifier {
 /// Why an upstream watch ended.
 #[derive(Clone, Debug)]
 pub(super) enum WatchEnd {
-    /// The next revision of the watch has been compacted, or its user has lost the permission.
+    /// The next revision of the watch has been compacted, or its user was deleted.
     Canceled(Box<WatchResponse>),
     /// The client's whole stream ends with this status. When it reconnects, the new permission
     /// check reports the cause.

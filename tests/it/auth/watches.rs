@@ -1,4 +1,4 @@
-//! A watch lasts as long as its user may read the watched keys.
+//! A watch lasts as long as its user.
 
 use etcd::proto::etcdserverpb::{
     AuthRoleDeleteRequest, AuthRoleRevokePermissionRequest, AuthUserChangePasswordRequest,
@@ -13,17 +13,21 @@ use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening};
 use crate::support::wait::within;
 
-async fn assert_canceled(streams: &mut [WatchSession], watch_id: i64) {
+async fn assert_all_canceled(stream: &mut WatchSession, watchers: i64) {
     let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
-    for stream in streams {
+    let mut ids = Vec::new();
+    for _ in 0..watchers {
         let response = stream.next().await;
         assert!(response.canceled && !response.created, "{response:?}");
-        assert_eq!((response.watch_id, response.cancel_reason.as_str()), (watch_id, reason));
+        assert_eq!(response.cancel_reason, reason);
+        ids.push(response.watch_id);
     }
+    ids.sort_unstable();
+    assert_eq!(ids, Vec::from_iter(0..watchers));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_ends_with_its_permission_and_not_with_its_token() {
+async fn a_watch_ends_with_its_user_and_not_with_its_token_or_a_permission() {
     let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
     begin(&stranger(&server.url())).await;
     let proxy = Proxy::before(&server);
@@ -64,22 +68,21 @@ async fn a_watch_ends_with_its_permission_and_not_with_its_token() {
         range_end: "b".into(),
     };
     rpc(auth.role_revoke_permission(permission)).await.unwrap();
-    put(&root, "a", "secret").await;
-    assert_canceled(&mut streams, 0).await;
-
     let role = AuthUserRevokeRoleRequest { name: "alice".into(), role: "b".into() };
     rpc(auth.user_revoke_role(role)).await.unwrap();
-    assert_canceled(&mut streams, 1).await;
-
     rpc(auth.role_delete(AuthRoleDeleteRequest { role: "c".into() })).await.unwrap();
-    assert_canceled(&mut streams, 2).await;
-
-    put(&root, "d", "permitted").await;
-    for stream in &mut streams {
-        assert_eq!(stream.next().await.events[0].kv.as_ref().unwrap().value, "permitted");
+    for key in ["a", "b", "c", "d"] {
+        put(&root, key, "second").await;
+        for stream in &mut streams {
+            assert_eq!(stream.next().await.events[0].kv.as_ref().unwrap().value, "second");
+        }
     }
+
     rpc(auth.user_delete(AuthUserDeleteRequest { name: "alice".into() })).await.unwrap();
-    assert_canceled(&mut streams, 3).await;
+    put(&root, "d", "secret").await;
+    for stream in &mut streams {
+        assert_all_canceled(stream, 4).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -141,7 +141,7 @@ impl Observer {
                     let response = watched.next().await.ok_or_else(errors::stopped)?;
                     self.events = response.events.into();
                     if response.canceled {
-                        // The revision was compacted, or the permission was revoked.
+                        // The revision was compacted, or the user was deleted.
                         self.watched = None;
                     }
                     continue;
