@@ -139,7 +139,11 @@ impl Member<'_> {
             systemctl::stop()?;
         }
         // The file goes before the store, without which it would refuse a repeated command.
-        if let Some(file) = wanted.member.member_file.as_ref().filter(|_| was_alone) {
+        // The settings could name any file, so only one that reads as a member file is removed.
+        if let Some(file) = &wanted.member.member_file
+            && was_alone
+            && member_file(&wanted).is_some()
+        {
             remove_file(file)?;
         }
         self.has_changed_membership = repair.is_needed();
