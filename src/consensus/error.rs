@@ -91,7 +91,7 @@ pub enum ConsensusError {
     Excluded(MemberId, Exclusion),
     #[error(
         "`etcd recover` has replaced the history of member {0}, so it serves nothing. Its store is kept, \
-         and may hold writes that the recovered cluster lacks. Run `etcd rejoin`, which sets it aside; if \
+         and may hold writes that the recovered cluster lacks. `etcd rejoin` sets it aside; if \
          `etcd recover` was interrupted on this machine, repeat that instead"
     )]
     Replaced(MemberId),

@@ -49,7 +49,7 @@ impl Exclusion {
         match self {
             Self::Differs => {
                 "Its store is kept, and may hold the only copy of some writes: `etcdutl snapshot \
-                 save` copies it. Then run `etcd rejoin` on its machine, which sets the store aside"
+                 save` copies it. After that, `etcd rejoin` on its machine sets the store aside"
             }
             Self::SecondProcess => {
                 "This data directory is a copy, and is kept. Leave it stopped, or start it with \

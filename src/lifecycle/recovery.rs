@@ -47,10 +47,7 @@ pub struct RecoveryPlan {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Objection {
-    #[error(
-        "the cluster was already recovered, and {0} is a member of it: run `etcd rejoin` here, or \
-         recover again there"
-    )]
+    #[error("the cluster was already recovered, and {0} is a member of it")]
     Recovered(String),
     #[error(
         "a quorum still serves, and {0} is part of that cluster; `etcdctl doctor` says what it needs"

@@ -210,7 +210,7 @@ pub enum Obstacle {
     DamagedAlone,
     #[error(
         "the other members that run and have no damage do not form a quorum: start those that \
-         are down; if several are damaged, run `etcd rejoin` on one after the other"
+         are down; if several are damaged, replace one after the other"
     )]
     NoHealthyQuorum,
     #[error("member {0} is still catching up, and only one member is replaced at a time")]
@@ -222,12 +222,12 @@ pub enum Obstacle {
     FailingDisk { kept: usize },
     #[error(
         "{kept} stores that differed from the cluster are set aside here already, so this machine \
-         may be faulty: check it, and run `etcd rejoin` or delete those stores from set-aside"
+         may be faulty: check it, and replace the member by hand or delete those stores from set-aside"
     )]
     KeepsDiffering { kept: usize },
     #[error(
         "the disk has no room for a new store beside the damaged one: free twice the store's size, \
-         or run `etcd rejoin` and delete the store that it sets aside"
+         or replace the member by hand and delete the store that is set aside"
     )]
     NoRoom,
 }

@@ -7,7 +7,7 @@ use super::ServerError;
 use etcd_cluster::startup::PlanError;
 use etcd_config::{Config, Launch};
 use etcd_installation::{Advice, Installation};
-use etcd_lifecycle::{Exclusion, MemberFileError, Refusal};
+use etcd_lifecycle::{Exclusion, MemberFileError, Obstacle, Refusal};
 use etcd_storage::datadir::inspect;
 
 pub(super) struct Hints<'a> {
@@ -55,6 +55,25 @@ impl<'a> Hints<'a> {
 
     pub(super) fn after_removal(&self) -> Option<String> {
         self.say("to set the store aside and make this machine a member again", &Advice::Rejoin)
+    }
+
+    /// What ends the wait of a member that cannot rejoin by itself.
+    pub(super) fn while_waiting(
+        &self,
+        obstacle: &Obstacle,
+        has_member_file: bool,
+    ) -> Option<String> {
+        match obstacle {
+            Obstacle::Unreachable { .. } if has_member_file => Some(
+                "members that wait like this one do not respond; if all have lost their data, restore \
+                 a backup on each, or delete the member files to begin empty on purpose"
+                    .to_owned(),
+            ),
+            Obstacle::NoHealthyQuorum | Obstacle::KeepsDiffering { .. } | Obstacle::NoRoom => {
+                self.say("to replace this member by hand, stop it; then", &Advice::Rejoin)
+            }
+            _ => None,
+        }
     }
 
     fn for_refusal(&self, refusal: &Refusal) -> Option<String> {

@@ -353,11 +353,8 @@ impl<'a> Steps<'a> {
             _ => "waiting to rejoin the cluster; the log has the reason",
         }));
         let has_file = matches!(self.inquiry.facts.member_file, Ok(Some(_)));
-        let hint = (has_file && matches!(obstacle, Obstacle::Unreachable { .. })).then_some(
-            "members that wait like this one do not respond; if all have lost their data, restore \
-             a backup on each, or delete the member files to begin empty on purpose",
-        );
         self.quiet.log(|hidden| {
+            let hint = Hints::of_this_process(self.config).while_waiting(obstacle, has_file);
             tracing::warn!(error = %obstacle, hint, hidden, "cannot rejoin the cluster yet; trying again");
         });
         self.pause().await

@@ -6,6 +6,7 @@ use super::FORCE;
 use crate::cert::command::Args;
 use crate::cert::report::CommandError;
 use crate::guard::{Consent, Decision, GuardError, Harm, Plan, prompt};
+use etcd_installation::{Advice, Installation};
 use etcd_lifecycle::{Objection, RecoveryPlan};
 
 /// What the command line accepts. `--force` accepts every loss, but confirms nothing.
@@ -15,11 +16,14 @@ pub(super) fn given(args: &Args) -> Result<Consent, CommandError> {
 }
 
 /// The objections to a recovery as losses. Fails for one that no consent overrules.
-pub(super) fn losses(recovery: &RecoveryPlan) -> Result<Plan, CommandError> {
+pub(super) fn losses(recovery: &RecoveryPlan, on: &Installation) -> Result<Plan, CommandError> {
     let mut plan = Plan::default();
     for objection in &recovery.objections {
         if !objection.can_be_forced() {
-            return Err(CommandError::Failed(objection.to_string()));
+            return Err(CommandError::Failed(format!(
+                "{objection}: {} here, or recover again there",
+                Advice::Rejoin.instruction(on)
+            )));
         }
         let stops_a_cluster = matches!(objection, Objection::Serves(_) | Objection::Majority);
         plan.harm(if stops_a_cluster { Harm::Quorum } else { Harm::Data }, objection.to_string());
@@ -30,9 +34,9 @@ pub(super) fn losses(recovery: &RecoveryPlan) -> Result<Plan, CommandError> {
 /// Returns the losses that the operator has accepted, or `None` for a dry run.
 pub(super) fn obtain(
     recovery: &RecoveryPlan,
+    plan: &Plan,
     args: &Args,
 ) -> Result<Option<Vec<Harm>>, CommandError> {
-    let plan = losses(recovery)?;
     let consent = given(args)?;
     if plan.decide(&consent)? == Decision::DryRun {
         return Ok(None);
@@ -46,8 +50,7 @@ pub(super) fn obtain(
 }
 
 /// Refuses a loss that has appeared since the operator gave their consent.
-pub(super) fn check_again(recovery: &RecoveryPlan, accepted: &[Harm]) -> Result<(), CommandError> {
-    let mut plan = losses(recovery)?;
+pub(super) fn check_again(mut plan: Plan, accepted: &[Harm]) -> Result<(), CommandError> {
     plan.harms.retain(|(harm, _)| !accepted.contains(harm));
     if plan.harms.is_empty() { Ok(()) } else { Err(GuardError::Refused(plan.text()).into()) }
 }

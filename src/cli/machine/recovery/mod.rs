@@ -84,8 +84,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let (facts, plan) = recovery.examine()?;
     let mut report = Report::default();
     preview::show(&recovery, &facts, &plan, bump, args, &mut report);
-    let mut losses = consent::losses(&plan)?;
-    let accepted = consent::obtain(&plan, args)?;
+    let mut losses = consent::losses(&plan, &recovery.machine.as_written())?;
+    let accepted = consent::obtain(&plan, &losses, args)?;
     if accepted.is_none() {
         report.say(format!("{}\nNothing was changed.", losses.text()).trim_start());
         report.set("changed", false.into());

@@ -34,7 +34,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Recovery {
-    machine: Machine,
+    pub(super) machine: Machine,
     pub(super) config: Config,
     credentials: Option<Credentials>,
     keys: MasterKeys,
@@ -287,7 +287,7 @@ impl Recovery {
         self.check_is_stopped()?;
         // Members may have returned while the prompt waited.
         let (_, mut plan) = self.examine()?;
-        consent::check_again(&plan, accepted)?;
+        consent::check_again(consent::losses(&plan, &self.machine.as_written())?, accepted)?;
         plan.highest = plan.highest.highest(shown.highest);
         let request = self.request();
         // With this setting, a reboot during the exchange would start the former store.
