@@ -13,9 +13,10 @@ use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE};
 use crate::machine::systemctl;
 use crate::machine::voters::member_file;
 use etcd_base::types::url::Url;
-use etcd_cluster::startup;
+use etcd_cluster::startup::{self, RejoinError};
 use etcd_config::Config;
-use etcd_lifecycle::{Cause, Repair};
+use etcd_installation::Advice;
+use etcd_lifecycle::{Cause, MemberFileError, Obstacle, Repair};
 use etcd_pki::certs::remove_file;
 use etcd_pki::issuer;
 use etcd_storage::StorageError;
@@ -31,7 +32,7 @@ impl Member<'_> {
         let mut repair = None;
         if plan.changes.is_empty() {
             let wanted = self.wanted()?;
-            let found = diagnose(&wanted)?;
+            let found = self.diagnose(&wanted)?;
             plan = self.plan_of(&wanted, &found)?;
             repair = Some(found);
         } else {
@@ -80,7 +81,7 @@ impl Member<'_> {
         self.args.guard(&plan)?;
         let accepted = self.args.consent()?.accepted;
         let has_prompted = plan.harms.iter().any(|(harm, _)| !accepted.contains(harm));
-        if has_prompted && diagnose(wanted)? != *repair {
+        if has_prompted && self.diagnose(wanted)? != *repair {
             return Err(CommandError::Failed(
                 "the cluster has changed since the question, so the store and the member list stay \
                  as they are; repeat the command"
@@ -96,7 +97,7 @@ impl Member<'_> {
         let wanted = self.wanted()?;
         let is_managed = self.machine.is_managed();
         let credentials = startup::peer_credentials(&wanted)?;
-        let repair = diagnose(&wanted)?;
+        let repair = self.diagnose(&wanted)?;
         self.confirm(&wanted, &repair).inspect_err(|_| {
             if !self.steps.is_empty() {
                 eprintln!("the new certificates stay in {}", self.machine.layout.dir().display());
@@ -212,11 +213,20 @@ impl Member<'_> {
         self.settings.set(INITIAL_CLUSTER, issuer::initial_cluster(&members, 0, name));
         self.settings.set(INITIAL_STATE, "existing");
     }
-}
 
-fn diagnose(config: &Config) -> Result<Repair, CommandError> {
-    let credentials = startup::peer_credentials(config)?;
-    Ok(context::block_on(startup::diagnose(config, credentials.as_ref()))??)
+    fn diagnose(&self, config: &Config) -> Result<Repair, CommandError> {
+        let credentials = startup::peer_credentials(config)?;
+        match context::block_on(startup::diagnose(config, credentials.as_ref()))? {
+            Err(RejoinError::Obstacle(
+                obstacle @ (Obstacle::DamagedAlone
+                | Obstacle::MemberFile(MemberFileError::OnlyMember { .. })),
+            )) => {
+                let restore = Advice::RecoverBackup.instruction(&self.machine.as_written());
+                Err(CommandError::Failed(format!("{obstacle}. To restore a backup, {restore}")))
+            }
+            found => Ok(found?),
+        }
+    }
 }
 
 /// A store in use cannot be set aside, which would only show after the member list has changed.
