@@ -1,5 +1,7 @@
 //! Findings about machines that were removed from the cluster and still have access.
 
+use std::collections::BTreeSet;
+
 use tokio::time::Instant;
 
 use super::blocking;
@@ -9,10 +11,12 @@ use crate::global_flags::CACERT;
 use etcd_base::args::Values;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
+use etcd_base::types::url::Url;
 use etcd_cli::Holdings;
 use etcd_cli::checklist::{Finding, Severity};
 use etcd_installation::{Advice, RotationStep};
 use etcd_pki::certs::{CertificateInfo, Layout, Pki};
+use etcd_proto::etcdserverpb::Member;
 
 const SUBJECT: &str = "certificates of former members";
 
@@ -50,8 +54,13 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
         ));
     }
     let now = unix_time().as_secs().cast_signed();
+    let configs = facts.service.iter().filter_map(|(service, _)| service.config.as_ref());
+    let configured = configs.flat_map(|config| &config.cluster.initial_members);
+    let absent: Vec<_> =
+        configured.filter(|(name, _)| members.iter().all(|it| it.name != *name)).collect();
     for (name, holder) in holdings.former(members) {
-        let valid = holdings.unrevoked(&holder).into_iter().filter(|info| info.not_after >= now);
+        let held = holdings.unrevoked(&holder);
+        let valid = held.iter().filter(|info| info.not_after >= now);
         let mut evidence: Vec<String> = valid
             .map(|info| format!("certificate {} of {:?}", hex(&info.serial), info.name()))
             .collect();
@@ -60,12 +69,20 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
         }
         evidence
             .extend(holdings.evidence_of_ca_keys(&holder).map(|why| format!("the CA keys: {why}")));
-        let member = member_name(facts, name, &holdings.unrevoked(&holder));
+        let member = member_name(&absent, &held).unwrap_or(name);
+        if let Some(Member { id, .. }) = unstarted_at(members, &held) {
+            report.unchecked(format!(
+                "whether {member} has returned: member {id:x} at its address has not started yet"
+            ));
+            continue;
+        }
         let summary = format!("{member} is no longer a member, but still has valid certificates.");
         let text = "If it is to return, as after a recovery, on its machine:";
-        let leave = Advice::Leave { member: name.to_owned() };
+        let on_record = if has_name(&held, member) { member } else { name };
+        let leave = Advice::Leave { member: on_record.to_owned() };
         report.add(
             Finding::new(Severity::Warning, "former-member", summary)
+                .evidence(addresses(&held))
                 .evidence(evidence)
                 .advise(text, &Advice::Rejoin, &facts.survey.elsewhere())
                 .advise("Only if it is gone for good, revoke them here:", &leave, &on),
@@ -73,14 +90,87 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
     }
 }
 
-/// The certificates of a cluster's first machine may have its host name, and not its member's name.
-fn member_name<'a>(facts: &'a Facts, name: &'a str, held: &[&CertificateInfo]) -> &'a str {
-    let configs = facts.service.iter().filter_map(|(service, _)| service.config.as_ref());
-    let mut candidates =
-        configs.flat_map(|it| &it.cluster.initial_members).filter(|(member, urls)| {
-            let mut hosts = held.iter().flat_map(|info| &info.hosts);
-            facts.survey.members.iter().all(|it| it.name != *member)
-                && hosts.any(|host| urls.iter().any(|url| !url.is_local() && url.host() == host))
-        });
-    candidates.next().filter(|_| candidates.next().is_none()).map_or(name, |(member, _)| member)
+/// The certificates of a cluster's first machine have its host name. Its member's name is that of
+/// the `absent` member whose mark they have, or else of the only one at their address.
+fn member_name<'a>(
+    absent: &[&'a (String, Vec<Url>)],
+    held: &[&CertificateInfo],
+) -> Option<&'a str> {
+    let marked = absent.iter().copied().find(|(name, _)| has_name(held, name));
+    let mut at_address = absent
+        .iter()
+        .copied()
+        .filter(|(_, urls)| urls.iter().any(|url| !url.is_local() && has_host(held, url)));
+    let only = at_address.next().filter(|_| at_address.next().is_none());
+    marked.or(only).map(|(name, _)| name.as_str())
+}
+
+fn has_name(held: &[&CertificateInfo], name: &str) -> bool {
+    held.iter().any(|info| info.serves && info.is_held_by(name))
+}
+
+fn has_host(held: &[&CertificateInfo], url: &Url) -> bool {
+    held.iter().flat_map(|info| &info.hosts).any(|host| host == url.host())
+}
+
+/// A member has no name until it starts, so after `etcd rejoin` only its address identifies it.
+fn unstarted_at<'a>(members: &'a [Member], held: &[&CertificateInfo]) -> Option<&'a Member> {
+    let is_there = |url: &String| Url::parse(url).is_ok_and(|url| has_host(held, &url));
+    members.iter().find(|member| member.name.is_empty() && member.peer_ur_ls.iter().any(is_there))
+}
+
+/// The hosts by which an operator recognises the machine.
+fn addresses(held: &[&CertificateInfo]) -> Option<String> {
+    let mut hosts = BTreeSet::new();
+    for peer in held.iter().filter(|info| info.serves && info.connects) {
+        let marks = peer.holder_marks();
+        hosts.extend(peer.hosts.iter().filter(|host| !marks.contains(host)).map(String::as_str));
+    }
+    let hosts: Vec<&str> = hosts
+        .into_iter()
+        .filter(|host| !["localhost", "127.0.0.1", "::1"].contains(host))
+        .collect();
+    (!hosts.is_empty()).then(|| format!("its addresses and host names: {}", hosts.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use etcd_pki::certs::member_mark;
+
+    /// The peer certificate that `etcd init --name m1` makes on the host `vm`.
+    fn peer(address: &str) -> CertificateInfo {
+        let mark = member_mark("m1");
+        CertificateInfo {
+            common_name: "vm".to_owned(),
+            hosts: vec!["localhost".to_owned(), "vm".to_owned(), address.to_owned(), mark.clone()],
+            dns_names: vec![mark],
+            serves: true,
+            connects: true,
+            ..CertificateInfo::default()
+        }
+    }
+
+    #[test]
+    fn a_first_machine_is_called_by_its_member_name_and_addresses() {
+        let [m1, m2] = [("m1", "10.0.0.5"), ("m2", "10.0.0.6")]
+            .map(|(name, host)| (name.to_owned(), vec![Url::https(host, 2380)]));
+        let moved = peer("127.0.0.9");
+        assert_eq!(member_name(&[&m2, &m1], &[&moved]), Some("m1"));
+        assert_eq!(member_name(&[&m2], &[&moved]), None);
+        assert_eq!(member_name(&[&m2], &[&peer("10.0.0.6")]), Some("m2"));
+        assert_eq!(addresses(&[&moved]).unwrap(), "its addresses and host names: 127.0.0.9, vm");
+    }
+
+    #[test]
+    fn only_an_unstarted_member_at_its_address_can_be_the_machine() {
+        let held = peer("10.0.0.5");
+        for (name, host, expected) in
+            [("", "10.0.0.5", true), ("", "10.0.0.6", false), ("m2", "10.0.0.5", false)]
+        {
+            let peer_ur_ls = vec![format!("https://{host}:2380")];
+            let members = [Member { name: name.to_owned(), peer_ur_ls, ..Member::default() }];
+            assert_eq!(unstarted_at(&members, &[&held]).is_some(), expected, "{name} at {host}");
+        }
+    }
 }
