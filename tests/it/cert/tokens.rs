@@ -135,3 +135,11 @@ fn a_revoked_client_joins_again_as_the_refusal_advises() {
     assert_refused(&join(&home, &text, &[]), "repeat the command with --force");
     join(&home, &text, &["--force"]).good();
 }
+
+#[test]
+fn a_token_names_the_issuer_at_the_address_of_its_member() {
+    let certs = CertDir::new();
+    certs.run(&["init", "--name=m1", "--address=db1.example.org"]).good();
+    let create = ["token", "create", "--role=member", "--name=m2", "--output=json"];
+    assert_eq!(certs.run(&create).good().json()["issuers"][0], "https://db1.example.org:2382");
+}

@@ -13,6 +13,7 @@ use etcd_base::systemd::Notifier;
 use etcd_base::tasks::{Signal, Signals, Supervisor};
 use etcd_base::telemetry::logging;
 use etcd_base::telemetry::metrics::Registry;
+use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 use etcd_cluster::renewal::TrustUpdater;
 use etcd_config::{Audit, AuditMode, AuditOutput};
@@ -166,7 +167,10 @@ async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result
     };
     for url in issuer.urls() {
         let token = CertTask::CreateMemberToken { name: "NAME", can_issue: false, standby: false };
-        let next = token.command(layout.dir());
+        let mut next = token.command(layout.dir());
+        if let Some(advertised) = options.advertise.first() {
+            next = format!("{next} --issuer {}", shell_word(&advertised.to_string()));
+        }
         tracing::info!(address = %url, next, "serving certificates");
     }
     notifier.ready("serving certificates");

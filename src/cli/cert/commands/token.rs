@@ -9,13 +9,15 @@ use crate::cert::command::{Args, command, perform};
 use crate::cert::context::{self, Context, short_duration, timestamp};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
+use crate::machine::Machine;
 use etcd_base::args::{Flag, flags, octal};
 use etcd_base::types::go_formats;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
+use etcd_base::types::url::Url;
 use etcd_installation::{Advice, CertTask, Installation};
 use etcd_net::transport::{TlsError, random};
-use etcd_pki::certs::{Pki, Side, check_name, full_name, host_name};
+use etcd_pki::certs::{Layout, Pki, Side, check_name, full_name, host_name, own_names};
 use etcd_pki::issuer::{Addresses, PORT, Record, Role, Token, Tokens};
 
 flags! { FLAGS;
@@ -98,9 +100,9 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
         return Err(CommandError::Usage(format!("--{} is for --role member", flag.name)));
     }
     let pki = Pki::open(context::layout(args)?, context.now)?;
-    let packaged = Addresses::read(pki.layout())?;
+    let own = Addresses::read(pki.layout())?.or_else(|| configured(pki.layout(), context));
     let issuers = match args.list(&ISSUER) {
-        given if given.is_empty() => context::issuers(given, own_url(packaged.as_ref(), role)?)?,
+        given if given.is_empty() => context::issuers(given, own_url(own.as_ref(), role)?)?,
         given => context::issuers(given, String::new())?,
     };
     pki.ca(Side::Client)?;
@@ -168,9 +170,18 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     report
 }
 
-/// Where this machine's issuer is reached: beside the packaged member, or else by the host name.
-fn own_url(packaged: Option<&Addresses>, role: Role) -> Result<String, CommandError> {
-    match packaged.map(|packaged| packaged.advertise.first()) {
+/// The issuer's addresses by the member's settings, if those say more than the host name does.
+fn configured(layout: &Layout, context: &Context) -> Option<Addresses> {
+    let config = Machine::find(layout.clone(), None, context).ok()?.config().ok()?;
+    let addresses = Addresses::of_member(&config);
+    let url = Url::parse(addresses.advertise.first()?).ok()?;
+    let host = super::init::named_host(&url)?;
+    (!own_names().contains(&host)).then_some(addresses)
+}
+
+/// Where this machine's issuer is reached: beside the member, or else by the host name.
+fn own_url(addresses: Option<&Addresses>, role: Role) -> Result<String, CommandError> {
+    match addresses.map(|addresses| addresses.advertise.first()) {
         Some(Some(url)) => Ok(url.clone()),
         Some(None) if role == Role::Member => Err(CommandError::Repairable("this member runs on localhost, where no other machine can reach it; give it an address, \
              which keeps its data".to_owned(), CertTask::SetAddress,
