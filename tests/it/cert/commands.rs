@@ -369,3 +369,17 @@ fn init_set_creates_files_marked_as_insecure() {
     };
     assert_eq!(stranger("pki/ca.crt.insecure").code, Some(1));
 }
+
+#[test]
+fn init_warns_of_each_flag_of_the_server_that_it_does_not_write() {
+    for (more, remedy) in [
+        ("--address=db1.example.org", "etcd config set election-timeout=VALUE --config-file /"),
+        ("--san=db1.example.org", "give it to the server"),
+    ] {
+        let words = ["init", "--name", "m1", "--election-timeout", "3000", more];
+        let warnings = CertDir::new().run(&words).good().stderr;
+        assert_eq!(warnings.matches("does not save").count(), 1, "{warnings}");
+        assert!(warnings.contains("--election-timeout;"), "{warnings}");
+        assert!(warnings.contains(remedy), "{warnings}");
+    }
+}

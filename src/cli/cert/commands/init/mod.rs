@@ -4,6 +4,7 @@ pub(crate) mod described_set;
 pub(crate) mod first_start;
 mod plan;
 mod summary;
+mod unused_flags;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -61,7 +62,8 @@ from the flags, the variables and the file a server would be started with; --san
 
 --address makes this machine the first member of a cluster: it listens there, and others can join it.
 That also works on a member that has run on localhost, which keeps its data. The configuration of a
-new cluster gets --compact-near-quota.
+new cluster gets --compact-near-quota. Of the server's flags, the name, the data directory, the client
+and peer URLs and the initial cluster are written; `etcd config set` adds other settings.
 
 Existing files are kept, so the command may be run again: it completes what is missing, or says that
 nothing is. --force replaces everything, including the CAs; certificates issued before are then no
@@ -110,6 +112,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         Some(configured) => configured.machine.config_with(configured.settings.flags())?,
         None => configuration(&layout, args, context)?,
     };
+    unused_flags::warn(args, configured.as_ref(), &config);
     let usual = Lifetimes::default();
     let life = |flag: &Flag<String>, described: Option<Duration>, usual: Duration| {
         let given = args.ttl(flag)?;

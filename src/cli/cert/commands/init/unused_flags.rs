@@ -1,0 +1,32 @@
+//! Warns of the server's flags that `etcd init` accepts and does not pass on to the server.
+
+use super::Configured;
+use crate::cert::command::Args;
+use crate::machine::settings::{DATA_DIR, INITIAL_STATE, Settings};
+use etcd_base::types::shell::shell_path;
+use etcd_config::Config;
+
+/// The warnings leave out the values, which may be secrets.
+pub(super) fn warn(args: &Args, configured: Option<&Configured>, config: &Config) {
+    let is_used = |name: &str| match configured {
+        Some(configured) => configured.settings.get(name).is_some(),
+        None => {
+            ![DATA_DIR, INITIAL_STATE].contains(&name) && Settings::of(config).get(name).is_some()
+        }
+    };
+    let flags = args.rest.iter().filter(|word| word.starts_with('-'));
+    let given: Vec<&str> =
+        flags.filter_map(|word| word.trim_start_matches('-').split('=').next()).collect();
+    for name in etcd_config::server_flags().map(|flag| flag.name) {
+        if !given.contains(&name) || is_used(name) {
+            continue;
+        }
+        let set = format!("to set it afterwards: etcd config set {name}=VALUE");
+        let remedy = match configured.map(|configured| &configured.machine) {
+            Some(machine) if machine.is_service => set,
+            Some(machine) => format!("{set} --config-file {}", shell_path(&machine.file)),
+            None => "give it to the server when you start it".to_owned(),
+        };
+        eprintln!("warning: `etcd init` does not save --{name}; {remedy}");
+    }
+}
