@@ -154,8 +154,30 @@ impl Departure<'_> {
                 }
                 (NotYet::Never(_), _) => "Check that the user admin has the role root".to_owned(),
             };
-            CommandError::Failed(format!("cannot {task}: {error}. {remedy}"))
+            let state = id.map(|id| self.after_failed_removal(id) + " ").unwrap_or_default();
+            CommandError::Failed(format!("cannot {task}: {error}. {state}{remedy}"))
         })
+    }
+
+    /// A request that has timed out may have had its effect, so the member list is read again.
+    fn after_failed_removal(&self, id: u64) -> String {
+        let name = self.name;
+        let listed = context::block_on(self.cluster.members_without(None));
+        if !matches!(&listed, Ok(Ok(members)) if members.iter().any(|member| member.id == id)) {
+            return format!(
+                "Nothing was revoked or deleted, but {name:?} may have been removed, so the command \
+                 must be repeated."
+            );
+        }
+        let state = format!("{name:?} is still a member, and nothing was revoked or deleted.");
+        let on = &self.machine.installation;
+        match self.voters.as_ref().and_then(|voters| voters.loss_by_removing(id, on)) {
+            Some(_) => format!(
+                "The cluster itself refuses a removal that would cost its quorum, even if that loss \
+                 is accepted. {state}"
+            ),
+            None => state,
+        }
     }
 
     fn remove(&self, id: Option<u64>, report: &mut Report) -> Result<(), CommandError> {
