@@ -42,7 +42,9 @@ pub use etcd_cluster::go_snapshot::schema::TAKEOVER;
 /// What `etcdctl doctor` shares with `etcd rejoin`.
 #[cfg(feature = "tools")]
 pub mod rejoin {
-    pub use etcd_cluster::startup::{Inquiry, RejoinError, diagnose, peer_credentials};
+    pub use etcd_cluster::startup::{
+        Inquiry, RejoinError, diagnose, peer_credentials, unfinished_join, unfinished_join_in,
+    };
     pub use etcd_lifecycle::{
         Cause, Contents, MemberFileError, Obstacle, Refusal, Repair, Standing, Step,
     };

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io::ErrorKind;
 
 use super::ServerError;
-use etcd_cluster::startup::PlanError;
+use etcd_cluster::startup::{PlanError, unfinished_join};
 use etcd_config::{Config, Launch};
 use etcd_installation::{Advice, Installation};
 use etcd_lifecycle::{Exclusion, MemberFileError, Obstacle, Refusal};
@@ -84,10 +84,15 @@ impl<'a> Hints<'a> {
             }
             Refusal::MemberFile(MemberFileError::NotExpected { .. }) => {
                 let recover = self.say("if none has any", &Advice::RecoverBackup)?;
-                Some(format!("{}; {recover}", self.rejoin()?))
+                Some(format!(
+                    "if the other members are down, start them first, and then this one; \
+                     otherwise, {}; {recover}",
+                    self.rejoin()?
+                ))
             }
             Refusal::Damaged(_) => self.rejoin(),
-            Refusal::AlreadyBootstrapped(_) | Refusal::Join(_) => self.after_failure(),
+            Refusal::AlreadyBootstrapped(_) => self.after_failure(),
+            Refusal::Join(_) => self.after_failure().or_else(|| self.repeat_join()),
             Refusal::MemberFile(_)
             | Refusal::Founding(_)
             | Refusal::GoEtcd
@@ -112,6 +117,11 @@ impl<'a> Hints<'a> {
             ),
             _ => None,
         }
+    }
+
+    fn repeat_join(&self) -> Option<String> {
+        unfinished_join(self.config)?;
+        self.say("this machine's join is unfinished; to repeat it", &Advice::Join)
     }
 
     fn rejoin(&self) -> Option<String> {

@@ -34,7 +34,7 @@ pub use programs::{Missing, PREPARED_PATH, Prepared, go_members, wait_for_majori
 pub use proxied_cluster::{ClusterUrls, cluster_urls, initial_peer_urls};
 pub use rejoin::{
     RejoinError, diagnose, is_sole_member, next_repair, repair, set_aside, standings,
-    stored_identity,
+    stored_identity, unfinished_join, unfinished_join_in,
 };
 pub use repair_messages::{
     DEFAULTS_3_3_PATH, REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step,

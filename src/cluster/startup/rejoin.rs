@@ -1,7 +1,7 @@
 //! Takes a member back into its cluster after a lost disk, a removal or a new address, for
 //! `etcd rejoin` and `--auto-rejoin`. It calls only the peer ports of the other members.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -11,6 +11,7 @@ use super::probe::{self, Dialer};
 use super::repair_messages::{REPAIR_PATH, Refusal, RepairRequest, Step};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
+use etcd_base::types::pki_files::JOINING;
 use etcd_base::types::url::Url;
 use etcd_config::Config;
 use etcd_lifecycle::{
@@ -204,6 +205,19 @@ async fn change(
 pub fn stored_identity(config: &Config) -> Option<Identity> {
     let contents = datadir::inspect(&config.member.data_dir, config.member.wal_dir.as_deref());
     Some(contents.ok()?.store()?.identity)
+}
+
+/// A key file that `etcd join` has left because it was refused or interrupted.
+pub fn unfinished_join(config: &Config) -> Option<PathBuf> {
+    let beside_key = config.peer_tls.key_file.as_deref().and_then(Path::parent);
+    unfinished_join_in(config.pki_dir.as_deref().or(beside_key)?)
+}
+
+/// Like [`unfinished_join`], where only the directory of the certificates is known.
+pub fn unfinished_join_in(dir: &Path) -> Option<PathBuf> {
+    let entries = std::fs::read_dir(dir).ok()?.flatten();
+    let pending = entries.filter(|entry| entry.file_name().to_string_lossy().contains(JOINING));
+    pending.map(|entry| entry.path()).min()
 }
 
 /// Renames the store, and the contents of a separate WAL directory, out of the way. Fails while a

@@ -53,6 +53,11 @@ fn a_member_that_the_quorum_needs_is_revoked_only_with_consent() {
         assert_refused(&refusal, "m3 is down");
         assert!(!refusal.stderr.contains("cert revoke"), "{}", refusal.stderr);
     }
+    eventually("the cluster's own refusal", || {
+        let refusal = first.etcd("leave m2 --yes --accept-loss=quorum --timeout=1s");
+        assert_eq!(refusal.code, Some(1), "{refusal:?}");
+        refusal.stderr.contains("is accepted. \"m2\" is still a member").then_some(())
+    });
     first.etcd("cert revoke m3 --dry-run").good();
     assert_eq!(first.certs.read("peer.crl"), lists);
     second.wait_for_voters(3);
@@ -129,7 +134,43 @@ fn a_machine_that_has_run_without_keys_joins_by_force_without_a_question() {
     let token = first.token("m2", &[]);
     assert_refused(&second.enter("join", &token), "--force");
     second.enter("join --force --dry-run", &token).good();
+    assert_refused(&second.enter("join --force", &token), "stop the member");
+    first.wait_for_voters(1);
     second.power_off();
+
+    // A cluster takes one learner at a time.
+    let third = Machine::new("m3");
+    third.enter("join", &first.token("m3", &[])).good();
+    let files = || ["ca.crt", "peer.crt", "../etcd.conf.yml"].map(|file| second.certs.read(file));
+    let before = files();
+    let urls = format!("--client-url=https://{} --peer-url=https://{}", second.at.0, second.at.1);
+    let refusal = second.etcd(&format!("join {token} {urls} --force --timeout=1s"));
+    assert_refused(&refusal, "this machine keeps its store");
+    assert!(!refusal.stderr.contains("former store"), "{}", refusal.stderr);
+    assert_eq!(files(), before);
+    assert_advice_after_refused_join(&first.token("m4", &[]));
+    let listed = first.as_admin("member list").good().stdout;
+    let (learner, _) = listed.lines().find_map(|line| line.split_once(", unstarted")).unwrap();
+    eventually("the learner's removal", || {
+        first.as_admin(&format!("member remove {learner}"));
+        (first.as_admin("member list").stdout.lines().count() == 1).then_some(())
+    });
+
     let joined = second.enter("join --force", &token).good();
     assert!(joined.stderr.contains("former store is kept in"), "{}", joined.stderr);
+}
+
+fn assert_advice_after_refused_join(token: &str) {
+    let mut new = Machine::new("m4");
+    let urls = format!("--client-url=https://{} --peer-url=https://{}", new.at.0, new.at.1);
+    assert_refused(&new.etcd(&format!("join {token} {urls} --timeout=0s")), "join is unfinished");
+    new.start();
+    let member = new.member.as_mut().unwrap();
+    assert_eq!(member.wait_end().code(), Some(1));
+    let log = member.output().join("\n");
+    assert!(log.contains("join is unfinished") && log.contains("etcd join TOKEN"), "{log}");
+    let report = eventually("the finding", || {
+        Some(new.as_admin("doctor -w json").stdout).filter(|it| it.contains("join-unfinished"))
+    });
+    assert!(!report.contains("start the server"), "{report}");
 }

@@ -2,10 +2,11 @@
 
 mod certificates;
 mod harms;
+mod registration;
 mod repair;
 mod sole_store;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::enrolment::{Enrolment, NewKeys, Root, other_root};
 use crate::cert::command::{Args, NOW, SAN};
@@ -25,13 +26,12 @@ use etcd_base::types::url::{Scheme, Url};
 use etcd_cluster::startup::{self, stored_identity};
 use etcd_config::{Config, MemberFile};
 use etcd_pki::certs::{Action, Side, Step, remove_file};
-use etcd_pki::issuer::{self, EnrolClient, IssuerAddress, IssuerError, Token};
+use etcd_pki::issuer::{self, IssuerAddress, Token};
 use etcd_proto::enrol::Applicant;
 use harms::Loss;
 
 /// How long to wait for the cluster to admit the member, and then for its promotion.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Member<'a> {
     machine: Machine,
@@ -230,23 +230,32 @@ impl<'a> Member<'a> {
         if token.standby || (begins_anew && self.present.cluster.standby) {
             self.settings.set(STANDBY, token.standby.to_string());
         }
+        let repairs = may_replace || was_here || (store.is_some() && !leaves);
+        let admitted = if !repairs && store.is_some() {
+            Some(self.register_before_leaving(&token)?)
+        } else {
+            None
+        };
         if leaves {
             self.leave()?;
         }
         self.steps.extend(enrolment.install(self.context)?);
         self.request_admin(&enrolment.issuers()?)?;
-        if may_replace || was_here || (store.is_some() && !leaves) {
+        if repairs {
             self.repair(may_replace)?;
         } else {
             // Should the join break off, a start must not bootstrap a cluster with these certificates.
             self.settings.set(INITIAL_STATE, "existing");
             self.write_settings()?;
-            self.register(&token).inspect_err(|_| {
+            let registered = admitted.map_or_else(|| self.register(&token), Ok);
+            let initial_cluster = registered.inspect_err(|_| {
                 eprintln!(
-                    "the new keys and certificates stay in {}; delete them if this machine is not to join",
+                    "the join is unfinished, so repeat it before you start the member; \
+                     the new keys and certificates stay in {}; delete them if this machine is not to join",
                     layout.dir().display()
                 );
             })?;
+            self.begin_as_learner(initial_cluster)?;
         }
         enrolment.finish()?;
         Ok(self.finish())
@@ -360,45 +369,6 @@ impl<'a> Member<'a> {
             self.settings.set(INITIAL_CLUSTER, issuer::initial_cluster(&members, 0, &name));
             self.settings.set(INITIAL_STATE, "existing");
         }
-    }
-
-    /// Has the issuer add the member as a learner, retrying until the timeout.
-    fn register(&mut self, token: &Token) -> Result<(), CommandError> {
-        let client = EnrolClient::of(&IssuerAddress::of(token));
-        let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-        let peer_urls = self.wanted()?.member.initial_advertise_peer_urls;
-        let deadline = Instant::now() + timeout;
-        let mut last_reason = String::new();
-        let initial_cluster = context::block_on(async {
-            loop {
-                match client.register(token, &peer_urls).await {
-                    Err(IssuerError::Later(why)) if Instant::now() < deadline => {
-                        if why != last_reason {
-                            report_wait(&why);
-                            last_reason = why;
-                        }
-                        tokio::time::sleep(RETRY_INTERVAL).await;
-                    }
-                    Err(IssuerError::Later(why)) => {
-                        return Err(CommandError::Failed(format!(
-                            "the certificates are here, but the cluster did not admit this member within \
-                             {timeout:?}: {why}; repeat the command, --timeout lets it wait longer"
-                        )));
-                    }
-                    registered => return Ok(registered?),
-                }
-            }
-        })??;
-        self.settings.set(INITIAL_CLUSTER, initial_cluster);
-        self.settings.set(INITIAL_STATE, "existing");
-        self.forget_membership()?;
-        self.write_settings()?;
-        if self.args.on(&NOW) {
-            systemctl::stop()?;
-            systemctl::start()?;
-            self.lines.push(systemctl::await_voter(timeout)?);
-        }
-        Ok(())
     }
 
     fn finish(self) -> Report {

@@ -16,7 +16,7 @@ use etcd_base::types::url::Url;
 use etcd_cluster::startup::{self, RejoinError};
 use etcd_config::Config;
 use etcd_installation::Advice;
-use etcd_lifecycle::{Cause, MemberFileError, Obstacle, Repair};
+use etcd_lifecycle::{Cause, ListedMember, MemberFileError, Obstacle, Repair};
 use etcd_pki::certs::remove_file;
 use etcd_pki::issuer;
 use etcd_storage::StorageError;
@@ -153,6 +153,13 @@ impl Member<'_> {
         if repaired.is_err() && was_active {
             systemctl::start()?;
         }
+        if let Err(RejoinError::Obstacle(Obstacle::Refused { reason })) = &repaired
+            && let Some(learner) = unstarted_learner(&wanted)?
+        {
+            return Err(CommandError::Failed(format!(
+                "the cluster did not make the change ({reason}). {learner}"
+            )));
+        }
         self.lines.extend(repaired?);
         if let Some((identity, contact)) = former {
             startup::remember_contact(&wanted, identity, &contact)?;
@@ -229,14 +236,62 @@ impl Member<'_> {
     }
 }
 
+/// Names another machine that has been added and not started, and says what to do about it.
+fn unstarted_learner(config: &Config) -> Result<Option<String>, CommandError> {
+    let credentials = startup::peer_credentials(config)?;
+    let views = context::block_on(startup::standings(config, credentials.as_ref()))?;
+    let own = &config.member.initial_advertise_peer_urls;
+    let confirmed = views.iter().filter(|(_, view)| view.has_quorum);
+    let learner = confirmed.flat_map(|(_, view)| &view.members).find(|member| {
+        let is_own = own.iter().any(|url| member.peer_urls.contains(&url.to_string()));
+        member.is_learner && member.name.is_empty() && !is_own
+    });
+    Ok(learner.map(|learner| how_to_go_on(learner, config)))
+}
+
+fn how_to_go_on(learner: &ListedMember, config: &Config) -> String {
+    // The cluster learns a member's name only at its first start.
+    let has_url = |url: &Url| learner.peer_urls.contains(&url.to_string());
+    let known = config.cluster.initial_members.iter().find(|(_, urls)| urls.iter().any(has_url));
+    format!(
+        "{} at {} was added and has not started yet: start it, and repeat the command once it \
+         votes. If it is gone, run `etcdctl member remove {:x}`",
+        known.map_or("The member", |(name, _)| name.as_str()),
+        learner.peer_urls.join(","),
+        learner.id
+    )
+}
+
 /// A store in use cannot be set aside, which would only show after the member list has changed.
-fn check_stopped(config: &Config) -> Result<(), CommandError> {
+pub(super) fn check_stopped(config: &Config) -> Result<(), CommandError> {
     match StoppedMember::open(&config.member.data_dir, None) {
         Err(StorageError::Locked { path }) => Err(CommandError::Failed(format!(
-            "the member must be added again, but another process has locked {}; stop the member, \
+            "the store must be set aside, but another process has locked {}; stop the member, \
              and repeat the command",
             path.display()
         ))),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_learner_that_has_not_started_is_named_by_the_settings_or_by_its_url() {
+        const URL: &str = "https://db2:2380";
+        let learner = ListedMember {
+            id: 0xab,
+            peer_urls: vec![URL.to_owned()],
+            name: String::new(),
+            client_urls: Vec::new(),
+            is_learner: true,
+        };
+        let mut config = Config::default();
+        assert!(how_to_go_on(&learner, &config).starts_with(&format!("The member at {URL}")));
+        config.cluster.initial_members.push(("m2".to_owned(), vec![Url::parse(URL).unwrap()]));
+        let text = how_to_go_on(&learner, &config);
+        assert!(text.starts_with("m2 at") && text.ends_with("member remove ab`"), "{text}");
     }
 }

@@ -1,5 +1,7 @@
 //! Turns the gathered facts into the report, without the network and without a clock.
 
+use std::path::PathBuf;
+
 use super::backups::{self, Backup};
 use super::ca_keys::{self, CaKeys};
 use super::member_files::{self, MemberFiles};
@@ -25,6 +27,8 @@ pub(super) struct Facts {
     pub(super) backups: Vec<Backup>,
     pub(super) ca_keys: Option<Result<CaKeys, String>>,
     pub(super) applications: applications::Certificates,
+    /// The key file of an unfinished join, on a machine with neither a service nor a server process.
+    pub(super) joining: Option<(PathBuf, Installation)>,
     /// The Unix time on this machine.
     pub(super) now: f64,
 }

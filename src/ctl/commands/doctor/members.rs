@@ -25,7 +25,7 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, report: &mut Report) {
             "everything that members report: links, data, disks, quota and certificates",
         );
         if survey.members.is_empty() {
-            return no_response(survey, report);
+            return no_response(facts, report);
         }
     }
     gaps(survey, &seen, report);
@@ -36,7 +36,7 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, report: &mut Report) {
         let tolerance = quorum::check(survey, report);
         absences::check(facts, needs_repair, &tolerance, report);
         if seen.is_empty() && tolerance.has_quorum {
-            report.add(unreached(survey));
+            report.add(unreached(facts));
         }
     }
     links(survey, &seen, report);
@@ -49,13 +49,13 @@ pub(super) fn failure(probe: &Probe) -> String {
     format!("{}: {}", probe.endpoint, probe.failure)
 }
 
-fn no_response(survey: &Survey, report: &mut Report) {
+fn no_response(facts: &Facts, report: &mut Report) {
     "It is not known how many machines may fail: no known member responds."
         .clone_into(&mut report.headline);
-    report.add(unreached(survey));
+    report.add(unreached(facts));
 }
 
-fn unreached(survey: &Survey) -> Finding {
+fn unreached(Facts { survey, joining, .. }: &Facts) -> Finding {
     let mut finding = Finding::new(Severity::Critical, "no-response", "No known member responds.")
         .evidence(survey.probes.iter().map(failure));
     if let Some(pods) = &survey.pods {
@@ -65,7 +65,8 @@ fn unreached(survey: &Survey) -> Finding {
             "Other members may still serve: run this on their machines, or name them in --endpoints.",
         );
         // The finding about the service says whether it is safe to start.
-        let is_explained = |probe: &Probe| probe.is_here && probe.port == Port::Closed;
+        let is_explained =
+            |probe: &Probe| (probe.is_here || joining.is_some()) && probe.port == Port::Closed;
         for probe in survey.probes.iter().filter(|it| !it.hint.is_empty() && !is_explained(it)) {
             finding = finding.advice(format!("For {}, {}.", probe.endpoint, probe.hint));
         }

@@ -149,6 +149,11 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let responder = survey.probes.iter().find(|probe| probe.is_here && probe.responds());
     let responder = responder.and_then(|probe| probe.url().cloned());
     let cluster = survey.cluster;
+    let is_silent = service.is_none() && !survey.probes.iter().any(|probe| probe.responds());
+    let joining = match layout.clone().filter(|_| is_silent) {
+        Some(dir) => blocking(deadlines.end, move || service::join_without_member(&dir)).await,
+        None => None,
+    };
     let wants_log = bundle.is_some() && has_unit;
     let ((), backups, examination, log, holdings, ca_keys, applications, files, handshakes) = join!(
         survey.complete(deadlines),
@@ -173,6 +178,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         applications,
         installed,
         files: files.flatten(),
+        joining: joining.flatten(),
         handshakes,
         now: unix_time().as_secs_f64(),
     };

@@ -12,10 +12,9 @@ use tokio::runtime::Builder;
 use tokio::time::{Instant, timeout_at};
 
 use super::blocking;
-use super::installations::{Processes, listens_at};
+use super::installations::{Processes, listens_at, of_directory};
 use super::survey::{Probe, Survey};
 use crate::session::Environment;
-use etcd_base::types::pki_files::JOINING;
 use etcd_base::types::url::Url;
 use etcd_cli::key_advice;
 use etcd_cli::preflight::start_refusals;
@@ -222,7 +221,7 @@ impl LocalService {
             show("etcd-backup.service", "Result"),
             blocking(deadline, move || data_dir.filter(|dir| RecoveryDir::is_unfinished(dir))),
             show("etcd.service", "ActiveState,SubState,StatusText"),
-            blocking(deadline, move || unfinished_join(&config?)),
+            blocking(deadline, move || rejoin::unfinished_join(&config?)),
             OptionFuture::from(responder.is_none().then(|| self.examine_start(deadline))),
         );
         // A server may have been started by hand on this machine, in place of the service.
@@ -288,11 +287,10 @@ fn read_store(directory: &Path, Config { member, .. }: &Config) -> Option<(bool,
     Some((contents.holds_data(), is_missing || contents.store().is_some_and(|it| it.is_lost)))
 }
 
-fn unfinished_join(config: &Config) -> Option<PathBuf> {
-    let beside_key = config.peer_tls.key_file.as_deref().and_then(Path::parent);
-    let entries = std::fs::read_dir(config.pki_dir.as_deref().or(beside_key)?).ok()?.flatten();
-    let pending = entries.filter(|entry| entry.file_name().to_string_lossy().contains(JOINING));
-    pending.map(|entry| entry.path()).min()
+/// The key file of an unfinished join, if the machine is not recorded as a member of any cluster.
+pub(super) fn join_without_member(layout: &Layout) -> Option<(PathBuf, Installation)> {
+    let key = rejoin::unfinished_join_in(layout.dir())?;
+    (!layout.member_file().exists()).then(|| (key, of_directory(layout, None)))
 }
 
 /// This thread may outlive the command's runtime, whose timers would then panic, so it has its own.

@@ -17,7 +17,8 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     let survey = &facts.survey;
     let Some((service, found)) = &facts.service else {
         report.unchecked("the service and its files: run this as root on a member's machine");
-        return false;
+        report.add_all(facts.joining.as_ref().map(|(key, on)| unfinished_join(key, false, on)));
+        return facts.joining.is_some();
     };
     let on = &service.installation;
     settings(service, report);

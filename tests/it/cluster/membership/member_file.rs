@@ -71,6 +71,7 @@ async fn first_member_moves_grows_and_is_wiped(plan: Plan, moves: bool) {
     (0..3).for_each(|member| cluster.kill(member));
     cluster.members[0].wipe();
     exits_with(&mut cluster, 0, &[], "no other member can be asked");
+    exits_with(&mut cluster, 0, &[], "start them first, and then this one");
     (1..3).for_each(|member| cluster.launch(member));
     cluster.wait_ready(1).await;
     exits_with(&mut cluster, 0, &[], "etcd rejoin --");

@@ -1,0 +1,74 @@
+//! Has the issuer add this machine to the member list.
+
+use std::time::{Duration, Instant};
+
+use super::repair::check_stopped;
+use super::{DEFAULT_TIMEOUT, Member, report_wait};
+use crate::cert::command::NOW;
+use crate::cert::context;
+use crate::cert::report::CommandError;
+use crate::machine::join::TIMEOUT;
+use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE};
+use crate::machine::systemctl;
+use etcd_pki::issuer::{EnrolClient, IssuerAddress, IssuerError, Token};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Member<'_> {
+    /// A machine gives up its own cluster only once the other one has admitted it.
+    pub(super) fn register_before_leaving(&self, token: &Token) -> Result<String, CommandError> {
+        if !self.machine.is_managed() {
+            check_stopped(&self.present)?;
+        }
+        self.register(token).inspect_err(|_| {
+            eprintln!(
+                "this machine keeps its store and its certificates; the join can be repeated with \
+                 the same token"
+            );
+        })
+    }
+
+    /// Has the issuer add the member as a learner, retrying until the timeout. Returns the value
+    /// of `initial-cluster`.
+    pub(super) fn register(&self, token: &Token) -> Result<String, CommandError> {
+        let client = EnrolClient::of(&IssuerAddress::of(token));
+        let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
+        let peer_urls = self.wanted()?.member.initial_advertise_peer_urls;
+        let deadline = Instant::now() + timeout;
+        let mut last_reason = String::new();
+        context::block_on(async {
+            loop {
+                match client.register(token, &peer_urls).await {
+                    Err(IssuerError::Later(why)) if Instant::now() < deadline => {
+                        if why != last_reason {
+                            report_wait(&why);
+                            last_reason = why;
+                        }
+                        tokio::time::sleep(RETRY_INTERVAL).await;
+                    }
+                    Err(IssuerError::Later(why)) => {
+                        return Err(CommandError::Failed(format!(
+                            "the cluster did not admit this member within \
+                             {timeout:?}: {why}; repeat the command, --timeout lets it wait longer"
+                        )));
+                    }
+                    registered => return Ok(registered?),
+                }
+            }
+        })?
+    }
+
+    pub(super) fn begin_as_learner(&mut self, initial_cluster: String) -> Result<(), CommandError> {
+        self.settings.set(INITIAL_CLUSTER, initial_cluster);
+        self.settings.set(INITIAL_STATE, "existing");
+        self.forget_membership()?;
+        self.write_settings()?;
+        if self.args.on(&NOW) {
+            systemctl::stop()?;
+            systemctl::start()?;
+            let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
+            self.lines.push(systemctl::await_voter(timeout)?);
+        }
+        Ok(())
+    }
+}
