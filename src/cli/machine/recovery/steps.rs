@@ -203,7 +203,8 @@ impl Recovery {
         let plan = plan_recovery(&facts).map_err(|error| failed(&error))?;
         if let Some(refusal) = facts.start.lacks_recovered_data().filter(|_| self.backup.is_none())
         {
-            return Err(failed(&refusal));
+            let restore = Advice::RecoverBackup.instruction(&self.machine.as_written());
+            return Err(CommandError::Failed(format!("{refusal}. To restore a backup, {restore}")));
         }
         let is_empty = facts.start.contents.data().is_none()
             || facts.own_position().is_some_and(|own| own.index == 0);
