@@ -16,7 +16,7 @@ use crate::format;
 use crate::history_file::HistoryFile;
 use crate::new_data_dir::STAGING;
 use etcd_base::failpoint::{self, Point};
-use etcd_base::files::{self, AsOwner, Reading, Resolved};
+use etcd_base::files::{self, AsOwner, Reading};
 use etcd_base::types::history::{History, HistoryId};
 use etcd_lifecycle::HistoryRecord;
 
@@ -190,10 +190,7 @@ impl RecoveryDir {
         if !self.is_dry_run && !self.is_exchanging() {
             remove(&self.staged())?;
         }
-        // A killed run may have left a copy that root made with its own IDs.
-        let scratch = self.scratch();
-        remove(&scratch)
-            .or_else(|error| files::as_root(|| Resolved::remove_dir_all(&scratch)).or(Err(error)))
+        remove(&self.scratch())
     }
 }
 

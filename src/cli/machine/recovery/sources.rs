@@ -18,7 +18,7 @@ use etcd_backup::contents::Contents;
 use etcd_backup::encryption::Identities;
 use etcd_backup::own_data::snapshot;
 use etcd_backup::{BackupError, snapshot_file};
-use etcd_base::files::{Resolved, can_read_all, unpinned};
+use etcd_base::files::{Account, Resolved, can_read_all, unpinned};
 use etcd_config::Config;
 use etcd_lifecycle::{ListedMember, Position};
 use etcd_storage::datadir::{RecoveryDir, StoppedMember, segments};
@@ -152,7 +152,10 @@ impl SourceReader<'_> {
     /// Reads a stopped member, with all entries of its log.
     pub(super) fn store(&self, root: &Path, wal_dir: Option<&Path>) -> Result<Data, BackupError> {
         // Where the owner's IDs would hide root's files, root copies them into a folder of its own.
-        let _owner = self.dir.as_owner()?.filter(|_| can_read_all());
+        let is_hidden = |dir: &Path| !can_read_all() && Account::current().is_locked_out_below(dir);
+        let owner = self.dir.as_owner()?;
+        let _owner =
+            owner.filter(|_| !(is_hidden(&root.join("member")) || wal_dir.is_some_and(is_hidden)));
         let member = StoppedMember::open(root, wal_dir)?;
         let folder = self.dir.scratch().join("copy");
         let contents = snapshot::read(&member, self.keys, &folder, &AtomicBool::new(false))?;
