@@ -91,10 +91,12 @@ pub(crate) fn perform_as(
     let context = Context { now: unix_time(), env: env.clone().into_iter().collect() };
     show_exit(&match run(&args, &context) {
         Ok(report) => report.finish(output),
-        Err(error) => match super::context::layout(&args) {
+        // Only commands that work on certificates have a `--pki-dir`.
+        Err(error @ CommandError::Repairable(..)) => match super::context::layout(&args) {
             Ok(layout) => error.with_advice(layout.dir()).finish(program, output),
             Err(_) => error.finish(program, output),
         },
+        Err(error) => error.finish(program, output),
     })
 }
 
