@@ -180,6 +180,11 @@ impl Member<'_> {
                 .push(systemctl::await_voter(self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?)?);
             return Ok(());
         }
+        self.report_unchecked_start()
+    }
+
+    /// Says whether the service has come to vote, although no quorum could check the member list.
+    fn report_unchecked_start(&mut self) -> Result<(), CommandError> {
         match systemctl::wait_until_voter(NO_QUORUM_TIMEOUT)? {
             Ok(status) => self.lines.push(format!("etcd.service is {status}")),
             Err(status) => {
