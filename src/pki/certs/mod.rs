@@ -60,7 +60,8 @@ pub enum CertError {
     #[error("{path} is not here, so nothing can be signed: {detail}")]
     NoCa { path: PathBuf, detail: String },
     #[error(
-        "the CA {name:?} has expired, so nothing that it signs would be valid; replace the CAs"
+        "the CA {name:?} has expired, so nothing that it signs would be valid; replace the CAs \
+         with `etcd cert rotate-ca`"
     )]
     Ended { name: String },
     #[error(
