@@ -169,8 +169,11 @@ fn assert_advice_after_refused_join(token: &str) {
     assert_eq!(member.wait_end().code(), Some(1));
     let log = member.output().join("\n");
     assert!(log.contains("join is unfinished") && log.contains("etcd join TOKEN"), "{log}");
+    let mut doctor = new.certs.home.command("etcdctl doctor -w json");
+    doctor.arg(format!("--endpoints=https://{}", new.at.0)).args(new.certs.client_flags("admin"));
+    doctor.env("SYSTEMD_UNIT_PATH", new.certs.path(""));
     let report = eventually("the finding", || {
-        Some(new.as_admin("doctor -w json").stdout).filter(|it| it.contains("join-unfinished"))
+        Some(CommandOutput::run(&mut doctor).stdout).filter(|it| it.contains("join-unfinished"))
     });
     assert!(!report.contains("start the server"), "{report}");
 }
