@@ -120,7 +120,15 @@ def corrupt_go_member(cluster: Cluster) -> None:
     """the same for a member of the Go etcd"""
     db1, _, db3 = cluster.hosts
     cluster.raise_corruption(db3)
-    cluster.resolve(db1, "alarm", "save-snapshot", "remove-member", "disarm-alarms")
+    kinds = ("save-snapshot", "remove-member", "disarm-alarms")
+    save, remove, disarm = (cluster.advised(db1, "alarm", kind) for kind in kinds)
+    cluster.follow(db1, save)
+    # The Go etcd refuses a removal until its members have been connected for five seconds.
+    eventually(lambda: cluster.follow(db1, remove))
+    # Its removed leader does not hand over, and loses the requests that are sent to it.
+    eventually(lambda: db1.run("etcdctl endpoint status --cluster | grep ', true, '"))
+    cluster.follow(db1, disarm)
+    cluster.wait_until_gone(db1, "alarm")
     db1.run("etcdutl snapshot status member-*.db")
     cluster.discard(db3)
 
