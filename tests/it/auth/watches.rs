@@ -1,17 +1,20 @@
 //! A watch lasts as long as its user.
 
+use etcd::client::{Client, Options};
 use etcd::proto::etcdserverpb::{
     AuthRoleDeleteRequest, AuthRoleRevokePermissionRequest, AuthUserChangePasswordRequest,
     AuthUserDeleteRequest, AuthUserRevokeRoleRequest, WatchCreateRequest,
 };
 use etcd::proto::v3electionpb::LeaderRequest;
 
-use super::lifetimes::{add_role, begin, grant_role, login, stranger};
-use crate::support::cluster::requests::{put, rpc};
+use super::lifetimes::{add_role, add_user, begin, grant_role, login, stranger};
+use crate::support::cluster::production::{ANONYMOUS, APPLICATION, ensure};
+use crate::support::cluster::requests::{put, rpc, try_get, try_put};
+use crate::support::cluster::{Cluster, Plan};
 use crate::support::proxy::Proxy;
 use crate::support::server::{Kind, Server};
-use crate::support::session::{WatchSession, opening};
-use crate::support::wait::within;
+use crate::support::session::{WatchSession, opening, put_request};
+use crate::support::wait::{LIMIT, comes_true, within};
 
 async fn assert_all_canceled(stream: &mut WatchSession, watchers: i64) {
     let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
@@ -100,4 +103,44 @@ async fn a_deleted_user_no_longer_observes_an_election() {
     put(&root, "a/1", "secret").await;
     let ended = within("the end of the stream", leaders.message()).await.unwrap_err();
     assert!(ended.message().contains("permission denied"), "{ended:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleting_a_user_on_one_member_ends_its_watches_on_the_others() {
+    let cluster = Cluster::start(Plan::production().steady()).await;
+    let root = cluster.client(0);
+    ensure(async || add_user(&root, ANONYMOUS, "unused").await).await;
+    ensure(async || grant_role(&root, ANONYMOUS, APPLICATION.name).await).await;
+    // One client is known by its certificate, and the other by its password.
+    let password = (APPLICATION.name.to_owned(), APPLICATION.password.to_owned());
+    let mut streams = Vec::new();
+    for (member, user) in [(1, None), (2, Some(password))] {
+        // The read makes that member apply the grant.
+        comes_true("a read", async || try_get(&cluster.client(member), "k").await.ok()).await;
+        let options = Options {
+            endpoints: vec![cluster.members[member].client_url()],
+            tls: Some(cluster.anonymous_tls()),
+            user,
+            dial_timeout: LIMIT,
+            ..Options::default()
+        };
+        let client = comes_true("a login", async || Client::connect(&options).await.ok()).await;
+        let mut stream = WatchSession::over(&client);
+        stream.send(opening(WatchCreateRequest { key: "k".into(), ..Default::default() })).await;
+        assert!(!stream.next().await.canceled);
+        streams.push(stream);
+    }
+
+    for name in [ANONYMOUS, APPLICATION.name] {
+        comes_true("the deletion", async || {
+            let deleted =
+                rpc(root.auth().user_delete(AuthUserDeleteRequest { name: name.into() })).await;
+            deleted.err().filter(|status| status.message().ends_with("user name not found"))
+        })
+        .await;
+    }
+    comes_true("a write", async || try_put(&root, put_request("k", "secret")).await.ok()).await;
+    for stream in &mut streams {
+        assert_all_canceled(stream, 1).await;
+    }
 }

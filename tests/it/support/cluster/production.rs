@@ -8,7 +8,7 @@ use etcd::proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
     AuthUserGrantRoleRequest,
 };
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::{Cluster, address, requests};
 use crate::support::server::Kind;
@@ -24,7 +24,7 @@ pub(crate) struct Login {
 /// A user that may read and write every key, and is not root.
 pub(crate) const APPLICATION: Login = Login { name: "app", password: "app-password" };
 /// The client certificate that `etcd cert init` issues. No user has its name, so it only opens the connection.
-pub(super) const ANONYMOUS: &str = "admin";
+pub(crate) const ANONYMOUS: &str = "admin";
 /// The client certificate whose common name makes its holder root, without a token.
 pub(super) const ROOT: &str = "root";
 
@@ -80,9 +80,13 @@ impl Certificates {
 }
 
 impl Cluster {
+    pub(crate) fn anonymous_tls(&self) -> Tls {
+        self.certificates.as_ref().unwrap().client(ANONYMOUS)
+    }
+
     /// The flags of a program that logs in as [`APPLICATION`], with a certificate that is no user.
     pub(crate) fn application_flags(&self) -> Vec<String> {
-        let mut flags = super::tls_flags(self.certificates.as_ref().unwrap().client(ANONYMOUS));
+        let mut flags = super::tls_flags(self.anonymous_tls());
         flags.push(format!("--user={}:{}", APPLICATION.name, APPLICATION.password));
         flags
     }
@@ -127,7 +131,7 @@ impl Cluster {
 }
 
 /// Repeats a change until it has taken effect: a busy machine may cause an election at any time.
-async fn ensure<T>(change: impl AsyncFn() -> Result<Response<T>, Status>) {
+pub(crate) async fn ensure<T>(change: impl AsyncFn() -> Result<T, Status>) {
     comes_true("a change of users or roles", async || match change().await {
         Ok(_) => Some(()),
         Err(status) if status.message().ends_with("already exists") => Some(()),
