@@ -22,6 +22,7 @@ mod read_your_writes;
 mod readonly;
 mod refresh;
 mod response;
+mod revocations;
 mod services;
 mod settings;
 mod stream;
@@ -31,6 +32,7 @@ mod watch;
 
 use std::sync::Arc;
 
+pub use revocations::with_default_list;
 pub use settings::{Listening, Registration, Settings};
 
 use self::cache::Cache;
@@ -182,7 +184,10 @@ fn serving(
             } else {
                 tls.clone()
             };
-            Some(Credentials::open(tls, settings.tls_limits.clone(), metrics.clone())?)
+            let credentials =
+                Credentials::open(tls.clone(), settings.tls_limits.clone(), metrics.clone())?;
+            revocations::keep_current(&tls, &credentials, supervisor);
+            Some(credentials)
         }
     };
     Ok(Serving {

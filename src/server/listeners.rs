@@ -173,8 +173,7 @@ fn peer_credentials(
 }
 
 /// Completes `tls` with a self-signed certificate if that is enabled, and with the file for CRLs
-/// from other members. That file is in the data directory, because the configured CRL belongs to
-/// the operator and may be read-only.
+/// from other members that cannot go into the configured one: it may be another CA's, or read-only.
 fn certificates(config: &Config, side: &str, tls: &Tls, urls: &[Url]) -> Result<Tls, ServerError> {
     let passed = config.passed_crl_file(side);
     let tls = Tls { passed_crl_file: Some(passed), ..tls.clone() };

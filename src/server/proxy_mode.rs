@@ -138,7 +138,7 @@ async fn start(
     };
     tracing::info!(endpoints = members.client_urls.join(","), "endpoints found");
     dir.remember(&members.peer_urls)?;
-    let settings = settings(config, tls, &members);
+    let settings = settings(config, tls.map(proxy::with_default_list), &members);
     let proxy = proxy::start(&settings, listening, supervisor)?;
     tracing::info!("ready to serve client requests");
     Ok(Running { proxy, dir, members, credentials })

@@ -189,8 +189,16 @@ impl<'a> Enrolment<'a> {
             steps.push(step(&files.certificate, certificate, &what)?);
             new.push(New::public(&files.certificate, certificate, owner));
         }
-        let _lock = lock_dir(layout.dir())?;
+        let lock = lock_dir(layout.dir())?;
+        let held = Side::ALL.map(|side| (side, layout.revocation_lists(side)));
         write_all(&new)?;
+        drop(lock);
+        // This machine may know of revocations that the token's issuer has missed.
+        for (side, lists) in held {
+            for list in lists {
+                layout.merge_lists(side, &list.to_pem())?;
+            }
+        }
         Ok(steps)
     }
 

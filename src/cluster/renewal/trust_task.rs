@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 
 use super::{Poll, TrustUpdater, task};
 use etcd_base::tasks::{Stage, Supervisor};
@@ -16,7 +15,7 @@ use etcd_base::types::url::Url;
 use etcd_config::Config;
 use etcd_consensus::Node;
 use etcd_net::transport::Credentials;
-use etcd_pki::certs::{Layout, Purpose, RevocationList, ServerNames, Side, certificates_in};
+use etcd_pki::certs::{Layout, Purpose, ServerNames, Side, certificates_in};
 use etcd_pki::issuer::{IssuerAddress, IssuerError, PORT};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -159,21 +158,9 @@ impl Follower {
             return Ok(false);
         }
         *self.last_poll.server_names.lock() = poll.server_names();
-        for (url, response) in poll.reached() {
-            let digest = response.revocations.as_ref().map(|lists| (url.clone(), lists.digest));
-            self.updater.digests.extend(digest);
-        }
-        let layout = self.updater.layout.clone();
-        let credentials = self.credentials.clone();
         let generation = poll.trust().map(|trust| trust.generation);
-        let installed = spawn_blocking(move || {
-            take_revocations(&poll, &credentials);
-            poll.install(&layout)
-        });
-        let installed = installed.await.unwrap_or(Ok(false))?;
+        let installed = self.updater.apply(poll, &self.credentials).await?;
         if installed {
-            // CRLs of the new CAs were refused until now.
-            self.updater.digests.clear();
             tracing::info!(generation, "installed the trusted CAs of the issuer");
         }
         Ok(installed)
@@ -234,18 +221,5 @@ impl Follower {
         self.generation_gauge.set(self.loaded_generation.unwrap_or_default().cast_signed());
         let roots = certificates_in(&self.updater.layout.root()).len();
         self.roots_gauge.set(i64::try_from(roots).unwrap_or(i64::MAX));
-    }
-}
-
-/// Enforces the issuers' CRLs. One that merges the revocations of two machines is signed by an
-/// issuer, which cannot write this server's files.
-fn take_revocations(poll: &Poll, credentials: &[Credentials]) {
-    let received = poll.reached().into_iter().filter_map(|(_, one)| one.revocations.as_ref());
-    let texts = received.flat_map(|lists| [&lists.client, &lists.peer]);
-    for list in texts.flat_map(|text| RevocationList::all_from_pem("", text.as_bytes())).flatten() {
-        for held in credentials {
-            // Each CRL is for one of the two ports, and is usually known already.
-            let _ = held.take_list(&list.der);
-        }
     }
 }

@@ -5,8 +5,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use futures::future::join_all;
+use tokio::task::spawn_blocking;
 
 use etcd_base::types::url::Url;
+use etcd_net::transport::Credentials;
 use etcd_pki::certs::{
     CertError, Files, Layout, New, Owner, RevocationList, ServerNames, Side, lock_dir, write_all,
 };
@@ -63,9 +65,46 @@ impl TrustUpdater {
         });
         Ok(Poll { generation, responses: join_all(calls).await })
     }
+
+    /// Enforces the CRLs of a poll on a running program's listeners, and then does what
+    /// [`Poll::install`] does. Later polls bring only CRLs that have changed.
+    pub async fn apply(
+        &mut self,
+        poll: Poll,
+        credentials: &[Credentials],
+    ) -> Result<bool, IssuerError> {
+        for (url, response) in poll.reached() {
+            let digest = response.revocations.as_ref().map(|lists| (url.clone(), lists.digest));
+            self.digests.extend(digest);
+        }
+        if poll.trust().is_some() {
+            // CRLs of new CAs are refused until those are loaded.
+            self.digests.clear();
+        }
+        let layout = self.layout.clone();
+        let credentials = credentials.to_vec();
+        let installed = spawn_blocking(move || {
+            poll.enforce(&credentials);
+            poll.install(&layout)
+        });
+        installed.await.unwrap_or(Ok(false))
+    }
 }
 
 impl Poll {
+    /// Works even where the certificate directory is read-only.
+    fn enforce(&self, credentials: &[Credentials]) {
+        let received = self.reached().into_iter().filter_map(|(_, one)| one.revocations.as_ref());
+        let texts = received.flat_map(|lists| [&lists.client, &lists.peer]);
+        let lists = texts.flat_map(|text| RevocationList::all_from_pem("", text.as_bytes()));
+        for list in lists.flatten() {
+            for held in credentials {
+                // Each CRL is for one of the two ports, and is usually known already.
+                let _ = held.take_list(&list.der);
+            }
+        }
+    }
+
     /// The issuers that responded, those with the newest CAs first.
     pub fn reached(&self) -> Vec<(&Url, &FollowAnswer)> {
         let reached =
@@ -119,8 +158,8 @@ impl Poll {
     /// Writes the newest trust bundle and the list of issuers, and returns whether the bundle was
     /// new. Fails if no issuer has responded.
     ///
-    /// CA files and CRLs are replaced only if they exist, since a client has none. `issuer.json`,
-    /// with the new pin and generation, is written last.
+    /// CA files and CRLs are written only if they exist, since a client has none. `issuer.json`,
+    /// with the new pin and generation, is written after the CAs.
     pub fn install(&self, layout: &Layout) -> Result<bool, IssuerError> {
         let reached = self.reached().len();
         if reached == 0 {
@@ -128,7 +167,7 @@ impl Poll {
             let errors: Vec<String> = errors.map(IssuerError::reason).collect();
             return Err(IssuerError::Unreachable(errors.join("; ")));
         }
-        let _lock = lock_dir(layout.dir())?;
+        let lock = lock_dir(layout.dir())?;
         let Some(known) = IssuerAddress::read(&layout.issuer())? else { return Ok(false) };
         // An older bundle is right only if no issuer that is down can have a newer one.
         let trust = self.trust().filter(|trust| {
@@ -140,14 +179,12 @@ impl Poll {
         let mut address = IssuerAddress { issuers: self.issuers(), ..known.clone() };
         if let Some(trust) = trust {
             address = address.pinned_to(trust)?;
-            for (side, cas, lists) in [
-                (Side::Client, &trust.client_authority, &trust.client_revocations),
-                (Side::Peer, &trust.peer_authority, &trust.peer_revocations),
-            ] {
-                let targets = [(layout.ca(side), cas), (layout.revocations(side), lists)];
-                let existing =
-                    targets.into_iter().filter(|(path, text)| path.is_file() && !text.is_empty());
-                files.extend(existing.map(|(path, text)| New::public(&path, text, owner)));
+            for (side, cas) in
+                [(Side::Client, &trust.client_authority), (Side::Peer, &trust.peer_authority)]
+            {
+                if layout.ca(side).is_file() && !cas.is_empty() {
+                    files.push(New::public(&layout.ca(side), cas, owner));
+                }
             }
             files.push(New::public(&layout.root(), &trust.root, owner));
         }
@@ -155,6 +192,16 @@ impl Poll {
             files.push(address.file(&layout.issuer(), owner));
         }
         write_all(&files)?;
+        drop(lock);
+        for sent in self.reached().into_iter().filter_map(|(_, one)| one.trust.as_ref()) {
+            for (side, lists) in
+                [(Side::Client, &sent.client_revocations), (Side::Peer, &sent.peer_revocations)]
+            {
+                if layout.revocations(side).is_file() {
+                    layout.merge_lists(side, lists)?;
+                }
+            }
+        }
         Ok(trust.is_some())
     }
 }

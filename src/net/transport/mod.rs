@@ -60,5 +60,6 @@ pub use tls::probe::{
     ChainError, HandshakeFailure, ProbeResult, VerifyFailure, probe, speaks_plaintext, verify_chain,
 };
 pub use tls::provider::random;
+pub use tls::shared_list::{lock_lists, merge_lists};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

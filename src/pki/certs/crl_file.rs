@@ -83,6 +83,17 @@ impl RevocationList {
         })
     }
 
+    pub fn to_pem(&self) -> String {
+        pem::encode(pem::CRL, &self.der)
+    }
+
+    /// Adds the entries of `other`, and takes the greater number. `der` stays as it was signed.
+    pub(super) fn absorb(&mut self, other: Self) {
+        let known = self.serials();
+        self.number = self.number.max(other.number);
+        self.revoked.extend(other.revoked.into_iter().filter(|one| !known.contains(&one.serial)));
+    }
+
     pub fn is_signed_by(&self, ca: &CertificateInfo) -> bool {
         self.issuer == ca.subject
             && x509_parser::parse_x509_crl(&self.der).is_ok_and(|(_, list)| {

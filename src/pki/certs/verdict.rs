@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use super::{
-    CertificateInfo, Files, Key, Layout, Leaf, RevocationList, Side, certificates_in, read,
-};
+use super::{CertificateInfo, Files, Key, Layout, Leaf, Side, certificates_in};
 use etcd_base::types::schedule::BACKDATED;
 
 /// A certificate, and the public key of the private key beside it.
@@ -95,9 +93,8 @@ impl Layout {
 
     /// What this directory's CA files and CRLs say.
     pub fn trust_state(&self) -> TrustState {
-        let texts = Side::ALL.into_iter().filter_map(|side| read(&self.revocations(side)).ok()?);
-        let lists = texts.flat_map(|text| RevocationList::all_from_pem("", text.as_bytes()));
-        let revoked = lists.flatten().flat_map(|list| list.serials()).collect();
+        let lists = Side::ALL.into_iter().flat_map(|side| self.revocation_lists(side));
+        let revoked = lists.flat_map(|list| list.serials()).collect();
         TrustState { cas: self.current_cas(), revoked }
     }
 }
@@ -262,7 +259,7 @@ mod tests {
             verdict(&Present::read(&files), &Wanted::default(), &pki.layout().trust_state(), day(0))
         };
         let path = pki.layout().ca(Side::Client);
-        let own = read(&path).unwrap().unwrap();
+        let own = std::fs::read_to_string(&path).unwrap();
         let other = Ca::create("other", Validity::starting(NOW, life)).unwrap();
         write_certificate(&path, &format!("{}{own}", other.certificate())).unwrap();
         assert!(judge().is_keep());

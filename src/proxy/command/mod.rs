@@ -1,6 +1,5 @@
 //! `etcd grpc-proxy start`: reads the flags, and runs the proxy until a signal ends it.
 
-mod revocations;
 mod unused;
 
 use std::ffi::OsString;
@@ -8,7 +7,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{self as proxy, Listening, Registration, Settings};
+use crate::{self as proxy, Listening, Registration, Settings, revocations};
 use etcd_base::args::{Flag, HELP, Parsed, Values, parse};
 use etcd_base::open_file_limit;
 use etcd_base::systemd::Notifier;
@@ -206,13 +205,12 @@ fn client_tls(values: &Values) -> Result<Option<Tls>, String> {
         cert_file: file(values, &flags::CERT_FILE),
         key_file: file(values, &flags::KEY_FILE),
         trusted_ca_file: file(values, &flags::TRUSTED_CA_FILE),
-        crl_file: file(values, &flags::CLIENT_CRL_FILE)
-            .or_else(|| revocations::beside(&file(values, &flags::TRUSTED_CA_FILE)?)),
+        crl_file: file(values, &flags::CLIENT_CRL_FILE),
         auto: values.get(&flags::AUTO_TLS),
         ..Tls::default()
     };
     if tls.cert_file.is_some() || tls.auto {
-        return Ok(Some(tls));
+        return Ok(Some(revocations::with_default_list(tls)));
     }
     let tls_flags = [flags::KEY_FILE, flags::TRUSTED_CA_FILE, flags::CLIENT_CRL_FILE];
     match tls_flags.iter().find(|flag| values.non_empty(flag).is_some()).map(|flag| flag.name) {

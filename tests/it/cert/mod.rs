@@ -32,6 +32,7 @@ mod renewal;
 mod revocation;
 mod rotation;
 mod running_server;
+mod shared_list;
 mod tokens;
 mod users;
 mod who_can_do_what;

@@ -46,14 +46,14 @@ fn is_served(certs: &CertDir, address: &str, name: &str, value: &str) -> bool {
 }
 
 /// Repeats a put until the watcher prints it, since the watch may not have been created yet.
-fn sees(certs: &CertDir, address: &str, watcher: &Process, value: &str) {
+pub(super) fn sees(certs: &CertDir, address: &str, watcher: &Process, value: &str) {
     eventually("the event", || {
         assert!(is_served(certs, address, "admin", value));
         watcher.printed().iter().any(|line| line == value).then_some(())
     });
 }
 
-fn closed(process: &Process) -> usize {
+pub(super) fn closed(process: &Process) -> usize {
     process.output().iter().filter(|line| line.contains(CLOSED)).count()
 }
 

@@ -36,8 +36,8 @@ cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     ..command("cert revoke", "SERIAL|NAME|FILE [flags]", "Revokes certificates")
 };
 
-pub(crate) const PROXY_ADVICE: &str = "`etcd grpc-proxy` gets no CRL from the members: copy client.crl \
-                                       to the --client-crl-file of each proxy";
+pub(crate) const PROXY_ADVICE: &str = "copy client.crl to each proxy whose list has neither a member \
+                                       nor an issuer.json beside it";
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [which] = args.rest.as_slice() else {

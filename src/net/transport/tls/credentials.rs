@@ -66,7 +66,7 @@ struct FileState {
     material: Material,
     /// The last error from reloading the TLS files, kept so that it is not logged every second.
     fault: Option<String>,
-    /// CRLs from other members that could not be written to disk yet; they are enforced anyway.
+    /// CRLs that could not be written yet, or that were overwritten; they are enforced anyway.
     unwritten: Vec<RevocationList>,
 }
 
@@ -99,6 +99,7 @@ impl Credentials {
         recheck: Duration,
         verifies_source: bool,
     ) -> Result<Self, TlsError> {
+        crl::share_kept(&tls);
         // Record the TLS files' metadata before reading them, so that a concurrent replacement is
         // seen at the next check for changes.
         let stamp = Stamp::take(tls.files());
@@ -194,7 +195,7 @@ impl Credentials {
         let list = crl::check(tls, &self.live().lists, der)?;
         let written = crl::keep(tls, &list);
         let mut state = self.inner.state.lock();
-        state.unwritten.retain(|other| other.issuer_key_id() != list.issuer_key_id());
+        state.unwritten.retain(|other| !list.supersedes(other));
         if let Err(error) = written {
             tracing::error!(
                 %error,
@@ -213,7 +214,7 @@ impl Credentials {
         for list in unwritten {
             if crl::keep(&self.inner.tls, &list).is_ok() {
                 self.inner.state.lock().unwritten.retain(|other| *other != list);
-                tracing::info!("wrote a revocation list after an earlier write had failed");
+                tracing::info!("wrote a revocation list that was enforced but not on disk");
             }
         }
     }
@@ -222,7 +223,7 @@ impl Credentials {
         let inner = &*self.inner;
         state.stamp = Stamp::take(inner.tls.files());
         let generation = inner.live.borrow().generation + 1;
-        match self.load_checked(generation, &state.unwritten) {
+        match self.load_checked(generation, &mut state.unwritten) {
             Ok((material, live)) => {
                 state.material = material;
                 state.fault = None;
@@ -293,12 +294,17 @@ impl Credentials {
     fn load_checked(
         &self,
         generation: u64,
-        unwritten: &[RevocationList],
+        unwritten: &mut Vec<RevocationList>,
     ) -> Result<(Material, Live), TlsError> {
         let inner = &*self.inner;
         let loaded = Material::load(&inner.tls, &inner.limits)?;
         loaded.check_valid_at(unix_time().as_secs().cast_signed())?;
-        let newer = match unwritten {
+        // An older copy in place of the shared list must not take a revocation back.
+        let enforced = self.live().lists;
+        unwritten.extend(enforced.all().filter(|list| list.is_permanent()).cloned());
+        unwritten.retain(|list| loaded.lists().lacks(list));
+        *unwritten = crl::without_superseded(std::mem::take(unwritten));
+        let newer = match unwritten.as_slice() {
             [] => None,
             lists => loaded.with_newer_lists(&inner.tls, lists),
         };

@@ -1,6 +1,9 @@
 //! The certificate revocation lists (CRLs) in force: those in the operator's file and those
 //! received from other members. A CRL is signed by its CA, so it can be trusted whoever delivers
 //! it, and its CRL number says which of two is newer (RFC 5280, sections 5.1 and 5.2.3).
+//!
+//! A CA of `etcd cert` never takes a revocation back, but several issuers sign for it. So its CRL
+//! stays in force until a newer one has all its entries.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -11,7 +14,7 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 
-use super::pem;
+use super::{pem, shared_list};
 use crate::transport::error::TlsError;
 use etcd_base::files::{self, Access, Replacement};
 use etcd_base::types::certificate::without_leading_zeros;
@@ -25,6 +28,8 @@ use etcd_base::types::tls_settings::Tls;
 pub const MAX_LIST_BYTES: usize = 3 << 20;
 
 const WHAT: &str = "revocation list";
+/// How the common names of the issuing CAs of `etcd cert` begin.
+const OWN_CAS: [&str; 2] = ["etcd client CA ", "etcd peer CA "];
 
 /// A CRL number of any size: its length and its big-endian bytes without leading zeros, so that the
 /// derived order is numeric.
@@ -44,6 +49,7 @@ pub struct RevocationList {
     /// The key identifier of the signing CA; empty if the CRL has none.
     issuer_key_id: Vec<u8>,
     number: Option<Number>,
+    is_permanent: bool,
     serials: Vec<Vec<u8>>,
     next_update: Option<i64>,
     der: Vec<u8>,
@@ -75,7 +81,9 @@ impl RevocationList {
             return Err(format!("{} bytes follow it", rest.len()));
         }
         let entries = parsed.iter_revoked_certificates();
+        let ca = parsed.issuer().iter_common_name().find_map(|name| name.as_str().ok());
         Ok(Self {
+            is_permanent: ca.is_some_and(|ca| OWN_CAS.iter().any(|own| ca.starts_with(own))),
             issuer_key_id: signer(&parsed),
             number: parsed.crl_number().map(|number| Number::of(&number.to_bytes_be())),
             serials: entries
@@ -109,8 +117,25 @@ impl RevocationList {
         same && other.number.is_some() && self.number > other.number
     }
 
+    /// Whether the CRL names a CA of `etcd cert` as its issuer.
+    pub(super) fn is_permanent(&self) -> bool {
+        self.is_permanent
+    }
+
+    /// Whether `other` is no longer needed beside this CRL.
+    pub(super) fn supersedes(&self, other: &Self) -> bool {
+        if !other.is_permanent {
+            return self == other || self.outdates(other);
+        }
+        let named: HashSet<_> = self.serials.iter().collect();
+        self.is_permanent
+            && self.issuer_key_id == other.issuer_key_id
+            && self.number >= other.number
+            && other.serials.iter().all(|serial| named.contains(serial))
+    }
+
     /// Whether one of these DER certificates is the CRL's issuer, may sign CRLs, and signed it.
-    fn is_signed_by(&self, cas: &[Vec<u8>]) -> bool {
+    pub(super) fn is_signed_by(&self, cas: &[Vec<u8>]) -> bool {
         let Ok((_, list)) = CertificateRevocationList::from_der(&self.der) else { return false };
         cas.iter().any(|der| {
             X509Certificate::from_der(der).is_ok_and(|(_, ca)| {
@@ -147,7 +172,7 @@ fn identifier(ca: &X509Certificate<'_>) -> Option<Vec<u8>> {
     })
 }
 
-fn identifier_of(der: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn identifier_of(der: &[u8]) -> Option<Vec<u8>> {
     identifier(&X509Certificate::from_der(der).ok()?.1)
 }
 
@@ -175,6 +200,11 @@ impl Signed {
         &self.lists
     }
 
+    /// Every CRL that is enforced.
+    pub fn all(&self) -> impl Iterator<Item = &RevocationList> {
+        self.lists.iter().chain(&self.others)
+    }
+
     /// Each trusted CA's key identifier with the number of its enforced CRL, which is empty if
     /// there is none.
     pub fn wanted(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
@@ -196,13 +226,28 @@ impl Signed {
         forgotten
     }
 
-    /// Whether a trusted CA signed `list`, and it is newer than all of that CA's enforced CRLs.
-    fn is_outdated_by(&self, list: &RevocationList) -> bool {
-        let mut held = self.lists.iter().chain(&self.others);
-        list.number.is_some()
-            && held.all(|held| held.issuer_key_id != list.issuer_key_id || list.outdates(held))
-            && list.is_signed_by(&self.cas)
+    /// Whether a trusted CA signed `list`, and it adds to that CA's enforced CRLs or replaces them.
+    pub(super) fn lacks(&self, list: &RevocationList) -> bool {
+        list.number.is_some() && is_news(list, self.all()) && list.is_signed_by(&self.cas)
     }
+}
+
+fn is_news<'a>(list: &RevocationList, held: impl Iterator<Item = &'a RevocationList>) -> bool {
+    held.filter(|held| held.issuer_key_id == list.issuer_key_id)
+        .all(|held| if list.is_permanent { !held.supersedes(list) } else { list.outdates(held) })
+}
+
+/// The CRLs that are still needed, those with the greatest numbers first.
+pub(super) fn without_superseded(lists: Vec<RevocationList>) -> Vec<RevocationList> {
+    let mut needed: Vec<RevocationList> = Vec::new();
+    for list in lists {
+        if !needed.iter().any(|other| other.supersedes(&list)) {
+            needed.retain(|other| !list.supersedes(other));
+            needed.push(list);
+        }
+    }
+    needed.sort_by(|one, other| other.number.cmp(&one.number));
+    needed
 }
 
 /// The result of loading and merging all CRLs.
@@ -217,9 +262,8 @@ pub(crate) struct Revocations {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Loads the configured CRL file and the CRLs received from other members; the newest CRL of each
-/// CA wins. An unreadable file of received CRLs is only a warning, because the other members send
-/// them again.
+/// Loads the configured CRL file and the received CRLs that could not go into it. An unreadable file
+/// of those is only a warning, because the other members send them again.
 pub(crate) fn load(tls: &Tls) -> Result<Revocations, TlsError> {
     let mut warnings = Vec::new();
     let cas = cas(tls)?;
@@ -232,7 +276,7 @@ pub(crate) fn load(tls: &Tls) -> Result<Revocations, TlsError> {
             Err(error) => warnings.push(error.to_string()),
         }
     }
-    Ok(Revocations { warnings, ..newest_of_each(lists, cas) })
+    Ok(Revocations { warnings, ..in_force(lists, cas) })
 }
 
 /// Merges the enforced CRLs with every newer one that a trusted CA signed, be it received but not
@@ -246,20 +290,17 @@ pub(crate) fn newer(
     let files = [&tls.crl_file, &tls.passed_crl_file].into_iter().flatten();
     // Unreadable CRL files are skipped here, because `load` reports them.
     let there = files.filter_map(|path| read(path).ok()).flatten().chain(unwritten.iter().cloned());
-    let newer: Vec<_> = there.filter(|list| in_use.is_outdated_by(list)).collect();
+    let newer: Vec<_> = there.filter(|list| in_use.lacks(list)).collect();
     if newer.is_empty() {
         return None;
     }
-    let held = in_use.lists.iter().chain(&in_use.others).cloned();
-    Some(newest_of_each(held.chain(newer).collect(), in_use.cas.clone()))
+    let held = in_use.all().cloned();
+    Some(in_force(held.chain(newer).collect(), in_use.cas.clone()))
 }
 
-/// Keeps the newest CRL of each CA and collects the revoked serial numbers.
-fn newest_of_each(lists: Vec<RevocationList>, cas: Vec<Vec<u8>>) -> Revocations {
+fn in_force(lists: Vec<RevocationList>, cas: Vec<Vec<u8>>) -> Revocations {
     let mut found = Revocations::default();
-    let outdated: Vec<bool> =
-        lists.iter().map(|list| lists.iter().any(|other| other.outdates(list))).collect();
-    for (list, _) in lists.into_iter().zip(outdated).filter(|(_, outdated)| !outdated) {
+    for list in without_superseded(lists) {
         found.serials.extend(list.serials.iter().cloned());
         found.next_update = found.next_update.into_iter().chain(list.next_update).min();
         let known = found.signed.lists.iter().any(|one| one.issuer_key_id == list.issuer_key_id);
@@ -275,10 +316,15 @@ fn newest_of_each(lists: Vec<RevocationList>, cas: Vec<Vec<u8>>) -> Revocations 
     found
 }
 
+/// The CAs that may sign CRLs. Whoever trusts the root of a PKI directory needs its issuing CAs too.
 fn cas(tls: &Tls) -> Result<Vec<Vec<u8>>, TlsError> {
     let Some(path) = &tls.trusted_ca_file else { return Ok(Vec::new()) };
     let found = pem::certificates("trusted CA file", path)?;
-    Ok(found.iter().map(|der| der.to_vec()).collect())
+    let mut cas: Vec<Vec<u8>> = found.iter().map(|der| der.to_vec()).collect();
+    let mut issuing = tls.crl_file.as_deref().map(shared_list::cas_beside).unwrap_or_default();
+    issuing.retain(|ca| !cas.contains(ca));
+    cas.extend(issuing);
+    Ok(cas)
 }
 
 /// Reads a CRL file: one or more PEM blocks, or DER.
@@ -291,9 +337,11 @@ pub(crate) fn read(path: &Path) -> Result<Vec<RevocationList>, TlsError> {
         .map_err(|error| to_error(format!("not a certificate revocation list: {error}")))
 }
 
-/// Validates a CRL received from another member.
+/// Validates a CRL received from another member or an issuer.
 pub(crate) fn check(tls: &Tls, in_use: &Signed, der: &[u8]) -> Result<RevocationList, ListRefused> {
-    let path = tls.passed_crl_file.as_deref().ok_or(ListRefused::NotKept)?;
+    if tls.crl_file.is_none() && tls.passed_crl_file.is_none() {
+        return Err(ListRefused::NotKept);
+    }
     if der.len() > MAX_LIST_BYTES {
         return Err(ListRefused::TooLarge(der.len()));
     }
@@ -304,30 +352,56 @@ pub(crate) fn check(tls: &Tls, in_use: &Signed, der: &[u8]) -> Result<Revocation
     if !list.is_signed_by(&in_use.cas) {
         return Err(ListRefused::Untrusted(hex(&list.issuer_key_id)));
     }
-    let held = in_use.lists.iter().find(|held| held.issuer_key_id == list.issuer_key_id);
-    if held.is_some_and(|held| !list.outdates(held)) {
-        return Err(ListRefused::Older);
-    }
-    // A CRL that is already in the file of received CRLs is not new.
-    if kept(path).contains(&list) { Err(ListRefused::Older) } else { Ok(list) }
+    let verified = in_use.all().filter(|held| held.is_permanent || in_use.lists.contains(held));
+    if is_news(&list, verified) { Ok(list) } else { Err(ListRefused::Older) }
 }
 
-/// Stores a received CRL in place of its CA's previous one; the next reload enforces it.
+/// Stores a received CRL in the machine's shared list, or else in the data directory. The next reload
+/// enforces it.
 pub(crate) fn keep(tls: &Tls, list: &RevocationList) -> io::Result<()> {
-    let Some(path) = &tls.passed_crl_file else { return Ok(()) };
+    let Err(error) = share(tls, list) else { return Ok(()) };
+    let Some(path) = &tls.passed_crl_file else { return Err(error) };
+    if list.is_permanent && tls.crl_file.is_some() {
+        tracing::warn!(
+            %error,
+            "storing a revocation list in the data directory, where proxies and `etcd cert` do not see it"
+        );
+    }
     let mut kept = kept(path);
-    kept.retain(|other| other.issuer_key_id != list.issuer_key_id);
-    let text: String = kept.iter().chain([list]).map(|list| to_pem(&list.der)).collect();
-    replace(path, text.as_bytes())
-        .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
+    kept.retain(|other| other.is_permanent || other.issuer_key_id != list.issuer_key_id);
+    kept.push(list.clone());
+    replace(path, to_pem(&without_superseded(kept)).as_bytes()).map_err(|error| at(path, &error))
+}
+
+fn share(tls: &Tls, list: &RevocationList) -> io::Result<()> {
+    let path = shared_list::file_for(tls, list).ok_or_else(|| {
+        io::Error::other("the configured CRL file is not a writable file of that CA's directory")
+    })?;
+    let merged = shared_list::merge_lists(path, &encode(CRL, &list.der));
+    merged.map(drop).map_err(|error| at(path, &error))
+}
+
+/// Moves the CRLs in the data directory to the machine's shared list, if that takes them.
+pub(crate) fn share_kept(tls: &Tls) {
+    let (Some(path), Ok(cas)) = (&tls.passed_crl_file, cas(tls)) else { return };
+    let trusted = kept(path).into_iter().filter(|list| list.is_signed_by(&cas));
+    let results: Vec<_> = trusted.map(|list| share(tls, &list)).collect();
+    if !results.is_empty() && results.iter().all(Result::is_ok) {
+        // A file that stays only repeats the shared list.
+        let _ = fs::remove_file(path);
+    }
+}
+
+fn at(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::other(format!("{}: {error}", path.display()))
 }
 
 fn kept(path: &Path) -> Vec<RevocationList> {
     if path.exists() { read(path).unwrap_or_default() } else { Vec::new() }
 }
 
-fn to_pem(der: &[u8]) -> String {
-    encode(CRL, der)
+pub(super) fn to_pem(lists: &[RevocationList]) -> String {
+    lists.iter().map(|list| encode(CRL, &list.der)).collect()
 }
 
 /// Replaces a file atomically and durably, and creates its directory if necessary.

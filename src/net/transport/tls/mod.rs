@@ -14,5 +14,6 @@ pub(super) mod pinned;
 pub(super) mod probe;
 pub(super) mod provider;
 pub(super) mod server_name;
+pub(super) mod shared_list;
 pub(super) mod system_roots;
 pub(super) mod verify;

@@ -91,33 +91,30 @@ impl Pki {
             if own.is_separated() && read(&original)?.as_ref() != Some(text) {
                 write_all(&[New::public(&original, text, self.cas_owner)])?;
             }
-            let existing = read(path)?;
-            let action = match existing {
-                Some(existing) if existing == *text => Action::Kept,
-                Some(_) => Action::Replaced,
-                None => Action::Made,
-            };
-            if action != Action::Kept {
-                write_all(&[New::public(path, text, self.owner)])?;
-            }
-            steps.push(Step::new(path, action, *what));
+            steps.push(Step::new(path, self.publish_file(own, path, text)?, *what));
         }
         for node in std::fs::read_dir(own.nodes_dir()).into_iter().flatten().flatten() {
             let node = own.in_dir(&node.path());
             for (text, path, what) in &wanted {
                 let copy = node.dir().join(path.file_name().unwrap_or_default());
-                match read(&copy)? {
-                    Some(existing) if existing == *text => {
-                        steps.push(Step::new(&copy, Action::Kept, *what))
-                    }
-                    Some(_) => {
-                        write_all(&[New::public(&copy, text, self.owner)])?;
-                        steps.push(Step::new(&copy, Action::Replaced, *what));
-                    }
-                    None => {}
+                if read(&copy)?.is_some() {
+                    steps.push(Step::new(&copy, self.publish_file(&node, &copy, text)?, *what));
                 }
             }
         }
         Ok(steps)
+    }
+
+    /// Replaces a file of the directory `to`, or merges into it if it holds CRLs.
+    fn publish_file(&self, to: &Layout, path: &Path, text: &str) -> Result<Action, CertError> {
+        if let Some(side) = Side::ALL.into_iter().find(|side| to.revocations(*side) == path) {
+            return to.merge_lists(side, text);
+        }
+        let action = match read(path)? {
+            Some(existing) if existing == text => return Ok(Action::Kept),
+            Some(_) => Action::Replaced,
+            None => Action::Made,
+        };
+        write_all(&[New::public(path, text, self.owner)]).map(|()| action)
     }
 }

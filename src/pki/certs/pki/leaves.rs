@@ -1,14 +1,14 @@
 //! Issues, signs and renews the certificates of servers, members and clients.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use super::{ADMIN, Action, Files, Lifetimes, Pki, Side, Step};
 use crate::certs::issue::{Leaf, Purpose, Validity};
 use crate::certs::store::{New, certificates_in, read, read_public, write_all};
 use crate::certs::{
-    Ca, CertError, CertificateInfo, Issued, Key, KeyType, Layout, Present, Request, TrustState,
-    Verdict, Wanted, member_mark, verdict,
+    Ca, CertError, CertificateInfo, Issued, Key, KeyType, Layout, Present, Request, RevocationList,
+    TrustState, Verdict, Wanted, member_mark, verdict,
 };
 
 impl Pki {
@@ -31,7 +31,11 @@ impl Pki {
 
     /// The CAs that sign, and what they have revoked.
     pub fn trust_state(&self) -> Result<TrustState, CertError> {
-        Ok(TrustState { cas: self.cas.current_cas(), revoked: self.revoked_serials()? })
+        let mut revoked = self.revoked_serials()?;
+        for side in Side::ALL {
+            revoked.extend(self.shared_lists(side)?.iter().flat_map(RevocationList::serials));
+        }
+        Ok(TrustState { cas: self.cas.current_cas(), revoked })
     }
 
     /// The verdict on a certificate file that must be valid for `hosts`.
@@ -285,17 +289,20 @@ impl Pki {
     ) -> Result<Vec<Step>, CertError> {
         self.make_dir(to.dir())?;
         let own = &self.cas;
-        let mut wanted: Vec<(PathBuf, PathBuf, &str)> =
-            vec![(own.root(), to.root(), "what clients trust")];
-        if purpose != Purpose::Client {
-            for side in Side::ALL {
-                wanted.push((own.ca(side), to.ca(side), "the CA that listeners trust"));
-                wanted.push((own.revocations(side), to.revocations(side), "the revocation list"));
-            }
+        let root = self.copy(&own.root(), &to.root(), "what clients trust", force)?;
+        let mut steps = Vec::from_iter(root);
+        if purpose == Purpose::Client {
+            return Ok(steps);
         }
-        let mut steps = Vec::new();
-        for (from, to, what) in wanted {
-            steps.extend(self.copy(&from, &to, what, force)?);
+        for side in Side::ALL {
+            let what = "the CA that listeners trust";
+            steps.extend(self.copy(&own.ca(side), &to.ca(side), what, force)?);
+            let mut lists = self.lists(side)?;
+            lists.extend(self.shared_lists(side)?.iter().map(RevocationList::to_pem));
+            if !lists.is_empty() {
+                let action = to.merge_lists(side, &lists)?;
+                steps.push(Step::new(&to.revocations(side), action, "the revocation list"));
+            }
         }
         Ok(steps)
     }
@@ -312,8 +319,7 @@ impl Pki {
             Some(existing) if existing == text => {
                 return Ok(Some(Step::new(to, Action::Kept, what)));
             }
-            // An outdated CRL can be replaced without `force`, since nothing is lost.
-            Some(existing) if force || existing.contains("X509 CRL-----") => Action::Replaced,
+            Some(_) if force => Action::Replaced,
             Some(_) => {
                 let detail = format!("differs from {}; --force replaces it", from.display());
                 return Err(CertError::Exists { path: to.to_owned(), detail });

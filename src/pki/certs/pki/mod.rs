@@ -20,6 +20,7 @@ mod revoke;
 mod revoked_names;
 mod rotation;
 mod server_names;
+mod shared_list;
 mod transfer;
 
 pub use cas::Lifetimes;

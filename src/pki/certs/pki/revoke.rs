@@ -8,6 +8,7 @@ use super::hierarchy::{CaHierarchy, is_issued_by_any};
 use super::{Action, Pki, Side, Step};
 use crate::certs::store::{New, read, write_all};
 use crate::certs::{CertError, CertificateInfo, RevocationList, Revoked};
+use etcd_net::transport::lock_lists;
 
 impl Pki {
     /// Whether any CRL names the certificate. Like the servers, this compares only serial numbers.
@@ -110,7 +111,7 @@ impl Pki {
     }
 
     /// Merges a CRL that was signed elsewhere into the signing CA's, and returns whether that
-    /// changed. Members keep only the CRL with the greatest number, so that one must be complete.
+    /// changed. Members pass on only the CRL with the greatest number, so that one must be complete.
     pub fn merge_revocations(&self, side: Side, other: &RevocationList) -> Result<bool, CertError> {
         let all = self.hierarchies()?;
         let Some(signing) = all.first() else { return Ok(false) };
@@ -124,7 +125,8 @@ impl Pki {
         let hides_own = other.issuer == own.issuer
             && other.number >= own.number
             && own.revoked.iter().any(|one| !theirs.contains(&one.serial));
-        if missing.is_empty() && !hides_own {
+        let is_split = signing.lists(side)?.len() > 1;
+        if missing.is_empty() && !hides_own && !is_split {
             return Ok(false);
         }
         self.sign_list(
@@ -140,7 +142,6 @@ impl Pki {
     /// may be newer than the issuer's, and one signed without their entries would lift them.
     pub fn merge_local_revocations(&self, more: &[PathBuf]) -> Result<(), CertError> {
         let files = Side::ALL.map(|side| self.layout.revocations(side));
-        // Merging publishes, which overwrites these files, so read them all first.
         let texts: Vec<String> =
             files.iter().chain(more).filter_map(|path| read(path).ok()?).collect();
         let lists = texts.iter().flat_map(|text| RevocationList::all_from_pem("", text.as_bytes()));
@@ -174,7 +175,8 @@ impl Pki {
         self.sign_list(hierarchy, side, &list.revoked, list.number).map(|()| true)
     }
 
-    /// Signs and stores a CRL whose number exceeds `last`.
+    /// Signs and stores a CRL whose number exceeds `last`. It also supersedes this machine's CRLs of
+    /// the same CA.
     pub(super) fn sign_list(
         &self,
         hierarchy: &CaHierarchy,
@@ -184,7 +186,18 @@ impl Pki {
     ) -> Result<(), CertError> {
         let ca = hierarchy.ca(side)?;
         let life = ca.until().saturating_sub(self.now);
-        let text = ca.revocations(revoked, next_number(last, self.now), self.now, life)?;
+        let own = CertificateInfo::from_pem(ca.name(), ca.certificate())?.into_iter().next();
+        let mut list =
+            RevocationList { revoked: revoked.to_vec(), number: last, ..RevocationList::default() };
+        // Unless the issuer has a directory of its own, the member writes the same file.
+        let _lock = lock_lists(hierarchy.certificates.dir());
+        for shared in self.layout.revocation_lists(side) {
+            if own.as_ref().is_some_and(|own| shared.is_signed_by(own)) {
+                list.absorb(shared);
+            }
+        }
+        let number = next_number(list.number, self.now);
+        let text = ca.revocations(&list.revoked, number, self.now, life)?;
         write_all(&[New::public(&hierarchy.certificates.revocations(side), &text, self.cas_owner)])
     }
 }
@@ -196,13 +209,26 @@ fn next_number(last: u64, now: Duration) -> u64 {
 }
 
 impl CaHierarchy {
-    /// The CRL of the client CA or the peer CA; empty if there is no file yet.
+    /// All that the client CA or the peer CA has revoked; nothing if there is no file yet.
     pub(super) fn revocations(&self, side: Side) -> Result<RevocationList, CertError> {
-        let path = self.certificates.revocations(side);
-        match read(&path)?.filter(|text| !text.trim().is_empty()) {
-            Some(text) => RevocationList::from_pem(&path.display().to_string(), text.as_bytes()),
-            None => Ok(RevocationList::default()),
+        let mut lists = self.lists(side)?.into_iter();
+        let mut all = lists.next().unwrap_or_default();
+        for list in lists {
+            all.absorb(list);
         }
+        Ok(all)
+    }
+
+    /// The CRLs of the CA that signs. A member that shares the file adds those of other issuers.
+    fn lists(&self, side: Side) -> Result<Vec<RevocationList>, CertError> {
+        let path = self.certificates.revocations(side);
+        let Some(text) = read(&path)?.filter(|text| !text.trim().is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let mut lists = RevocationList::all_from_pem(&path.display().to_string(), text.as_bytes())?;
+        let signer = lists.first().map(|list| list.issuer.clone());
+        lists.retain(|list| Some(&list.issuer) == signer.as_ref());
+        Ok(lists)
     }
 }
 

@@ -338,6 +338,7 @@ impl Pki {
                 new.push(New::public(&to, &text, self.cas_owner));
             }
         }
+        let _lock = etcd_net::transport::lock_lists(own.dir());
         write_all(&new)
     }
 
