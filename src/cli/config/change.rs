@@ -72,19 +72,44 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
     }
     let mut report = Report::default();
     if args.on(&DRY_RUN) {
-        let paths = edits.iter().map(|edit| edit.path.display().to_string());
-        paths.clone().for_each(|path| report.say(format!("The command would edit {path}.")));
-        report.set("would_edit", paths.collect());
+        let mut paths = Vec::new();
+        for edit in &edits {
+            if read(&edit.path)?.as_ref() != Some(&edit.text) {
+                report.say(format!("The command would edit {}.", edit.path.display()));
+                paths.push(edit.path.display().to_string());
+            }
+        }
+        if paths.is_empty() {
+            report.say("The command would edit no file.");
+        }
+        report.set("would_edit", paths.into());
+        report.set("needs_restart", needs_restart(&installation).into());
         report.set("changed", false.into());
         return Ok(report);
     }
     report.steps(&make(&installation, changes)?);
+    let after = installation.read_again().map_err(CommandError::Failed)?;
+    report.set("needs_restart", needs_restart(&after).into());
     if edits.is_empty() {
         report.say("No file of the member has that setting.");
     }
     report
         .next(&[format!("to apply the settings, {}", Advice::Restart.instruction(&installation))]);
     Ok(report)
+}
+
+/// Whether a file with settings has changed since the member was started. `None` unless the member
+/// is an active service.
+pub(crate) fn needs_restart(on: &Installation) -> Option<bool> {
+    let unit = on.unit()?;
+    let started = systemctl::started_at()?;
+    let sources = on.launch.sources.values().filter_map(|source| source.rsplit_once(':'));
+    let files = sources
+        .map(|(path, _)| PathBuf::from(path))
+        .chain(on.launch.file().map(PathBuf::from))
+        .chain(unit.environment_files.iter().chain(&unit.command_file).cloned());
+    let mut times = files.filter_map(|path| path.metadata().ok()?.modified().ok());
+    Some(times.any(|changed| changed >= started))
 }
 
 /// Edits the files. They stay as they are unless the member would then have the changes.

@@ -322,13 +322,7 @@ impl Machine {
 
     /// Whether the service is active, and was started after its settings were last changed.
     pub(crate) fn runs_with_present_settings(&self) -> bool {
-        let Some(started) = systemctl::started_at() else { return false };
-        let sources =
-            self.installation.launch.sources.values().filter_map(|source| source.rsplit_once(':'));
-        let files = sources.map(|(path, _)| Path::new(path)).chain([self.file.as_path()]);
-        files
-            .filter_map(|path| path.metadata().ok()?.modified().ok())
-            .all(|changed| changed < started)
+        self.installation.read_again().is_ok_and(|now| change::needs_restart(&now) == Some(false))
     }
 
     /// Refuses `--now` where there is no service to start.

@@ -29,6 +29,20 @@ fn a_setting_is_written_in_the_syntax_of_the_members_file() {
 }
 
 #[test]
+fn a_dry_run_names_only_the_files_that_would_differ() {
+    let (host, file) = host();
+    for (setting, files) in
+        [("election-timeout=5000", vec![]), ("election-timeout=6000", vec![&file])]
+    {
+        let words =
+            ["config", "set", setting, "--config-file", &file, "--dry-run", "--output=json"];
+        let report: serde_json::Value =
+            serde_json::from_str(&host.etcd(&words, &[]).stdout).unwrap();
+        assert_eq!(report["would_edit"], serde_json::json!(files), "{report}");
+    }
+}
+
+#[test]
 fn a_change_with_which_the_member_would_not_start_leaves_the_file_as_it_was() {
     let (host, file) = host();
     for (verb, word, code, message) in [
