@@ -68,8 +68,8 @@ use recover::Opened;
 use segment_pool::SegmentPool;
 use shared::{Call, Done, Failure, Shared, Task};
 pub use types::{
-    Frame, LogPos, MAX_ID, MAX_MARK, MAX_PAYLOAD, MIN_SEGMENT, Observer, Positions, Recovered,
-    Synced, Torn, WalOptions,
+    Frame, LogPos, MAX_ID, MAX_MARK, MAX_PAYLOAD, MIN_SEGMENT, NEW_WAL_BYTES, Observer, Positions,
+    Recovered, Synced, Torn, WalOptions,
 };
 use writer::Writer;
 

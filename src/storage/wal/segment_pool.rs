@@ -20,6 +20,7 @@ use super::map::Segment;
 use super::prefill::{chunk_bytes, write_zeros};
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION, segment_name};
 use super::shared::Failure;
+use super::types::MAX_SPARES;
 use crate::disk_space::{is_filled_by, is_full};
 use etcd_base::failpoint::{self, Point};
 
@@ -39,7 +40,7 @@ pub(crate) fn wanted(unzeroed: bool, used: u64, size: u64) -> usize {
     if used < size / 256 {
         0
     } else if used >= size / 2 {
-        2
+        MAX_SPARES
     } else {
         usize::from(unzeroed || used >= size / 8)
     }

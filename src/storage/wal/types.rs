@@ -76,13 +76,17 @@ pub struct WalOptions {
 
 /// The smallest allowed size of a WAL segment, in bytes.
 pub const MIN_SEGMENT: u64 = 8 << 10;
+const DEFAULT_SEGMENT: u64 = 16 << 20;
+pub(super) const MAX_SPARES: usize = 2;
+/// The disk space of a new WAL in use: its segment and the spares.
+pub const NEW_WAL_BYTES: u64 = DEFAULT_SEGMENT * (1 + MAX_SPARES as u64);
 
 impl Default for WalOptions {
     /// Segments are 16 MiB, since two are prepared ahead and a partly purged one keeps its full
     /// size.
     fn default() -> Self {
         Self {
-            segment_bytes: 16 << 20,
+            segment_bytes: DEFAULT_SEGMENT,
             fsync: true,
             must_exist: false,
             confirm_after: Some(Duration::from_millis(100)),

@@ -11,10 +11,9 @@ use etcd_config::Config;
 use etcd_storage::datadir::StoppedMember;
 use etcd_storage::disk_space::{Space, is_full, reserve_for};
 use etcd_storage::store_size::StoreSize;
+use etcd_storage::wal::NEW_WAL_BYTES;
 
 const MEGABYTE: u64 = 1_000_000;
-/// A running member's WAL segment and its two spares.
-const NEW_WAL: u64 = 48 << 20;
 
 /// The space in the data directory before the recovery has written there. The need is an estimate,
 /// so it only explains a write that has failed, and refuses nothing.
@@ -77,10 +76,10 @@ pub(super) fn is_disk_full(error: &(dyn Error + 'static)) -> bool {
 
 /// The space for a new store of `data` bytes, whose member accepts writes.
 fn to_serve(data: u64) -> u64 {
-    data + NEW_WAL + reserve_for(data)
+    data + NEW_WAL_BYTES + reserve_for(data)
 }
 
 /// The snapshot of `source` is on the disk until the new store is complete.
 fn to_rebuild(source: &StoreSize) -> u64 {
-    to_serve(source.snapshot()).max(2 * source.snapshot() + NEW_WAL)
+    to_serve(source.snapshot()).max(2 * source.snapshot() + NEW_WAL_BYTES)
 }
