@@ -192,6 +192,9 @@ impl Poll {
             files.push(address.file(&layout.issuer(), owner));
         }
         write_all(&files)?;
+        if layout.ca(Side::Peer).is_file() {
+            layout.note_shared_names(&self.server_names())?;
+        }
         drop(lock);
         for sent in self.reached().into_iter().filter_map(|(_, one)| one.trust.as_ref()) {
             for (side, lists) in

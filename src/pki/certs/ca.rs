@@ -5,7 +5,7 @@ use std::time::Duration;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyUsagePurpose, PublicKeyData,
-    RevokedCertParams, SanType, SerialNumber,
+    RevokedCertParams, SanType, SerialNumber, SubjectPublicKeyInfo,
 };
 use time::OffsetDateTime;
 
@@ -24,6 +24,22 @@ pub struct Ca {
     certificate: String,
     key: Secret,
     until: Duration,
+}
+
+fn ca_params(
+    name: &str,
+    validity: Validity,
+    key: &impl PublicKeyData,
+    constraints: BasicConstraints,
+) -> Result<CertificateParams, CertError> {
+    let mut params = CertificateParams::default();
+    set_validity(&mut params, validity, name)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.serial_number = Some(serial(key, validity));
+    params.is_ca = IsCa::Ca(constraints);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(params)
 }
 
 impl Ca {
@@ -50,6 +66,21 @@ impl Ca {
         Self::make(name, validity.within(self.until), key, Some(&self.issuer), constraints)
     }
 
+    /// Cross-signs an issuing CA of another root whose key is lost, and returns that in PEM.
+    pub(super) fn adopt(&self, ca: &CertificateInfo) -> Result<String, CertError> {
+        let to_error = |source| CertError::Generate { subject: ca.common_name.clone(), source };
+        let key = SubjectPublicKeyInfo::from_der(&ca.spki).map_err(to_error)?;
+        let moment = |seconds: i64| Duration::from_secs(seconds.max(0).cast_unsigned());
+        let validity = Validity { from: moment(ca.not_before), until: moment(ca.not_after) };
+        let mut params =
+            ca_params(&ca.common_name, validity, &key, BasicConstraints::Constrained(0))?;
+        params.use_authority_key_identifier_extension = true;
+        if let Some(id) = &ca.key_id {
+            params.key_identifier_method = KeyIdMethod::PreSpecified(id.clone());
+        }
+        Ok(params.signed_by(&key, &self.issuer).map_err(to_error)?.pem())
+    }
+
     fn make(
         name: &str,
         validity: Validity,
@@ -58,13 +89,7 @@ impl Ca {
         constraints: BasicConstraints,
     ) -> Result<Self, CertError> {
         let to_error = |source| CertError::Generate { subject: name.to_owned(), source };
-        let mut params = CertificateParams::default();
-        set_validity(&mut params, validity, name)?;
-        params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.serial_number = Some(serial(&key, validity));
-        params.is_ca = IsCa::Ca(constraints);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let mut params = ca_params(name, validity, &key, constraints)?;
         params.use_authority_key_identifier_extension = signer.is_some();
         let certificate = match signer {
             None => params.self_signed(&key),

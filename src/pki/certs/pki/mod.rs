@@ -12,6 +12,7 @@ mod hierarchy;
 mod layout;
 mod leaves;
 mod pair;
+mod public_trust;
 mod records;
 mod recovery;
 mod renewable;
@@ -22,14 +23,18 @@ mod rotation;
 mod server_names;
 mod shared_list;
 mod transfer;
+mod vouched;
 
 pub use cas::Lifetimes;
 pub use layout::{ADMIN, Files, INSECURE, Layout, Side, check_name, sibling};
+pub use public_trust::PublicTrust;
+pub use recovery::RootKey;
 pub use replication::IssuedRecord;
 pub use revoked_names::{RevokedName, condemned};
 pub use rotation::{Phase, Trusted};
 pub use server_names::ServerNames;
 pub use transfer::{CaFile, separate_cas, set_cas_aside};
+pub use vouched::{RootFit, SavedTrust, Vouched};
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::ErrorKind;

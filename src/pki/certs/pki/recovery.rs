@@ -7,27 +7,65 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::cas::{issuing_name, root_name};
-use super::{Action, Layout, Lifetimes, Phase, Pki, Purpose, Side, Step, Trusted};
-use crate::certs::store::{New, certificates_in, read, write_all};
-use crate::certs::{Ca, CertError, CertificateInfo, Key, RevocationList, Validity};
+use super::vouched::{is_named_for, parse};
+use super::{
+    Action, Layout, Lifetimes, Phase, Pki, PublicTrust, SavedTrust, Side, Step, Trusted, Vouched,
+};
+use crate::certs::store::{New, certificates_in, write_all};
+use crate::certs::{Ca, CertError, CertificateInfo, Key, RevocationList, Revoked, Validity};
+use etcd_proto::enrol::ServerName;
 
-fn to_pem<'a>(certificates: impl IntoIterator<Item = &'a CertificateInfo>) -> String {
+/// Clients take a trust bundle only if its generation is new to them, and they may have seen
+/// rotations that came after the backup.
+const UNSEEN_GENERATIONS: u64 = 100;
+
+/// A saved root key with its certificate.
+pub struct RootKey {
+    ca: Ca,
+    pub certificate: CertificateInfo,
+}
+
+impl RootKey {
+    /// If `roots` (PEM) lacks the certificate, it is made again: with the same name and key it
+    /// verifies the same chains.
+    pub fn new(key: Key, roots: &str, now: Duration) -> Result<Self, CertError> {
+        let what = "the root";
+        let is_own =
+            |root: &CertificateInfo| root.public_key == key.public() && root.is_signed_by(root);
+        let found = parse(roots).into_iter().find(is_own);
+        let ca = match found {
+            Some(root) => Ca::load(what, &root.to_pem(), key)?,
+            None => {
+                Ca::root(&root_name(&key), Validity::starting(now, Lifetimes::default().ca), key)?
+            }
+        };
+        let certificate = CertificateInfo::from_pem(what, ca.certificate())?.remove(0);
+        Ok(Self { ca, certificate })
+    }
+}
+
+/// The CAs of one side that stay trusted, and what stays revoked.
+#[derive(Default)]
+struct Former {
+    cas: Vec<CertificateInfo>,
+    revoked: Vec<Revoked>,
+}
+
+pub(super) fn to_pem<'a>(certificates: impl IntoIterator<Item = &'a CertificateInfo>) -> String {
     certificates.into_iter().map(CertificateInfo::to_pem).collect()
 }
 
-/// The roots that this machine trusts, beginning with that of `key`. Without a `ca.crt` the root's
-/// certificate is made again: with the same name and key it verifies the same chains.
+/// The roots that this machine trusts, beginning with that of `key`.
 fn roots(
     layout: &Layout,
     key: Key,
     now: Duration,
-) -> Result<(Ca, Vec<CertificateInfo>), CertError> {
+) -> Result<(RootKey, Vec<CertificateInfo>), CertError> {
     let what = layout.root().display().to_string();
     let mut roots = certificates_in(&layout.root());
     if roots.is_empty() {
-        let root =
-            Ca::root(&root_name(&key), Validity::starting(now, Lifetimes::default().ca), key)?;
-        let roots = CertificateInfo::from_pem(&what, root.certificate())?;
+        let root = RootKey::new(key, "", now)?;
+        roots.push(root.certificate.clone());
         return Ok((root, roots));
     }
     roots.sort_by_key(|root| root.public_key != key.public());
@@ -36,12 +74,11 @@ fn roots(
                       after `etcd init` or the last `etcd cert rotate-ca`";
         return Err(CertError::Content { what, detail: detail.to_owned() });
     }
-    Ok((Ca::load(&what, &to_pem(&roots), key)?, roots))
+    Ok((RootKey::new(key, &to_pem(&roots), now)?, roots))
 }
 
 fn is_issuing(ca: &CertificateInfo, side: Side, roots: &[CertificateInfo]) -> bool {
-    ca.common_name.starts_with(&issuing_name(side, ""))
-        && roots.iter().any(|root| ca.is_signed_by(root))
+    is_named_for(ca, side) && roots.iter().any(|root| ca.is_signed_by(root))
 }
 
 /// Refuses a CA in the server's files that neither the root's key nor the operator (`more`) vouches
@@ -85,60 +122,119 @@ impl Pki {
                 check_vouched_for(&layout.ca(side), cas, is_own, more)?;
             }
         }
-        let pki = Self::create(layout, None, now)?;
-        let own = &pki.layout;
-        let cas = &pki.cas;
-        let mut steps = Vec::new();
-        let mut files = vec![New::public(&cas.root(), &to_pem(&roots), pki.cas_owner)];
-        files.extend(pki.succession_from_chain());
-        let mut keys = Vec::new();
-        for (side, mut former) in Side::ALL.into_iter().zip(trusted) {
+        let mut former = [Former::default(), Former::default()];
+        for ((side, mut cas), former) in Side::ALL.into_iter().zip(trusted).zip(&mut former) {
             for ca in more {
-                if is_issuing(ca, side, &roots) && !former.contains(ca) {
-                    former.push(ca.clone());
+                if is_issuing(ca, side, &roots) && !cas.contains(ca) {
+                    cas.push(ca.clone());
                 }
             }
-            let key = Key::generate()?;
-            let validity = Validity::starting(now, Lifetimes::default().ca);
-            let ca = root.subordinate(&issuing_name(side, &key.mark()), validity, key)?;
-            let text = read(&own.revocations(side))?.unwrap_or_default();
-            let lists = RevocationList::all_from_pem("", text.as_bytes()).unwrap_or_default();
-            let lists = lists
-                .iter()
-                .chain(saved_lists)
-                .filter(|list| former.iter().any(|ca| list.is_signed_by(ca)));
-            let revoked: Vec<_> = lists.flat_map(|list| list.revoked.clone()).collect();
-            let list =
-                ca.revocations(&revoked, now.as_secs(), now, ca.until().saturating_sub(now))?;
-            let trusted = ca.certificate().to_owned() + &to_pem(&former);
-            files.push(New::public(&cas.ca(side), &trusted, pki.cas_owner));
-            files.push(New::public(&cas.revocations(side), &list, pki.cas_owner));
-            keys.push(New::private(&cas.ca_key(side), ca.key().expose(), pki.ca_owner));
-            let what = format!(
-                "key of the new {} CA; former CAs that stay trusted: {}",
-                side.as_str(),
-                former.len()
-            );
-            steps.push(Step::new(&cas.ca_key(side), Action::Made, what));
+            let lists = layout.revocation_lists(side);
+            let lists = lists.iter().chain(saved_lists);
+            let lists = lists.filter(|list| cas.iter().any(|ca| list.is_signed_by(ca)));
+            let revoked = lists.flat_map(|list| list.revoked.clone()).collect();
+            *former = Former { cas, revoked };
         }
-        pki.keep(Trusted { generation: generation + 1, phase: Phase::Settled })?;
-        write_all(&[files, keys].concat())?;
-        steps.extend(pki.publish()?);
+        let own = PublicTrust::gather(&layout).ok().flatten().unwrap_or_default();
+        let saved = SavedTrust { certificates: more.to_vec(), lists: Vec::new() };
+        let pki = Self::create(layout, None, now)?;
+        pki.keep_names_and_succession(&Vouched::by(&root.certificate, &own, &saved))?;
+        let steps = pki.make_issuing_cas(&root.ca, &roots, former, generation + 1)?;
         Ok((pki, steps))
     }
 
-    /// The files for clients that know only an earlier root. The cross-signed roots are taken from
-    /// the chain of this machine's server certificate.
-    fn succession_from_chain(&self) -> Vec<New> {
-        let mut chain = certificates_in(&self.layout.pair(Purpose::Server, "").certificate);
-        chain.retain(|ca| ca.is_ca && ca.path_length.is_none() && !ca.is_root());
-        if chain.is_empty() {
-            return Vec::new();
+    /// Makes the CAs of a cluster whose machines are all lost, in a directory that has none. What
+    /// those machines held ends: their peer CAs are not trusted, and the rest is revoked.
+    pub fn recover_from_backup(
+        layout: &Layout,
+        root: &RootKey,
+        vouched: &Vouched,
+        now: Duration,
+    ) -> Result<(Self, Vec<Step>), CertError> {
+        let mut clients =
+            Former { cas: Vec::new(), revoked: vouched.revoked.clone().unwrap_or_default() };
+        for ca in &vouched.client_cas {
+            // An issuer renews only below its own root.
+            if is_named_for(ca, Side::Client) && !ca.is_signed_by(&root.certificate) {
+                clients.cas.extend(parse(&root.ca.adopt(ca)?));
+            } else {
+                clients.cas.push(ca.clone());
+            }
         }
-        vec![
-            New::private(&self.cas.succession(), &to_pem(&chain), self.ca_owner),
-            New::private(&self.cas.cross(), &to_pem(chain.iter().skip(1)), self.ca_owner),
-        ]
+        for serial in vouched.own_serials.iter().cloned() {
+            if clients.revoked.iter().all(|known| known.serial != serial) {
+                clients.revoked.push(Revoked { serial, at: now });
+            }
+        }
+        let generation = vouched.generation.min(u64::from(u32::MAX)) + UNSEEN_GENERATIONS;
+        let pki = Self::create(layout.for_new_cas(), None, now)?;
+        pki.keep_names_and_succession(vouched)?;
+        let roots = std::slice::from_ref(&root.certificate);
+        let steps =
+            pki.make_issuing_cas(&root.ca, roots, [clients, Former::default()], generation)?;
+        pki.retire_lost_machines()?;
+        Ok((pki, steps))
+    }
+
+    /// Adds what a backup knows to CAs that were recovered without it.
+    pub fn complete_from_backup(&self, vouched: &Vouched) -> Result<(), CertError> {
+        let revoked = vouched.revoked.clone().unwrap_or_default();
+        self.merge_revocations(
+            Side::Client,
+            &RevocationList { revoked, ..RevocationList::default() },
+        )?;
+        self.keep_names_and_succession(vouched)
+    }
+
+    /// `former` is in the order of [`Side::ALL`]. The keys are written last.
+    fn make_issuing_cas(
+        &self,
+        root: &Ca,
+        roots: &[CertificateInfo],
+        former: [Former; 2],
+        generation: u64,
+    ) -> Result<Vec<Step>, CertError> {
+        let cas = &self.cas;
+        let now = self.now;
+        let mut steps = Vec::new();
+        let mut files = vec![New::public(&cas.root(), &to_pem(roots), self.cas_owner)];
+        let mut keys = Vec::new();
+        for (side, former) in Side::ALL.into_iter().zip(former) {
+            let key = Key::generate()?;
+            let validity = Validity::starting(now, Lifetimes::default().ca);
+            let ca = root.subordinate(&issuing_name(side, &key.mark()), validity, key)?;
+            let life = ca.until().saturating_sub(now);
+            let list = ca.revocations(&former.revoked, now.as_secs(), now, life)?;
+            let trusted = ca.certificate().to_owned() + &to_pem(&former.cas);
+            files.push(New::public(&cas.ca(side), &trusted, self.cas_owner));
+            files.push(New::public(&cas.revocations(side), &list, self.cas_owner));
+            keys.push(New::private(&cas.ca_key(side), ca.key().expose(), self.ca_owner));
+            let what = format!(
+                "key of the new {} CA; former CAs that stay trusted: {}",
+                side.as_str(),
+                former.cas.len()
+            );
+            steps.push(Step::new(&cas.ca_key(side), Action::Made, what));
+        }
+        self.keep(Trusted { generation, phase: Phase::Settled })?;
+        write_all(&[files, keys].concat())?;
+        steps.extend(self.publish()?);
+        Ok(steps)
+    }
+
+    /// What these CAs know already takes precedence.
+    fn keep_names_and_succession(&self, vouched: &Vouched) -> Result<(), CertError> {
+        let oldest =
+            |name: &String| ServerName { name: name.clone(), version: 1, is_present: true };
+        self.merge_server_names(&vouched.shared_names.iter().map(oldest).collect::<Vec<_>>())?;
+        let line = &vouched.succession;
+        if line.is_empty() || self.cas.succession().exists() {
+            return Ok(());
+        }
+        write_all(&[
+            New::private(&self.cas.cross(), &to_pem(line.iter().skip(1)), self.ca_owner),
+            New::private(&self.cas.succession(), &to_pem(line), self.ca_owner),
+        ])
     }
 
     /// Why members may accept certificates that [`Self::valid`] lacks, each as a sentence.

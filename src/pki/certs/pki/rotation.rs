@@ -20,7 +20,7 @@ use crate::certs::{Ca, CertError, CertificateInfo, Key};
 pub(super) const END: &str = "-----END CERTIFICATE-----\n";
 /// How many cross-signed former roots a server sends beside its issuing CA; webpki follows at most
 /// six intermediates.
-const MAX_FORMER_ROOTS: usize = 5;
+pub(super) const MAX_FORMER_ROOTS: usize = 5;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
