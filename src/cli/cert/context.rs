@@ -135,7 +135,7 @@ pub(crate) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
 pub(crate) fn root_key_advice(layout: &Layout) -> Option<String> {
     let key = layout.root_key();
     let text = format!(
-        "move {} to a safe location off this machine; it is needed only by `etcd cert recover`, \
+        "move {} to a safe location off this machine; it is needed only by a recovery, \
          and at its present path to replace the CAs: {}",
         key.display(),
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())

@@ -34,6 +34,7 @@ mod rotation;
 mod running_server;
 mod shared_list;
 mod tokens;
+mod total_loss;
 mod users;
 mod who_can_do_what;
 

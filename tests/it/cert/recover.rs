@@ -14,11 +14,11 @@ use crate::support::wait::eventually;
 const BUMP: i64 = 1_000_000_000;
 
 impl Machine {
-    fn file(&self, name: &str) -> PathBuf {
+    pub(super) fn file(&self, name: &str) -> PathBuf {
         self.certs.home.dir().join(name)
     }
 
-    fn settings(&self) -> String {
+    pub(super) fn settings(&self) -> String {
         fs::read_to_string(self.file("etcd.conf.yml")).unwrap()
     }
 
@@ -26,7 +26,7 @@ impl Machine {
         self.as_admin("get k -w json").good().json()["header"]["revision"].as_i64().unwrap()
     }
 
-    fn back_up(&self) -> String {
+    pub(super) fn back_up(&self) -> String {
         let path = self.file("etcd-20260102T030405Z.db").display().to_string();
         self.as_admin(&format!("snapshot save {path}")).good();
         path
@@ -37,7 +37,7 @@ impl Machine {
     }
 
     /// Waits for the member's end, and returns its log.
-    fn exits_with(&mut self, text: &str) -> String {
+    pub(super) fn exits_with(&mut self, text: &str) -> String {
         let mut member = self.member.take().unwrap();
         member.wait_end();
         let log = member.output().join("\n");
@@ -61,7 +61,7 @@ impl Machine {
     }
 }
 
-fn assert_says(output: &CommandOutput, texts: &[&str]) {
+pub(super) fn assert_says(output: &CommandOutput, texts: &[&str]) {
     for text in texts {
         assert!(output.stdout.contains(text), "no {text:?} in {}", output.stdout);
     }
@@ -309,4 +309,5 @@ fn after_all_machines_are_lost_clients_keep_their_certificates_and_their_revocat
     new.wait_for_value("k", "1");
     eventually("the old client", || new.admits(&lost.certs, "app").then_some(()));
     assert!(!new.admits(&lost.certs, "stolen"));
+    assert!(!new.admits(&lost.certs, "admin"));
 }

@@ -7,7 +7,7 @@ use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use crate::machine::Machine;
 use crate::machine::systemctl;
-use etcd_base::args::flags;
+use etcd_base::args::{Flag, flags};
 use etcd_base::types::history::HistoryId;
 use etcd_base::types::origin::Origin;
 use etcd_cluster::renewal::TrustUpdater;
@@ -15,7 +15,7 @@ use etcd_cluster::startup::awaited_recovery_file;
 use etcd_config::MemberFile;
 use etcd_installation::{Advice, CertTask};
 use etcd_pki::certs::{
-    CertError, CertificateInfo, Key, Layout, New, Pki, Purpose, RevocationList, Side, Step,
+    CertError, Key, Layout, New, Owner, Pki, Purpose, RevocationList, SavedTrust, Side, Step,
     certificates_in, read, rename, set_cas_aside, write_all,
 };
 use etcd_pki::issuer::{IssuerAddress, PORT};
@@ -23,13 +23,20 @@ use etcd_storage::StorageError;
 use etcd_storage::datadir::StoppedMember;
 use etcd_storage::history_file::HistoryFile;
 
-flags! { FLAGS;
-    TRUST: Vec<String> = "trust",
-        "Files with further issuing CAs of this root, or with their revocation lists: the saved\n    \
-             client-ca.crt and client.crl, or a client's certificate.", placeholder("FILE,…");
+pub(crate) const TRUST: Flag<Vec<String>> = Flag::new(
+    "trust",
+    "Files with further issuing CAs of this root, or with their revocation lists: the saved\n    \
+     client-ca.crt and client.crl, or a client's certificate.",
+)
+.placeholder("FILE,…");
+pub(crate) const ISSUER: Flag<Vec<String>> = Flag::new(
+    "issuer",
+    "URLs at which this machine's server reaches the new issuer. Default: this machine.",
+)
+.placeholder("URL,…");
+
+flags! { FLAGS + [TRUST, ISSUER];
     FORCE: bool = "force", "Set aside the CAs and certificates that a first start has made on this new machine.";
-    ISSUER: Vec<String> = "issuer",
-        "URLs at which this machine's server reaches the new issuer. Default: this machine.", placeholder("URL,…");
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -38,9 +45,11 @@ Use this when every machine with the CA keys is lost. It makes new issuing CAs b
 starts the packaged issuer. The old CAs stay trusted, so clients keep their certificates and ca.crt, and the
 other members find the new issuer by themselves. The root's key is only read.
 
-On a machine that is not a member, pass --trust, and then run `etcd init` and `etcd recover`. The
-records of the old CAs are lost: until a certificate has been renewed, it is
-revoked by its file and not by its name.",
+The records of the old CAs are lost: until a certificate has been renewed, it is revoked by its file
+and not by its name.
+
+If no member is left, `etcd recover BACKUP --root-key FILE` does everything. In steps, run this command
+with --trust, and then `etcd init` and `etcd recover`.",
     example: "cert recover /mnt/safe/root.key",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
@@ -56,7 +65,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let key = Key::read(path.as_ref())?;
     let key = key.ok_or_else(|| CommandError::Failed(format!("{path}: there is no such file")))?;
     let layout = context::layout(args)?;
-    let (more, lists) = read_trusted(args)?;
+    let SavedTrust { certificates: more, lists } = read_trusted(args)?;
     let issuers = context::issuers(args.list(&ISSUER), format!("https://127.0.0.1:{PORT}"))?;
     let aside = if args.on(&FORCE) { set_own_cas_aside(&layout, context)? } else { None };
     if layout.has_ca() {
@@ -90,14 +99,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     };
     write_all(&[address.file(&layout.issuer(), pki.owner())])?;
     if is_new_machine {
-        let premature = args.on(&FORCE).then(|| bootstrapped_history(&machine)).flatten();
-        let text = premature.map(|history| format!("{history}\n")).unwrap_or_default();
-        write_all(&[New::public(
-            &awaited_recovery_file(&layout.member_file()),
-            &text,
-            pki.owner(),
-        )])?;
+        await_recovery(&machine, args.on(&FORCE))?;
     }
+    let shared_names = pki.server_names()?.wanted().hosts;
     setup::merge_revocations(&pki, machine.config().ok().as_ref())?;
     let mut report = Report::default();
     steps.extend(renew::renew_expired(&pki, &mut report));
@@ -128,16 +132,20 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
             "on each client that renews by itself: {}",
             CertTask::RenewAtNewIssuer.line_elsewhere(dir)
         ),
-        format!(
+    ]);
+    if shared_names.is_empty() {
+        next.push(format!(
             "if the cluster has a load balancer, set its name again: {}",
             CertTask::AddSharedName.command(dir)
-        ),
-    ]);
+        ));
+    } else {
+        report.say(format!("The shared names stay: {}", shared_names.join(", ")));
+    }
     report.next(&next);
     Ok(report)
 }
 
-fn read_trusted(args: &Args) -> Result<(Vec<CertificateInfo>, Vec<RevocationList>), CommandError> {
+pub(crate) fn read_trusted(args: &Args) -> Result<SavedTrust, CommandError> {
     let mut certificates = Vec::new();
     let mut lists = Vec::new();
     for file in args.list(&TRUST) {
@@ -147,7 +155,22 @@ fn read_trusted(args: &Args) -> Result<(Vec<CertificateInfo>, Vec<RevocationList
             Err(_) => certificates.extend(context::certificates(file.as_ref())?),
         }
     }
-    Ok((certificates, lists))
+    Ok(SavedTrust { certificates, lists })
+}
+
+/// Keeps the member from starting empty. With `is_premature`, it does not serve the store that it
+/// has bootstrapped either.
+pub(crate) fn await_recovery(machine: &Machine, is_premature: bool) -> Result<(), CertError> {
+    let history = is_premature.then(|| bootstrapped_history(machine)).flatten();
+    let text = history.map(|history| format!("{history}\n")).unwrap_or_default();
+    let path = awaited_recovery_file(&machine.layout.member_file());
+    write_all(&[New::public(&path, &text, Owner::of(machine.layout.dir())?)])
+}
+
+/// A member file that cannot be read may list some.
+pub(crate) fn has_other_members(layout: &Layout) -> bool {
+    let recorded = MemberFile::read(&layout.member_file());
+    !recorded.is_ok_and(|file| file.is_none_or(|file| file.others().next().is_none()))
 }
 
 /// The history of this machine's store, if that began empty.
@@ -174,8 +197,7 @@ fn warn_of_gaps(layout: &Layout, lists: &[RevocationList], report: &mut Report) 
 
 /// Takes the CAs and certificates of a machine out of use that no other member depends on.
 fn set_own_cas_aside(layout: &Layout, context: &Context) -> Result<Option<Step>, CommandError> {
-    let recorded = MemberFile::read(&layout.member_file());
-    if !recorded.is_ok_and(|file| file.is_none_or(|file| file.others().next().is_none())) {
+    if has_other_members(layout) {
         return Err(CommandError::Failed(
             "--force is for a new machine, and this one has other members; leave the flag out"
                 .to_owned(),
@@ -191,6 +213,13 @@ fn set_own_cas_aside(layout: &Layout, context: &Context) -> Result<Option<Step>,
             stop.unwrap_or_default()
         )));
     }
+    set_certificates_aside(layout, context)
+}
+
+pub(crate) fn set_certificates_aside(
+    layout: &Layout,
+    context: &Context,
+) -> Result<Option<Step>, CommandError> {
     let step = set_cas_aside(layout, context.now)?;
     let pairs = [layout.pair(Purpose::Server, ""), layout.pair(Purpose::Peer, ""), layout.admin()];
     let pairs = pairs.into_iter().flat_map(|pair| [pair.certificate, pair.key]);

@@ -8,6 +8,7 @@ use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use crate::machine::applications::{self, APPLICATIONS_DIR};
 use etcd_base::args::flags;
+use etcd_base::types::hash::sha256;
 use etcd_cluster::renewal::{Outcome, Poll, Renewal, Signer, TrustUpdater};
 use etcd_installation::CertTask;
 use etcd_pki::certs::{
@@ -78,6 +79,7 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
         drop(pki);
         if args.is_given(&ISSUER.spec) {
             known.issuers = context::issuers(args.list(&ISSUER), String::new())?;
+            known = pinned_to_reached_root(layout, known)?;
         }
         if life.is_some() || !more.is_empty() {
             return Err(CommandError::Usage(format!(
@@ -96,6 +98,27 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
     let mut pki = pki?;
     pki.set_key_type(args.key_type()?);
     locally(&pki, leaves, args, context)
+}
+
+/// A cluster that was recovered with the key from before a rotation lacks the pinned root. An issuer
+/// that the operator names may therefore have any root of `ca.crt`.
+fn pinned_to_reached_root(
+    layout: &Layout,
+    known: IssuerAddress,
+) -> Result<IssuerAddress, CommandError> {
+    let pins = certificates_in(&layout.root()).into_iter().map(|root| sha256(&root.spki));
+    let others: Vec<Vec<u8>> = pins.filter(|pin| *pin != known.root).collect();
+    if others.is_empty() {
+        return Ok(known);
+    }
+    for root in std::iter::once(known.root.clone()).chain(others) {
+        let address = IssuerAddress { root, ..known.clone() };
+        let poll = context::block_on(TrustUpdater::anonymous(layout).poll(&address, 0))??;
+        if !poll.reached().is_empty() {
+            return Ok(address);
+        }
+    }
+    Ok(known)
 }
 
 /// Renewal beside the CA keys.

@@ -3,11 +3,12 @@
 use std::io::{IsTerminal, stdin};
 
 use super::FORCE;
+use super::steps::Recovery;
 use crate::cert::command::Args;
 use crate::cert::report::CommandError;
 use crate::guard::{Consent, Decision, GuardError, Harm, Plan, prompt};
-use etcd_installation::{Advice, Installation};
-use etcd_lifecycle::{Objection, RecoveryPlan};
+use etcd_installation::Advice;
+use etcd_lifecycle::{Objection, RecoveryFacts, RecoveryPlan};
 
 /// What the command line accepts. `--force` accepts every loss, but confirms nothing.
 pub(super) fn given(args: &Args) -> Result<Consent, CommandError> {
@@ -16,13 +17,32 @@ pub(super) fn given(args: &Args) -> Result<Consent, CommandError> {
 }
 
 /// The objections to a recovery as losses. Fails for one that no consent overrules.
-pub(super) fn losses(recovery: &RecoveryPlan, on: &Installation) -> Result<Plan, CommandError> {
+pub(super) fn losses(
+    recovery: &Recovery,
+    facts: &RecoveryFacts,
+    of_store: &RecoveryPlan,
+) -> Result<Plan, CommandError> {
     let mut plan = Plan::default();
-    for objection in &recovery.objections {
+    let is_new_machine = recovery.trust.restoration().is_some() && !of_store.is_done;
+    let revision = facts.own_position().map(|own| own.revision);
+    if is_new_machine {
+        plan.harms = recovery.trust.plan(&recovery.machine).harms;
+    }
+    if is_new_machine && revision > Some(1) {
+        let why = "this machine has data, and the clients of its present CAs would be refused; \
+                   recover on a machine that is not in use";
+        plan.harm(Harm::Access, why);
+    }
+    // Nobody depends on a service that was started too early and has taken no write.
+    let is_unused = is_new_machine && revision == Some(1) && facts.others().next().is_none();
+    for objection in &of_store.objections {
+        if is_unused && matches!(objection, Objection::Serves(_)) {
+            continue;
+        }
         if !objection.can_be_forced() {
             return Err(CommandError::Failed(format!(
                 "{objection}: {} here, or recover again there",
-                Advice::Rejoin.instruction(on)
+                Advice::Rejoin.instruction(&recovery.machine.as_written())
             )));
         }
         let stops_a_cluster = matches!(objection, Objection::Serves(_) | Objection::Majority);

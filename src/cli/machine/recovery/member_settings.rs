@@ -12,7 +12,8 @@ use etcd_installation::{Advice, CertTask, Certificates};
 pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
     if !machine.is_set_up() {
         return Err(CommandError::Failed(format!(
-            "neither etcd.service nor {} has the member's settings; give its --config-file or its flags",
+            "neither etcd.service nor {} has the member's settings; give its --config-file or its flags. \
+             On a new machine after the loss of all others, add --root-key",
             machine.file.display()
         )));
     }
@@ -39,20 +40,16 @@ pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
                 file.display()
             )));
         }
-        let dir = machine.layout.dir();
-        let cas = if machine.layout.has_ca() {
-            String::new()
+        let init = CertTask::InitAtAddress.command(machine.layout.dir());
+        let remedy = if machine.layout.has_ca() {
+            format!("first run `{init}`")
         } else {
             format!(
-                "`{}`, if clients are to keep their certificates, and then ",
-                CertTask::RecoverCas.command(dir)
+                "add --root-key with the saved root.key, and this machine's --name and --address. \
+                 Without that key, first run `{init}`; every client then needs a new certificate"
             )
         };
-        return Err(CommandError::Failed(format!(
-            "{} does not exist; first run {cas}`{}`",
-            file.display(),
-            CertTask::InitAtAddress.command(dir)
-        )));
+        return Err(CommandError::Failed(format!("{} does not exist; {remedy}", file.display())));
     }
     Ok(config)
 }

@@ -1,11 +1,14 @@
 //! `etcd recover`: makes this machine the cluster. `lifecycle::plan_recovery` has its rules.
 
+mod carried;
 mod consent;
 mod disk_space;
 mod member_settings;
+mod new_machine;
 mod preview;
 mod sources;
 mod steps;
+mod trust;
 
 use std::time::Duration;
 
@@ -14,16 +17,20 @@ use rustix::process::umask;
 
 use super::Machine;
 use super::local_member::CONFIG_FILE;
-use crate::cert::command::{Args, command, perform_as};
+use crate::cert::command::{ADDRESS, Args, command, perform_as};
+use crate::cert::commands::recover::{ISSUER, TRUST};
 use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use crate::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use etcd_base::args::flags;
+use etcd_installation::CertTask;
 use sources::Source;
 use steps::Recovery;
 
-flags! { FLAGS + [CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
+flags! { FLAGS + [ADDRESS, TRUST, ISSUER, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
+    ROOT_KEY: String = "root-key",
+        "The saved root.key. After the loss of all machines, it sets up this new one.", placeholder("FILE");
     ARCHIVE: String = "archive", "Recover from this archive: a directory, or s3://BUCKET/PREFIX.", placeholder("ARCHIVE");
     TO_TIME: String = "to-time",
         "The archive's time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'.", placeholder("TIME");
@@ -31,7 +38,7 @@ flags! { FLAGS + [CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
     TIMELINE: String = "timeline", "The archive's timeline to read.", placeholder("NAME");
     IDENTITY: Vec<String> = "identity", "Files with the age private keys of an encrypted backup.", placeholder("FILE,…");
     ENCRYPTION_KEY: String = "encryption-key",
-        "The member's master key, if the service gets it as a systemd credential.", placeholder("FILE");
+        "The member's master key, if the service gets it as a systemd credential, or with --root-key.", placeholder("FILE");
     KEY_FILE: String = "master-key-file", "An older name for --encryption-key.", placeholder("FILE");
     BUMP: String = "bump-revision",
         "Number to add to the highest known revision.", placeholder("1000000000");
@@ -46,6 +53,10 @@ then `etcd rejoin` on each of the others. The data comes from this machine's sto
 snapshot file, or a copy of a data directory), or from --archive.
 Without etcd.service, stop the member, and give its --config-file or all of its flags.
 
+If all machines are lost, run it on a new one with --root-key, --name and --address. It then also
+restores the CAs, revocations, shared names and policy that the backup carries, and makes this
+machine's certificates and settings. Clients keep their certificates.
+
 It first shows what it will use and what will be discarded, and needs a confirmation or --yes. If a
 quorum serves, or a member that it reaches has newer data, that loss must be accepted. The former store
 is set aside, and an interrupted run can be repeated. The revision moves ahead, so that watchers and
@@ -53,6 +64,7 @@ caches resynchronize. Former members stop as soon as they reach this one, so nev
 member or a standby.",
     example: "recover
 recover /root/backup.db
+recover backup.db --root-key root.key --name db1 --address 10.0.0.5
 recover --archive /var/lib/etcd-archive --to-time '10m ago'
 recover --config-file etcd.conf.yml --dry-run",
     flags: FLAGS,
@@ -65,6 +77,27 @@ const DEFAULT_BUMP: i64 = 1_000_000_000;
 const MAX_BUMP: i64 = 1_000_000_000_000_000;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
+fn machine(source: &Source, args: &Args, context: &Context) -> Result<Machine, CommandError> {
+    let layout = context::readable_layout(args)?;
+    let file = args.get(&CONFIG_FILE);
+    if args.is_given(&ROOT_KEY) {
+        if matches!(source, Source::Store) {
+            return Err(CommandError::Usage(format!(
+                "--root-key needs a backup or --archive; on a member that is left, run `{}`",
+                CertTask::RecoverCas.command(layout.dir())
+            )));
+        }
+        return Machine::find(layout, file, context);
+    }
+    if let Some(flag) = [*ADDRESS, *TRUST, *ISSUER].iter().find(|flag| args.is_given(flag)) {
+        return Err(CommandError::Usage(format!(
+            "--{} sets up a new machine, which needs --root-key with the saved root.key",
+            flag.name
+        )));
+    }
+    Machine::to_repair(layout, file, &args.server_flags(), context)
+}
+
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let source = Source::of(args)?;
     let bump = args.get(&BUMP).map_or(Some(DEFAULT_BUMP), |text| text.parse().ok());
@@ -72,19 +105,14 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let bump =
         bump.ok_or_else(|| CommandError::Usage(format!("--bump-revision is 1 to {MAX_BUMP}")))?;
     let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-    let machine = Machine::to_repair(
-        context::readable_layout(args)?,
-        args.get(&CONFIG_FILE),
-        &args.server_flags(),
-        context,
-    )?;
+    let machine = machine(&source, args, context)?;
     let _inherited = umask(Mode::from_raw_mode(0o077));
 
     let mut recovery = Recovery::prepare(machine, source, args, context)?;
     let (facts, plan) = recovery.examine()?;
     let mut report = Report::default();
     preview::show(&recovery, &facts, &plan, bump, args, &mut report);
-    let mut losses = consent::losses(&plan, &recovery.machine.as_written())?;
+    let mut losses = consent::losses(&recovery, &facts, &plan)?;
     let accepted = consent::obtain(&plan, &losses, args)?;
     if accepted.is_none() {
         report.say(format!("{}\nNothing was changed.", losses.text()).trim_start());
@@ -93,7 +121,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     losses.changes = preview::changes(&recovery, &facts, &plan);
     report.set("plan", losses.json());
     let Some(accepted) = accepted else { return Ok(report) };
-    let plan = recovery.replace_store(plan, bump, &accepted, &mut report)?;
+    let plan = recovery.replace_store(plan, bump, &accepted, context, &mut report)?;
     recovery.start(&plan, timeout, &mut report)?;
     if plan.is_done && facts.backup.is_some() && facts.is_written_since_recovery() {
         report.code = 1;

@@ -51,6 +51,9 @@ pub(super) fn show(
             urls.join(","),
             member.data_dir.display()
         ));
+        let further = recovery.trust.plan(&recovery.machine).changes;
+        lines.extend(further.first().map(|_| "It will also:".to_owned()));
+        lines.extend(further.iter().map(|change| format!("  - {change}")));
         lines.push("Given up:".to_owned());
         lines.extend(losses(recovery, facts, plan).iter().map(|loss| format!("  - {loss}")));
         lines.push(reservation(facts, plan).to_owned());
@@ -67,6 +70,9 @@ pub(super) fn show(
     let time = date.map(|(Date::Exact(time) | Date::Contact(time) | Date::Written(time))| time);
     let revision = position.map(|position| position.revision);
     report.set("source", json!({"name": source, "revision": revision, "time": time}));
+    if let Some(restoration) = recovery.trust.restoration() {
+        report.set("trust", restoration.json());
+    }
     report.set("removed", plan.removed.iter().map(ListedMember::label).collect());
 }
 
@@ -82,6 +88,7 @@ pub(super) fn changes(
     let name = &facts.start.flags.name;
     let mut changes =
         vec![format!("make {name} the only member, from {}", recovery.source.describe())];
+    changes.extend(recovery.trust.plan(&recovery.machine).changes);
     changes.extend(losses(recovery, facts, plan).iter().map(|loss| format!("give up {loss}")));
     if recovery.config.cluster.standby {
         changes.push("stop the primary site as soon as it reaches this standby".to_owned());

@@ -1,5 +1,6 @@
 //! Reads the data that a recovery starts from.
 
+use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -162,7 +163,7 @@ impl SourceReader<'_> {
         Data::of(contents, date_of_store(root, member.wal()?))
     }
 
-    /// Only `etcdctl` has the code for archives. It restores to a store, since a file would be plaintext.
+    /// Restores to a store, since a file would be plaintext.
     fn archive(
         &self,
         archive: &str,
@@ -170,32 +171,16 @@ impl SourceReader<'_> {
         identities: &[String],
         context: &Context,
     ) -> Result<Data, CommandError> {
-        let beside = std::env::current_exe().map(|own| own.with_file_name("etcdctl"));
-        let program = beside.ok().filter(|path| path.exists()).unwrap_or_else(|| "etcdctl".into());
         let target = self.dir.scratch().join("archive");
-        let variables = context.env.iter().filter(|(name, _)| !name.starts_with("ETCDCTL_"));
-        let output = Command::new(&program)
-            .args(["archive", "restore", "--archive", archive, "--data-dir"])
-            .arg(unpinned(&target))
-            .args(moment)
-            .args(identities.iter().map(|file| format!("--identity={file}")))
-            .args(self.config.encryption.key.iter().map(|key| format!("--encryption-key={key}")))
-            .env_clear()
-            .envs(variables.cloned())
-            .stdin(Stdio::null())
-            .output()
-            .map_err(|error| {
-                CommandError::Failed(format!("cannot run {}: {error}", program.display()))
-            })?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        if !output.status.success() {
-            let why = said.split_once("Error: ").map_or(&*said, |(_, error)| error).trim();
-            return Err(CommandError::Failed(format!("the archive cannot be restored: {why}")));
-        }
-        said.lines()
-            .filter(|line| line.starts_with("warning"))
-            .for_each(|line| eprintln!("{line}"));
-        let printed = String::from_utf8_lossy(&output.stdout);
+        let mut flags = moment.to_vec();
+        flags.extend(identities.iter().map(|file| format!("--identity={file}")));
+        flags
+            .extend(self.config.encryption.key.iter().map(|key| format!("--encryption-key={key}")));
+        let mut words =
+            ["archive", "restore", "--archive", archive, "--data-dir"].map(OsString::from).to_vec();
+        words.push(unpinned(&target).into());
+        words.extend(flags.into_iter().map(OsString::from));
+        let printed = run_etcdctl(&words, context)?;
         let time = printed.split(' ').find_map(|word| OffsetDateTime::parse(word, &Rfc3339).ok());
         self.space.set_source(&target, None, true);
         let data = self.store(&target, None).map_err(|error| self.space.explain(&error))?;
@@ -206,6 +191,32 @@ impl SourceReader<'_> {
             ..data
         })
     }
+}
+
+/// Only `etcdctl` has the code for archives. Passes its warnings on, and returns its output.
+pub(super) fn run_etcdctl(
+    words: &[impl AsRef<OsStr>],
+    context: &Context,
+) -> Result<String, CommandError> {
+    let beside = std::env::current_exe().map(|own| own.with_file_name("etcdctl"));
+    let program = beside.ok().filter(|path| path.exists()).unwrap_or_else(|| "etcdctl".into());
+    let variables = context.env.iter().filter(|(name, _)| !name.starts_with("ETCDCTL_"));
+    let output = Command::new(&program)
+        .args(words)
+        .env_clear()
+        .envs(variables.cloned())
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| {
+            CommandError::Failed(format!("cannot run {}: {error}", program.display()))
+        })?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    if !output.status.success() {
+        let why = said.split_once("Error: ").map_or(&*said, |(_, error)| error).trim();
+        return Err(CommandError::Failed(format!("the archive cannot be restored: {why}")));
+    }
+    said.lines().filter(|line| line.starts_with("warning")).for_each(|line| eprintln!("{line}"));
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 impl Data {

@@ -3,10 +3,12 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::consent;
 use super::disk_space::{DiskSpace, is_disk_full};
 use super::member_settings::{take_master_key, usable_config};
+use super::new_machine::NewMachine;
 use super::sources::{Data, Date, Source, SourceReader, date_of_store};
+use super::trust::{self, TrustPlan};
+use super::{ROOT_KEY, consent};
 use crate::cert::command::Args;
 use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
@@ -40,6 +42,7 @@ pub(super) struct Recovery {
     keys: MasterKeys,
     pub(super) source: Source,
     backup: Option<Data>,
+    pub(super) trust: TrustPlan,
     /// This machine's store, or why it was not read. Neither is known while its member runs.
     stored: Option<Data>,
     pub(super) read_error: Option<BackupError>,
@@ -74,10 +77,18 @@ impl Recovery {
     ) -> Result<Self, CommandError> {
         let given = consent::given(args)?;
         let accepts_data_loss = given.accepted.contains(&Harm::Data);
-        let mut config = usable_config(&machine)?;
+        let new = if args.is_given(&ROOT_KEY) { NewMachine::plan(&machine, args)? } else { None };
+        let mut config = match &new {
+            Some(new) => new.config.clone(),
+            None => usable_config(&machine)?,
+        };
         let is_key_unchecked = take_master_key(&mut config, &machine, args)?;
         let space = DiskSpace::measure(&config, &source);
-        let credentials = startup::peer_credentials(&config)?;
+        let credentials = match startup::peer_credentials(&config) {
+            // Without a certificate, a member that still runs counts as one that refuses the call.
+            Err(_) if new.is_some() => None,
+            opened => opened?,
+        };
         let keys = key_sources::load(&config.encryption).map_err(|error| failed(&error))?;
         let claim = if given.dry_run { RecoveryDir::for_dry_run } else { RecoveryDir::claim };
         let dir = match claim(&config.member.data_dir, config.member.wal_dir.as_deref()) {
@@ -95,6 +106,13 @@ impl Recovery {
         }
         let reader = SourceReader { config: &config, keys: &keys, dir: &dir, space: &space };
         let backup = reader.backup(&source, args, context)?;
+        let trust = match (&backup, new) {
+            (None, _) => TrustPlan::Keep,
+            (Some(data), None) => TrustPlan::of_member(&machine, &source, data, args, context)?,
+            (Some(data), Some(new)) => {
+                TrustPlan::of_new_machine(new, &machine, &source, data, args, context)?
+            }
+        };
         Ok(Self {
             machine,
             config,
@@ -102,6 +120,7 @@ impl Recovery {
             keys,
             source,
             backup,
+            trust,
             stored: None,
             read_error: None,
             accepts_data_loss,
@@ -184,8 +203,14 @@ impl Recovery {
         // A new machine knows the other members only from the backup.
         let listings = self.stored.iter().chain(&self.backup);
         let members: Vec<_> = listings.flat_map(|data| data.members.clone()).collect();
-        let inquiry =
-            Inquiry::for_recovery(&self.config, self.credentials.as_ref(), contents, &members);
+        let mut config = self.config.clone();
+        if let Some(restoration) = self.trust.restoration() {
+            config
+                .member
+                .initial_advertise_peer_urls
+                .clone_from(&restoration.new.present_peer_urls);
+        }
+        let inquiry = Inquiry::for_recovery(&config, self.credentials.as_ref(), contents, &members);
         let (start, survey) = context::block_on(inquiry)?;
         let facts = RecoveryFacts {
             start,
@@ -241,6 +266,7 @@ impl Recovery {
         shown: RecoveryPlan,
         bump: i64,
         accepted: &[Harm],
+        context: &Context,
         report: &mut Report,
     ) -> Result<RecoveryPlan, CommandError> {
         let was_started = self.machine.is_managed() && systemctl::is_started();
@@ -259,7 +285,7 @@ impl Recovery {
         let replaced = if shown.is_done {
             Ok((self.dir.exchange()?, shown))
         } else {
-            self.build(&shown, bump, accepted, report)
+            self.build(&shown, bump, accepted, context, report)
         };
         if replaced.is_err() && was_started {
             systemctl::start()?;
@@ -283,12 +309,13 @@ impl Recovery {
         shown: &RecoveryPlan,
         bump: i64,
         accepted: &[Harm],
+        context: &Context,
         report: &mut Report,
     ) -> Result<(Option<PathBuf>, RecoveryPlan), CommandError> {
         self.check_is_stopped()?;
         // Members may have returned while the prompt waited.
-        let (_, mut plan) = self.examine()?;
-        consent::check_again(consent::losses(&plan, &self.machine.as_written())?, accepted)?;
+        let (facts, mut plan) = self.examine()?;
+        consent::check_again(consent::losses(self, &facts, &plan)?, accepted)?;
         plan.highest = plan.highest.highest(shown.highest);
         let request = self.request();
         // With this setting, a reboot during the exchange would start the former store.
@@ -314,11 +341,13 @@ impl Recovery {
         let history = HistoryId(number()?);
         let bump = bump.saturating_add(plan.highest.revision - data.position.revision);
         let target = self.dir.scratch().join("new");
-        let _owner = self.dir.as_owner()?;
+        let owner = self.dir.as_owner()?;
         let new = NewDataDir::begin_with(&target, None, &self.keys)
             .map_err(|error| self.space.explain(&error))?;
         let revision = recovery::build(&data.contents, &plan, founding, history, bump, new)
             .map_err(|error| self.space.explain(&error))?;
+        drop(owner);
+        self.trust.apply(&mut self.machine, context, report)?;
         let kept = self.dir.install(&target, history, &request)?;
         report.say(format!(
             "Recovered the data of revision {}; the cluster continues from revision {revision}.",
@@ -401,7 +430,9 @@ impl Recovery {
         let names: Vec<String> = plan.removed.iter().map(ListedMember::label).collect();
         let names =
             if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
-        if plan.identity.is_some() {
+        if self.trust.restoration().is_some() {
+            advice.extend(trust::advice(&self.machine));
+        } else if plan.identity.is_some() {
             let others = installation.for_other_machines();
             let rejoin = Advice::Rejoin.command(&others);
             let rejoin = rejoin.unwrap_or_else(|| Advice::Rejoin.instruction(&others));

@@ -203,6 +203,29 @@ fn check_has_keys(layout: &Layout, force: bool) -> Result<(), CommandError> {
     Ok(())
 }
 
+fn names(args: &Args, flag: &str) -> bool {
+    args.rest.iter().any(|word| word.trim_start_matches('-').split('=').next() == Some(flag))
+}
+
+/// The name, data directory and URLs of a first member. `config` includes the flags in `args`.
+pub(crate) fn first_settings(
+    machine: &Machine,
+    config: &Config,
+    args: &Args,
+) -> Result<Settings, CommandError> {
+    let mut settings = Settings::of(config).secured();
+    if !names(args, DATA_DIR) {
+        machine.choose_data_dir(&mut settings, &config.member.name)?;
+    }
+    if let Some(host) = context::address(args)? {
+        settings.move_to(config, host);
+    }
+    if !names(args, INITIAL_CLUSTER) && config.cluster.initial_members.len() == 1 {
+        settings.list_self(config);
+    }
+    Ok(settings)
+}
+
 /// The member whose configuration is to be written, and its new settings.
 struct Configured {
     machine: Machine,
@@ -224,22 +247,8 @@ impl Configured {
         };
         machine.check_now(args.on(&NOW))?;
         let config = machine.config_with(server_flags(args, given))?;
-        let names = |flag: &str| {
-            args.rest
-                .iter()
-                .any(|word| word.trim_start_matches('-').split('=').next() == Some(flag))
-        };
-        let mut settings = Settings::of(&config).secured();
-        if !names(DATA_DIR) {
-            machine.choose_data_dir(&mut settings, &config.member.name)?;
-        }
-        if let Some(host) = address {
-            settings.move_to(&config, host);
-        }
-        if !names(INITIAL_CLUSTER) && config.cluster.initial_members.len() == 1 {
-            settings.list_self(&config);
-        }
-        if names(NEAR_QUOTA) {
+        let mut settings = first_settings(&machine, &config, args)?;
+        if names(args, NEAR_QUOTA) {
             settings.set(NEAR_QUOTA, config.compaction.near_quota.to_string());
         } else if !machine.sets(NEAR_QUOTA)?
             && new_cluster::is_new(&config)
@@ -253,7 +262,7 @@ impl Configured {
 
 /// Creates the CAs, the server, peer and admin certificates, and `issuer.json`. With `add_names`, a
 /// certificate that lacks one of the member's hosts is renewed with it.
-fn make(
+pub(crate) fn make(
     pki: &Pki,
     config: &Config,
     args: &Args,

@@ -1,0 +1,119 @@
+//! The settings and certificates that `--root-key` gives a machine which was never a member.
+
+use super::{ENCRYPTION_KEY, ROOT_KEY};
+use crate::cert::command::{Args, parse};
+use crate::cert::commands::init;
+use crate::cert::commands::recover::{ISSUER, has_other_members};
+use crate::cert::context::{self, Context};
+use crate::cert::report::{CommandError, Report};
+use crate::machine::settings::{Settings, is_foreign};
+use crate::machine::{Machine, master_key};
+use etcd_base::types::url::Url;
+use etcd_cluster::startup::awaited_recovery_file;
+use etcd_config::{Config, KeySource};
+use etcd_installation::CertTask;
+use etcd_pki::certs::{Key, Lifetimes, Pki, Step, certificates_in};
+use etcd_pki::issuer::PORT;
+
+pub(super) struct NewMachine {
+    settings: Settings,
+    pub(super) config: Config,
+    /// Where a member runs that was started too early.
+    pub(super) present_peer_urls: Vec<Url>,
+    /// The value of `--encryption-key`, if it is to become a setting.
+    pub(super) master_key: Option<String>,
+    init_args: Args,
+}
+
+pub(super) fn root_key(args: &Args) -> Result<Key, CommandError> {
+    let empty = || CommandError::Usage("--root-key is empty: name the saved root.key".to_owned());
+    let path = args.get(&ROOT_KEY).ok_or_else(empty)?;
+    let key = Key::read(path.as_ref())?;
+    key.ok_or_else(|| CommandError::Failed(format!("{path}: there is no such file")))
+}
+
+impl NewMachine {
+    /// `None` if the machine already issues below this root, as after a recovery that has finished.
+    pub(super) fn plan(machine: &Machine, args: &Args) -> Result<Option<Self>, CommandError> {
+        let key = root_key(args)?;
+        let layout = &machine.layout;
+        let roots = certificates_in(&layout.original_root());
+        let issues = layout.has_ca() && roots.iter().any(|root| root.public_key == key.public());
+        let has_others = has_other_members(layout);
+        if issues && (has_others || !awaited_recovery_file(&layout.member_file()).exists()) {
+            return Ok(None);
+        }
+        if has_others {
+            return Err(CommandError::Failed(format!(
+                "--root-key is for a new machine, and this one has other members; leave the flag \
+                 out, and if no issuer is left, run `{}` afterwards",
+                CertTask::RecoverCas.command(layout.dir())
+            )));
+        }
+        let flags = etcd_config::split_server_flags(&args.rest).0;
+        let given = machine.config_with(flags.clone())?;
+        let settings = init::first_settings(machine, &given, args)?;
+        let mut names = flags
+            .iter()
+            .filter(|word| word.starts_with('-'))
+            .filter_map(|word| word.trim_start_matches('-').split('=').next());
+        if let Some(name) = names.find(|name| settings.get(name).is_none()) {
+            return Err(CommandError::Usage(format!(
+                "with --root-key, --{name} would not be saved; put that setting into {} instead",
+                machine.file.display()
+            )));
+        }
+        let mut config = machine.config_with(settings.flags())?;
+        config.member.member_file.get_or_insert_with(|| layout.member_file());
+        check(&config, machine)?;
+        machine.edits(&settings, "init", false)?;
+        let source = KeySource::parse_current(args.get(&ENCRYPTION_KEY).unwrap_or_default());
+        let source =
+            source.map_err(CommandError::Usage)?.filter(|_| config.encryption.key.is_none());
+        let master_key = source.as_ref().map(|it| master_key::usable(it, machine)).transpose()?;
+        config.encryption.key = config.encryption.key.take().or(source);
+        let issuers = context::issuers(args.list(&ISSUER), format!("https://127.0.0.1:{PORT}"))?;
+        let words: Vec<_> = issuers.iter().map(|url| format!("--issuer={url}").into()).collect();
+        let init_args = Args::from(parse(&init::COMMAND, &words).map_err(CommandError::Usage)?);
+        let present =
+            if layout.member_file().exists() { machine.config()? } else { config.clone() };
+        let present_peer_urls = present.member.initial_advertise_peer_urls;
+        Ok(Some(Self { settings, config, present_peer_urls, master_key, init_args }))
+    }
+
+    /// Does what `etcd init` does below CAs that exist, and reads the machine again.
+    pub(super) fn set_up(
+        &self,
+        pki: &Pki,
+        machine: &mut Machine,
+        context: &Context,
+        report: &mut Report,
+    ) -> Result<Vec<Step>, CommandError> {
+        let mut steps =
+            init::make(pki, &self.config, &self.init_args, Lifetimes::default(), true, report)?;
+        steps.extend(init::mark_as_member(pki, &self.config)?);
+        steps.extend(machine.write(&self.settings, "init", false)?);
+        let file = machine.file.display().to_string();
+        *machine = Machine::to_repair(pki.layout().clone(), Some(&file), &[], context)?;
+        report.set("config", file.into());
+        Ok(steps)
+    }
+}
+
+/// Refuses settings, put back from a lost machine, with which the member would not start here.
+fn check(config: &Config, machine: &Machine) -> Result<(), CommandError> {
+    if let Some(url) = config.member.listen_peer_urls.iter().find(|url| is_foreign(url)) {
+        return Err(CommandError::Usage(format!(
+            "this machine does not have the address of {url}; give its own with --address"
+        )));
+    }
+    let mut files = config.client_tls.cert_file.iter().chain(&config.peer_tls.cert_file);
+    match files.find(|file| !file.starts_with(machine.layout.dir()) && !file.exists()) {
+        Some(file) => Err(CommandError::Failed(format!(
+            "the settings name {}, which does not exist; put that certificate in place, or name \
+             its directory with --pki-dir",
+            file.display()
+        ))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,295 @@
+//! What a recovery does to this machine's certificates and policy.
+
+use std::collections::HashSet;
+
+use serde_json::{Value, json};
+
+use super::ROOT_KEY;
+use super::carried::Carried;
+use super::new_machine::{NewMachine, root_key};
+use super::sources::{Data, Source};
+use crate::cert::command::Args;
+use crate::cert::commands::recover::{await_recovery, read_trusted, set_certificates_aside};
+use crate::cert::context::{self, Context};
+use crate::cert::report::{CommandError, Report};
+use crate::guard::{Harm, Plan};
+use crate::machine::policy::Adoption;
+use crate::machine::{Machine, master_key};
+use etcd_cluster::startup::awaited_recovery_file;
+use etcd_config::Policy;
+use etcd_installation::{Advice, CertTask, RotationStep};
+use etcd_pki::certs::{
+    CertificateInfo, Pki, PublicTrust, Purpose, RootFit, RootKey, Vouched, certificates_in,
+};
+
+const UNRELATED_KEY: &str = "\
+--root-key has signed none of the backup's CAs, so nothing was changed. Give the root.key of this \
+cluster. If the CAs were replaced after the backup, use a later backup, or add --trust with the \
+certificate file of a client that has renewed since";
+
+pub(super) enum TrustPlan {
+    Keep,
+    /// The machine keeps CAs that are not those of the backup.
+    KeepUnrelated,
+    /// The machine has new CAs below the backup's root, which learn what the backup knows.
+    Complete(Box<Vouched>),
+    Restore(Box<Restoration>),
+}
+
+pub(super) struct Restoration {
+    pub(super) new: NewMachine,
+    root: RootKey,
+    vouched: Vouched,
+    policy: Option<Policy>,
+    adoption: Adoption,
+}
+
+fn subjects(cas: &[CertificateInfo]) -> Vec<&str> {
+    cas.iter().map(|ca| ca.subject.as_str()).collect()
+}
+
+fn is_awaiting(machine: &Machine) -> bool {
+    awaited_recovery_file(&machine.layout.member_file()).exists()
+}
+
+impl TrustPlan {
+    /// For a machine that keeps its CAs.
+    pub(super) fn of_member(
+        machine: &Machine,
+        source: &Source,
+        data: &Data,
+        args: &Args,
+        context: &Context,
+    ) -> Result<Self, CommandError> {
+        let roots = certificates_in(&machine.layout.original_root());
+        let Some(root) = roots.first().filter(|_| machine.layout.has_ca()) else {
+            return Ok(Self::Keep);
+        };
+        let saved = read_trusted(args)?;
+        let is_other =
+            |trust: &PublicTrust| Vouched::by(root, trust, &saved).fit == RootFit::Unrelated;
+        let trust = match Carried::read(source, data, is_other, args, context) {
+            Ok(carried) => carried.trust,
+            Err(error) if args.is_given(&ROOT_KEY) => return Err(error),
+            // Damage here must not keep the data from being recovered.
+            Err(_) => PublicTrust::default(),
+        };
+        Ok(if is_awaiting(machine) || args.is_given(&ROOT_KEY) {
+            Self::Complete(Box::new(Vouched::by(root, &trust, &saved)))
+        } else if is_other(&trust) && !machine.is_foreign {
+            Self::KeepUnrelated
+        } else {
+            Self::Keep
+        })
+    }
+
+    pub(super) fn of_new_machine(
+        new: NewMachine,
+        machine: &Machine,
+        source: &Source,
+        data: &Data,
+        args: &Args,
+        context: &Context,
+    ) -> Result<Self, CommandError> {
+        let saved = read_trusted(args)?;
+        let vouch = |trust: &PublicTrust| {
+            let root = RootKey::new(root_key(args)?, &trust.roots, context.now)?;
+            Ok::<_, CommandError>((Vouched::by(&root.certificate, trust, &saved), root))
+        };
+        let is_other =
+            |trust: &PublicTrust| vouch(trust).is_ok_and(|(it, _)| it.fit == RootFit::Unrelated);
+        let Carried { trust, policy } = Carried::read(source, data, is_other, args, context)?;
+        let (vouched, root) = vouch(&trust)?;
+        if vouched.fit == RootFit::Unrelated {
+            return Err(CommandError::Failed(UNRELATED_KEY.to_owned()));
+        }
+        if let Some(why) = root.certificate.invalid_at(context.seconds()) {
+            return Err(CommandError::Failed(format!(
+                "the backup's root certificate is not valid: {why}. Set the clock, or make new CAs \
+                 with `{}` and leave --root-key out",
+                CertTask::InitAtAddress.command(machine.layout.dir())
+            )));
+        }
+        let mut adoption = Adoption::of(&policy.clone().unwrap_or_default(), machine)?;
+        if let Some(key) = &new.master_key {
+            adoption.set_master_key(key.clone());
+        }
+        Ok(Self::Restore(Box::new(Restoration { new, root, vouched, policy, adoption })))
+    }
+
+    pub(super) fn restoration(&self) -> Option<&Restoration> {
+        if let Self::Restore(restoration) = self { Some(restoration) } else { None }
+    }
+
+    /// What is changed beside the store, and what that costs.
+    pub(super) fn plan(&self, machine: &Machine) -> Plan {
+        let mut plan = Plan::default();
+        match self {
+            Self::Keep => {}
+            Self::KeepUnrelated => plan.change(
+                "keep this machine's CAs, which are not those of the backup. If all machines were \
+                 lost, stop here and add --root-key, or every client needs a new certificate",
+            ),
+            Self::Complete(_) => plan.change(
+                "keep this machine's CAs, name and address, and add the revocations and shared \
+                 names that the backup has",
+            ),
+            Self::Restore(restoration) => {
+                restoration.list_changes(machine, &mut plan);
+                restoration.list_losses(machine, &mut plan);
+            }
+        }
+        plan
+    }
+
+    /// The member must be stopped. Until its store is replaced, it refuses to start, and the next
+    /// run does all of this again.
+    pub(super) fn apply(
+        &self,
+        machine: &mut Machine,
+        context: &Context,
+        report: &mut Report,
+    ) -> Result<(), CommandError> {
+        match self {
+            Self::Keep | Self::KeepUnrelated => Ok(()),
+            Self::Complete(vouched) => {
+                let pki = Pki::open(machine.layout.clone(), context.now)?;
+                pki.complete_from_backup(vouched)?;
+                if is_awaiting(machine) {
+                    pki.retire_lost_machines()?;
+                }
+                renew_server(&pki, vouched)
+            }
+            Self::Restore(restoration) => restoration.apply(machine, context, report),
+        }
+    }
+}
+
+/// Gives the server the shared names and the cross-signatures before its first client comes.
+fn renew_server(pki: &Pki, vouched: &Vouched) -> Result<(), CommandError> {
+    let files = pki.layout().pair(Purpose::Server, "");
+    let names = pki.server_names()?;
+    pki.layout().note_shared_names(&names)?;
+    if files.certificate.exists()
+        && !(vouched.shared_names.is_empty() && vouched.succession.is_empty())
+    {
+        pki.renew(&files, &names.wanted().hosts, None)?;
+    }
+    Ok(())
+}
+
+impl Restoration {
+    fn list_changes(&self, machine: &Machine, plan: &mut Plan) {
+        let Vouched { client_cas, revoked, shared_names, .. } = &self.vouched;
+        let dir = machine.layout.dir().display();
+        if machine.layout.root().exists() {
+            plan.change(format!("set aside the CAs and certificates in {dir}"));
+        }
+        plan.change(format!(
+            "make issuing CAs below {:?}, this machine's certificates, and {}",
+            self.root.certificate.subject,
+            machine.file.display()
+        ));
+        for ca in subjects(client_cas) {
+            plan.change(format!("accept the clients of {ca:?}, but not the lost machines' admin"));
+        }
+        if let Some(revoked) = revoked {
+            plan.change(format!("keep the revocations up to the backup: {}", revoked.len()));
+        }
+        if !shared_names.is_empty() {
+            plan.change(format!("keep the shared names {}", shared_names.join(", ")));
+        }
+        self.adoption.plan(plan);
+    }
+
+    fn list_losses(&self, machine: &Machine, plan: &mut Plan) {
+        let Vouched { fit, client_cas, refused_cas, revoked, .. } = &self.vouched;
+        if *fit == RootFit::Replaced {
+            let why = "this root was replaced before the backup, so clients with the newer ca.crt \
+                       would need this machine's. Give the root.key that was saved after the replacement";
+            plan.harm(Harm::Access, why);
+        }
+        for ca in subjects(refused_cas) {
+            let why = format!(
+                "the key has not signed the backup's CA {ca:?}, so its clients would be refused. \
+                 If it has any, add --trust with your own copy of it, or with a client's certificate file"
+            );
+            plan.harm(Harm::Access, why);
+        }
+        if client_cas.is_empty() {
+            let why = "the backup carries no CA of this root, so every client would need a new \
+                       certificate. Add --trust with the saved client-ca.crt and client.crl";
+            plan.harm(Harm::Access, why);
+        } else if revoked.is_none() {
+            let why = "the backup carries no revocation list of its CA, so revoked clients would be \
+                       accepted again. Add --trust with the saved client.crl";
+            plan.harm(Harm::Access, why);
+        }
+        if let Some(policy) = &self.policy
+            && self.new.config.encryption.key.is_none()
+        {
+            master_key::require(policy, machine, plan);
+        }
+    }
+
+    fn apply(
+        &self,
+        machine: &mut Machine,
+        context: &Context,
+        report: &mut Report,
+    ) -> Result<(), CommandError> {
+        let layout = machine.layout.clone();
+        context::make_dir(&layout, layout.dir())?;
+        await_recovery(machine, true)?;
+        let mut steps = Vec::from_iter(set_certificates_aside(&layout, context)?);
+        let (pki, made) =
+            Pki::recover_from_backup(&layout, &self.root, &self.vouched, context.now)?;
+        steps.extend(made);
+        steps.extend(self.new.set_up(&pki, machine, context, report)?);
+        renew_server(&pki, &self.vouched)?;
+        drop(pki);
+        steps.extend(self.adoption.write(machine, report)?);
+        let mut seen = HashSet::new();
+        steps.retain(|step| seen.insert(step.path.clone()));
+        report.steps(&steps);
+        for name in &self.vouched.uncertified_names {
+            report.warn(format!(
+                "no certificate in the backup vouches for the shared name {name:?}; if it is yours: {}",
+                CertTask::AddSharedName.command(layout.dir())
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn json(&self) -> Value {
+        json!({
+            "root": self.root.certificate.subject,
+            "client_cas": subjects(&self.vouched.client_cas),
+            "revocations": self.vouched.revoked.as_ref().map(Vec::len),
+            "shared_names": self.vouched.shared_names,
+        })
+    }
+}
+
+/// What is left to do after a [`Restoration`].
+pub(super) fn advice(machine: &Machine) -> Vec<String> {
+    let dir = machine.layout.dir();
+    let issuer = Advice::StartIssuer { listen: None }.instruction(&machine.installation);
+    let mut advice = Vec::from_iter((!machine.is_service).then_some(issuer));
+    advice.extend([
+        "take the root's key off this machine again".to_owned(),
+        format!(
+            "for each certificate that was revoked after the backup:\n{}",
+            CertTask::Revoke { serial: "FILE" }.command(dir)
+        ),
+        format!(
+            "on each client that no longer finds an issuer:\n{}",
+            CertTask::RenewAtNewIssuer.line_elsewhere(dir)
+        ),
+        format!(
+            "if the lost disks may be in other hands, replace the CAs:\n{}",
+            CertTask::RotateCas(RotationStep::Start).command(dir)
+        ),
+    ]);
+    advice
+}

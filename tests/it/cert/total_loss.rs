@@ -1,0 +1,173 @@
+//! `etcd recover --root-key`: a backup and the root's key bring back a cluster that has lost all machines.
+
+use std::fs;
+
+use crate::cert::issuers::{client, has_file};
+use crate::cert::load::url;
+use crate::cert::machines::{Machine, assert_refused};
+use crate::cert::recover::assert_says;
+use crate::cert::{CertDir, enrol};
+use crate::support::command::CommandOutput;
+use crate::support::wait::eventually;
+use etcd::certs::certificates_in;
+
+const SHARED_NAME: &str = "etcd.example.org";
+
+fn root_key(machine: &Machine) -> String {
+    machine.file("pki-issuer/ca/root.key").display().to_string()
+}
+
+fn recovery(new: &Machine, backup: &str, key: &str) -> String {
+    let [client, peer, issuer] = [new.at.0, new.at.1, new.issuer_at].map(url);
+    format!(
+        "recover {backup} --root-key {key} --yes --name {} --issuer={issuer} \
+         --listen-client-urls={client} --advertise-client-urls={client} \
+         --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}",
+        new.name
+    )
+}
+
+fn has_shared_name(machine: &Machine) -> bool {
+    certificates_in(&machine.certs.path("server.crt"))[0].is_for(SHARED_NAME)
+}
+
+fn rotate(machine: &Machine, verb: &str) -> CommandOutput {
+    machine.etcd(&format!("cert rotate-ca {verb} --timeout=120s --endpoints={}", url(machine.at.0)))
+}
+
+fn serve(machine: &mut Machine) {
+    machine.start();
+    machine.start_issuer();
+    machine.wait_for_value("k", "1");
+}
+
+fn works_and_renews(new: &Machine, app: &CertDir) {
+    eventually("the client", || new.admits(app, "app").then_some(()));
+    let before = app.read("clients/app.crt");
+    app.run(&["renew", "--issuer", &url(new.issuer_at)]).good();
+    assert_ne!(app.read("clients/app.crt"), before);
+    eventually("the renewed client", || new.admits(app, "app").then_some(()));
+}
+
+#[test]
+fn a_backup_of_a_member_without_ca_keys_brings_back_trust_names_and_policy() {
+    let mut first = Machine::first();
+    first.etcd(&format!("cert names add {SHARED_NAME}")).good();
+    let [app, stolen] = ["app", "stolen"].map(|name| client(&first, name));
+    let mut second = Machine::new("m2");
+    second.enter("join", &first.token("m2", &[])).good();
+    fs::write(second.file("etcd.conf.yml"), second.settings() + "quota-backend-bytes: 123456789\n")
+        .unwrap();
+    second.start();
+    second.wait_for_voters(2);
+    let list = second.certs.read("client.crl");
+    first.etcd("cert revoke stolen").good();
+    eventually("the revocation and the name", || {
+        let is_noted = second.certs.path("shared-names.json").exists() && has_shared_name(&second);
+        (is_noted && second.certs.read("client.crl") != list).then_some(())
+    });
+    let backup = second.back_up();
+
+    let mut new = Machine::new("m1");
+    let recover = recovery(&new, &backup, &root_key(&first));
+    assert_refused(&new.etcd(&recover), "a member may still run");
+    first.power_off();
+    second.power_off();
+    assert_refused(&second.etcd(&recover), "this one has other members");
+    assert_refused(&new.etcd(&format!("recover {backup} --yes")), "add --root-key");
+    let wrong = first.certs.path("peer.key").display().to_string();
+    assert_refused(&new.etcd(&(recovery(&new, &backup, &wrong) + " --force")), "has signed none");
+    assert_says(
+        &new.etcd(&format!("{recover} --dry-run")).good(),
+        &[SHARED_NAME, "revocations up to the backup: 1", "Nothing was changed"],
+    );
+    for name in ["pki", "pki-issuer/ca", "etcd.conf.yml", "m1.etcd"] {
+        assert!(!new.file(name).exists(), "{name}");
+    }
+
+    new.etcd(&recover).good();
+    assert!(has_shared_name(&new) && !has_file(&new, "ca/root.key"));
+    assert!(new.settings().contains("123456789"), "{}", new.settings());
+    serve(&mut new);
+    works_and_renews(&new, &app);
+    for (certs, name) in [(&stolen, "stolen"), (&first.certs, "admin"), (&second.certs, "admin")] {
+        assert!(!new.admits(certs, name), "{name}");
+    }
+    assert_refused(&stolen.run(&["renew", "--force", "--issuer", &url(new.issuer_at)]), "revoked");
+
+    second.etcd(&format!("cert recover {}", root_key(&first))).good();
+    for machine in [&new, &second] {
+        assert_says(&machine.etcd("cert names list").good(), &[SHARED_NAME]);
+    }
+}
+
+#[test]
+fn clients_outlive_a_rotation_and_the_loss_of_all_machines() {
+    let mut lost = Machine::first();
+    let app = client(&lost, "app");
+    let first_root = app.read("ca.crt");
+    let [old_key, midway] = ["old.key", "midway.db"].map(|it| lost.file(it).display().to_string());
+    fs::copy(root_key(&lost), &old_key).unwrap();
+    rotate(&lost, "start").good();
+    app.run(&["renew"]).good();
+    let signer = |certs: &CertDir, name: &str| certificates_in(&certs.path(name)).remove(0).issuer;
+    eventually("the member's renewals", || {
+        let is_new = |name: &str| signer(&lost.certs, name) == signer(&app, "clients/app.crt");
+        (is_new("server.crt") && is_new("clients/admin.crt")).then_some(())
+    });
+    lost.ensure_put("k", "1");
+    fs::rename(lost.back_up(), &midway).unwrap();
+    rotate(&lost, "finish").good();
+    let backup = lost.back_up();
+    lost.power_off();
+
+    let kept = app.contents();
+    let mut new = Machine::new("m1");
+    assert_refused(&new.etcd(&recovery(&new, &backup, &old_key)), "this root was replaced");
+    new.etcd(&recovery(&new, &midway, &old_key)).good();
+    serve(&mut new);
+    works_and_renews(&new, &app);
+    new.power_off();
+
+    for (path, bytes) in kept {
+        fs::write(path, bytes).unwrap();
+    }
+    fs::write(app.path("ca.crt"), first_root).unwrap();
+    let mut new = Machine::new("m1");
+    new.etcd(&recovery(&new, &backup, &root_key(&lost))).good();
+    serve(&mut new);
+    works_and_renews(&new, &app);
+}
+
+#[test]
+fn an_early_start_a_backup_without_trust_and_an_interruption_are_overcome() {
+    let mut lost = Machine::first();
+    let app = client(&lost, "app");
+    let snapshot = lost.back_up();
+    lost.power_off();
+    let [store, ca, list] = ["m1.etcd", "pki/client-ca.crt", "pki/client.crl"]
+        .map(|it| lost.file(it).display().to_string());
+
+    let mut new = Machine::new("m1");
+    new.certs.run(&["init", "--issuer", &url(new.issuer_at)]).good();
+    new.member = Some(enrol::found(&new.certs, new.at));
+    new.wait_for_voters(1);
+    new.power_off();
+    assert_says(&new.etcd(&format!("recover {snapshot} --dry-run")).good(), &["add --root-key"]);
+    let recover = recovery(&new, &store, &root_key(&lost));
+    assert_refused(&new.etcd(&recover), "every client would need a new certificate");
+    assert_refused(&new.etcd(&format!("{recover} --trust={ca}")), "accepted again");
+    let recover = format!("{recover} --trust={ca},{list}");
+    for step in ["exchange:1", "exchange:3"] {
+        let killed = new.command(&recover).arg("--pki-dir=pki").env("FAIL_POINT", step).output();
+        assert_eq!(killed.unwrap().status.code(), None, "{step}");
+        new.start();
+        new.exits_with("recover");
+    }
+    new.etcd(&recover).good();
+    let made = new.certs.read("client-ca.crt");
+    assert_refused(&new.etcd(&recover), "has newer data");
+    assert_eq!(new.certs.read("client-ca.crt"), made);
+    serve(&mut new);
+    works_and_renews(&new, &app);
+}
