@@ -99,6 +99,31 @@ lose_first_site() {
   check "the first site has its write" holds 1 site second
 }
 
+new_host_with() { # NUMBER FILE...
+  new_host "$1"
+  (cd "$work/hosts/safe" && cp "${@:2}" "$(host_root "$1")/root/")
+  power_on "$1"
+}
+
+recover_in_steps() {
+  new_host_with 2 backup.db root.key client-ca.crt client.crl
+  run_on 2 "$(head -n 1 "$blocks/recover-in-steps")"
+  refused "a machine that has only the CAs does not start empty" on 2 systemctl start etcd
+  eventually "doctor names the command" fails_with 'etcd recover BACKUP' on 2 etcdctl doctor
+  sed -e 1d -e "s/${addresses[1]}/${addresses[2]}/" "$blocks/recover-in-steps" >"$blocks/recover-later-steps"
+  recover_on 2 recover-later-steps
+  destroy 2
+}
+
+recover_after_early_start() {
+  new_host_with 3 backup.db root.key
+  run_on 3 'systemctl start etcd'
+  eventually "the empty service serves" on 3 etcdctl get first
+  sed "s/${addresses[1]}/${addresses[3]}/" "$blocks/recover-all" >"$blocks/recover-on-third"
+  recover_on 3 recover-on-third
+  destroy 3
+}
+
 lose_all_machines() {
   local number saved
   run_on 2 'systemctl start etcd-backup.service'
@@ -106,19 +131,14 @@ lose_all_machines() {
   cp "${saved[-1]}" "$work/hosts/safe/backup.db"
   cp "$(host_root 2)"/etc/etcd/pki/{client-ca.crt,client.crl} "$work/hosts/safe/"
   for number in 1 2 3 4; do destroy "$number"; done
-  new_host 1
-  cp "$work/hosts/safe"/* "$(host_root 1)/root/"
-  power_on 1
-  check "a new machine asks for the certificates first" fails_with 'etcd cert recover' on 1 etcd recover /root/backup.db --yes
-  check "with the installation, the manual has four commands" test "$(wc -l <"$blocks/recover-all")" = 3
-  new_host 2
-  cp "$work/hosts/safe"/* "$(host_root 2)/root/"
-  power_on 2
-  run_on 2 "$(head -n 1 "$blocks/recover-all")"
-  refused "a machine that has only the CAs does not start empty" on 2 systemctl start etcd
-  eventually "doctor names the command" fails_with 'etcd recover BACKUP' on 2 etcdctl doctor
-  destroy 2
+  recover_in_steps
+  recover_after_early_start
+  new_host_with 1 backup.db root.key
+  check "a new machine asks for the root key" fails_with 'add --root-key' on 1 etcd recover /root/backup.db --yes
+  check "the manual has one command" test "$(wc -l <"$blocks/recover-all")" = 1
   recover_on 1 recover-all
+  check "root administers there" on 1 etcdctl user list
+  run_on 1 'systemctl start etcd-backup.service'
   join_new_host 2 1
   join_new_host 3 1
   power_off 1 2 3

@@ -62,7 +62,8 @@ read_manual() {
   name_block patroni certificates.md packages 'etcd join'
   name_block recover certificates.md packages 'cert recover'
   name_block recover-archive recovery.md packages '--archive'
-  name_block recover-all recovery.md packages root.key
+  name_block recover-all recovery.md packages '--root-key'
+  name_block recover-in-steps recovery.md packages root.key
   name_block recover-store recovery.md packages 'etcd recover'
   name_block token-for-standby recovery.md packages '--standby'
   name_install_line readme-yum 'yum install'
