@@ -24,8 +24,10 @@ impl Default for Lifetimes {
     }
 }
 
+pub(super) const ROOT_NAME: &str = "etcd root CA";
+
 pub(super) fn root_name(key: &Key) -> String {
-    format!("etcd root CA {}", key.mark())
+    format!("{ROOT_NAME} {}", key.mark())
 }
 
 pub(super) fn issuing_name(side: Side, mark: &str) -> String {

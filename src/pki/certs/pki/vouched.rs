@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::cas::issuing_name;
+use super::cas::{ROOT_NAME, issuing_name};
 use super::rotation::MAX_FORMER_ROOTS;
 use super::{PublicTrust, Side};
 use crate::certs::{CertificateInfo, RevocationList, Revoked, is_reserved};
@@ -50,6 +50,11 @@ pub(super) fn parse(text: &str) -> Vec<CertificateInfo> {
 
 pub(super) fn is_named_for(ca: &CertificateInfo, side: Side) -> bool {
     ca.is_ca && ca.common_name.starts_with(&issuing_name(side, ""))
+}
+
+/// A root or a peer CA on the client port would let members pass for clients.
+fn may_sign_clients(ca: &CertificateInfo) -> bool {
+    ca.is_ca && !is_named_for(ca, Side::Peer) && !ca.common_name.starts_with(ROOT_NAME)
 }
 
 fn is_crossed_root(info: &CertificateInfo) -> bool {
@@ -107,9 +112,9 @@ impl Vouched {
         let mut client_cas: Vec<CertificateInfo> = Vec::new();
         let mut refused_cas = Vec::new();
         let added = saved.certificates.iter().filter(|ca| is_named_for(ca, Side::Client));
-        for ca in listed_cas.iter().chain(added).filter(|ca| !is_named_for(ca, Side::Peer)) {
+        for ca in listed_cas.iter().chain(added).filter(|ca| may_sign_clients(ca)) {
             match all.iter().find(|copy| is_same_ca(copy, ca) && is_sound(copy)) {
-                Some(copy) if client_cas.contains(copy) || is_same_ca(copy, root) => {}
+                Some(copy) if client_cas.contains(copy) => {}
                 Some(copy) => client_cas.push(copy.clone()),
                 None => refused_cas.push(ca.clone()),
             }
