@@ -37,6 +37,8 @@ mod member_file;
 mod overrides;
 mod owners;
 mod pki;
+#[doc(hidden)]
+pub mod policy;
 mod schema;
 mod settings;
 #[doc(hidden)]
@@ -79,6 +81,8 @@ pub use load::Launch;
 pub use member_file::{MemberFile, RecordedMember};
 #[doc(hidden)]
 pub use pki::near_quota_file;
+#[doc(hidden)]
+pub use policy::Policy;
 #[doc(hidden)]
 pub use settings::cipher_suites::supported as supported_suite;
 #[doc(hidden)]

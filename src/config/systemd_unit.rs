@@ -73,8 +73,14 @@ impl Service {
 
     /// Whether the unit `name` is installed too, and is not masked.
     pub fn has_sibling(&self, name: &str) -> bool {
+        self.sibling(name).is_some()
+    }
+
+    /// The unit `name`, unless it is missing or masked.
+    pub fn sibling(&self, name: &str) -> Option<Self> {
         let mut units = self.directories.iter().map(|directory| directory.join(name));
-        units.find(|unit| unit.exists()).is_some_and(|unit| unit.is_file())
+        let unit = units.find(|unit| unit.exists()).filter(|unit| unit.is_file())?;
+        Some(Self { unit, directories: self.directories.clone() })
     }
 
     /// The path for an administrator's drop-in.

@@ -1,9 +1,11 @@
 //! The metrics that say what a member runs, and with which settings.
 
+use std::path::Path;
+
 use etcd_base::telemetry::metrics::Registry;
-use etcd_base::types::go_formats;
 use etcd_base::types::version::{OURS, commit};
-use etcd_config::{Config, Retention};
+use etcd_config::policy::Item;
+use etcd_config::{Config, Policy, Service};
 
 /// The metrics registry, with the constant metrics for version and feature gates.
 pub(super) fn registry(config: &Config) -> Registry {
@@ -28,6 +30,13 @@ pub(super) fn register_settings(config: &Config, compacts_near_quota: bool, regi
     for (name, value) in shared_settings(config, compacts_near_quota) {
         settings.with_label_values(&[name, &value]).set(1);
     }
+    // The master key and the quota have metrics of their own.
+    for (item, value) in Policy::of_config(config).values() {
+        if item == Item::Retention || Item::AUDIT.contains(&item) {
+            settings.with_label_values(&[item.name(), value]).set(1);
+        }
+    }
+    register_backup_settings(registry);
     if config.cluster.standby {
         registry.gauge("etcd_rs_standby", "1 on a member with --standby.").set(1);
     }
@@ -40,16 +49,24 @@ pub(super) fn register_settings(config: &Config, compacts_near_quota: bool, regi
     }
 }
 
-/// The settings that `etcdctl doctor` compares between members.
-fn shared_settings(config: &Config, compacts_near_quota: bool) -> [(&'static str, String); 9] {
+/// These change without a restart of the member.
+fn register_backup_settings(registry: &Registry) {
+    let unit_path = std::env::var("SYSTEMD_UNIT_PATH").ok();
+    let Some(unit) = Service::find_unit(Policy::BACKUP_UNIT, unit_path.as_deref()) else { return };
+    let name = "etcd_rs_backup_setting_info";
+    let help = "The settings of this machine's etcd-backup.service. Always 1.";
+    registry.refreshed_gauge_vec(name, help, &["setting", "value"], move |settings| {
+        let policy = Policy::of_backup_unit(&unit, Path::new(Policy::BACKUP_NOTE));
+        for (item, value) in policy.values() {
+            settings.with_label_values(&[item.name(), value]).set(1);
+        }
+    });
+}
+
+/// Further settings that `etcdctl doctor` compares between members.
+fn shared_settings(config: &Config, compacts_near_quota: bool) -> [(&'static str, String); 8] {
     let member = &config.member;
-    let retention = match config.compaction.retention {
-        retention if !retention.is_on() => "0".to_owned(),
-        Retention::Periodic(time) => go_formats::duration(time),
-        Retention::Revision(count) => count.to_string(),
-    };
     [
-        ("auto-compaction-retention", retention),
         ("client-cert-auth", config.client_tls.verifies_callers().to_string()),
         ("compact-near-quota", compacts_near_quota.to_string()),
         ("election-timeout", member.election_timeout.as_millis().to_string()),

@@ -118,7 +118,7 @@ impl Account {
         self.is_locked_out_of(path) || inner.any(|it| self.is_locked_out_below(&it))
     }
 
-    fn for_chown(self) -> String {
+    pub fn for_chown(self) -> String {
         match accounts().into_iter().find(|(_, account)| account.uid == self.uid) {
             Some((name, _)) => shell_word(&format!("{name}:")),
             None => self.uid.to_string(),

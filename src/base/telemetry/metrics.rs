@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod manual;
 mod process;
+mod refreshed;
 mod text;
 mod timed;
 

@@ -8,8 +8,10 @@ use std::path::Path;
 use super::backup::{KEEP, MAX_DISK_PERCENT, PLAINTEXT, SETTINGS};
 use crate::session::Environment;
 use etcd_base::args::Values;
+use etcd_base::files::parent;
 use etcd_cli::command::failure::Failure;
 use etcd_cli::utl::encryption::ENCRYPT_TO;
+use etcd_config::{Policy, Service};
 
 /// Sets the flags from the service's variables, and returns `BACKUP_DIR` if that is set.
 pub(super) fn apply_variables<'a>(
@@ -35,6 +37,21 @@ pub(super) fn apply_variables<'a>(
     match environment.get("BACKUP_DIR") {
         Some(dir) if dir.is_empty() => Err(invalid("BACKUP_DIR", "it is empty; name a directory")),
         dir => Ok(dir.map(String::as_str)),
+    }
+}
+
+/// The member reports the settings of the backups, and runs as the same user as this unit. So if
+/// their files cannot be read here, it needs a note of them.
+pub(super) fn note_policy(environment: &Environment) {
+    let unit_path = environment.get("SYSTEMD_UNIT_PATH").map(String::as_str);
+    let unit = Service::find_unit(Policy::BACKUP_UNIT, unit_path);
+    // Root writes nothing in a directory of the member's user.
+    if unit.is_some_and(|unit| unit.launch().is_err()) && !rustix::process::geteuid().is_root() {
+        let policy = Policy::default().with_backups(|name| environment.get(name).cloned());
+        let note = Path::new(Policy::BACKUP_NOTE);
+        // Without the note, doctor lists the settings as not checked.
+        let _unwritten =
+            fs::create_dir_all(parent(note)).and_then(|()| fs::write(note, policy.to_json()));
     }
 }
 
