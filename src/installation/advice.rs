@@ -1,7 +1,7 @@
 //! What an operator is advised to do, and the command that does it on an installation.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::{CertTask, Certificates, ClientTask, Installation, Starter};
 use etcd_base::files::Account;
@@ -73,6 +73,7 @@ pub enum Advice {
     /// Make a backup now, and every day.
     EnableBackups,
     EncryptBackups,
+    EncryptArchive,
     StartArchive,
     ReadBackupLog,
     /// `flags` are those of the connection, quoted for a shell.
@@ -121,6 +122,7 @@ impl Advice {
             Self::MakeBackup => "make-backup",
             Self::EnableBackups => "enable-backups",
             Self::EncryptBackups => "encrypt-backups",
+            Self::EncryptArchive => "encrypt-archive",
             Self::StartArchive => "start-archive",
             Self::ReadBackupLog => "read-backup-log",
             Self::Client { task, .. } => task.kind(),
@@ -194,6 +196,12 @@ impl Advice {
                  echo \"BACKUP_ENCRYPT_TO=$key\" >> /etc/etcd/backup.conf && \
                  systemctl start etcd-backup",
             ),
+            Self::EncryptArchive => with_unit(
+                "etcd-archive.service",
+                "key=$(etcdctl archive keygen archive.identity) && \
+                 (umask 077 && echo \"ETCDCTL_ENCRYPT_TO=$key\" >> /etc/etcd/archive.conf) && \
+                 systemctl restart etcd-archive",
+            ),
             Self::StartArchive => with_unit(
                 "etcd-archive.service",
                 "systemctl enable etcd-archive && systemctl restart etcd-archive",
@@ -255,6 +263,7 @@ impl Advice {
             Self::MakeBackup => "save a snapshot with etcdctl".to_owned(),
             Self::EnableBackups => "run `etcdctl snapshot backup` every day".to_owned(),
             Self::EncryptBackups => "give the backups a key with --encrypt-to".to_owned(),
+            Self::EncryptArchive => "give `etcdctl archive run` a key with --encrypt-to".to_owned(),
             Self::StartArchive => "keep `etcdctl archive run` running".to_owned(),
             Self::ReadBackupLog => "read the log of the backups".to_owned(),
             Self::Client { task, flags } => format!("run `{}`", task.command(flags)),
@@ -272,6 +281,14 @@ impl Installation {
             self.unit_name()?
         ))
     }
+}
+
+/// Makes a master key. `owner` is the member's user, if another one runs the command.
+pub fn keygen_command(file: &Path, owner: Option<Account>) -> String {
+    let file = file.to_string_lossy();
+    let file = shell_word(&file);
+    let protect = owner.map(|owner| format!(" && chown {} {file}", owner.for_chown()));
+    format!("etcdutl encryption keygen {file}{}", protect.unwrap_or_default())
 }
 
 /// Without a unit, `etcd config` says that the member needs a restart.

@@ -13,7 +13,7 @@ mod tests;
 mod trust;
 mod yaml_lines;
 
-pub use advice::{Advice, RotationStep};
+pub use advice::{Advice, RotationStep, keygen_command};
 pub use cert_task::CertTask;
 pub use client_task::ClientTask;
 pub use description::{Certificates, Installation, Starter};

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use super::judgement::Facts;
 use super::last_backup::LastBackup;
 use super::report::Report;
-use super::survey::Survey;
+use super::survey::{Probe, Survey};
 use super::{MAX_HASHED_BYTES, blocking};
 use crate::commands::archive::flags::failed;
 use crate::session::Environment;
@@ -27,7 +27,7 @@ use etcd_base::types::go_formats::{io_error, parse_bool};
 use etcd_cli::checklist::{Finding, Severity};
 use etcd_cli::command::failure::Failure;
 use etcd_config::{Launch, Service};
-use etcd_installation::{Advice, ClientTask};
+use etcd_installation::{Advice, ClientTask, Installation};
 
 /// As in the alert `EtcdArchiveStalled`.
 const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);
@@ -83,6 +83,8 @@ impl Timer {
 pub(super) struct Inventory {
     /// The age of the last backup that can be restored, and what it is.
     newest: Option<(Duration, String)>,
+    /// Whether that is in an archive without a key.
+    is_plain_archive: bool,
     damage: Vec<String>,
     unchecked: Option<String>,
 }
@@ -181,13 +183,17 @@ async fn archive(store: &Store, cluster: Option<u64>) -> Result<Inventory, Strin
         cluster.is_none_or(|cluster| cluster == timeline.id.cluster)
             && !catalog.is_abandoned(timeline)
     });
-    let last =
-        own.flat_map(|timeline| timeline.spans()).map(|span| span.to).max_by_key(|to| to.time);
+    let ends = own.filter_map(|timeline| {
+        let end = timeline.spans().into_iter().map(|span| span.to).max_by_key(|to| to.time)?;
+        Some((end, timeline.is_encrypted()))
+    });
+    let (last, is_encrypted) = ends.max_by_key(|(to, _)| to.time).unzip();
     let mut damage = catalog.damage;
     let obstacle = catalog.heartbeat.map(|heartbeat| heartbeat.obstacle);
     damage.extend(obstacle.filter(|obstacle| !obstacle.is_empty() && obstacle != UNCHECKED));
     Ok(Inventory {
         newest: last.map(|to| (Time::now().since(to.time), format!("revision {}", to.revision))),
+        is_plain_archive: is_encrypted == Some(false),
         damage,
         unchecked: last.map(|_| {
             format!(
@@ -296,9 +302,11 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
 /// Judges the backups that can be read from here. Returns whether there are any, if that is known.
 fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
     let Facts { backups, survey, now, .. } = facts;
-    let metrics = survey.probes.iter().find(|it| it.is_here && it.responds()).map(|it| &it.metrics);
-    let is_encrypted = metrics.is_some_and(|it| it.is_set("etcd_rs_encryption_at_rest"));
-    let started = metrics.and_then(|it| it.value("process_start_time_seconds"));
+    let here = survey.probes.iter().find(|it| it.is_here && it.responds());
+    let is_encrypted = here.is_some_and(Probe::is_encrypted);
+    let is_any_encrypted = survey.seen().iter().any(|it| it.probe.is_encrypted());
+    let is_exposed = |found: &Inventory| is_any_encrypted && found.is_plain_archive;
+    let started = here.and_then(|it| it.metrics.value("process_start_time_seconds"));
     let is_first_due = started.is_some_and(|started| now - started > FIRST_BACKUP_SECONDS);
     let is_fresh = |it: &Backup| it.found.as_ref().is_ok_and(|found| it.source.is_fresh(found));
     let has_fresh = backups.iter().any(is_fresh);
@@ -317,8 +325,13 @@ fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
         };
         // What a unit has left before it was turned off matters only if there is nothing newer.
         let is_left = found.newest.is_some() && (!has_fresh || source.is_fresh(found));
-        let has_fresh_other = backups.iter().any(|it| is_fresh(it) && it.source.name() != name);
+        let has_fresh_other = backups.iter().any(|it| {
+            is_fresh(it) && it.source.name() != name && !it.found.as_ref().is_ok_and(is_exposed)
+        });
         let is_on = source.is_expected || (source.timer.is_default && !has_fresh_other);
+        if is_exposed(found) && (is_on || source.is_fresh(found)) {
+            report.add(plain_archive(survey, source));
+        }
         if is_on && is_encrypted && source.timer.lacks_key {
             report.add(missing_key(survey, &name, found));
         } else if is_on && !source.is_expected && !is_first_due && found.newest.is_none() {
@@ -378,6 +391,21 @@ fn missing_key(survey: &Survey, directory: &str, found: &Inventory) -> Finding {
             &survey.here(),
         )
         .advice("Or set BACKUP_ENCRYPT_TO to a key that you have, or BACKUP_PLAINTEXT=true, in that file.")
+}
+
+fn plain_archive(survey: &Survey, source: &Source) -> Finding {
+    let summary = "The data is encrypted, but its archive is in plaintext.";
+    let on = if source.has_unit() { survey.here() } else { Installation::unknown() };
+    Finding::new(Severity::Warning, "archive-plaintext", summary)
+        .evidence([format!("the newest timeline in {} has no key", source.name())])
+        .advise(
+            "Make a key, and then move its file to another machine; a restore needs it:",
+            &Advice::EncryptArchive,
+            &on,
+        )
+        .advice(
+            "Give every agent that key. Earlier timelines stay in plaintext until they are pruned.",
+        )
 }
 
 fn judge(survey: &Survey, source: &Source, found: &Inventory, report: &mut Report) {

@@ -10,8 +10,8 @@ use super::report::Report;
 use super::service::{Examination, LocalService};
 use super::survey::{Probe, Survey};
 use super::{
-    addresses, applications, clocks, data, forced_start, issuers, members, other_clusters,
-    peer_port, pods, security, service_findings, standbys, storage,
+    addresses, applications, backup_settings, clocks, data, forced_start, issuers, members,
+    other_clusters, peer_port, pods, security, service_findings, standbys, storage,
 };
 use etcd_installation::Installation;
 
@@ -62,6 +62,7 @@ pub(super) fn judge(facts: &Facts) -> Report {
     applications::check(&facts.applications, facts.now as i64, &installed, &mut report);
     clocks::check(survey, &mut report);
     backups::check(facts, &mut report);
+    backup_settings::check(survey, &mut report);
     report
 }
 

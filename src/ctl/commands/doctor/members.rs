@@ -9,6 +9,8 @@ use super::quorum::{self, no_quorum, presence};
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey};
 use etcd_cli::checklist::{Finding, Severity};
+use etcd_config::Policy;
+use etcd_config::policy::Item;
 use etcd_installation::{Advice, ClientTask};
 
 /// `needs_repair` says that other findings have the steps for this machine's member.
@@ -198,11 +200,13 @@ fn settings(probe: &Probe) -> Vec<(String, String)> {
     let shown = probe.metrics.all("etcd_rs_setting_info");
     let shown = shown.map(|it| (it.label("setting").to_owned(), it.label("value").to_owned()));
     let quota = probe.metrics.value("etcd_server_quota_backend_bytes");
-    shown.chain(quota.map(|bytes| ("quota-backend-bytes".to_owned(), bytes.to_string()))).collect()
+    let quota = quota.map(|bytes| (Item::Quota.name().to_owned(), bytes.to_string()));
+    let key = Policy::presence(probe.is_encrypted());
+    shown.chain(quota).chain([(Item::MasterKey.name().to_owned(), key.to_owned())]).collect()
 }
 
 /// `VALUE on NAME, NAME; VALUE on NAME` if the members have different values.
-fn disagreement(values: &[(&str, String)]) -> Option<String> {
+pub(super) fn disagreement(values: &[(&str, String)]) -> Option<String> {
     let mut groups = BTreeMap::<&str, Vec<&str>>::new();
     for (name, value) in values {
         groups.entry(value).or_default().push(name);
@@ -224,6 +228,8 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             report.unchecked(format!(
                 "the settings of {name} other than the quota: it does not show them"
             ));
+        } else if probe.setting(Item::AuditOutput.name()).is_none() {
+            report.unchecked(format!("the audit settings of {name}: it does not show them"));
         }
     }
     if versions.len() > 1 {

@@ -4,6 +4,7 @@
 mod absences;
 mod addresses;
 mod applications;
+mod backup_settings;
 mod backups;
 mod bundle;
 mod ca_keys;

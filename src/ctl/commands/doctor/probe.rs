@@ -242,6 +242,10 @@ impl Probe {
         self.metrics.value("etcd_rs_disk_slow").is_some()
     }
 
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.metrics.is_set("etcd_rs_encryption_at_rest")
+    }
+
     pub(super) fn setting(&self, name: &str) -> Option<&str> {
         Some(self.metrics.with("etcd_rs_setting_info", "setting", name)?.label("value"))
     }

@@ -22,7 +22,8 @@ fn every_kind_of_advice_has_a_scenario() {
         Start Restart Stop KeepOff ReadLog Set Unset Rejoin Recover RecoverBackup Leave
         RejoinWithToken Join SaveStore OwnFiles ProtectKey SyncClock MakeCertificates
         CreateToken StartIssuer RenewCertificates RenewApplications RotateCas MakeBackup
-        EnableBackups EncryptBackups StartArchive ReadBackupLog ReadPkiLog ScheduleRenewal;
+        EnableBackups EncryptBackups StartArchive ReadBackupLog ReadPkiLog ScheduleRenewal
+        EncryptArchive;
         Compact Defragment DisarmAlarms EnableAuthentication RemoveMember ListMembers ShowLoad
         ShowSpace SaveSnapshot SaveBackup RunArchive ForgetBackup
     };

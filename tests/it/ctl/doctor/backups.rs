@@ -4,6 +4,7 @@ use super::{Operator, advised, assert_has, finding};
 use crate::support::allowed::own_disk;
 use crate::support::backup_unit;
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 
 const UNIT: &str = include_str!("../../../../systemd/etcd-backup.service");
@@ -81,6 +82,38 @@ async fn an_encrypted_member_is_not_saved_in_plaintext_by_default() {
     assert!(finding(&operator.report(), "backup", "").is_none());
     // An installation from before these settings goes on as it did.
     assert_has(&operator.with_timer("").succeed(&service()), "Snapshot saved");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn turning_encryption_on_shows_the_timer_and_the_archive_without_a_key_at_once() {
+    let mut cluster = Cluster::start(Plan::of(1).steady()).await;
+    let operator = Operator::beside(&cluster, 0)
+        .with_timer("BACKUP_BY_DEFAULT=true\nBACKUP_PLAINTEXT=false\n");
+    let settings = format!("ETCDCTL_ARCHIVE={}\n", operator.path("archive").display());
+    let file = operator.write("archive.conf", &settings);
+    operator
+        .write("etcd-archive.service", &format!("[Service]\nEnvironmentFile={}\n", file.display()));
+    let start_agent = || {
+        Process::start(&mut operator.shell("set -a; . ./archive.conf; exec etcdctl archive run"))
+    };
+    let mut agent = start_agent();
+    let report = operator
+        .until("the archive", |it| it["checked"].to_string().contains("/archive (the last"));
+    assert!(finding(&report, "archive-plaintext", "").is_none());
+
+    operator.succeed("etcdutl encryption keygen key");
+    cluster.stop(0);
+    cluster.launch_with(0, &[&format!("--encryption-key={}", operator.path("key").display())]);
+    cluster.wait_ready(0).await;
+    let report = operator.until("both findings", |report| {
+        ["backup", "archive-plaintext"].iter().all(|id| finding(report, id, "keygen").is_some())
+    });
+    let advice = advised(&finding(&report, "archive-plaintext", "").unwrap(), "keygen");
+    operator.succeed(&advice.replace("/etc/etcd/", ""));
+    agent.signal("TERM");
+    agent.wait_end();
+    let _agent = start_agent();
+    operator.loses(&["archive-plaintext", "backup"]);
 }
 
 #[test]
