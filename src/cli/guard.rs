@@ -12,23 +12,25 @@ pub const YES: Flag<bool> =
     Flag::new("yes", "Never prompt. A loss is refused unless a flag has accepted it.");
 pub const ACCEPT_LOSS: Flag<Vec<String>> =
     Flag::new("accept-loss", "Continue even if the command causes these losses.")
-        .placeholder("quorum,data,access");
+        .placeholder("quorum,data,…");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Harm {
     Quorum,
     Data,
     Access,
+    Encryption,
 }
 
 impl Harm {
-    pub const ALL: [Self; 3] = [Self::Quorum, Self::Data, Self::Access];
+    pub const ALL: [Self; 4] = [Self::Quorum, Self::Data, Self::Access, Self::Encryption];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Quorum => "quorum",
             Self::Data => "data",
             Self::Access => "access",
+            Self::Encryption => "encryption",
         }
     }
 }
@@ -60,7 +62,7 @@ pub enum Decision {
 
 #[derive(Debug, thiserror::Error)]
 pub enum GuardError {
-    #[error("--accept-loss takes quorum, data and access, not {0:?}")]
+    #[error("--accept-loss takes quorum, data, access and encryption, not {0:?}")]
     UnknownHarm(String),
     /// The text of a harmful plan that has no consent.
     #[error("nothing was changed, because a loss was not accepted.\n{0}")]

@@ -94,12 +94,15 @@ impl<'a> Enrolment<'a> {
                 )));
             }
             // The token is not bound to these keys, so the next attempt may bring others.
-            Err(error @ IssuerError::Refused(_)) => {
+            Err(error @ (IssuerError::Refused(_) | IssuerError::NeedsMasterKey)) => {
                 for path in unbound {
                     Resolved::remove_file(&path)
                         .map_err(|source| CertError::Write { path, source })?;
                 }
-                return Err(error.into());
+                return Err(match error {
+                    IssuerError::NeedsMasterKey => super::master_key::refusal(layout),
+                    error => error.into(),
+                });
             }
             enrolled => enrolled?,
         };

@@ -29,6 +29,8 @@ flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, 
     PEER_URL: String = "peer-url",
         "Peer URLs of the member. Default: this machine's address, port 2380.", placeholder("URL,…");
     CONFIG_OUT: String = "config-out", "The same as --config-file.", placeholder("FILE");
+    ENCRYPTION_KEY: String = "encryption-key",
+        "The member's master key, which it needs if the cluster encrypts its data.", placeholder("FILE");
     DATA_DIR: String = "data-dir", "Where the member keeps its data.", placeholder("DIR");
     TIMEOUT: String = "timeout", "How long to wait for the cluster to admit the member.", placeholder("5m");
     FORCE: bool = "force",
@@ -120,6 +122,7 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let unused =
         [*ADDRESS, *CLIENT_URL, *CONFIG_FILE, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN, *TIMEOUT];
     args.warn_of(&unused, "with the token of a client");
+    args.warn_of(&[*ENCRYPTION_KEY], "with the token of a client");
     let home = context::home_layout(args, context);
     let layout = home.clone().map_or_else(|| context::layout(args), Ok)?;
     let force = args.on(&FORCE);

@@ -7,8 +7,10 @@ pub(crate) mod enrolment;
 pub(crate) mod join;
 pub(crate) mod leave;
 pub(crate) mod local_member;
+pub(crate) mod master_key;
 pub(crate) mod member;
 pub mod new_cluster;
+pub(crate) mod policy;
 #[cfg(feature = "tools")]
 pub(crate) mod recovery;
 pub mod rejoin;

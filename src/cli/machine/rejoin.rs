@@ -28,7 +28,9 @@ It takes the member's settings from the server's flags, from --config-file or fr
 works with any CA and without TLS.
 
 New certificates need a token (`etcd cert token create`), unless this machine has the CA keys. No
-store is deleted. The command refuses if the old member still responds, or if the others have no quorum.",
+store is deleted. The command refuses if the old member still responds, or if the others have no quorum.
+With a token, a member that begins a new store takes over the cluster's settings for encryption,
+audit, backups, quota and compaction.",
     example: "rejoin
 rejoin --address 10.0.0.9
 rejoin --config-file /etc/etcd.yml

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::cert::context;
 use crate::cert::report::CommandError;
 use etcd_base::types::url::{Scheme, Url};
+use etcd_config::policy::Item;
 use etcd_config::yaml::{self, Content};
 use etcd_config::{ClusterState, Config};
 use etcd_installation::{YamlLines, yaml_string};
@@ -19,7 +20,7 @@ const MARK: &str = "# Written by `etcd cert ";
 pub(crate) const NAME: &str = "name";
 pub(crate) const DATA_DIR: &str = "data-dir";
 pub(crate) const INITIAL_CLUSTER: &str = "initial-cluster";
-pub(crate) const NEAR_QUOTA: &str = "compact-near-quota";
+pub(crate) const NEAR_QUOTA: &str = Item::NearQuota.name();
 pub(crate) const INITIAL_STATE: &str = "initial-cluster-state";
 pub(crate) const STANDBY: &str = "standby";
 
@@ -201,7 +202,7 @@ impl Settings {
         }
         for (key, value) in &self.0 {
             if changed.contains(key) || file.find(key).is_none() {
-                let value = if [NEAR_QUOTA, STANDBY].contains(key) {
+                let value = if [NEAR_QUOTA, STANDBY, Item::Quota.name()].contains(key) {
                     value.clone()
                 } else {
                     yaml_string(value)

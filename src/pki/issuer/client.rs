@@ -12,6 +12,7 @@ use tower::service_fn;
 
 use super::addresses::parse_issuers;
 use super::issuer_file::IssuerAddress;
+use super::policy::NEEDS_MASTER_KEY;
 use super::records::Role;
 use super::token::Token;
 use super::{
@@ -20,6 +21,8 @@ use super::{
 use crate::certs::{CaFile, CertificateInfo, Files, Key, Leaf, Purpose, Request, Validity};
 use etcd_base::types::hash::sha256;
 use etcd_base::types::url::Url;
+use etcd_config::Policy;
+use etcd_config::policy::Item;
 use etcd_net::client::retry::is_connection_failure;
 use etcd_net::transport::{
     DialError, HandshakeFailure, Pin, TlsError, VerifyFailure, dial, pinned,
@@ -27,6 +30,7 @@ use etcd_net::transport::{
 use etcd_proto::enrol::departure_client::DepartureClient;
 use etcd_proto::enrol::dismissal_client::DismissalClient;
 use etcd_proto::enrol::issuer_client::IssuerClient;
+use etcd_proto::enrol::policies_client::PoliciesClient;
 use etcd_proto::enrol::{
     Applicant, Credential, DismissRequest, DismissResponse, Dismissed, EnrolRequest, FollowAnswer,
     FollowRequest, Member, PresentCertificate, RegisterRequest, RenewAnswer, RenewRequest, Trust,
@@ -43,6 +47,8 @@ pub enum IssuerError {
     Unreachable(String),
     #[error("the issuer refuses: {0}")]
     Refused(String),
+    #[error("the cluster encrypts its data, and this machine has no master key")]
+    NeedsMasterKey,
     #[error("not yet: {0}")]
     Later(String),
     /// The response is malformed or does not match the request.
@@ -84,8 +90,8 @@ pub struct Enrolled {
     pub client_urls: Vec<String>,
     /// The cluster's members; empty if the issuer does not know them.
     pub members: Vec<Member>,
-    /// Whether the cluster is known to run with `--compact-near-quota`.
-    pub compacts_near_quota: bool,
+    /// The cluster's policy, as far as the issuer knows it.
+    pub policy: Policy,
     /// The CAs with their keys, if the token allows this machine to issue.
     pub ca_files: Vec<CaFile>,
     /// The issuers of the token, followed by the others that are known.
@@ -200,13 +206,17 @@ impl EnrolClient {
         }
         let mut issuers = parse_issuers(&response.issuers);
         issuers.retain(|url| !token.issuers.contains(url));
+        let mut policy = Policy::from_json(&response.policy).unwrap_or_default();
+        if response.compacts_near_quota {
+            policy.set(Item::NearQuota, "true");
+        }
         let files = response.ca_files.into_iter();
         Ok(Enrolled {
             certificates,
             trust,
             client_urls: response.client_urls,
             members: response.members,
-            compacts_near_quota: response.compacts_near_quota,
+            policy,
             ca_files: files
                 .map(|file| CaFile { name: file.name, text: file.text.into() })
                 .collect(),
@@ -223,6 +233,13 @@ impl EnrolClient {
             return Err(invalid("its root CA does not match the pinned one"));
         }
         read_trust(message, role == Role::Member)
+    }
+
+    /// The policy, for a token that was redeemed. Fails with [`IssuerError::Later`] while no member
+    /// responds.
+    pub async fn policy(&self, token: &Token) -> Result<Policy, IssuerError> {
+        let call = |to| async move { PoliciesClient::new(to).read(credential(token)).await };
+        Ok(Policy::from_json(&self.on_channel(call).await?.policy).unwrap_or_default())
     }
 
     /// Registers this machine as a learner, and returns the value for `--initial-cluster`. Fails
@@ -354,6 +371,7 @@ fn explain(url: &Url, error: &DialError) -> String {
 pub(super) fn classify(status: &Status) -> IssuerError {
     let message = status.message().to_owned();
     match status.code() {
+        _ if status.details() == NEEDS_MASTER_KEY => IssuerError::NeedsMasterKey,
         // A busy or rate-limiting issuer has not judged the request, so it can be retried.
         Code::Aborted | Code::ResourceExhausted => IssuerError::Later(message),
         // The issuer reports its own failures with this code.

@@ -101,12 +101,9 @@ impl Cluster {
         tokio::time::timeout(LIST_TIMEOUT, call).await.ok().flatten().unwrap_or_default()
     }
 
-    /// Whether the metrics of a member show `--compact-near-quota`; `false` if none responds in time.
-    pub(super) async fn compacts_near_quota(&self) -> bool {
-        const SAMPLE: &str = r#"etcd_rs_setting_info{setting="compact-near-quota",value="true"}"#;
-        let call = async { self.connect().await.ok()?.page("/metrics").await.ok() };
-        let page = tokio::time::timeout(LIST_TIMEOUT, call).await.ok().flatten();
-        page.is_some_and(|page| page.contains(SAMPLE))
+    /// The same login at other endpoints.
+    pub(super) fn at(&self, endpoints: Vec<String>) -> Self {
+        Self { endpoints, ..self.clone() }
     }
 
     pub(super) async fn client_urls(&self) -> Vec<String> {
@@ -115,7 +112,7 @@ impl Cluster {
 
     /// Whether a member responds to clients within the timeout; it may just be starting.
     async fn responds(&self, member: &Member) -> bool {
-        let one = Self { endpoints: member.client_ur_ls.clone(), ..self.clone() };
+        let one = self.at(member.client_ur_ls.clone());
         let call = async {
             loop {
                 if let Ok(client) = one.connect().await {
@@ -134,7 +131,7 @@ impl Cluster {
 
     /// Whether this very member responds at once.
     pub async fn is_running(&self, member: &Member) -> bool {
-        let one = Self { endpoints: member.client_ur_ls.clone(), ..self.clone() };
+        let one = self.at(member.client_ur_ls.clone());
         let call = async {
             one.connect()
                 .await
@@ -168,7 +165,7 @@ impl Cluster {
     }
 
     /// Opens a new connection, so that the issuer's current certificate is used.
-    async fn connect(&self) -> Result<Client, ClientError> {
+    pub(super) async fn connect(&self) -> Result<Client, ClientError> {
         let tls = Tls {
             trusted_ca_file: Some(self.root.clone()),
             cert_file: Some(self.client.certificate.clone()),

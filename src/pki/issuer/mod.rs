@@ -21,6 +21,7 @@ pub mod fuzz;
 mod holdings;
 mod issuer_file;
 mod members;
+mod policy;
 mod records;
 mod reports;
 mod revocation;

@@ -30,6 +30,7 @@ use etcd_net::transport::{
 use etcd_proto::enrol::departure_server::DepartureServer;
 use etcd_proto::enrol::dismissal_server::DismissalServer;
 use etcd_proto::enrol::issuer_server::IssuerServer;
+use etcd_proto::enrol::policies_server::PoliciesServer;
 
 /// How often the issuer tries to promote waiting learners.
 const PROMOTION_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,9 +121,14 @@ impl Issuer {
             .max_decoding_message_size(MAX_REQUEST_BYTES);
         let dismissal = DismissalServer::from_arc(Arc::clone(&service))
             .max_decoding_message_size(MAX_REQUEST_BYTES);
+        let policies = PoliciesServer::from_arc(Arc::clone(&service))
+            .max_decoding_message_size(MAX_REQUEST_BYTES);
         let service = IssuerServer::from_arc(service).max_decoding_message_size(MAX_REQUEST_BYTES);
-        let service =
-            Routes::new(service).add_service(departure).add_service(dismissal).into_axum_router();
+        let service = Routes::new(service)
+            .add_service(departure)
+            .add_service(dismissal)
+            .add_service(policies)
+            .into_axum_router();
         for bound in bound {
             serve(bound, serving.clone(), service.clone())?;
         }

@@ -13,6 +13,7 @@ use super::addresses::texts;
 use super::audit::AuditedCall;
 use super::failed_attempts::Attempts;
 use super::members::{Cluster, NotYet, public};
+use super::policy::check_master_key;
 use super::records::{Membership, Role};
 use super::sign::{CsrSigner, Refusal};
 use super::{
@@ -23,14 +24,17 @@ use etcd_audit::AuditLog;
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::hosts::site;
 use etcd_base::types::url::{Scheme, Url};
+use etcd_config::Policy;
+use etcd_config::policy::Item;
 use etcd_net::transport::{Credentials, Identity, check_source_address};
 use etcd_proto::enrol::departure_server::Departure;
 use etcd_proto::enrol::dismissal_server::Dismissal;
 use etcd_proto::enrol::issuer_server::Issuer;
+use etcd_proto::enrol::policies_server::Policies;
 use etcd_proto::enrol::{
-    Applicant, DismissRequest, DismissResponse, Dismissed, EnrolAnswer, EnrolRequest, FollowAnswer,
-    FollowRequest, LeaveResponse, RegisterAnswer, RegisterRequest, RenewAnswer, RenewRequest,
-    SyncAnswer, SyncRequest,
+    Applicant, Credential, DismissRequest, DismissResponse, Dismissed, EnrolAnswer, EnrolRequest,
+    FollowAnswer, FollowRequest, LeaveResponse, PolicyResponse, RegisterAnswer, RegisterRequest,
+    RenewAnswer, RenewRequest, SyncAnswer, SyncRequest,
 };
 use etcd_proto::etcdserverpb::Member;
 
@@ -148,18 +152,24 @@ impl Service {
         let token =
             self.with_signer(&from, move |signer, _| signer.known(credential.as_ref())).await?;
         let is_member = token.role == Role::Member;
-        let near_quota = async { is_member && self.cluster.compacts_near_quota().await };
-        let (members, compacts_near_quota) = tokio::join!(self.cluster.listed(), near_quota);
+        let members = self.cluster.listed().await;
         if let Some(applicant) = request.applicant.as_ref().filter(|applicant| applicant.replaces) {
             self.check_replaceable(&token.name, applicant, &members).await?;
         }
+        let policy = if is_member {
+            self.cluster.policy_for(&token.name, &members).await.unwrap_or_default()
+        } else {
+            Policy::default()
+        };
+        check_master_key(&policy, request.applicant.as_ref(), &members)?;
         let listed = members.clone();
         let signed =
             self.with_signer(&from, move |signer, remote| signer.enrol(&request, &listed, remote));
         let mut response = signed.await?;
         if is_member {
             response.members = public(&members);
-            response.compacts_near_quota = compacts_near_quota;
+            response.compacts_near_quota = policy.get(Item::NearQuota) == Some("true");
+            response.policy = policy.to_json();
         } else {
             response.client_urls =
                 members.into_iter().flat_map(|member| member.client_ur_ls).collect();
@@ -405,6 +415,22 @@ impl Issuer for Service {
             let _ = self.credentials.reload();
         }
         Ok(Response::new(response))
+    }
+}
+
+#[tonic::async_trait]
+impl Policies for Service {
+    async fn read(&self, request: Request<Credential>) -> Result<Response<PolicyResponse>, Status> {
+        let from = Caller::of(&request);
+        let _permit = self.admit(&from)?;
+        let credential = request.into_inner();
+        let token = self
+            .with_signer(&from, move |signer, _| signer.may_register(Some(&credential)))
+            .await?;
+        let members = self.cluster.listed().await;
+        let policy = self.cluster.policy_for(&token.name, &members).await;
+        let policy = policy.map_err(|why| Status::aborted(why.to_string()))?;
+        Ok(Response::new(PolicyResponse { policy: policy.to_json() }))
     }
 }
 

@@ -24,6 +24,7 @@ mod offline;
 mod openssl_and_java;
 mod output;
 mod planted;
+mod policy;
 mod proxy;
 mod recover;
 mod recover_by_flags;

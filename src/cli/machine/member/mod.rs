@@ -2,6 +2,7 @@
 
 mod certificates;
 mod harms;
+mod policy;
 mod registration;
 mod repair;
 mod sole_store;
@@ -18,8 +19,9 @@ use crate::machine::join::{
     CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT, member_of_others,
 };
 use crate::machine::local_member::CONFIG_FILE;
+use crate::machine::policy::Adoption;
 use crate::machine::settings::{
-    self, INITIAL_CLUSTER, INITIAL_STATE, NAME, NEAR_QUOTA, STANDBY, Settings, is_foreign,
+    self, INITIAL_CLUSTER, INITIAL_STATE, NAME, STANDBY, Settings, is_foreign,
 };
 use crate::machine::systemctl;
 use etcd_base::types::url::{Scheme, Url};
@@ -29,6 +31,7 @@ use etcd_pki::certs::{Action, Side, Step, remove_file};
 use etcd_pki::issuer::{self, IssuerAddress, Token};
 use etcd_proto::enrol::Applicant;
 use harms::Loss;
+use policy::Before;
 
 /// How long to wait for the cluster to admit the member, and then for its promotion.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -38,6 +41,8 @@ pub(crate) struct Member<'a> {
     /// The present configuration, and the settings that it is to get.
     present: Config,
     settings: Settings,
+    /// What is written with the settings, once.
+    adoption: Option<Adoption>,
     token: Option<Token>,
     /// This machine's address towards the others, which peers compare with its certificate.
     source: Option<String>,
@@ -77,7 +82,7 @@ impl<'a> Member<'a> {
                         .to_owned(),
                 ));
             }
-            None => Machine::to_repair(layout, given, &args.server_flags(), context)?,
+            None => Machine::to_repair(layout, given, &policy::server_flags(args), context)?,
         };
         machine.check_now(args.on(&NOW))?;
         let present = machine.config()?;
@@ -100,6 +105,7 @@ impl<'a> Member<'a> {
             machine,
             present,
             settings,
+            adoption: None,
             token,
             source,
             args,
@@ -183,6 +189,7 @@ impl<'a> Member<'a> {
         if !force {
             self.check_token(&token, root, store.is_some(), loss.as_ref())?;
         }
+        self.choose_master_key()?;
         if let Some(preview) = self.args.guard(&self.plan_with(&token, loss.as_ref())?)? {
             return Ok(preview);
         }
@@ -196,6 +203,7 @@ impl<'a> Member<'a> {
             member_id: store.map_or(0, |store| store.member.0),
             registers: !may_replace && (store.is_none() || force),
             replaces: may_replace,
+            lacks_master_key: self.lacks_master_key()?,
         };
         let keys = NewKeys { force, key_type: self.args.key_type()? };
         let enrolment =
@@ -222,15 +230,16 @@ impl<'a> Member<'a> {
         let was_here =
             members.iter().any(|one| one.name == token.name && one.peer_urls == own_urls);
         self.list_members(members, &enrolment.enrolled.issuers, own_urls, leaves);
-        if leaves || (store.is_none() && !self.machine.sets(NEAR_QUOTA)?) {
-            self.settings.set(NEAR_QUOTA, enrolment.enrolled.compacts_near_quota.to_string());
-        }
         // A standby that only needs new certificates stays one.
         let begins_anew = leaves || is_stranger || store.is_none();
         if token.standby || (begins_anew && self.present.cluster.standby) {
             self.settings.set(STANDBY, token.standby.to_string());
         }
         let repairs = may_replace || was_here || (store.is_some() && !leaves);
+        let policy = &enrolment.enrolled.policy;
+        if leaves {
+            self.adopt_policy(&token, policy, Before::Leaving)?;
+        }
         let admitted = if !repairs && store.is_some() {
             Some(self.register_before_leaving(&token)?)
         } else {
@@ -242,20 +251,12 @@ impl<'a> Member<'a> {
         self.steps.extend(enrolment.install(self.context)?);
         self.request_admin(&enrolment.issuers()?)?;
         if repairs {
+            if !leaves && (begins_anew || self.needs_new_store()?) {
+                self.adopt_policy(&token, policy, Before::Repairing)?;
+            }
             self.repair(may_replace)?;
         } else {
-            // Should the join break off, a start must not bootstrap a cluster with these certificates.
-            self.settings.set(INITIAL_STATE, "existing");
-            self.write_settings()?;
-            let registered = admitted.map_or_else(|| self.register(&token), Ok);
-            let initial_cluster = registered.inspect_err(|_| {
-                eprintln!(
-                    "the join is unfinished, so repeat it before you start the member; \
-                     the new keys and certificates stay in {}; delete them if this machine is not to join",
-                    layout.dir().display()
-                );
-            })?;
-            self.begin_as_learner(initial_cluster)?;
+            self.join_as_learner(&token, admitted, (!leaves).then_some(policy))?;
         }
         enrolment.finish()?;
         Ok(self.finish())
@@ -328,6 +329,9 @@ impl<'a> Member<'a> {
     }
 
     fn write_settings(&mut self) -> Result<(), CommandError> {
+        if let Some(adoption) = self.adoption.take() {
+            self.steps.extend(adoption.write_backups(&self.machine, &mut self.report)?);
+        }
         for step in self.machine.write(&self.settings, "join", self.args.on(&FORCE))? {
             match self.steps.iter_mut().find(|known| known.path == step.path) {
                 Some(known) if known.action == Action::Kept => *known = step,

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::policy::Before;
 use super::repair::check_stopped;
 use super::{DEFAULT_TIMEOUT, Member, report_wait};
 use crate::cert::command::NOW;
@@ -10,9 +11,17 @@ use crate::cert::report::CommandError;
 use crate::machine::join::TIMEOUT;
 use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE};
 use crate::machine::systemctl;
+use etcd_config::Policy;
 use etcd_pki::issuer::{EnrolClient, IssuerAddress, IssuerError, Token};
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) fn not_admitted(timeout: Duration, why: &str) -> CommandError {
+    CommandError::Failed(format!(
+        "the cluster did not admit this member within {timeout:?}: {why}; repeat the command, \
+         --timeout lets it wait longer"
+    ))
+}
 
 impl Member<'_> {
     /// A machine gives up its own cluster only once the other one has admitted it.
@@ -46,16 +55,40 @@ impl Member<'_> {
                         }
                         tokio::time::sleep(RETRY_INTERVAL).await;
                     }
-                    Err(IssuerError::Later(why)) => {
-                        return Err(CommandError::Failed(format!(
-                            "the cluster did not admit this member within \
-                             {timeout:?}: {why}; repeat the command, --timeout lets it wait longer"
-                        )));
-                    }
+                    Err(IssuerError::Later(why)) => return Err(not_admitted(timeout, &why)),
                     registered => return Ok(registered?),
                 }
             }
         })?
+    }
+
+    /// Joins with the new certificates. `admitted` is the result of an earlier registration, and
+    /// `policy` is what the issuer has sent, unless that is adopted already.
+    pub(super) fn join_as_learner(
+        &mut self,
+        token: &Token,
+        admitted: Option<String>,
+        policy: Option<&Policy>,
+    ) -> Result<(), CommandError> {
+        // Should the join break off, a start must not bootstrap a cluster with these certificates.
+        self.settings.set(INITIAL_STATE, "existing");
+        self.write_settings()?;
+        let register = || -> Result<String, CommandError> {
+            if let Some(policy) = policy {
+                self.adopt_policy(token, policy, Before::Registering)?;
+                self.write_settings()?;
+            }
+            self.register(token)
+        };
+        let registered = admitted.map_or_else(register, Ok);
+        let initial_cluster = registered.inspect_err(|_| {
+            eprintln!(
+                "the join is unfinished, so repeat it before you start the member; \
+                 the new keys and certificates stay in {}; delete them if this machine is not to join",
+                self.machine.layout.dir().display()
+            );
+        })?;
+        self.begin_as_learner(initial_cluster)
     }
 
     pub(super) fn begin_as_learner(&mut self, initial_cluster: String) -> Result<(), CommandError> {

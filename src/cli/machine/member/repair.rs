@@ -226,7 +226,7 @@ impl Member<'_> {
         self.settings.set(INITIAL_STATE, "existing");
     }
 
-    fn diagnose(&self, config: &Config) -> Result<Repair, CommandError> {
+    pub(super) fn diagnose(&self, config: &Config) -> Result<Repair, CommandError> {
         let credentials = startup::peer_credentials(config)?;
         match context::block_on(startup::diagnose(config, credentials.as_ref()))? {
             Err(RejoinError::Obstacle(
