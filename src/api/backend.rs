@@ -13,6 +13,7 @@ use super::{RateLimits, Tracer, errors};
 use etcd_audit::AuditLog;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::ids::{ClusterId, MemberId, RequestIds};
+use etcd_cluster::go_snapshot::attachment_source::AttachmentSource;
 use etcd_cluster::maintenance::{
     CorruptionChecker, CrlExchange, Defragmenter, DiskWatch, NearQuota,
 };
@@ -70,6 +71,7 @@ pub struct Backend {
     pub settings: config::Member,
     /// The master key that the data directory is under; `None` for plaintext.
     pub master_key_id: Option<String>,
+    pub attachments: AttachmentSource,
     /// Creates tracing spans; present only with `--enable-distributed-tracing`.
     pub tracer: Option<Tracer>,
     /// Present only with `--audit-log-output`.

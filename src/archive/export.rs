@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::ArchiveError;
+use super::attachments::{Newest, newest};
 use super::history::{Point, Source, Target};
 use super::job::{Job, Step};
 use super::restore::{fill, reopen, temporary_member};
+use etcd_backup::Attachments;
 use etcd_backup::own_data::snapshot;
 use etcd_base::files::{self, Resolved};
 use etcd_storage::StorageError;
@@ -43,11 +45,24 @@ pub async fn export(
     .await
 }
 
+/// The newest attachments, whatever moment is exported. The data is of use without them, too.
+fn attachments(job: &Job) -> Attachments {
+    let found = job.wait(newest(&job.source.store, &job.source.identities, None));
+    let found = found.unwrap_or_else(|error| Newest {
+        attachments: Attachments::default(),
+        warning: Some(format!("the file gets neither the trust nor the policy: {error}")),
+    });
+    if let Some(warning) = found.warning {
+        job.report(Step::Warning(warning));
+    }
+    found.attachments
+}
+
 fn write(job: &Job, target: Target, mut file: File, part: &Path) -> Result<Point, ArchiveError> {
     let (_owner, dir, member) = temporary_member(job)?;
     let point = fill(job, target, &dir, true, vec![member], 0)?.point;
     let (_machine, reader) = reopen(&dir)?;
-    snapshot::export(&reader, &mut file, part, job.stop_flag())?;
+    snapshot::export(&reader, &attachments(job), &mut file, part, job.stop_flag())?;
     file.sync_all().map_err(StorageError::io("fsync", part))?;
     Ok(point)
 }

@@ -3,6 +3,7 @@
 #![cfg(feature = "tools")]
 
 pub mod agent;
+pub mod attachments;
 pub mod catalog;
 mod chain;
 mod decode;

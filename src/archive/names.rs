@@ -87,6 +87,11 @@ impl TimelineId {
         format!("{self}/changes")
     }
 
+    /// The folder of its [`AttachmentsName`]s.
+    pub fn attachments(self) -> String {
+        format!("{self}/attachments")
+    }
+
     /// The object that holds its [`End`].
     pub fn end(self) -> String {
         format!("{self}/end.json")
@@ -119,6 +124,35 @@ impl SnapshotName {
         let folder = timeline.snapshots();
         let suffix = suffix(self.is_encrypted);
         format!("{folder}/{:012}-{}.db{suffix}", self.revision, self.time)
+    }
+}
+
+/// One version of the cluster's public trust and policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AttachmentsName {
+    pub timeline: TimelineId,
+    /// Counts the versions of the whole archive, from one.
+    pub sequence: u64,
+    pub time: Time,
+    /// Lets an agent recognise the contents without decrypting them.
+    pub digest: u64,
+    pub is_encrypted: bool,
+}
+
+impl AttachmentsName {
+    /// Parses the last part of a path in `timeline`.
+    pub fn parse(timeline: TimelineId, text: &str) -> Option<Self> {
+        let (stem, is_encrypted) = stem(text)?;
+        let [sequence, time, digest] = fields(stem.strip_suffix(".json")?)?;
+        let sequence = sequence.parse().ok()?;
+        let time = Time::parse(time)?;
+        Some(Self { timeline, sequence, time, digest: hex(digest)?, is_encrypted })
+    }
+
+    pub fn path(&self) -> String {
+        let Self { timeline, sequence, time, digest, is_encrypted } = *self;
+        let suffix = suffix(is_encrypted);
+        format!("{}/{sequence:010}-{time}-{digest:016x}.json{suffix}", timeline.attachments())
     }
 }
 
@@ -268,6 +302,10 @@ pub struct Heartbeat {
     pub obstacle: String,
     /// Why the last attempt to take a snapshot failed; empty if it did not.
     pub snapshot_failure: String,
+    /// The sequence number of the newest attachments; zero from an agent that saves none.
+    pub attachments: u64,
+    /// When the cluster last had exactly those attachments.
+    pub attachments_time: Time,
 }
 
 impl Heartbeat {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::ArchiveError;
+use super::attachments;
 use super::catalog::{self, Catalog, Listed, Position, unless_damaged};
 use super::folder::Listing;
 use super::names::{End, Folder, SegmentName, SnapshotName, Time, TimelineId};
@@ -16,6 +17,13 @@ pub struct Retention {
     pub age: Duration,
     /// This many of the newest snapshots are kept with the changes after them, whatever their age.
     pub count: usize,
+}
+
+impl Retention {
+    /// The oldest time that must stay restorable.
+    fn cutoff(self, now: Time) -> Time {
+        Time(now.0.saturating_sub(i64::try_from(self.age.as_millis()).unwrap_or(i64::MAX)))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,6 +70,7 @@ pub async fn prune(
         }
     }
     if !is_dry {
+        attachments::prune(store, retention.cutoff(now), discarded).await?;
         store.remove_leftovers().await?;
     }
     Ok(pruned)
@@ -88,9 +97,8 @@ pub(super) async fn plan(
     now: Time,
 ) -> Result<Vec<Deletion>, ArchiveError> {
     store.check().await?;
-    let age = i64::try_from(retention.age.as_millis()).unwrap_or(i64::MAX);
+    let cutoff = retention.cutoff(now);
     // Even with a count of zero, the archive keeps a snapshot.
-    let cutoff = Time(now.0.saturating_sub(age));
     let count = retention.count.max(1);
     let active = catalog::active(store).await?.map(|(id, _)| id);
     let mut timelines = Vec::new();

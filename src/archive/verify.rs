@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::ArchiveError;
+use super::attachments;
 use super::catalog::{self, Position, Timeline};
 use super::chain::Chain;
 use super::folder;
@@ -83,6 +84,7 @@ pub async fn verify(
                 job.report(Step::Warning(format!("timeline {id} has no snapshot and is skipped")));
             }
         }
+        verifier.attachments()?;
         Ok(verifier.verified)
     })
     .await
@@ -99,6 +101,21 @@ impl Verifier<'_> {
     fn fail(&mut self, why: &impl fmt::Display) {
         self.verified.failures += 1;
         self.job.report(Step::Verified(Verdict { is_ok: false, text: why.to_string() }));
+    }
+
+    fn attachments(&mut self) -> Result<(), ArchiveError> {
+        let job = self.job;
+        let Source { store, identities, timeline, .. } = &job.source;
+        let found = job.wait(attachments::newest(store, identities, timeline.as_deref()));
+        match found.map(|found| found.warning) {
+            Ok(None) => {}
+            Ok(Some(warning)) => job.report(Step::Warning(warning)),
+            Err(error @ ArchiveError::Damaged { .. }) => self.fail(&format!(
+                "{error}; delete this object, and a running agent replaces it within three minutes"
+            )),
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     fn timeline(&mut self, timeline: &Timeline, since: Time) -> Result<(), ArchiveError> {

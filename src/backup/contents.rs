@@ -7,6 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use serde::Deserialize;
 
+use super::Attachments;
 use super::error::BackupError;
 use etcd_base::types::hash::Sha256;
 use etcd_base::types::ids::MemberId;
@@ -30,6 +31,10 @@ const CHUNK: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct Contents {
     bolt: Bolt,
+    file: Arc<dyn ReadAt>,
+    path: PathBuf,
+    /// The offset of the SHA-256, if the file is a snapshot.
+    hash_offset: Option<u64>,
 }
 
 /// A row of the bucket `members`.
@@ -64,7 +69,17 @@ impl Contents {
             }
             compare_hash(&file, length, &io_error("read"))?;
         }
-        Ok(Self { bolt })
+        Ok(Self { bolt, file, path: path.to_owned(), hash_offset: has_hash.then_some(length) })
+    }
+
+    /// What the member has attached to this snapshot. A member's `snap/db` has nothing, although it
+    /// may still end in the pages of the snapshot that it was restored from.
+    pub fn attachments(&self) -> Result<Attachments, BackupError> {
+        let Some(end) = self.hash_offset else { return Ok(Attachments::default()) };
+        Attachments::read(&*self.file, self.bolt.bytes()..end).map_err(|error| BackupError::File {
+            path: self.path.clone(),
+            why: format!("the attached trust and policy cannot be read: {error}"),
+        })
     }
 
     pub fn bolt(&self) -> &Bolt {

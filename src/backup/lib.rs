@@ -38,6 +38,7 @@ pub mod status;
 pub mod usage;
 
 pub use error::BackupError;
+pub use etcd_cluster::go_snapshot::attachments::Attachments;
 pub use etcd_consensus::{Founding, Member, RestorePoint};
 
 /// Runs disk-bound work on tokio's blocking pool, so that connections keep being served.

@@ -26,6 +26,7 @@ use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::ids::{MemberId, RequestIds};
 use etcd_base::types::origin::Origin;
+use etcd_cluster::go_snapshot::attachment_source::AttachmentSource;
 use etcd_cluster::maintenance::{
     AutoCompaction, CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts,
     DefragmentParts, Defragmenter, DiskParts, DiskWatch, NearQuota, NearQuotaParts, QuotaWatch,
@@ -472,6 +473,7 @@ fn backend(
         pod_urls: parts.pod.map(Pod::replica_urls),
         settings: config.member.clone(),
         master_key_id: data_dir.master_key_id().map(str::to_owned),
+        attachments: AttachmentSource::of(config),
         tracer: start_tracer(config, parts)?,
         audit: parts.audit.clone(),
         health,

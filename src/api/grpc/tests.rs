@@ -20,6 +20,7 @@ use tower::util::BoxCloneSyncService;
 use super::{Body, CallBody, Deadline, Grpc, check_head};
 use crate::{Backend, Health};
 use etcd_base::types::ids::{ClusterId, MemberId, RequestIds};
+use etcd_cluster::go_snapshot::attachment_source::AttachmentSource;
 use etcd_cluster::maintenance::{
     CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts, DefragmentParts,
     Defragmenter, DiskParts, DiskWatch,
@@ -185,6 +186,7 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         ids: RequestIds::new(MemberId(1), 1),
         settings: etcd_config::Member::default(),
         master_key_id: None,
+        attachments: AttachmentSource::default(),
         tracer: None,
         audit: None,
         health,

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::attachments::AttachmentsPoll;
 use super::monitor::Operation;
 use super::probe::Probed;
 use super::timeline::Timeline;
@@ -82,6 +83,8 @@ pub(super) struct Metadata<'a> {
     round: watch::Sender<u64>,
     /// The round of the last hash.
     hashed: watch::Sender<u64>,
+    /// The round of the last attempt to save the attachments.
+    attached: watch::Sender<u64>,
     /// Held while a whole snapshot is downloaded.
     pub(super) downloading: tokio::sync::Mutex<()>,
 }
@@ -99,7 +102,9 @@ impl<'a> Metadata<'a> {
         let probed = watch::Sender::default();
         let round = watch::Sender::new(1);
         let hashed = watch::Sender::new(0);
-        Self { timeline, probed, known, round, hashed, downloading: tokio::sync::Mutex::new(()) }
+        let attached = watch::Sender::new(0);
+        let downloading = tokio::sync::Mutex::new(());
+        Self { timeline, probed, known, round, hashed, attached, downloading }
     }
 
     /// Notes the users and the v2 trim of a new snapshot, and starts a new round, because the
@@ -113,8 +118,8 @@ impl<'a> Metadata<'a> {
         known.hash_round
     }
 
-    /// Waits until the leases, the users and the compacted revision have been polled once more.
-    /// Also waits for a new hash, if hashing is quick.
+    /// Waits until the leases, the users, the compacted revision and the attachments have been polled
+    /// once more. Also waits for a new hash, if hashing is quick.
     pub(super) async fn refresh(&self) {
         self.round.send_modify(|round| *round += 1);
         let round = *self.round.borrow();
@@ -125,6 +130,7 @@ impl<'a> Metadata<'a> {
         while self.known.lock().rounds.iter().any(|done| *done < round) {
             sleep(REFRESH_INTERVAL).await;
         }
+        let _ = self.attached.subscribe().wait_for(|attached| *attached >= round).await;
     }
 
     pub(super) async fn hashed(&self, round: u64) {
@@ -167,6 +173,19 @@ impl<'a> Metadata<'a> {
             never = self.repeat(AUTH, async || self.poll_auth(cluster).await) => never,
             never = self.repeat(COMPACTION, async || self.poll_compaction(cluster).await) => never,
             never = self.repeat(HASH, async || self.poll_hash(cluster).await) => never,
+            never = Box::pin(self.poll_attachments(cluster)) => never,
+        }
+    }
+
+    /// Unlike the rest, the attachments change without a Raft entry.
+    async fn poll_attachments(&self, cluster: &Cluster) -> ! {
+        let mut poll = AttachmentsPoll::new(self.timeline, cluster);
+        let mut rounds = self.round.subscribe();
+        loop {
+            let round = *rounds.borrow_and_update();
+            poll.run_once().await;
+            self.attached.send_replace(round);
+            let _ = timeout(poll.interval(), rounds.changed()).await;
         }
     }
 

@@ -5,6 +5,7 @@
 //! saves the whole state from time to time, and `maintenance` prunes and merges. Until then `standby`
 //! checks the active agent's work.
 
+mod attachments;
 mod changes;
 mod continuity;
 mod election;

@@ -45,6 +45,8 @@ pub(super) enum Operation {
     Poll(usize),
     /// The poll for hashes, which a restore does not need.
     Hash,
+    /// The poll for the trust and the policy, without which the data can still be restored.
+    Attachments,
     Standby,
     Store,
     Settings,
@@ -58,7 +60,9 @@ impl Operation {
 
     const fn label(self) -> &'static str {
         match self {
-            Self::Cluster | Self::Poll(_) | Self::Hash | Self::Standby => "cluster",
+            Self::Cluster | Self::Poll(_) | Self::Hash | Self::Attachments | Self::Standby => {
+                "cluster"
+            }
             Self::Store | Self::Settings => "store",
             Self::Snapshot => "snapshot",
             Self::Prune => "prune",
@@ -88,6 +92,8 @@ struct State {
     /// Why no snapshot leads to the newest changes.
     obstacle: Option<String>,
     failures: BTreeMap<Operation, Failure>,
+    /// The sequence number of the newest attachments, and when the cluster last had them.
+    attachments: Option<(u64, Time)>,
 }
 
 impl State {
@@ -172,6 +178,7 @@ impl Monitor {
                 restorable: (Time::now(), Instant::now()),
                 obstacle: Some(UNCHECKED.to_owned()),
                 failures: BTreeMap::new(),
+                attachments: None,
             }),
             fatal: watch::Sender::new(None),
         }
@@ -235,6 +242,7 @@ impl Monitor {
         self.has_snapshot(Time(0));
         let mut state = self.state.lock();
         state.obstacle = Some(UNCHECKED.to_owned());
+        state.attachments = None;
         state.failures.retain(|operation, _| {
             !matches!(operation, Operation::Poll(_) | Operation::Standby | Operation::Snapshot)
         });
@@ -255,6 +263,14 @@ impl Monitor {
         heartbeat.obstacle = state.obstacle().unwrap_or_default().to_owned();
         let failure = state.failures.get(&Operation::Snapshot).filter(|failure| !failure.is_over);
         heartbeat.snapshot_failure = failure.map(|it| it.text.clone()).unwrap_or_default();
+        if let Some((sequence, time)) = state.attachments {
+            heartbeat.attachments = sequence;
+            heartbeat.attachments_time = time;
+        }
+    }
+
+    pub(super) fn has_attachments(&self, sequence: u64, time: Time) {
+        self.state.lock().attachments = Some((sequence, time));
     }
 
     pub(super) fn has_snapshot(&self, time: Time) {
@@ -293,9 +309,10 @@ impl Monitor {
         // While an earlier snapshot leads to the present, the agent is of use without a new one.
         let is_needed = match operation {
             Operation::Snapshot => state.obstacle.is_some(),
-            operation => {
-                !matches!(operation, Operation::Hash | Operation::Prune | Operation::Merge)
-            }
+            operation => !matches!(
+                operation,
+                Operation::Hash | Operation::Attachments | Operation::Prune | Operation::Merge
+            ),
         };
         let failure = state.failures.entry(operation).or_default();
         failure.text = error.to_string();

@@ -32,8 +32,11 @@ impl Probe {
     pub(super) async fn next(&mut self) -> Result<Probed, BackupError> {
         within(async {
             if self.has_streams {
-                match self.by_stream().await {
-                    Ok(probed) => return Ok(probed),
+                match self.by_stream(ProgressRequest::default()).await {
+                    Ok(ProgressResponse { header, applied_index, .. }) => {
+                        let header = header.unwrap_or_default();
+                        return Ok(Probed { header, applied: Some(applied_index) });
+                    }
                     Err(status) => self.has_streams = status.code() != Code::Unimplemented,
                 }
             }
@@ -43,25 +46,51 @@ impl Probe {
         .await
     }
 
+    /// The member's attachments as JSON; `None` from a Go etcd, an earlier release or a proxy.
+    pub(super) async fn attachments(&mut self) -> Result<Option<String>, BackupError> {
+        if !self.has_streams {
+            return Ok(None);
+        }
+        let request = ProgressRequest { wants_attachments: true };
+        within(async {
+            if let Ok(response) = self.by_stream(request).await {
+                return Ok(response.attachments);
+            }
+            // This renews an expired token.
+            self.cluster.header().await?;
+            match self.by_stream(request).await {
+                Ok(response) => Ok(response.attachments),
+                Err(status) if status.code() == Code::Unimplemented => {
+                    self.has_streams = false;
+                    Ok(None)
+                }
+                Err(status) => {
+                    let what = "get the trust and the policy";
+                    Err(BackupError::Rpc { what, status: Box::new(status) })
+                }
+            }
+        })
+        .await
+    }
+
     /// A failure or a cancellation drops the stream, so a response is always to the last request.
-    async fn by_stream(&mut self) -> Result<Probed, Status> {
+    async fn by_stream(&mut self, request: ProgressRequest) -> Result<ProgressResponse, Status> {
         let ended = || Status::unavailable("the stream has ended");
         let (requests, mut responses) = match self.stream.take() {
             Some((requests, responses)) => {
-                requests.try_send(ProgressRequest {}).map_err(|_| ended())?;
+                requests.try_send(request).map_err(|_| ended())?;
                 (requests, responses)
             }
             None => {
                 let (requests, outgoing) = mpsc::channel(1);
-                requests.try_send(ProgressRequest {}).map_err(|_| ended())?;
+                requests.try_send(request).map_err(|_| ended())?;
                 let opened =
                     self.cluster.client.load().progress(ReceiverStream::new(outgoing)).await;
                 (requests, opened?.into_inner())
             }
         };
-        let ProgressResponse { header, applied_index } =
-            responses.message().await?.ok_or_else(ended)?;
+        let response = responses.message().await?.ok_or_else(ended)?;
         self.stream = Some((requests, responses));
-        Ok(Probed { header: header.unwrap_or_default(), applied: Some(applied_index) })
+        Ok(response)
     }
 }

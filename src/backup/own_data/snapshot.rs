@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::FutureExt;
 
 use super::{copy_folder, copy_log};
-use crate::BackupError;
 use crate::contents::Contents;
 use crate::encryption::Recipients;
 use crate::offline::{self, Purpose};
+use crate::{Attachments, BackupError};
 use etcd_base::files::{self, AsOwner, Reading, Resolved};
 use etcd_cluster::go_snapshot::{Blob, Export, ExportError};
 use etcd_consensus::{self as consensus, ConsensusError};
@@ -92,7 +92,7 @@ impl MemberCopy {
         path: &Path,
         stop: &AtomicBool,
     ) -> Result<(), BackupError> {
-        export(&self.reader, file, path, stop)
+        export(&self.reader, &Attachments::default(), file, path, stop)
     }
 }
 
@@ -112,6 +112,7 @@ pub fn read(
 /// Writes a snapshot of a state that nothing changes meanwhile; `path` is used in error messages.
 pub fn export(
     reader: &Reader,
+    attachments: &Attachments,
     file: &mut impl Write,
     path: &Path,
     stop: &AtomicBool,
@@ -120,7 +121,8 @@ pub fn export(
     let guard = reader.keep().now_or_never().ok_or(BackupError::Interrupted)?;
     let is_wanted = || !stop.load(Ordering::Relaxed);
     let mut written: io::Result<()> = Ok(());
-    let hash = Export::measure(guard, is_wanted).and_then(|export| {
+    let hash = Export::measure(guard, is_wanted).and_then(|mut export| {
+        export.attach(attachments);
         export.write(|Blob { bytes, .. }| {
             written = file.write_all(&bytes);
             if written.is_ok() && is_wanted() { Ok(()) } else { Err(ExportError::Unwanted) }

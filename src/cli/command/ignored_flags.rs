@@ -31,7 +31,8 @@ const OBEYED_BY: [(&str, &[&str]); 3] = [
 ];
 
 /// The commands that connect to no cluster.
-const OFFLINE: [&str; 10] = [
+const OFFLINE: [&str; 11] = [
+    "etcdctl archive attachments",
     "etcdctl archive configure",
     "etcdctl archive export",
     "etcdctl archive history",

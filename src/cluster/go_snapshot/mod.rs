@@ -1,11 +1,14 @@
-//! Exports the state as an etcd snapshot file: a bbolt database followed by its SHA-256.
+//! Exports the state as an etcd snapshot file: a bbolt database, any attachments, and their SHA-256.
 
+pub mod attachment_source;
+pub mod attachments;
 pub mod schema;
 
 use std::io;
 
 use bytes::{Bytes, BytesMut};
 
+use self::attachments::Attachments;
 use self::schema::{Purpose, Sink};
 use etcd_base::types::hash::Sha256;
 use etcd_base::types::revision::TOMBSTONE_BYTES;
@@ -40,7 +43,7 @@ pub enum ExportError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blob {
     pub bytes: Bytes,
-    /// Bytes of the snapshot's bbolt database that follow this chunk.
+    /// Bytes of the snapshot that follow this chunk, without the SHA-256.
     pub remaining: u64,
 }
 
@@ -51,6 +54,8 @@ pub struct Export {
     pages: u64,
     has_keys: bool,
     purpose: Purpose,
+    /// The pages that follow the database.
+    attached: Vec<u8>,
 }
 
 impl Export {
@@ -83,7 +88,7 @@ impl Export {
         schema::write(&contents, purpose, &mut file)?;
         history(&guard, contents.revision, &mut file)?;
         let pages = file.finish()?;
-        Ok(Self { guard, contents, pages, has_keys: true, purpose })
+        Ok(Self { guard, contents, pages, has_keys: true, purpose, attached: Vec::new() })
     }
 
     /// A snapshot [without keys](WITHOUT_KEYS). Blocks on disk I/O.
@@ -93,7 +98,14 @@ impl Export {
         let mut file = Writer::begin(0, out)?;
         schema::write(&contents, Purpose::Snapshot, &mut file)?;
         let pages = file.finish()?;
-        Ok(Self { guard, contents, pages, has_keys: false, purpose: Purpose::Snapshot })
+        Ok(Self {
+            guard,
+            contents,
+            pages,
+            has_keys: false,
+            purpose: Purpose::Snapshot,
+            attached: Vec::new(),
+        })
     }
 
     /// Chooses the snapshot file's length from the state's counters, without reading any record.
@@ -105,12 +117,23 @@ impl Export {
         schema::write(&contents, Purpose::Snapshot, &mut file)?;
         let records = max_pages(contents.max_records()?, contents.record_bytes, TOMBSTONE_BYTES);
         let pages = file.finish()? + records + SPARE_PAGES;
-        Ok(Self { guard, contents, pages, has_keys: true, purpose: Purpose::Snapshot })
+        Ok(Self {
+            guard,
+            contents,
+            pages,
+            has_keys: true,
+            purpose: Purpose::Snapshot,
+            attached: Vec::new(),
+        })
     }
 
-    /// Size in bytes of the snapshot's bbolt database, without the trailing SHA-256.
+    pub fn attach(&mut self, attachments: &Attachments) {
+        self.attached = attachments.to_pages();
+    }
+
+    /// Size in bytes of the snapshot, without the trailing SHA-256.
     pub fn bytes(&self) -> u64 {
-        self.pages * PAGE_BYTES as u64
+        self.pages * PAGE_BYTES as u64 + self.attached.len() as u64
     }
 
     /// Streams the database to `out`, and returns the SHA-256 to append. Blocks on disk I/O.
@@ -119,7 +142,7 @@ impl Export {
         out: impl FnMut(Blob) -> Result<(), ExportError>,
     ) -> Result<Vec<u8>, ExportError> {
         let remaining = self.bytes();
-        let Self { guard, contents, pages, has_keys, purpose } = self;
+        let Self { guard, contents, pages, has_keys, purpose, attached } = self;
         let mut blobs = Blobs { out, remaining, sum: Sha256::new(), next: BytesMut::new() };
         let out: Sink<'_> = &mut |bytes| blobs.add(bytes);
         let mut file = Writer::begin(pages, out)?;
@@ -135,6 +158,7 @@ impl Export {
         if got != pages {
             return Err(ExportError::Length { expected: pages, got });
         }
+        blobs.add(&attached)?;
         blobs.finish()
     }
 }

@@ -78,6 +78,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &archive::restore::COMMAND,
     &archive::export::COMMAND,
     &archive::history::COMMAND,
+    &archive::attachments::COMMAND,
     &archive::snapshot::COMMAND,
     &archive::verify::COMMAND,
     &archive::prune::COMMAND,

@@ -3,6 +3,7 @@
 mod access;
 mod advice;
 mod applications;
+mod attachments;
 mod audit;
 mod commands;
 mod diagnosis;

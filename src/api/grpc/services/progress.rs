@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream;
+use prost::Message;
+use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::kv::wait_until_current;
@@ -14,9 +16,9 @@ use crate::grpc::call::{Call, Reply};
 use crate::grpc::framing::frame::Frames;
 use crate::grpc::identity::LongLivedCaller;
 use crate::grpc::{CallBody, Shared};
-use crate::header;
+use crate::{Backend, errors, header};
 use etcd_base::types::method::Method;
-use etcd_proto::load::ProgressResponse;
+use etcd_proto::load::{ProgressRequest, ProgressResponse};
 use etcd_state::Demand;
 
 pub(crate) fn progress(call: Call) -> Reply {
@@ -47,17 +49,28 @@ impl Requests {
         &mut self,
         message: Result<Bytes, Status>,
     ) -> Result<ProgressResponse, Status> {
-        self.shared.metrics.received(Method::Progress, message?.len());
+        let message = message?;
+        self.shared.metrics.received(Method::Progress, message.len());
         let backend = &self.shared.backend;
         let admitted = self.caller.admit(backend, Demand::Administer).await.map(drop);
         if let Some(mut call) = self.opening.take() {
             call.open(admitted.as_ref().err()).await?;
         }
         admitted?;
+        let request =
+            ProgressRequest::decode(message).map_err(|error| errors::undecodable(&error))?;
         wait_until_current(backend, false).await?;
         // The index is read first, so that the revision includes every entry up to it.
         let applied_index = backend.reader.applied_index();
         let header = header::at(backend, backend.reader.revision());
-        Ok(ProgressResponse { header, applied_index })
+        let attachments =
+            if request.wants_attachments { Some(gather(Arc::clone(backend)).await?) } else { None };
+        Ok(ProgressResponse { header, applied_index, attachments })
     }
+}
+
+async fn gather(backend: Arc<Backend>) -> Result<String, Status> {
+    let gathered = spawn_blocking(move || backend.attachments.gather(&backend.registry)).await;
+    let gathered = gathered.map_err(|error| errors::internal(&error))?;
+    Ok(gathered.map_err(|error| errors::internal(&error))?.to_json())
 }

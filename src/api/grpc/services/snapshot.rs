@@ -15,6 +15,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::Status;
 
+use crate::backend::Backend;
 use crate::errors;
 use crate::grpc::Shared;
 use crate::grpc::identity::CallCredentials;
@@ -105,7 +106,7 @@ impl Client {
         let backend = &shared.backend;
         let is_estimated = backend.reader.sizes().in_use >= scaled(ESTIMATED_FROM)
             && !backend.measures_snapshots.load(Ordering::Relaxed);
-        let last = match self.send(guard, is_estimated) {
+        let last = match self.send(backend, guard, is_estimated) {
             Ok(()) => Produced::End,
             Err(error) => {
                 if matches!(error, ExportError::Length { .. }) {
@@ -119,15 +120,28 @@ impl Client {
         let _ = self.send_message(last);
     }
 
-    fn send(&mut self, guard: CompactionGuard, is_estimated: bool) -> Result<(), ExportError> {
+    fn send(
+        &mut self,
+        backend: &Backend,
+        guard: CompactionGuard,
+        is_estimated: bool,
+    ) -> Result<(), ExportError> {
         let begun = Instant::now();
-        let export = if !self.has_keys {
+        let mut export = if !self.has_keys {
             Export::without_keys(guard)?
         } else if is_estimated {
             Export::estimate(guard)?
         } else {
             Export::measure(guard, || !self.messages.is_closed())?
         };
+        if self.has_keys {
+            match backend.attachments.gather(&backend.registry) {
+                Ok(attachments) => export.attach(&attachments),
+                Err(error) => {
+                    tracing::warn!(%error, "the snapshot gets neither the trust nor the policy");
+                }
+            }
+        }
         self.began = Instant::now();
         let total = export.bytes();
         let size = byte_size(total);

@@ -1,5 +1,6 @@
 //! The `archive` commands: continuous backup, and restores from it.
 
+pub(super) mod attachments;
 pub(super) mod configure;
 pub(super) mod export;
 pub(super) mod flags;

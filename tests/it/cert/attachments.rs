@@ -1,0 +1,156 @@
+//! The public trust and the policy that snapshots and archives carry.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use etcd::certs::{PublicTrust, RevocationList, certificates_in};
+use etcd_backup::encryption::Identities;
+use etcd_backup::{Attachments, snapshot_file};
+
+use crate::cert::load::url;
+use crate::cert::machines::Machine;
+use crate::cert::{CertDir, collect};
+use crate::support::command::{CommandOutput, stdout_of, succeeds};
+use crate::support::home::Home;
+use crate::support::process::Process;
+use crate::support::reference;
+use crate::support::server::{Kind, Server, alone_flags};
+use crate::support::wait::eventually;
+
+const BALANCER: &str = "etcd.example.org";
+const ARCHIVE: &str = "--archive=archive --identity=identity";
+
+fn attached(file: &Path, identities: &Identities) -> Attachments {
+    snapshot_file::open(file, identities, true).unwrap().attachments().unwrap()
+}
+
+fn trust(attachments: &Attachments) -> Option<PublicTrust> {
+    attachments.trust.as_ref().map(|text| serde_json::from_str(text).unwrap())
+}
+
+fn revokes(trust: &PublicTrust, serial: &[u8]) -> bool {
+    let lists = RevocationList::all_from_pem("the trust", trust.client_revocations.as_bytes());
+    lists.unwrap().iter().any(|list| list.names(serial))
+}
+
+fn assert_no_private_key(attachments: &Attachments, certs: &CertDir) {
+    let json = attachments.to_json();
+    assert!(!json.contains("PRIVATE"), "{json}");
+    let mut files = Vec::new();
+    collect(&certs.path(""), &mut files);
+    files.retain(|(path, _)| path.extension().is_some_and(|extension| extension == "key"));
+    assert!(files.len() > 2, "{} keys", files.len());
+    for (path, pem) in files {
+        // The first line ends within the secret. Later lines have the public key too.
+        let start = std::str::from_utf8(&pem).unwrap().lines().nth(1).unwrap();
+        assert!(!json.contains(start), "{}", path.display());
+    }
+}
+
+#[test]
+fn a_member_that_cannot_issue_gives_the_newest_trust_to_encrypted_backups_elsewhere() {
+    let first = Machine::first();
+    let mut second = Machine::new("m2");
+    second.enter("cert join", &first.token("m2", &[])).good();
+    second.start();
+    first.wait_for_voters(2);
+    first.etcd("cert issue client app").good();
+    let serial = certificates_in(&first.certs.path("clients/app.crt")).remove(0).serial;
+
+    let home = Home::new();
+    let recipient = home.ok("etcdctl archive keygen identity");
+    let etcdctl = |words: &str| {
+        let mut command = home.command(&format!("etcdctl {words} --encrypt-to={recipient}"));
+        command.args(["--endpoints", &url(second.at.0)]).args(first.certs.client_flags("admin"));
+        command
+    };
+    let archived = || -> Attachments {
+        serde_json::from_str(&home.ok(&format!("etcdctl archive attachments {ARCHIVE}"))).unwrap()
+    };
+    let mut agent = Process::start(&mut etcdctl("archive run --archive=archive"));
+    let revision = eventually("a snapshot", || {
+        let lines = agent.printed();
+        let rest = lines.iter().find_map(|line| line.strip_prefix("Restorable from revision "))?;
+        Some(rest.chars().take_while(char::is_ascii_digit).collect::<String>())
+    });
+    assert!(!revokes(&eventually("the first trust", || trust(&archived())), &serial));
+
+    first.etcd("cert revoke app").good();
+    first.etcd(&format!("cert names add {BALANCER}")).good();
+    let is_current = |attachments: &Attachments| {
+        let trust = trust(attachments).unwrap();
+        assert_eq!(trust.roots, first.certs.read("ca.crt"));
+        assert!(attachments.policy.is_some());
+        revokes(&trust, &serial) && trust.shared_names == [BALANCER]
+    };
+    eventually("the revocation and the name", || is_current(&archived()).then_some(()));
+    agent.kill();
+
+    home.ok("etcdctl archive prune --archive=archive --keep-for=1s --keep-snapshots=1");
+    home.ok(&format!("etcdctl archive export before.db {ARCHIVE} --to-revision={revision}"));
+    assert!(is_current(&attached(&home.path("before.db"), &Identities::default())));
+    assert!(home.error("etcdctl archive attachments --archive=archive").contains("--identity"));
+
+    succeeds(&mut etcdctl("snapshot backup daily --max-disk-percent=0"));
+    let files: Vec<_> = fs::read_dir(home.path("daily")).unwrap().map(Result::unwrap).collect();
+    assert_eq!(files.len(), 1);
+    let identities = Identities::read(&[home.path("identity")]).unwrap();
+    assert!(is_current(&attached(&files[0].path(), &identities)));
+}
+
+/// Saves `s.db` from a server that can read the CAs' keys, and has a key in its certificate's file.
+fn saved() -> CertDir {
+    let certs = CertDir::ready();
+    let server = certs.server();
+    let bundle = certs.read("server.crt") + &certs.read("server.key");
+    fs::rename(certs.home.write("bundle", bundle), certs.path("server.crt")).unwrap();
+    for words in ["put k kept", "snapshot save s.db"] {
+        let line = format!("etcdctl {words} --endpoints={}", server.url());
+        succeeds(certs.home.command(&line).args(certs.client_flags("admin")));
+    }
+    let attachments = attached(&certs.home.path("s.db"), &Identities::default());
+    assert_eq!(trust(&attachments).unwrap().client_cas, certs.read("client-ca.crt"));
+    assert_no_private_key(&attachments, &certs);
+    certs
+}
+
+fn assert_restores_only_the_data(kind: &Kind, home: &Home) {
+    let etcdutl = |words: &[&str]| {
+        let mut command = Command::new(kind.program("etcdutl"));
+        command.env_clear().current_dir(home.dir()).arg("snapshot").args(words);
+        command
+    };
+    let status = |file| CommandOutput::run(&mut etcdutl(&["status", "-w", "json", file])).good();
+    let mut bytes = fs::read(home.path("s.db")).unwrap();
+    let size = status("s.db").json()["totalSize"].as_u64().unwrap();
+    assert!(bytes.split_off(usize::try_from(size).unwrap()).starts_with(b"etcd attachments"));
+    home.write("bare.db", bytes);
+    assert_eq!(status("s.db").json(), status("bare.db").json());
+
+    let restored = tempfile::tempdir().unwrap();
+    let data = restored.path().join("data");
+    succeeds(etcdutl(&["restore", "s.db", "--data-dir"]).arg(data).args(alone_flags()));
+    let server = Server::start_on(kind, restored, &[]);
+    let etcdctl = |words: &str| {
+        stdout_of(home.command(&format!("etcdctl {words}")).args(["--endpoints", &server.url()]))
+    };
+    etcdctl(&format!("put large {}", "v".repeat(50_000)));
+    assert_eq!(etcdctl("get k"), "k\nkept\n");
+    etcdctl("snapshot save again.db");
+    assert_eq!(attached(&home.path("again.db"), &Identities::default()).trust, None);
+}
+
+#[test]
+fn attachments_hold_no_private_key_change_no_hash_and_are_not_restored() {
+    assert_restores_only_the_data(&Kind::Ours, &saved().home);
+}
+
+#[test]
+#[ignore = "needs real etcd"]
+fn the_go_etcd_restores_a_snapshot_with_attachments() {
+    let certs = saved();
+    for folder in [reference::patched(), reference::newest()] {
+        assert_restores_only_the_data(&Kind::Reference(folder), &certs.home);
+    }
+}
