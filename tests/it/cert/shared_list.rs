@@ -43,6 +43,7 @@ fn a_revocation_reaches_the_files_and_the_proxies_of_other_machines() {
     let [mut first, second, third] = Machine::three(&[]);
     first.etcd("cert issue client app").good();
     first.etcd("cert issue client proxy --no-common-name").good();
+    first.etcd("cert issue peer m4").good();
     let edge = issue_server(&first.certs, &["--issuer", &url(first.issuer_at)]);
     let proxies = [proxy(&second.certs, "client-ca.crt", &first), proxy(&edge, "ca.crt", &first)];
     let _watchers = proxies.each_ref().map(|Proxy { address, .. }| {
@@ -73,6 +74,13 @@ fn a_revocation_reaches_the_files_and_the_proxies_of_other_machines() {
         assert_eq!(request(&first.certs, &url, Some("clients/app"), "/health"), None);
         eventually("a response", || request(&first.certs, &url, Some("clients/admin"), "/health"));
     }
+
+    // The root also admits peer certificates.
+    let url = format!("https://{}", proxies[1].address);
+    let as_peer = || request(&first.certs, &url, Some("nodes/m4/peer"), "/health");
+    eventually("a response to the peer", as_peer);
+    first.etcd("cert revoke m4 --accept-loss=quorum").good();
+    eventually("the refusal of the peer", || as_peer().is_none().then_some(()));
 }
 
 /// A member's credentials, with `received.crl` for the file in its data directory.

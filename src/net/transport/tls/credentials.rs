@@ -16,6 +16,7 @@ use super::crl::{self, ListRefused, RevocationList, Signed};
 use super::file_expiry::Expiry;
 use super::key_exchange::ServerConfigs;
 use super::material::Material;
+use super::shared_list;
 use crate::transport::error::TlsError;
 use crate::transport::events::CertificateEvent;
 use crate::transport::metrics::Metrics;
@@ -102,7 +103,7 @@ impl Credentials {
         crl::share_kept(&tls);
         // Record the TLS files' metadata before reading them, so that a concurrent replacement is
         // seen at the next check for changes.
-        let stamp = Stamp::take(tls.files());
+        let stamp = stamp_of(&tls);
         let material = Material::load(&tls, &limits)?;
         let live = publishable(&material, &tls, 1)?;
         announce(&material, &metrics);
@@ -158,7 +159,7 @@ impl Credentials {
             return;
         }
         state.at = now;
-        let changed = Stamp::take(self.inner.tls.files()) != state.stamp;
+        let changed = stamp_of(&self.inner.tls) != state.stamp;
         if changed || state.fault.is_some() {
             // A failed reload of the TLS files is logged and counted by `replace`.
             let _ = self.replace(&mut state);
@@ -221,7 +222,7 @@ impl Credentials {
 
     fn replace(&self, state: &mut FileState) -> Result<(), TlsError> {
         let inner = &*self.inner;
-        state.stamp = Stamp::take(inner.tls.files());
+        state.stamp = stamp_of(&inner.tls);
         let generation = inner.live.borrow().generation + 1;
         match self.load_checked(generation, &mut state.unwritten) {
             Ok((material, live)) => {
@@ -313,6 +314,10 @@ impl Credentials {
         announce(&loaded, &inner.metrics);
         Ok((material, live))
     }
+}
+
+fn stamp_of(tls: &Tls) -> Stamp {
+    Stamp::take(tls.files().cloned().chain(shared_list::files_of(tls)))
 }
 
 fn publishable(material: &Material, tls: &Tls, generation: u64) -> Result<Live, TlsError> {

@@ -268,6 +268,8 @@ pub(crate) fn load(tls: &Tls) -> Result<Revocations, TlsError> {
     let mut warnings = Vec::new();
     let cas = cas(tls)?;
     let mut lists = tls.crl_file.as_deref().map(read).transpose()?.unwrap_or_default();
+    let of_other_port = shared_list::files_of(tls).into_iter().skip(1).flat_map(|path| kept(&path));
+    lists.extend(of_other_port.filter(RevocationList::is_permanent));
     if let Some(path) = tls.passed_crl_file.as_deref().filter(|path| path.exists()) {
         match read(path) {
             Ok(passed) => {
@@ -321,7 +323,8 @@ fn cas(tls: &Tls) -> Result<Vec<Vec<u8>>, TlsError> {
     let Some(path) = &tls.trusted_ca_file else { return Ok(Vec::new()) };
     let found = pem::certificates("trusted CA file", path)?;
     let mut cas: Vec<Vec<u8>> = found.iter().map(|der| der.to_vec()).collect();
-    let mut issuing = tls.crl_file.as_deref().map(shared_list::cas_beside).unwrap_or_default();
+    let mut issuing: Vec<_> =
+        shared_list::files_of(tls).iter().flat_map(|path| shared_list::cas_beside(path)).collect();
     issuing.retain(|ca| !cas.contains(ca));
     cas.extend(issuing);
     Ok(cas)
@@ -377,8 +380,8 @@ fn share(tls: &Tls, list: &RevocationList) -> io::Result<()> {
     let path = shared_list::file_for(tls, list).ok_or_else(|| {
         io::Error::other("the configured CRL file is not a writable file of that CA's directory")
     })?;
-    let merged = shared_list::merge_lists(path, &encode(CRL, &list.der));
-    merged.map(drop).map_err(|error| at(path, &error))
+    let merged = shared_list::merge_lists(&path, &encode(CRL, &list.der));
+    merged.map(drop).map_err(|error| at(&path, &error))
 }
 
 /// Moves the CRLs in the data directory to the machine's shared list, if that takes them.

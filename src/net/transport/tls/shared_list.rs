@@ -61,13 +61,24 @@ fn merged(path: &Path, added: &[RevocationList]) -> io::Result<Option<Vec<Revoca
     Ok((lists != held && !lists.is_empty()).then_some(lists))
 }
 
-/// The configured CRL file, if `list` belongs into it. A link or a read-only file is left to whoever
-/// has put it there.
-pub(super) fn file_for<'a>(tls: &'a Tls, list: &RevocationList) -> Option<&'a Path> {
-    let path = tls.crl_file.as_deref()?;
-    let is_protected = fs::symlink_metadata(path)
+/// The configured CRL file, followed by that of the other port if the directory's root is trusted,
+/// which admits the certificates of both ports.
+pub(super) fn files_of(tls: &Tls) -> Vec<PathBuf> {
+    let Some(own) = &tls.crl_file else { return Vec::new() };
+    let mut all = vec![own.clone()];
+    let of_ports = [CLIENT_PORT, PEER_PORT].map(|port| own.with_file_name(port.revocations));
+    if of_ports.contains(own) && tls.trusted_ca_file == Some(own.with_file_name("ca.crt")) {
+        all.extend(of_ports.into_iter().filter(|path| path != own));
+    }
+    all
+}
+
+/// The file into which `list` belongs. A link or a read-only file is left to whoever has put it there.
+pub(super) fn file_for(tls: &Tls, list: &RevocationList) -> Option<PathBuf> {
+    let path = files_of(tls).into_iter().find(|path| list.is_signed_by(&cas_beside(path)))?;
+    let is_protected = fs::symlink_metadata(&path)
         .is_ok_and(|found| !found.is_file() || found.permissions().readonly());
-    (list.is_permanent() && !is_protected && list.is_signed_by(&cas_beside(path))).then_some(path)
+    (list.is_permanent() && !is_protected).then_some(path)
 }
 
 /// The issuing CAs, in DER, whose CRLs the file at `path` is for; none outside a PKI directory.
