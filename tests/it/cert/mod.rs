@@ -15,6 +15,7 @@ mod holders;
 mod issuers;
 mod key_types;
 mod leave;
+mod lives;
 mod load;
 mod machines;
 mod members;
