@@ -246,19 +246,19 @@ get_postgres() {
   apt_install "${libraries[@]}" && "$postgres/postgres" --version
 }
 
-# Builds the daemon of COMMIT with its own crates unoptimised. Cargo tells two checkouts of a crate apart only by their
-# versions; if those differ, it shares this checkout's compiled dependencies.
-build_commit() { # FOLDER COMMIT
-  local sources=$target/earlier
+# Builds the daemon of COMMIT, and the TOOLs, with its own crates unoptimised. Cargo tells two checkouts of a crate apart only by
+# their versions; if those differ, it shares this checkout's compiled dependencies.
+build_commit() { # FOLDER COMMIT TOOL...
+  local sources=$target/earlier names=(etcd "${@:3}")
   local build_dir=${CARGO_BUILD_BUILD_DIR:-$target}
   rm -rf "$sources" && mkdir -p "$sources" && git archive "$2" | tar -xm -C "$sources" || return 1
   if grep -qxF "$(grep -m 1 '^version = ' Cargo.toml)" "$sources/Cargo.toml"; then build_dir=$sources/target; fi
   local unoptimised
   mapfile -t unoptimised < <(sed -n 's/^\(etcd-[a-z-]*\) = { path = .*/--config=profile.dev.package.\1.opt-level=0/p' "$sources/Cargo.toml")
   env --chdir="$sources" ETCD_GIT_SHA="${2:0:12}" CARGO_INCREMENTAL=0 CARGO_TARGET_DIR="$sources/target" \
-    CARGO_BUILD_BUILD_DIR="$build_dir" cargo build --locked --bin etcd "${unoptimised[@]}" \
+    CARGO_BUILD_BUILD_DIR="$build_dir" cargo build --locked "${names[@]/#/--bin=}" "${unoptimised[@]}" \
     --config profile.dev.package.etcd.opt-level=0 &&
-    install -D --strip --target-directory="$1" "$sources/target/debug/etcd" && rm -rf "$sources"
+    install -D --strip --target-directory="$1" "${names[@]/#/$sources/target/debug/}" && rm -rf "$sources"
 }
 
 get_release() { # FOLDER COMMIT
@@ -268,4 +268,7 @@ get_release() { # FOLDER COMMIT
 }
 get_previous_release() { get_release "$cache/release-previous" "$(previous_commit)"; }
 get_oldest_release() { get_release "$cache/release-oldest" "$oldest_commit"; }
+get_early_trust_release() {
+  [[ -n ${ETCD_EARLIER_DIR:-} ]] || cached "$cache/release-0.15.1" build_commit "${commit_of[0.15.1]}" etcdctl etcdutl
+}
 get_early_chart_release() { cached "$cache/release-0.7.0" build_commit "${commit_of[0.7.0]}"; }

@@ -28,11 +28,15 @@ lay_wire() {
 
 # A machine on which the package has just been installed, plugged in.
 new_host() { # NUMBER
-  local number=$1 space=$wire-$1 root
+  local number=$1 root
   root=$(host_root "$number")
   rm -rf --one-file-system "$root"
   cp -a "$work/hosts/installed" "$root"
   echo "host$number" >"$root/etc/hostname"
+  plug_in "$number"
+}
+plug_in() { # NUMBER
+  local number=$1 space=$wire-$1
   if [[ ! -e /run/netns/$space ]]; then
     ip netns add "$space"
     ip -n "$wire" link add "host$number" type veth peer name host0 netns "$space"

@@ -324,6 +324,7 @@ live_on_three_hosts() {
   pull_wire
   users_on
   administer_without_root
+  revoke_behind_proxies 1 2
   reboot_all 1 2 3
   wipe_disk 1 2 3
   renewals 1 2 3

@@ -23,19 +23,21 @@ previous_sources() { # FOLDER
   fi
 }
 
-# The previous version's own build gives the numbers, scriptlets, units and settings. Compiling its programs would
-# take many minutes, so the steps that need its crates are replaced, and today's programs stand in by default.
-build_previous() {
-  local sources=$work/previous-sources
-  previous_sources "$sources"
-  cat >>"$sources/packaging/lib/tree.sh" <<'STEPS'
+# An earlier version's own build gives the numbers, scriptlets, units and settings. The steps that need its crates are replaced.
+build_earlier() { # SOURCES PROGRAMS FOLDER
+  cat >>"$1/packaging/lib/tree.sh" <<'STEPS'
 build_binaries() { install -D --strip --target-directory="$1" "$BINARIES"/etcd{,ctl,utl}; }
 check_binaries() { :; }
 make_bill_of_materials() { bill=etcd.cdx.json && touch "$out/$bill" "$work/THIRD-PARTY"; }
 make_tar() { :; }
 make_checksums() { :; }
 STEPS
-  COMPRESS=no IMAGES=no BINARIES=${ETCD_EARLIER_DIR:-$programs} "$sources/packaging/build" "$work/previous"
+  COMPRESS=no IMAGES=no BINARIES=$2 "$1/packaging/build" "$3"
+}
+# Compiling its programs would take many minutes, so today's stand in by default.
+build_previous() {
+  previous_sources "$work/previous-sources"
+  build_earlier "$work/previous-sources" "${ETCD_EARLIER_DIR:-$programs}" "$work/previous"
 }
 
 serve_through_updates() {
