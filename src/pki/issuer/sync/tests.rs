@@ -1,8 +1,11 @@
-//! Three issuers with random joins, renewals, revocations, losses and rotations, and a network that
-//! delivers their exchanges late or not at all. The servers' own verifier says what opens a port.
+//! Three issuers with random joins, renewals, revocations, losses, successors, rotations and a
+//! recovery, and a network that delivers their exchanges late or not at all. The servers' own
+//! verifier says what opens a port. `tests/it/cert/lives.rs` adds running members and proxies.
+
+mod losses;
 
 use super::*;
-use crate::certs::{Key, Leaf, Lifetimes, Request, Validity, read};
+use crate::certs::{Key, Leaf, Lifetimes, Request, Validity};
 use crate::issuer::{
     Holder, Record, Role, Target, admin_text, dismissal, ensure_own, renewal_text,
 };
@@ -56,6 +59,19 @@ fn csr(key: &Key, purpose: Purpose) -> String {
 
 fn first(chain: &str) -> CertificateInfo {
     CertificateInfo::from_pem("", chain).unwrap().remove(0)
+}
+
+fn is_on_crl(layout: &Layout, info: &CertificateInfo) -> bool {
+    let lists = layout.revocation_lists(Purpose::stated_in(info).side());
+    assert!(!lists.is_empty());
+    info.crl_serials().iter().any(|serial| lists.iter().any(|list| list.names(serial)))
+}
+
+fn opens(layout: &Layout, info: &CertificateInfo) -> bool {
+    let cas = layout.ca(Purpose::stated_in(info).side());
+    let now = unix_time().as_secs().cast_signed();
+    !is_on_crl(layout, info)
+        && verify_chain(std::slice::from_ref(&info.der), &cas, true, now).is_ok()
 }
 
 impl World {
@@ -113,7 +129,7 @@ impl World {
             name: name.to_owned(),
             hosts: Vec::new(),
             expires: unix_time().as_secs() + 3600,
-            uses_left: 3,
+            uses_left: if name == losses::REPLACED { 1 } else { 3 },
             keys: Vec::new(),
             member: None,
             revoked: false,
@@ -229,6 +245,8 @@ impl World {
 
     fn check(&mut self, seed: u64) {
         self.settle();
+        self.successor_polls(self.up[1]);
+        self.settle();
         for &at in &self.up {
             let pki = self.open(at);
             let is_complete = pki.gaps().unwrap().is_empty();
@@ -236,14 +254,8 @@ impl World {
             let listed: Vec<_> = pki.valid().unwrap().into_iter().map(|(info, _)| info).collect();
             for Held { info, grant, is_informed, .. } in &self.held {
                 let Grant { name, is_revoked, .. } = &self.grants[*grant];
-                let side = Purpose::stated_in(info).side();
-                let list = read(&pki.layout().revocations(side)).unwrap().unwrap();
-                let is_on_crl =
-                    RevocationList::from_pem("", list.as_bytes()).unwrap().names(&info.serial);
-                let chain = std::slice::from_ref(&info.der);
-                let now = unix_time().as_secs().cast_signed();
-                let opens =
-                    !is_on_crl && verify_chain(chain, &pki.layout().ca(side), true, now).is_ok();
+                let is_on_crl = is_on_crl(pki.layout(), info);
+                let opens = opens(pki.layout(), info);
                 let what = format!("seed {seed}, issuer {at}, {name}");
                 if is_complete || listed.contains(info) {
                     assert_eq!(opens, listed.contains(info), "{what}");
@@ -267,7 +279,7 @@ fn live(seed: u64) {
             let recent = |random: &mut fastrand::Rng, count: usize| {
                 random.usize(count.saturating_sub(6)..count)
             };
-            match random.u8(..12) {
+            match random.u8(..13) {
                 0 | 1 => {
                     world.grant(at, name, role);
                     world.join(world.grants.len() - 1);
@@ -287,6 +299,7 @@ fn live(seed: u64) {
                 }
                 8 | 9 => world.call(at, other, &Revoked::default()),
                 10 if world.up.len() == 3 && random.u8(..6) == 0 => world.lose(),
+                11 if at != world.issuers.len() - 1 => world.succeed(at),
                 _ => world.deliver(),
             }
         }
@@ -294,6 +307,8 @@ fn live(seed: u64) {
         world.rotate();
         world.check(seed);
     }
+    let from = *random.choice(&world.up).unwrap();
+    world.check_recovery(from, seed);
 }
 
 #[test]
