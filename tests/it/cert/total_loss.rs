@@ -1,6 +1,7 @@
 //! `etcd recover --root-key`: a backup and the root's key bring back a cluster that has lost all machines.
 
 use std::fs;
+use std::process::Command;
 
 use crate::cert::issuers::{client, has_file};
 use crate::cert::load::url;
@@ -8,6 +9,7 @@ use crate::cert::machines::{Machine, assert_refused};
 use crate::cert::recover::assert_says;
 use crate::cert::{CertDir, enrol};
 use crate::support::command::CommandOutput;
+use crate::support::process::Process;
 use crate::support::wait::eventually;
 use etcd::certs::certificates_in;
 
@@ -170,4 +172,39 @@ fn an_early_start_a_backup_without_trust_and_an_interruption_are_overcome() {
     assert_eq!(new.certs.read("client-ca.crt"), made);
     serve(&mut new);
     works_and_renews(&new, &app);
+}
+
+#[test]
+fn the_archive_of_an_encrypted_cluster_is_recovered_only_with_a_master_key() {
+    let mut lost = Machine::first();
+    let app = client(&lost, "app");
+    lost.power_off();
+    lost.certs.home.ok("etcdutl encryption keygen master.key");
+    fs::write(lost.file("etcd.conf.yml"), lost.settings() + "encryption-key: master.key\n")
+        .unwrap();
+    lost.start();
+    lost.ensure_put("secret", "a-secret-value");
+    let home = &lost.certs.home;
+    let run = format!("etcdctl archive run --archive=archive --endpoints={}", url(lost.at.0));
+    let mut agent = Process::start(home.command(&run).args(lost.certs.client_flags("admin")));
+    eventually("a snapshot", || agent.printed().iter().position(|it| it.starts_with("Restorable")));
+    eventually("the trust", || {
+        home.ok("etcdctl archive attachments --archive=archive").find("CRL")
+    });
+    agent.kill();
+    lost.power_off();
+
+    let mut new = Machine::new("m1");
+    let archive = format!("--archive={}", lost.file("archive").display());
+    let recover = recovery(&new, &archive, &root_key(&lost));
+    assert_refused(&new.etcd(&recover), "Loss of encryption");
+    new.certs.home.ok("etcdutl encryption keygen new.key");
+    new.etcd(&format!("{recover} --encryption-key=new.key")).good();
+    serve(&mut new);
+    new.wait_for_value("secret", "a-secret-value");
+    works_and_renews(&new, &app);
+    new.power_off();
+    let found =
+        Command::new("grep").args(["-r", "a-secret-value"]).arg(new.file("m1.etcd")).output();
+    assert_eq!(found.unwrap().status.code(), Some(1));
 }

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::certs::store::{New, certificates_in, write_all};
 use crate::certs::{Ca, CertError, CertificateInfo, Key, RevocationList, Revoked, Validity};
+use etcd_net::transport::lock_lists;
 use etcd_proto::enrol::ServerName;
 
 /// Clients take a trust bundle only if its generation is new to them, and they may have seen
@@ -217,7 +218,9 @@ impl Pki {
             steps.push(Step::new(&cas.ca_key(side), Action::Made, what));
         }
         self.keep(Trusted { generation, phase: Phase::Settled })?;
+        let lock = lock_lists(cas.dir());
         write_all(&[files, keys].concat())?;
+        drop(lock);
         steps.extend(self.publish()?);
         Ok(steps)
     }
