@@ -156,6 +156,7 @@ fn an_early_start_a_backup_without_trust_and_an_interruption_are_overcome() {
     new.wait_for_voters(1);
     new.power_off();
     assert_says(&new.etcd(&format!("recover {snapshot} --dry-run")).good(), &["add --root-key"]);
+    assert_refused(&new.etcd(&recovery(&new, &snapshot, &root_key(&new))), "has signed none");
     let recover = recovery(&new, &store, &root_key(&lost));
     assert_refused(&new.etcd(&recover), "every client would need a new certificate");
     assert_refused(&new.etcd(&format!("{recover} --trust={ca}")), "accepted again");

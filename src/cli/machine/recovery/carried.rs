@@ -4,56 +4,65 @@ use super::sources::{Data, Source, run_etcdctl};
 use super::{IDENTITY, TIMELINE};
 use crate::cert::command::Args;
 use crate::cert::context::Context;
-use crate::cert::report::CommandError;
 use etcd_backup::Attachments;
 use etcd_config::Policy;
 use etcd_pki::certs::PublicTrust;
 
 /// Empty for a backup of an earlier release, and for a data directory.
-#[derive(Default)]
 pub(super) struct Carried {
     pub(super) trust: PublicTrust,
     pub(super) policy: Option<Policy>,
 }
 
-fn malformed(error: &serde_json::Error) -> CommandError {
-    CommandError::Failed(format!(
-        "the certificates that the backup carries cannot be read ({error}); use another backup"
-    ))
-}
-
 impl Carried {
     /// Of an archive this takes the newest, so that going back in time lifts no revocation. If that
-    /// `is_of_other_cluster`, it takes that of `--timeline`.
+    /// `is_of_other_cluster`, it takes that of `--timeline`. Damage here must not keep the data from
+    /// being recovered, so it gives no trust and a policy of which nothing is known.
     pub(super) fn read(
         source: &Source,
         data: &Data,
         is_of_other_cluster: impl Fn(&PublicTrust) -> bool,
         args: &Args,
         context: &Context,
-    ) -> Result<Self, CommandError> {
-        let Source::Archive(archive, _) = source else {
-            return Self::of(data.contents.attachments()?);
+    ) -> Self {
+        let read = if let Source::Archive(archive, _) = source {
+            let newest = Self::of_archive(archive, None, args, context);
+            let fits = |it: &Self| !it.trust.roots.is_empty() && !is_of_other_cluster(&it.trust);
+            match args.get(&TIMELINE) {
+                Some(name) if !newest.as_ref().is_ok_and(fits) => {
+                    Self::of_archive(archive, Some(name), args, context)
+                }
+                _ => newest,
+            }
+        } else {
+            data.contents.attachments().map_err(|error| error.to_string()).and_then(Self::of)
         };
-        let read = |timeline: Option<&str>| {
-            let mut words =
-                ["archive", "attachments", "--archive", archive].map(str::to_owned).to_vec();
-            words.extend(args.list(&IDENTITY).iter().map(|file| format!("--identity={file}")));
-            words.extend(timeline.map(|name| format!("--timeline={name}")));
-            let printed = run_etcdctl(&words, context)?;
-            Self::of(serde_json::from_str(&printed).map_err(|error| malformed(&error))?)
-        };
-        let newest = read(None)?;
-        match args.get(&TIMELINE) {
-            Some(timeline) if is_of_other_cluster(&newest.trust) => read(Some(timeline)),
-            _ => Ok(newest),
-        }
+        read.unwrap_or_else(|why| {
+            eprintln!(
+                "warning: the backup's certificates, revocations and policy are not used: {why}"
+            );
+            Self { trust: PublicTrust::default(), policy: Some(Policy::default()) }
+        })
     }
 
-    fn of(attachments: Attachments) -> Result<Self, CommandError> {
+    fn of_archive(
+        archive: &str,
+        timeline: Option<&str>,
+        args: &Args,
+        context: &Context,
+    ) -> Result<Self, String> {
+        let mut words =
+            ["archive", "attachments", "--archive", archive].map(str::to_owned).to_vec();
+        words.extend(args.list(&IDENTITY).iter().map(|file| format!("--identity={file}")));
+        words.extend(timeline.map(|name| format!("--timeline={name}")));
+        let printed = run_etcdctl(&words, context)?;
+        Self::of(serde_json::from_str(&printed).map_err(|error| error.to_string())?)
+    }
+
+    fn of(attachments: Attachments) -> Result<Self, String> {
         let trust = attachments.trust.map(|text| serde_json::from_str::<PublicTrust>(&text));
         Ok(Self {
-            trust: trust.transpose().map_err(|error| malformed(&error))?.unwrap_or_default(),
+            trust: trust.transpose().map_err(|error| error.to_string())?.unwrap_or_default(),
             policy: attachments.policy.as_deref().and_then(Policy::from_json),
         })
     }

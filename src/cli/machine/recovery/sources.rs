@@ -180,7 +180,9 @@ impl SourceReader<'_> {
             ["archive", "restore", "--archive", archive, "--data-dir"].map(OsString::from).to_vec();
         words.push(unpinned(&target).into());
         words.extend(flags.into_iter().map(OsString::from));
-        let printed = run_etcdctl(&words, context)?;
+        let printed = run_etcdctl(&words, context).map_err(|why| {
+            CommandError::Failed(format!("the archive cannot be restored: {why}"))
+        })?;
         let time = printed.split(' ').find_map(|word| OffsetDateTime::parse(word, &Rfc3339).ok());
         self.space.set_source(&target, None, true);
         let data = self.store(&target, None).map_err(|error| self.space.explain(&error))?;
@@ -197,7 +199,7 @@ impl SourceReader<'_> {
 pub(super) fn run_etcdctl(
     words: &[impl AsRef<OsStr>],
     context: &Context,
-) -> Result<String, CommandError> {
+) -> Result<String, String> {
     let beside = std::env::current_exe().map(|own| own.with_file_name("etcdctl"));
     let program = beside.ok().filter(|path| path.exists()).unwrap_or_else(|| "etcdctl".into());
     let variables = context.env.iter().filter(|(name, _)| !name.starts_with("ETCDCTL_"));
@@ -207,13 +209,11 @@ pub(super) fn run_etcdctl(
         .envs(variables.cloned())
         .stdin(Stdio::null())
         .output()
-        .map_err(|error| {
-            CommandError::Failed(format!("cannot run {}: {error}", program.display()))
-        })?;
+        .map_err(|error| format!("cannot run {}: {error}", program.display()))?;
     let said = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
         let why = said.split_once("Error: ").map_or(&*said, |(_, error)| error).trim();
-        return Err(CommandError::Failed(format!("the archive cannot be restored: {why}")));
+        return Err(why.to_owned());
     }
     said.lines().filter(|line| line.starts_with("warning")).for_each(|line| eprintln!("{line}"));
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -16,7 +16,8 @@ use crate::guard::{Harm, Plan};
 use crate::machine::policy::Adoption;
 use crate::machine::{Machine, master_key};
 use etcd_cluster::startup::awaited_recovery_file;
-use etcd_config::Policy;
+use etcd_config::policy::Item;
+use etcd_config::{Config, Policy};
 use etcd_installation::{Advice, CertTask, RotationStep};
 use etcd_pki::certs::{
     CertificateInfo, Pki, PublicTrust, Purpose, RootFit, RootKey, Vouched, certificates_in,
@@ -25,7 +26,8 @@ use etcd_pki::certs::{
 const UNRELATED_KEY: &str = "\
 --root-key has signed none of the backup's CAs, so nothing was changed. Give the root.key of this \
 cluster. If the CAs were replaced after the backup, use a later backup, or add --trust with the \
-certificate file of a client that has renewed since";
+certificate file of a client that has renewed since. If another cluster has written to an archive \
+since, add --timeline";
 
 pub(super) enum TrustPlan {
     Keep,
@@ -52,6 +54,23 @@ fn is_awaiting(machine: &Machine) -> bool {
     awaited_recovery_file(&machine.layout.member_file()).exists()
 }
 
+/// A machine that is set up keeps its own settings.
+fn warn_of_lost_protection(policy: &Policy, config: &Config) {
+    let is_audited =
+        |policy: &Policy| policy.get(Item::AuditOutput).is_some_and(|it| it != Policy::UNSET);
+    if policy.is_encrypted() == Some(true) && config.encryption.key.is_none() {
+        eprintln!(
+            "warning: the backup's cluster was encrypted at rest, and this member would store the \
+             data in plaintext; to prevent that, first give it the setting encryption-key"
+        );
+    }
+    if is_audited(policy) && !is_audited(&Policy::of_config(config)) {
+        eprintln!(
+            "warning: the backup's cluster had an audit log, and this member lacks the setting audit-log-output"
+        );
+    }
+}
+
 impl TrustPlan {
     /// For a machine that keeps its CAs.
     pub(super) fn of_member(
@@ -62,25 +81,26 @@ impl TrustPlan {
         context: &Context,
     ) -> Result<Self, CommandError> {
         let roots = certificates_in(&machine.layout.original_root());
-        let Some(root) = roots.first().filter(|_| machine.layout.has_ca()) else {
-            return Ok(Self::Keep);
-        };
+        let root = roots.first().filter(|_| machine.layout.has_ca() && !machine.is_foreign);
         let saved = read_trusted(args)?;
+        let vouch = |trust: &PublicTrust| root.map(|root| Vouched::by(root, trust, &saved));
         let is_other =
-            |trust: &PublicTrust| Vouched::by(root, trust, &saved).fit == RootFit::Unrelated;
-        let trust = match Carried::read(source, data, is_other, args, context) {
-            Ok(carried) => carried.trust,
-            Err(error) if args.is_given(&ROOT_KEY) => return Err(error),
-            // Damage here must not keep the data from being recovered.
-            Err(_) => PublicTrust::default(),
-        };
-        Ok(if is_awaiting(machine) || args.is_given(&ROOT_KEY) {
-            Self::Complete(Box::new(Vouched::by(root, &trust, &saved)))
-        } else if is_other(&trust) && !machine.is_foreign {
-            Self::KeepUnrelated
-        } else {
-            Self::Keep
-        })
+            |trust: &PublicTrust| vouch(trust).is_some_and(|it| it.fit == RootFit::Unrelated);
+        let Carried { trust, policy } = Carried::read(source, data, is_other, args, context);
+        if let Some(policy) = policy {
+            warn_of_lost_protection(&policy, &machine.config()?);
+        }
+        let has_key = args.is_given(&ROOT_KEY);
+        match vouch(&trust) {
+            Some(it) if it.fit == RootFit::Unrelated && has_key => {
+                Err(CommandError::Failed(UNRELATED_KEY.to_owned()))
+            }
+            Some(it) if it.fit == RootFit::Unrelated && !is_awaiting(machine) => {
+                Ok(Self::KeepUnrelated)
+            }
+            Some(it) if has_key || is_awaiting(machine) => Ok(Self::Complete(Box::new(it))),
+            _ => Ok(Self::Keep),
+        }
     }
 
     pub(super) fn of_new_machine(
@@ -98,7 +118,7 @@ impl TrustPlan {
         };
         let is_other =
             |trust: &PublicTrust| vouch(trust).is_ok_and(|(it, _)| it.fit == RootFit::Unrelated);
-        let Carried { trust, policy } = Carried::read(source, data, is_other, args, context)?;
+        let Carried { trust, policy } = Carried::read(source, data, is_other, args, context);
         let (vouched, root) = vouch(&trust)?;
         if vouched.fit == RootFit::Unrelated {
             return Err(CommandError::Failed(UNRELATED_KEY.to_owned()));
@@ -129,6 +149,10 @@ impl TrustPlan {
             Self::KeepUnrelated => plan.change(
                 "keep this machine's CAs, which are not those of the backup. If all machines were \
                  lost, stop here and add --root-key, or every client needs a new certificate",
+            ),
+            Self::Complete(vouched) if vouched.fit == RootFit::Unrelated => plan.change(
+                "keep this machine's CAs, whose root has signed none of the backup's. Unless the CAs \
+                 were replaced after the backup, stop here and add --root-key with this cluster's key",
             ),
             Self::Complete(_) => plan.change(
                 "keep this machine's CAs, name and address, and add the revocations and shared \
