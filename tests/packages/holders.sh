@@ -17,6 +17,15 @@ new_client() { # NAME ISSUING-NUMBER
     etcd cert token create --role client --name $1"
   check "the client $1 joins" on_wire etcd cert join "$token" --pki-dir "$(holder_dir "$1")"
 }
+# It has the default validity, however short the issuers' is.
+issue_client() { # NAME ISSUING-NUMBER
+  local dir
+  dir=$(holder_dir "$1")
+  run_on "$2" "etcd cert issue client $1 --out /root/$1"
+  mkdir -p "$dir"
+  mv "$(host_root "$2")/root/$1" "$dir/clients"
+  mv "$dir/clients/ca.crt" "$dir/"
+}
 # The client certificates on a host's disk, without the keys of any CA.
 copy_disk() { # NUMBER HOLDER
   mkdir -p "$(holder_dir "$2")"
@@ -55,8 +64,8 @@ put_by_proxy() { as_holder "$1" "$2" 23790 --user visitor:secret "${@:3}" put pr
 revoke_behind_proxies() { # REVOKING-NUMBER PROXY-NUMBER...
   local number
   run_on "$1" 'etcdctl user add visitor:secret; etcdctl user grant-role visitor root'
-  new_client stolen "$1"
-  new_client honest "$1"
+  issue_client stolen "$1"
+  issue_client honest "$1"
   for number in "${@:2}"; do
     start_proxy "$number" "$1"
     eventually "a client writes through the proxy of host $number" put_by_proxy stolen "$number"

@@ -1,7 +1,7 @@
 # What belongs to the cluster: each story acts on one host and checks on the others.
 # shellcheck shell=bash disable=SC2154 # run and hosts.sh set the variables
 
-stories=(revocations retirements successors policy total_loss)
+stories=(revocations retirements successors policy total_loss earlier_steps)
 
 # With commands that 0.15.1 has too. db1 and db3 can issue, and db2 cannot.
 form_used_cluster() {
@@ -33,6 +33,8 @@ form_used_cluster() {
   done
   for number in 1 2 3; do copy_disk "$number" "disk$number"; done
   mv "$(host_root 1)/etc/etcd/pki-issuer/ca/root.key" "$work/hosts/"
+  save_backup_of 3
+  cp "$(host_root 3)"/etc/etcd/pki/{client-ca.crt,client.crl} "$work/hosts/"
   is_whole 1 2 3
 }
 
@@ -82,7 +84,7 @@ story_revocations() {
   is_shut_out early 1 2 3
   revoke_behind_proxies 1 2 3
   cp "$(holder_dir stolen)/clients/stolen.crt" "$(host_root 2)/etc/etcd/pki/clients/"
-  check "cert status on another host knows of the revocation" fails_with revoked on 2 etcd cert status
+  check "cert status on another host knows of the revocation" on 2 sh -c 'etcd cert status | grep "stolen.crt.*revoked"'
   run_on 2 'rm /etc/etcd/pki/clients/stolen.crt'
 
   is_served previous/job 1 2
@@ -268,13 +270,30 @@ archive_has_list() { # NUMBER
     grep -F -- "$(grep -m 1 -B 2 END "$(host_root "$1")/etc/etcd/pki/client.crl" | sed -n 1p)"
 }
 
-# Leaves the hosts, powered off, in $work/formed.
+# With the files that were saved when the cluster was formed, and so before any upgrade.
+story_earlier_steps() {
+  start_over backup.db client-ca.crt client.crl
+  run_on 1 'etcd cert recover root.key --trust client-ca.crt,client.crl
+    etcd cert init --name db1 --address 10.0.0.5
+    etcd recover backup.db --yes'
+  join_new_host 2 1
+  check "a new member has the data" holds 2 first day
+  is_served app 1 2
+  has_ended early 1 2
+  has_ended disk2/admin 1 2
+}
+
+# Each leaves the hosts, powered off, in $work/formed.
 form_new() {
   prepare_hosts
   form_used_cluster
   keep_formed
 }
 form_upgraded() {
+  upgrade_after form_used_cluster
+  keep_formed
+}
+upgrade_after() { # FUNCTION
   prepare_hosts
   mv "$work"/hosts/{installed,current}
   cp -a "$base" "$work/hosts/installed"
@@ -282,16 +301,34 @@ form_upgraded() {
   check "the earlier package is installed" chroot "$work/hosts/installed" \
     env -i PATH=/usr/sbin:/usr/bin sh -c 'dpkg --install /etcd.deb && rm /etcd.deb'
   copy_guest_scripts "$work/hosts/installed"
-  programs=$ETCD_EARLIER_DIR form_used_cluster
+  programs=$ETCD_EARLIER_DIR "$1"
   rm -r "$work/hosts/installed"
   mv "$work"/hosts/{current,installed}
   upgrade_in_turn
-  keep_formed
 }
 keep_formed() {
   ends_well 1 2 3
   power_off 1 2 3
   mv "$work/hosts" "$work/formed"
+}
+
+form_with_successor() {
+  form_used_cluster
+  destroy 1
+  new_host 1
+  power_on 1
+  play_on 3 "$blocks/token-for-db1"
+  play_on 1 "$blocks/rejoin-by-token"
+  is_served disk1/admin 2
+}
+# The earlier release has recorded both machines under one name.
+retire_earlier_predecessor() {
+  upgrade_after form_with_successor
+  eventually "doctor names the predecessor" fails_with 'etcd leave db1' on 3 etcdctl doctor
+  check "that command spares the successor" on 3 sh -c 'etcd leave db1 2>&1 | grep successor'
+  has_ended disk1/admin 1 2
+  run_on 1 'etcd cert renew --force; etcdctl user list'
+  ends_well 1 2 3
 }
 
 # Each story has a copy of the formed cluster, so a failure spoils no other.
@@ -323,6 +360,7 @@ prove_trust() { # new|upgraded
     play_story "$story" &
     wait $! || wrong+=("$story")
   done
+  if [[ $1 == upgraded ]]; then (retire_earlier_predecessor); fi
   rm -rf --one-file-system "$work"
   [[ ${#wrong[@]} == 0 ]] || fail "on the $1 cluster: ${wrong[*]}"
 }
