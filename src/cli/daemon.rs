@@ -35,6 +35,7 @@ static COMMANDS: &[&Command] = &[
     &machine::rejoin::COMMAND,
     #[cfg(feature = "tools")]
     &machine::recovery::COMMAND,
+    &machine::prepare::COMMAND,
     &cert::GROUP,
     &cert::init::COMMAND,
     &cert::serve::COMMAND,
@@ -104,8 +105,8 @@ const fn command(path: &'static str, about: &'static str) -> Command {
     Command::new(&ETCD, path, "", about)
 }
 
-/// The commands that change this machine's part in a cluster: `init`, `join`, `leave`, `rejoin` and
-/// `recover`.
+/// The commands that change a machine's part in a cluster: `init`, `join`, `leave`, `rejoin`,
+/// `recover` and `prepare`.
 pub fn member_commands() -> impl Iterator<Item = &'static Command> {
     COMMANDS.iter().copied().filter(|command| command.run.is_some() && command.parent().is_none())
 }

@@ -223,14 +223,8 @@ impl Args {
 
     /// Submits the plan to the guard. For a dry run it returns the command's whole report.
     pub(crate) fn guard(&self, plan: &Plan) -> Result<Option<Report>, CommandError> {
-        if plan.decide(&self.consent()?)? == Decision::Proceed {
-            return Ok(None);
-        }
-        let mut report = Report::default();
-        report.say(format!("{}\nNothing was changed.", plan.text()).trim_start());
-        report.set("plan", plan.json());
-        report.set("changed", false.into());
-        Ok(Some(report))
+        let is_dry_run = plan.decide(&self.consent()?)? != Decision::Proceed;
+        Ok(is_dry_run.then(|| Report::preview(plan)))
     }
 
     pub(crate) fn consent(&self) -> Result<Consent, CommandError> {

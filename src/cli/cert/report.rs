@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::{Map, Value, json};
 
 use super::command::{OUTPUT, WRITE_OUT};
-use crate::guard::GuardError;
+use crate::guard::{GuardError, Plan};
 use etcd_base::args::{Dialect, SyntaxErrorKind, Token, Tokenizer};
 use etcd_config::Exit;
 use etcd_installation::CertTask;
@@ -76,6 +76,15 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// The report of a dry run.
+    pub(crate) fn preview(plan: &Plan) -> Self {
+        let mut report = Self::default();
+        report.say(format!("{}\nNothing was changed.", plan.text()).trim_start());
+        report.set("plan", plan.json());
+        report.set("changed", false.into());
+        report
+    }
+
     /// Adds a line to the text output.
     pub(crate) fn say(&mut self, line: impl AsRef<str>) {
         // Writing to a string cannot fail.
@@ -178,6 +187,8 @@ pub(crate) enum CommandError {
     /// The command line is invalid.
     Usage(String),
     Failed(String),
+    /// A failure that a new token from a member repairs.
+    NeedsToken(String),
     /// A failure, and what repairs it in the command's certificate directory.
     Repairable(String, CertTask<'static>),
     /// The configuration loader ended the command with its own output, such as an error or help.
@@ -259,6 +270,7 @@ impl CommandError {
     }
 
     pub(crate) fn finish(self, program: &str, output: Output) -> Exit {
+        let needs_token = matches!(self, Self::NeedsToken(_));
         let (code, message) = match self {
             // The server's usage text does not mention the command's own flags.
             Self::Ended(exit) if output == Output::Text && exit.code == USAGE_EXIT_CODE => {
@@ -268,10 +280,15 @@ impl CommandError {
             Self::Ended(exit) if output == Output::Text || exit.code == 0 => return exit,
             Self::Ended(exit) => (exit.code, config_errors(&exit.stderr)),
             Self::Usage(message) => (USAGE_EXIT_CODE, message),
-            Self::Failed(message) | Self::Repairable(message, _) => (1, message),
+            Self::Failed(message) | Self::NeedsToken(message) | Self::Repairable(message, _) => {
+                (1, message)
+            }
         };
         let stdout = match output {
             Output::Text => String::new(),
+            Output::Json if needs_token => {
+                format!("{:#}\n", json!({ "error": message, "needs_token": true }))
+            }
             Output::Json => format!("{:#}\n", json!({ "error": message })),
         };
         Exit { code, stdout, stderr: format!("{program}: {message}\n") }

@@ -107,6 +107,25 @@ impl Registration {
         Ok(Some(registration))
     }
 
+    /// Whether the flags would register the application, or change its registration.
+    pub(crate) fn is_outdated(
+        name: &str,
+        layout: &Layout,
+        args: &Args,
+    ) -> Result<bool, CommandError> {
+        if !FLAGS.iter().any(|flag| args.is_given(flag)) {
+            return Ok(false);
+        }
+        let registry = registry(args)?;
+        let (_, Some(before)) = find(&registry, name, layout.dir())? else { return Ok(true) };
+        let owner = context::owner(args.get(&OWNER))?;
+        let has_timer = registry == Path::new(DEFAULT_DIR) && systemctl::is_booted();
+        Ok(owner.is_some_and(|owner| (owner.uid, owner.gid) != (before.uid, before.gid))
+            || (args.is_given(&ON_RENEW)
+                && args.get(&ON_RENEW).unwrap_or_default() != before.on_renew)
+            || (has_timer && systemctl::is_disabled(TIMER)))
+    }
+
     /// Registers the application once it has its certificate. Returns what is left to do.
     pub(crate) fn complete(
         &self,

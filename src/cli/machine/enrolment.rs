@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::joined::{Joined, how_to_rejoin};
+use super::waiting::call_issuer;
+use crate::cert::command::Args;
 use crate::cert::context::{self, Context};
 use crate::cert::report::CommandError;
 use etcd_base::files::Resolved;
@@ -50,6 +53,7 @@ impl<'a> Enrolment<'a> {
         wanted: &[(Purpose, Vec<String>)],
         NewKeys { force, key_type }: NewKeys,
         applicant: Option<Applicant>,
+        args: &Args,
         context: &Context,
     ) -> Result<Self, CommandError> {
         let roots = certificates_in(&layout.root());
@@ -86,11 +90,22 @@ impl<'a> Enrolment<'a> {
         }
         let nonce = if token.can_issue { nonce(layout)? } else { Vec::new() };
         let client = EnrolClient::of(&IssuerAddress::of(token));
-        let enrolled = match context::block_on(client.enrol(token, &requests, applicant, nonce))? {
+        let enrol = async || client.enrol(token, &requests, applicant.clone(), nonce.clone()).await;
+        let enrolled = match context::block_on(call_issuer(token, args, enrol))?? {
+            Err(IssuerError::Unreachable(reason) | IssuerError::Later(reason))
+                if token.prepared.is_some() =>
+            {
+                return Err(CommandError::Failed(format!(
+                    "the first machine has not admitted this one in time ({reason}). For a new \
+                     cluster, repeat the command on all machines together, with the issuer's port \
+                     open. If the cluster has existed before, {}",
+                    how_to_rejoin(&token.name, layout)
+                )));
+            }
             Err(error @ IssuerError::Unreachable(_)) => {
                 return Err(CommandError::Failed(format!(
                     "{error}; check that etcd-issuer.service or `etcd cert serve` runs there and that its \
-                     port is open, then repeat the command"
+                     port is open, then repeat the command; with --timeout it waits for the issuer"
                 )));
             }
             // The token is not bound to these keys, so the next attempt may bring others.
@@ -101,6 +116,10 @@ impl<'a> Enrolment<'a> {
                 }
                 return Err(match error {
                     IssuerError::NeedsMasterKey => super::master_key::refusal(layout),
+                    error if token.prepared.is_some() => {
+                        let remedy = how_to_rejoin(&token.name, layout);
+                        CommandError::NeedsToken(format!("{error}. For a new token, {remedy}"))
+                    }
                     error => error.into(),
                 });
             }
@@ -116,6 +135,7 @@ impl<'a> Enrolment<'a> {
     pub(crate) fn install(&self, context: &Context) -> Result<Vec<Step>, CommandError> {
         let mut steps = Vec::new();
         if self.leaves_ca {
+            Joined::forget(self.layout)?;
             steps.extend(set_cas_aside(self.layout, context.now)?);
         }
         // The CAs come first: without an issuer's directory, they share the files of trusted CAs.
@@ -209,19 +229,24 @@ impl<'a> Enrolment<'a> {
     pub(crate) fn finish(&self) -> Result<(), CertError> {
         for CertificateRequest { leaf, .. } in &self.requests {
             let key = self.layout.pair(leaf.purpose, &leaf.common_name).key;
-            let name = key.file_name().unwrap_or_default().to_string_lossy().into_owned() + JOINING;
-            for entry in
-                std::fs::read_dir(etcd_base::files::parent(&key)).into_iter().flatten().flatten()
-            {
-                if entry.file_name().to_string_lossy().starts_with(&name) {
-                    let path = entry.path();
-                    Resolved::remove_file(&path)
-                        .map_err(|source| CertError::Write { path, source })?;
-                }
+            for path in pending_keys(&key) {
+                Resolved::remove_file(&path).map_err(|source| CertError::Write { path, source })?;
             }
+        }
+        // A prepared machine has yet to wait for the others.
+        if self.token.prepared.is_none() {
+            Joined::add(self.layout, self.token)?;
         }
         Ok(())
     }
+}
+
+/// The files that unfinished joins have left beside `key`.
+pub(super) fn pending_keys(key: &Path) -> Vec<PathBuf> {
+    let name = key.file_name().unwrap_or_default().to_string_lossy().into_owned() + JOINING;
+    let entries = std::fs::read_dir(etcd_base::files::parent(key)).into_iter().flatten().flatten();
+    let pending = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&name));
+    pending.map(|entry| entry.path()).collect()
 }
 
 /// How the root of a token relates to the one in a certificate directory.

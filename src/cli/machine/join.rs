@@ -10,15 +10,16 @@ use crate::command::Command;
 use crate::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
 use crate::machine::applications::{self, Registration};
 use crate::machine::enrolment::{Enrolment, NewKeys, Root, other_root};
+use crate::machine::joined::{Joined, certificate_problem, kept};
 use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::member::Member;
 use crate::user_certificate::Login;
-use etcd_base::args::{Spec, flags};
+use etcd_base::args::{Flag, Spec, flags};
 use etcd_base::files::Resolved;
 use etcd_base::types::url::Url;
 use etcd_config::MemberFile;
 use etcd_installation::{Advice, CertTask};
-use etcd_pki::certs::{Layout, Purpose, check_name};
+use etcd_pki::certs::{Layout, Purpose, Step, check_name};
 use etcd_pki::issuer::{Role, Token};
 
 flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
@@ -32,17 +33,23 @@ flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, 
     ENCRYPTION_KEY: String = "encryption-key",
         "The member's master key, which it needs if the cluster encrypts its data.", placeholder("FILE");
     DATA_DIR: String = "data-dir", "Where the member keeps its data.", placeholder("DIR");
-    TIMEOUT: String = "timeout", "How long to wait for the cluster to admit the member.", placeholder("5m");
+    TIMEOUT: String = "timeout",
+        "How long to wait for each step: the issuer, the admission and the promotion.", placeholder("5m");
     FORCE: bool = "force",
         "Make new keys, and leave the present CA or cluster; its CA keys and data are set aside.";
 }
 
-/// Those of `etcd rejoin`, and those for applications.
+const IF_NEEDED: Flag<bool> = Flag::new(
+    "if-needed",
+    "Use no token if this machine has joined already. The token may then be left out.",
+);
+
+/// Those of `etcd rejoin`, those for applications, and `--if-needed`.
 const ALL_FLAGS: &[Spec] = &{
-    let mut all = [FORCE.spec; FLAGS.len() + applications::FLAGS.len()];
+    let mut all = [IF_NEEDED.spec; FLAGS.len() + applications::FLAGS.len() + 1];
     let (shared, further) = all.split_at_mut(FLAGS.len());
     shared.copy_from_slice(FLAGS);
-    further.copy_from_slice(applications::FLAGS);
+    further.split_at_mut(applications::FLAGS.len()).0.copy_from_slice(applications::FLAGS);
     all
 };
 
@@ -52,9 +59,13 @@ Makes private keys, which never leave this machine, and has the issuer sign cert
 Nothing is sent until the issuer has been verified against the token. A member is then added to the
 cluster as a learner, which is promoted once it has caught up; the command waits if another member is
 just joining, and writes the configuration to start with. Other settings in that file stay. An
-interrupted join can be repeated with the same token.
+interrupted join can be repeated with the same token. Repeating a finished one changes nothing, even
+after the token has expired. With --timeout the command also waits for an issuer that is down.
 
-A machine that is a member already keeps its data, and gets new certificates or the right to issue. No
+With the tokens of `etcd prepare`, all machines run the command together. The first one bootstraps the
+cluster once every other one waits for it without data.
+
+With a new token, a member keeps its data, and gets new certificates or the right to issue. No
 member can join while another is down; `etcd rejoin TOKEN` takes the place of a dead one. A voter of
 another cluster must first leave that. A machine that has run alone needs --force, and if its store has
 keys, that loss must be accepted. --dry-run does not call the issuer, and so spends no token.
@@ -70,6 +81,9 @@ join etcd1.… --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemct
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let Some(token) = token(args)? else {
+        if args.on(&IF_NEEDED) {
+            return without_token(args, context);
+        }
         let hint = "give the token: etcd join TOKEN; `etcd cert token create` makes one";
         return Err(CommandError::Usage(hint.to_owned()));
     };
@@ -80,9 +94,31 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
                 "the token is for a member; an application needs one with --role client".to_owned(),
             ))
         }
-        Role::Member => Member::plan(Some(token), args, context)?.join(),
+        Role::Member => Member::plan(Some(token), args, context)?.join(args.on(&IF_NEEDED)),
         Role::Client => join_as_client(&token, args, context),
     }
+}
+
+/// Succeeds if the directory has a member or a client that needs no token.
+fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let layout = context::own_layout(args, context)?;
+    layout.check_readable()?;
+    let login = Login::read(&layout);
+    let is_member = login.is_none() || layout.pair(Purpose::Peer, "").certificate.exists();
+    let is_application = applications::FLAGS.iter().any(|flag| args.is_given(flag));
+    if args.on(&NOW) || args.on(&FORCE) || (is_member && !is_application) {
+        args.warn_of(applications::FLAGS, "on a member");
+        return Member::plan(None, args, context)?.join(true);
+    }
+    let problem = match login {
+        None => format!("no client has joined in {}", layout.dir().display()),
+        Some(login) => match client_problem(&login.name, &layout, args, context)? {
+            None => return keep_client(&login, &layout, args, context),
+            Some(problem) => problem,
+        },
+    };
+    let create = CertTask::CreateClientToken.without_dir();
+    Err(CommandError::NeedsToken(format!("{problem}; give a token, which `{create}` makes")))
 }
 
 /// The token of the command line, of standard input, or of a file.
@@ -102,6 +138,12 @@ pub(super) fn token(args: &Args) -> Result<Option<Token>, CommandError> {
     })?;
     let token = Token::parse(&text).map_err(|error| CommandError::Usage(error.to_string()))?;
     check_name(&token.name)?;
+    if token.prepared.is_some() && args.arguments().iter().any(|word| word != "-") {
+        return Err(CommandError::Usage(
+            "other users can read a command line, so give a token of `etcd prepare` with --token-file"
+                .to_owned(),
+        ));
+    }
     Ok(Some(token))
 }
 
@@ -119,14 +161,19 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
             "--now starts a member, and the token is for a client".to_owned(),
         ));
     }
-    let unused =
-        [*ADDRESS, *CLIENT_URL, *CONFIG_FILE, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN, *TIMEOUT];
+    let unused = [*ADDRESS, *CLIENT_URL, *CONFIG_FILE, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN];
     args.warn_of(&unused, "with the token of a client");
     args.warn_of(&[*ENCRYPTION_KEY], "with the token of a client");
-    let home = context::home_layout(args, context);
-    let layout = home.clone().map_or_else(|| context::layout(args), Ok)?;
+    let layout = context::home_layout(args, context).map_or_else(|| context::layout(args), Ok)?;
     let force = args.on(&FORCE);
     let root = Root::of(token, &layout);
+    let is_repeated = Joined::read(&layout).has(token) && !force;
+    if (is_repeated || (args.on(&IF_NEEDED) && root == Root::Same))
+        && let Some(login) = Login::read(&layout)
+        && client_problem(&token.name, &layout, args, context)?.is_none()
+    {
+        return keep_client(&Login { name: token.name.clone(), ..login }, &layout, args, context);
+    }
     let harm = member_of_others(&layout).filter(|_| root != Root::Same);
     if root == Root::Other && !force {
         return Err(other_root(&layout, harm.as_deref()));
@@ -143,17 +190,64 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let registration = Registration::prepare(&token.name, &layout, args)?;
     let wanted = [(Purpose::Client, Vec::new())];
     let keys = NewKeys { force, key_type: args.key_type()? };
-    let enrolment = Enrolment::request(token, &layout, &wanted, keys, None, context)?;
+    let enrolment = Enrolment::request(token, &layout, &wanted, keys, None, args, context)?;
     if enrolment.leaves_ca && !force {
         return Err(other_root(&layout, harm.as_deref()));
     }
-    let mut steps = enrolment.install(context)?;
+    let steps = enrolment.install(context)?;
+    let endpoints = reached(token, enrolment.enrolled.client_urls.clone());
+    let login = Login { name: token.name.clone(), endpoints };
+    login.write(&layout)?;
+    let report = complete_client(&login, &layout, registration, steps, args, context)?;
     enrolment.finish()?;
-    let endpoints = reached(token, enrolment.enrolled.client_urls);
+    Ok(report)
+}
+
+fn client_problem(
+    name: &str,
+    layout: &Layout,
+    args: &Args,
+    context: &Context,
+) -> Result<Option<String>, CommandError> {
+    certificate_problem(layout, &[(layout.pair(Purpose::Client, name), Vec::new())], args, context)
+}
+
+/// Leaves the certificate of a client that has joined before, and applies the application's flags.
+fn keep_client(
+    login: &Login,
+    layout: &Layout,
+    args: &Args,
+    context: &Context,
+) -> Result<Report, CommandError> {
+    let is_outdated = Registration::is_outdated(&login.name, layout, args)?;
+    let mut plan = Plan::default();
+    if is_outdated {
+        plan.change(format!("register {:?} for renewal", login.name));
+    }
+    if let Some(mut preview) = args.guard(&plan)? {
+        preview.enrolled(&login.name, Role::Client);
+        return Ok(preview);
+    }
+    let registration = Registration::prepare(&login.name, layout, args)?;
+    let steps = vec![kept(&login.files(layout))];
+    let mut report = complete_client(login, layout, registration, steps, args, context)?;
+    report.set("changed", is_outdated.into());
+    Ok(report)
+}
+
+/// Completes the registration, and says how the certificate is used and renewed.
+fn complete_client(
+    login: &Login,
+    layout: &Layout,
+    registration: Option<Registration>,
+    mut steps: Vec<Step>,
+    args: &Args,
+    context: &Context,
+) -> Result<Report, CommandError> {
     let mut report = Report::default();
     let service = super::service(context).ok().flatten();
     let timer = service.and_then(|it| Advice::ScheduleRenewal.command(&it));
-    let renewal = match (registration, timer.filter(|_| context::is_default_dir(&layout))) {
+    let renewal = match (registration, timer.filter(|_| context::is_default_dir(layout))) {
         (Some(registration), _) => registration.complete(&mut steps, &mut report)?,
         (None, Some(command)) => Some(format!("have it renewed: {command}")),
         (None, None) => Some(format!(
@@ -161,16 +255,14 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
             CertTask::Renew.command(layout.dir())
         )),
     };
-    Login { name: token.name.clone(), endpoints: endpoints.clone() }.write(&layout)?;
     report.steps(&steps);
-    report.set("name", token.name.clone().into());
-    report.set("role", token.role.as_str().into());
-    if home.is_some() {
+    report.enrolled(&login.name, Role::Client);
+    if context::home_layout(args, context).is_some() {
         report.next(&[
             "use it; etcdctl finds and renews the certificate:\netcdctl get foo".to_owned()
         ]);
     } else {
-        let usage = how_to_use(&layout, &token.name, &endpoints);
+        let usage = how_to_use(layout, &login.name, &login.endpoints);
         report.next(&Vec::from_iter(renewal.into_iter().chain([usage])));
     }
     Ok(report)

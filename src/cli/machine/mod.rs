@@ -5,18 +5,21 @@ pub(crate) mod applications;
 mod by_flags;
 pub(crate) mod enrolment;
 pub(crate) mod join;
+pub(crate) mod joined;
 pub(crate) mod leave;
 pub(crate) mod local_member;
 pub(crate) mod master_key;
 pub(crate) mod member;
 pub mod new_cluster;
 pub(crate) mod policy;
+pub(crate) mod prepare;
 #[cfg(feature = "tools")]
 pub(crate) mod recovery;
 pub mod rejoin;
 pub(crate) mod settings;
 pub(crate) mod systemctl;
 pub(crate) mod voters;
+mod waiting;
 
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;

@@ -42,6 +42,12 @@ pub(crate) fn is_started() -> bool {
     shown.is_ok_and(|shown| ["SubState=running", "SubState=start"].contains(&shown.trim()))
 }
 
+/// Whether the unit is installed, and `systemctl enable` would change it.
+pub(crate) fn is_disabled(unit: &str) -> bool {
+    let output = Command::new("systemctl").args(["is-enabled", unit]).output();
+    output.is_ok_and(|output| output.stdout.trim_ascii() == b"disabled")
+}
+
 /// When the member's process was started; `None` unless it is active.
 pub(crate) fn started_at() -> Option<SystemTime> {
     let shown =

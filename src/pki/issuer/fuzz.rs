@@ -75,6 +75,7 @@ pub(super) fn some_record(role: Role) -> Record {
         hosts: Vec::new(),
         expires: 2,
         uses_left: 1,
+        address: None,
         keys: vec!["11".repeat(32)],
         member: None,
         revoked: false,
@@ -114,6 +115,7 @@ pub fn some_token() -> String {
         name: "db2".to_owned(),
         can_issue: false,
         standby: false,
+        prepared: None,
     }
     .to_text()
 }

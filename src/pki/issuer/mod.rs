@@ -7,7 +7,8 @@
 //! keeps a machine's certificates and trusted CAs current, is `renewal`.
 //!
 //! Several machines may run an issuer with the same CA keys. Each works alone, and `sync` spreads
-//! what it has signed and revoked to the others. Keys travel only in the response to a token.
+//! what it has signed and revoked to the others. Keys travel only in the response to a token, and in
+//! the first token of `etcd prepare`.
 
 mod addresses;
 mod admission;
@@ -22,9 +23,11 @@ mod holdings;
 mod issuer_file;
 mod members;
 mod policy;
+mod preparation;
 mod records;
 mod reports;
 mod revocation;
+mod roll_call;
 mod server;
 mod service;
 mod sign;
@@ -38,9 +41,11 @@ pub use dismissal::{dismiss, shared_with};
 pub use holdings::{Holder, Holdings};
 pub use issuer_file::IssuerAddress;
 pub use members::{Cluster, NotYet, initial_cluster};
+pub use preparation::{FirstToken, prepare_tokens};
 pub use records::{Record, Role, Tokens};
 pub use reports::Reports;
 pub use revocation::{AllIssuers, Target};
+pub use roll_call::RollCall;
 pub use server::{Issuer, IssuerOptions};
 pub use token::Token;
 

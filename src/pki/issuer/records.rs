@@ -1,5 +1,6 @@
 //! The issuer's records of join tokens: one JSON file per token, without the secret.
 
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -63,6 +64,10 @@ pub struct Record {
     /// Expiry time, in Unix seconds.
     pub expires: u64,
     pub uses_left: u32,
+    /// The only host that may redeem a prepared token. A spent token is bound to keys instead, and
+    /// earlier releases can then read its record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
     /// SHA-256 of each set of public keys that the join token got certificates for. Presenting the
     /// same keys again does not count against the token's remaining uses.
     pub keys: Vec<String>,
@@ -88,6 +93,19 @@ impl Record {
     /// nothing about the secret.
     pub fn is_secret(&self, secret: &[u8]) -> bool {
         hex(&sha256(secret)) == self.secret_sha256
+    }
+
+    /// Refuses a call from another machine than the token's. It may block on DNS.
+    pub(super) fn check_source(&self, remote: &str) -> Result<(), String> {
+        let Some(host) = &self.address else { return Ok(()) };
+        let Ok(source) = remote.parse::<SocketAddr>().map(|it| it.ip().to_canonical()) else {
+            return Err(format!("the token works only from {host}"));
+        };
+        let mut own = (host.as_str(), 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip());
+        if own.any(|own| own == source || (own.is_loopback() && source.is_loopback())) {
+            return Ok(());
+        }
+        Err(format!("the token works only from {host}, and this call comes from {source}"))
     }
 
     /// The token's state for `etcd cert token list`.

@@ -105,16 +105,7 @@ impl Issuer {
         let bound = bind_all(&options.listen, BindOptions::default()).await?;
         let urls = bound.iter().flat_map(Bound::urls).collect();
         let cluster = Cluster::of(&options.layout, options.endpoints.clone());
-        let serving = Serving {
-            name: "issuer",
-            credentials: Some(credentials.clone()),
-            limits: limits(),
-            memory: Memory::default(),
-            client_time: None,
-            metrics,
-            supervisor: supervisor.clone(),
-            stage: Stage::Serving,
-        };
+        let serving = serving(credentials.clone(), metrics, supervisor);
         let service = Service::new(signer.clone(), cluster.clone(), credentials.clone(), audit);
         let service = Arc::new(service);
         let departure = DepartureServer::from_arc(Arc::clone(&service))
@@ -142,6 +133,23 @@ impl Issuer {
     /// The listen URLs, with the ports that the kernel chose.
     pub fn urls(&self) -> &[Url] {
         &self.urls
+    }
+}
+
+pub(super) fn serving(
+    credentials: Credentials,
+    metrics: Metrics,
+    supervisor: &Supervisor,
+) -> Serving {
+    Serving {
+        name: "issuer",
+        credentials: Some(credentials),
+        limits: limits(),
+        memory: Memory::default(),
+        client_time: None,
+        metrics,
+        supervisor: supervisor.clone(),
+        stage: Stage::Serving,
     }
 }
 

@@ -156,6 +156,10 @@ impl Service {
         if let Some(applicant) = request.applicant.as_ref().filter(|applicant| applicant.replaces) {
             self.check_replaceable(&token.name, applicant, &members).await?;
         }
+        // A prepared machine calls as soon as the issuer runs, and must learn the cluster's settings.
+        if token.address.is_some() && members.iter().all(|member| member.name.is_empty()) {
+            return Err(Status::aborted("the first member does not serve yet"));
+        }
         let policy = if is_member {
             self.cluster.policy_for(&token.name, &members).await.unwrap_or_default()
         } else {

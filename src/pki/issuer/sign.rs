@@ -85,6 +85,7 @@ impl CsrSigner {
             let hint = "`etcd cert token create` makes another";
             return Err(Refusal::Denied(format!("the token has expired; {hint}")));
         }
+        record.check_source(from).map_err(Refusal::Denied)?;
         let wanted = wanted(request, &record)?;
         for (_, request) in &wanted {
             if pki.has_revoked(request.public())? {
@@ -125,6 +126,7 @@ impl CsrSigner {
         }
         if !is_repeated {
             record.uses_left -= 1;
+            record.address = None;
             record.keys.push(keys);
             // The token of a listed member must not add it again after its removal.
             record.member = listed.map(|id| (id, Membership::Voter));

@@ -18,10 +18,10 @@ const CHECKSUM_BYTES: usize = 4;
 /// Length in bytes of a join token's root CA pin, and of its secret.
 const HASH_BYTES: usize = 32;
 /// A longer join token is rejected without decoding it.
-const MAX_LENGTH: usize = 4096;
+const MAX_LENGTH: usize = 32 << 10;
 
 /// The decoded contents of a join token.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq)]
 pub struct Token {
     /// The issuer's URLs, in the order to try.
     pub issuers: Vec<Url>,
@@ -38,7 +38,11 @@ pub struct Token {
     pub can_issue: bool,
     /// Whether the member stays a learner.
     pub standby: bool,
+    /// What `etcd prepare` adds.
+    pub prepared: Option<proto::Preparation>,
 }
+
+impl Eq for Token {}
 
 impl std::fmt::Debug for Token {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -70,6 +74,7 @@ impl Token {
             name: self.name.clone(),
             can_issue: self.can_issue,
             standby: self.standby,
+            prepared: self.prepared.clone(),
         };
         Self::armour(&message.encode_to_vec())
     }
@@ -122,6 +127,7 @@ impl Token {
             name: message.name,
             can_issue: message.can_issue,
             standby: message.standby,
+            prepared: message.prepared,
         })
     }
 }
@@ -140,6 +146,7 @@ mod tests {
             name: "db2".to_owned(),
             can_issue: true,
             standby: true,
+            prepared: None,
         }
     }
 

@@ -82,6 +82,7 @@ fn bash_completes_the_flags_and_subcommands_of_the_daemon() {
                 "join",
                 "leave",
                 "preflight",
+                "prepare",
                 "recover",
                 "rejoin",
                 "reload",

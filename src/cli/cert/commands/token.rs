@@ -118,6 +118,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
         hosts: context::sans(args, &SAN)?,
         expires,
         uses_left: uses,
+        address: None,
         keys: Vec::new(),
         member: None,
         revoked: false,
@@ -127,7 +128,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let tokens = Tokens::beside(&pki.layout().ca_dir());
     tokens.sweep(&pki, context.now)?;
     tokens.write(&pki, &record)?;
-    let token = Token { issuers, root, id, secret, role, name, can_issue, standby };
+    let token = Token { issuers, root, id, secret, role, name, can_issue, standby, prepared: None };
     Ok(describe(&token, &record, &context::installation(pki.layout(), context)))
 }
 
@@ -183,9 +184,11 @@ fn configured(layout: &Layout, context: &Context) -> Option<Addresses> {
 fn own_url(addresses: Option<&Addresses>, role: Role) -> Result<String, CommandError> {
     match addresses.map(|addresses| addresses.advertise.first()) {
         Some(Some(url)) => Ok(url.clone()),
-        Some(None) if role == Role::Member => Err(CommandError::Repairable("this member runs on localhost, where no other machine can reach it; give it an address, \
-             which keeps its data".to_owned(), CertTask::SetAddress,
-        )),
+        Some(None) if role == Role::Member => {
+            let text = "this member runs on localhost, where no other machine can reach it; give it \
+                        an address, which keeps its data";
+            Err(CommandError::Repairable(text.to_owned(), CertTask::SetAddress))
+        }
         Some(None) => Ok(format!("https://127.0.0.1:{PORT}")),
         None => {
             let own = full_name().or_else(host_name).unwrap_or_else(|| "localhost".to_owned());

@@ -19,7 +19,7 @@ use etcd_pki::issuer::{IssuerAddress, Token};
 
 impl Member<'_> {
     /// The hosts that the server's and the peer certificate must name.
-    fn hosts(&self) -> Result<[(Purpose, Vec<String>); 2], CommandError> {
+    pub(super) fn hosts(&self) -> Result<[(Purpose, Vec<String>); 2], CommandError> {
         let member = self.wanted()?.member;
         let more = context::sans(self.args, &SAN)?;
         let hosts = |urls: &[Url]| urls.iter().filter_map(named_host).chain(more.clone()).collect();

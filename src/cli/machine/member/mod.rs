@@ -1,13 +1,14 @@
 //! Makes this machine a member, or a member again: the steps of `etcd join` and `etcd rejoin`.
 
 mod certificates;
+mod first;
 mod harms;
 mod policy;
+mod prepared;
 mod registration;
 mod repair;
+mod repeated;
 mod sole_store;
-
-use std::time::Duration;
 
 use super::enrolment::{Enrolment, NewKeys, Root, other_root};
 use crate::cert::command::{Args, NOW, SAN};
@@ -18,12 +19,14 @@ use crate::machine::Machine;
 use crate::machine::join::{
     CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT, member_of_others,
 };
+use crate::machine::joined::how_to_rejoin;
 use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::policy::Adoption;
 use crate::machine::settings::{
     self, INITIAL_CLUSTER, INITIAL_STATE, NAME, STANDBY, Settings, is_foreign,
 };
 use crate::machine::systemctl;
+use crate::machine::waiting::DEFAULT_TIMEOUT;
 use etcd_base::types::url::{Scheme, Url};
 use etcd_cluster::startup::{self, stored_identity};
 use etcd_config::{Config, MemberFile};
@@ -32,9 +35,6 @@ use etcd_pki::issuer::{self, IssuerAddress, Token};
 use etcd_proto::enrol::Applicant;
 use harms::Loss;
 use policy::Before;
-
-/// How long to wait for the cluster to admit the member, and then for its promotion.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 pub(crate) struct Member<'a> {
     machine: Machine,
@@ -160,14 +160,15 @@ impl<'a> Member<'a> {
         self.machine.config_with(self.settings.flags())
     }
 
-    /// Joins as a learner. A machine that is a member already is repaired instead.
-    pub(crate) fn join(self) -> Result<Report, CommandError> {
-        self.with_token(false)
-    }
-
     /// Repairs the member, which may take the place of a dead one of its name.
     pub(crate) fn rejoin(mut self) -> Result<Report, CommandError> {
-        if self.token.is_some() {
+        if let Some(token) = &self.token {
+            if token.prepared.is_some() {
+                return Err(CommandError::NeedsToken(format!(
+                    "a token of `etcd prepare` is only for `etcd join`. For a new token, {}",
+                    how_to_rejoin(&token.name, &self.machine.layout)
+                )));
+            }
             return self.with_token(true);
         }
         let renewals = self.renew_locally()?;
@@ -206,8 +207,15 @@ impl<'a> Member<'a> {
             lacks_master_key: self.lacks_master_key()?,
         };
         let keys = NewKeys { force, key_type: self.args.key_type()? };
-        let enrolment =
-            Enrolment::request(&token, &layout, &hosts, keys, Some(applicant), self.context)?;
+        let enrolment = Enrolment::request(
+            &token,
+            &layout,
+            &hosts,
+            keys,
+            Some(applicant),
+            self.args,
+            self.context,
+        )?;
         if enrolment.leaves_ca && !force {
             return Err(other_root(&layout, loss.as_ref().map(|loss| loss.explanation.as_str())));
         }
@@ -390,12 +398,17 @@ impl<'a> Member<'a> {
             report.set(field, settings.get(key).into());
         }
         report.set("role", "member".into());
+        report.set("enrolled", true.into());
         let has_file = !machine.is_foreign || machine.installation.launch.file().is_some();
         report.set("config", has_file.then(|| machine.file.display().to_string()).into());
         if !(machine.is_managed() && systemctl::is_started()) {
             let start = machine.how_to_start();
             let then = if is_standby {
                 "it stays a standby"
+            } else if settings.get(INITIAL_STATE) == Some("new")
+                && self.token.as_ref().is_some_and(|it| it.prepared.is_some())
+            {
+                "the other machines then join it"
             } else {
                 "it is promoted to a voter once it has caught up"
             };
@@ -412,6 +425,7 @@ fn report_wait(reason: &str) {
 /// This machine's address towards the issuer of the token, or else towards the other members.
 fn source_address(token: Option<&Token>, config: &Config, machine: &Machine) -> Option<String> {
     let mut known = match token {
+        Some(Token { prepared: Some(prepared), .. }) => return Some(prepared.address.clone()),
         Some(token) => return IssuerAddress::of(token).own_address().map(|own| own.to_string()),
         None => IssuerAddress::read(&machine.layout.issuer()).ok()??,
     };

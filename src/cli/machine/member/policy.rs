@@ -1,17 +1,16 @@
 //! How a machine with a token learns the cluster's policy, and takes it over before it gets data.
 
-use std::time::Instant;
-
-use super::registration::{RETRY_INTERVAL, not_admitted};
-use super::{DEFAULT_TIMEOUT, Member, report_wait};
+use super::Member;
+use super::registration::{ADMISSION, not_admitted};
 use crate::cert::command::Args;
 use crate::cert::context;
 use crate::cert::report::CommandError;
 use crate::guard::{GuardError, Harm, Plan};
-use crate::machine::join::{ENCRYPTION_KEY, TIMEOUT};
+use crate::machine::join::ENCRYPTION_KEY;
 use crate::machine::master_key;
 use crate::machine::policy::Adoption;
 use crate::machine::settings::NEAR_QUOTA;
+use crate::machine::waiting::{RETRY_INTERVAL, Waiting};
 use etcd_cluster::startup::{peer_credentials, standings, stored_identity};
 use etcd_config::policy::Item;
 use etcd_config::{KeySource, Policy};
@@ -135,20 +134,14 @@ impl Member<'_> {
     /// Empty if neither the issuer nor a member reports it.
     fn request_policy(&self, token: &Token, before: Before) -> Result<Policy, CommandError> {
         let client = EnrolClient::of(&IssuerAddress::of(token));
-        let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-        let deadline = Instant::now() + timeout;
-        let mut last_reason = String::new();
+        let mut waiting = Waiting::begin(ADMISSION, self.args)?;
         let mut attempts = 0;
         loop {
             match context::block_on(client.policy(token))? {
                 Ok(policy) => return Ok(policy),
                 Err(IssuerError::Later(why)) if before != Before::Repairing => {
-                    if Instant::now() >= deadline {
-                        return Err(not_admitted(timeout, &why));
-                    }
-                    if why != last_reason {
-                        report_wait(&why);
-                        last_reason = why;
+                    if !context::block_on(waiting.pause(&why))? {
+                        return Err(not_admitted(waiting.timeout, &why));
                     }
                 }
                 Err(_) if before == Before::Leaving => return Ok(Policy::default()),
@@ -159,9 +152,9 @@ impl Member<'_> {
                     if reported.is_some() || attempts == ATTEMPTS {
                         return Ok(reported.unwrap_or_default());
                     }
+                    context::block_on(async { tokio::time::sleep(RETRY_INTERVAL).await })?;
                 }
             }
-            context::block_on(async { tokio::time::sleep(RETRY_INTERVAL).await })?;
         }
     }
 

@@ -1,20 +1,21 @@
 //! Has the issuer add this machine to the member list.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::policy::Before;
 use super::repair::check_stopped;
-use super::{DEFAULT_TIMEOUT, Member, report_wait};
+use super::{DEFAULT_TIMEOUT, Member};
 use crate::cert::command::NOW;
 use crate::cert::context;
 use crate::cert::report::CommandError;
 use crate::machine::join::TIMEOUT;
 use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE};
 use crate::machine::systemctl;
+use crate::machine::waiting::Waiting;
 use etcd_config::Policy;
 use etcd_pki::issuer::{EnrolClient, IssuerAddress, IssuerError, Token};
 
-pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const ADMISSION: &str = "the cluster to admit this member";
 
 pub(super) fn not_admitted(timeout: Duration, why: &str) -> CommandError {
     CommandError::Failed(format!(
@@ -41,22 +42,18 @@ impl Member<'_> {
     /// of `initial-cluster`.
     pub(super) fn register(&self, token: &Token) -> Result<String, CommandError> {
         let client = EnrolClient::of(&IssuerAddress::of(token));
-        let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
         let peer_urls = self.wanted()?.member.initial_advertise_peer_urls;
-        let deadline = Instant::now() + timeout;
-        let mut last_reason = String::new();
+        let mut waiting = Waiting::begin(ADMISSION, self.args)?;
         context::block_on(async {
             loop {
-                match client.register(token, &peer_urls).await {
-                    Err(IssuerError::Later(why)) if Instant::now() < deadline => {
-                        if why != last_reason {
-                            report_wait(&why);
-                            last_reason = why;
-                        }
-                        tokio::time::sleep(RETRY_INTERVAL).await;
-                    }
-                    Err(IssuerError::Later(why)) => return Err(not_admitted(timeout, &why)),
+                let why = match client.register(token, &peer_urls).await {
+                    Err(IssuerError::Later(why) | IssuerError::Unreachable(why)) => why,
+                    // A member that is down blocks the join, and a new machine may just be rebooting.
+                    Err(IssuerError::Refused(why)) if token.prepared.is_some() => why,
                     registered => return Ok(registered?),
+                };
+                if !waiting.pause(&why).await {
+                    return Err(not_admitted(waiting.timeout, &why));
                 }
             }
         })?

@@ -53,6 +53,7 @@ impl Fixture {
             hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
             expires: unix_time().as_secs() + 60,
             uses_left: 1,
+            address: None,
             keys: Vec::new(),
             member: None,
             revoked: false,

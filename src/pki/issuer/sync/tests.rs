@@ -130,6 +130,7 @@ impl World {
             hosts: Vec::new(),
             expires: unix_time().as_secs() + 3600,
             uses_left: if name == losses::REPLACED { 1 } else { 3 },
+            address: None,
             keys: Vec::new(),
             member: None,
             revoked: false,

@@ -16,6 +16,7 @@ use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use crate::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use crate::machine::Machine;
+use crate::machine::joined::Joined;
 use crate::machine::settings::{self, DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, Settings};
 use crate::machine::{new_cluster, systemctl};
 use etcd_base::args::{Flag, flags};
@@ -132,6 +133,9 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     }
     let mut pki = Pki::create(layout, owner, context.now)?;
     pki.set_key_type(key_type);
+    if force {
+        Joined::forget(pki.layout())?;
+    }
     let mut report = Report::default();
     let mut steps = make(&pki, &config, args, lives, configured.is_some(), &mut report)?;
     if configured.is_some() {

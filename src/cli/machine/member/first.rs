@@ -1,0 +1,126 @@
+//! The first machine of a prepared cluster. Its token cannot say whether the cluster was bootstrapped
+//! before, so the CA keys stay in the token until all other machines wait without data.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use super::Member;
+use super::prepared::check_expiry;
+use crate::cert::command::{Args, NOW, SAN, parse};
+use crate::cert::commands::init;
+use crate::cert::context;
+use crate::cert::report::{CommandError, Report};
+use crate::machine::join::TIMEOUT;
+use crate::machine::joined::{how_to_rejoin, responding};
+use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE, NEAR_QUOTA};
+use crate::machine::systemctl;
+use crate::machine::waiting::{DEFAULT_TIMEOUT, Waiting};
+use etcd_base::tasks::Supervisor;
+use etcd_base::types::clock::unix_time;
+use etcd_pki::certs::{Layout, Lifetimes, Pki};
+use etcd_pki::issuer::{FirstToken, IssuerAddress, RollCall, Token};
+
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Member<'_> {
+    pub(super) fn bootstrap(
+        mut self,
+        token: &Token,
+        first: FirstToken<'_>,
+    ) -> Result<Report, CommandError> {
+        let key_type = self.args.key_type()?;
+        let sans = context::sans(self.args, &SAN)?.into_iter().map(|name| format!("--san={name}"));
+        let issuers = token.issuers.iter().map(|url| format!("--issuer={url}"));
+        let words: Vec<OsString> = sans.chain(issuers).map(Into::into).collect();
+        let of_init = Args::from(parse(&init::COMMAND, &words).map_err(CommandError::Usage)?);
+        context::block_on(async {
+            let supervisor = Supervisor::new();
+            let outcome = self.await_others(token, first, &supervisor).await;
+            supervisor.shutdown(SHUTDOWN_TIMEOUT).await;
+            outcome
+        })??;
+        if self.machine.is_managed() {
+            systemctl::stop()?;
+        }
+
+        let now = unix_time();
+        self.steps.extend(first.install(&self.machine.layout, now)?);
+        let config = self.wanted()?;
+        let mut pki = Pki::open(Layout::of(self.machine.layout.dir()), now)?;
+        pki.set_key_type(key_type);
+        let made =
+            init::make(&pki, &config, &of_init, Lifetimes::default(), true, &mut self.report)?;
+        self.steps.extend(made);
+        init::mark_as_member(&pki, &config)?;
+        // The units need the lock.
+        drop(pki);
+
+        let urls = config.member.initial_advertise_peer_urls.iter();
+        let alone: Vec<String> = urls.map(|url| format!("{}={url}", token.name)).collect();
+        self.settings.set(INITIAL_CLUSTER, alone.join(","));
+        self.settings.set(INITIAL_STATE, "new");
+        if !self.machine.sets(NEAR_QUOTA)? {
+            self.settings.set(NEAR_QUOTA, "true");
+        }
+        self.write_settings()?;
+        self.lines
+            .push("No prepared machine has data, so this one bootstraps the cluster.".to_owned());
+        if self.args.on(&NOW) {
+            systemctl::start()?;
+            let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
+            self.lines.push(systemctl::await_voter(timeout)?);
+        } else if !self.machine.is_service {
+            self.lines.push(
+                "The others wait for its member and its issuer (`etcd cert serve`).".to_owned(),
+            );
+        }
+        Ok(self.finish())
+    }
+
+    async fn await_others(
+        &self,
+        token: &Token,
+        first: FirstToken<'_>,
+        supervisor: &Supervisor,
+    ) -> Result<(), CommandError> {
+        let layout = &self.machine.layout;
+        let roll_call = RollCall::start(first, layout, supervisor).await.map_err(|error| {
+            CommandError::Failed(format!("cannot listen for the other machines: {error}"))
+        })?;
+        let mut waiting = Waiting::begin("the other machines", self.args)?;
+        loop {
+            check_no_cluster(token, first, layout).await?;
+            check_expiry(token, layout)?;
+            let absent = roll_call.absent().join(", ");
+            if absent.is_empty() {
+                return Ok(());
+            }
+            if !waiting.pause(&absent).await {
+                return Err(CommandError::Failed(format!(
+                    "no cluster was bootstrapped, because {absent} did not call within {:?}. For a \
+                     new cluster, repeat the command on all machines together, with the issuer's \
+                     port open. If the cluster has existed before, start its other members, {}",
+                    waiting.timeout,
+                    how_to_rejoin(&token.name, layout)
+                )));
+            }
+        }
+    }
+}
+
+/// Fails if another machine issues with these CAs, which it can only have got as a member.
+pub(super) async fn check_no_cluster(
+    token: &Token,
+    first: FirstToken<'_>,
+    layout: &Layout,
+) -> Result<(), CommandError> {
+    let others = IssuerAddress { issuers: first.other_issuers(), ..IssuerAddress::of(token) };
+    match responding(&others).await.first() {
+        None => Ok(()),
+        Some((url, _)) => Err(CommandError::NeedsToken(format!(
+            "the cluster exists already, since its issuer {url} responds, and this token only \
+             bootstraps it. To bring this machine back, {}",
+            how_to_rejoin(&token.name, layout)
+        ))),
+    }
+}
