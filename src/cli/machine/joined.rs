@@ -119,3 +119,14 @@ pub(super) fn how_to_rejoin(name: &str, layout: &Layout) -> String {
         CertTask::Rejoin { force: false }.command(layout.dir())
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_released_file_is_read() {
+        let sample = include_str!("../../../tests/released/prepared/joined.json");
+        assert_eq!(serde_json::from_str::<Joined>(sample).unwrap().tokens.len(), 1);
+    }
+}

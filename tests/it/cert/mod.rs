@@ -32,12 +32,14 @@ mod recover;
 mod recover_by_flags;
 mod rejoin;
 mod renewal;
+mod repeated_join;
 mod revocation;
 mod rotation;
 mod running_server;
 mod shared_list;
 mod tokens;
 mod total_loss;
+mod unattended;
 mod users;
 mod who_can_do_what;
 
