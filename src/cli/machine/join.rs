@@ -8,6 +8,7 @@ use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use crate::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
+use crate::machine::Machine;
 use crate::machine::applications::{self, Registration};
 use crate::machine::enrolment::{Enrolment, NewKeys, Root, other_root};
 use crate::machine::joined::{Joined, certificate_problem, kept};
@@ -103,12 +104,15 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
 fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let layout = context::own_layout(args, context)?;
     layout.check_readable()?;
+    args.warn_of(&[*FORCE], "without a token");
     let login = Login::read(&layout);
     let is_member = login.is_none() || layout.pair(Purpose::Peer, "").certificate.exists();
     let is_application = applications::FLAGS.iter().any(|flag| args.is_given(flag));
-    if args.on(&NOW) || args.on(&FORCE) || (is_member && !is_application) {
+    if args.on(&NOW) || (is_member && !is_application) {
         args.warn_of(applications::FLAGS, "on a member");
-        return Member::plan(None, args, context)?.join(true);
+        let file = args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT));
+        let machine = Machine::find(context::layout(args)?, file, context)?;
+        return Member::plan_on(machine, None, args, context)?.join(true);
     }
     let problem = match login {
         None => format!("no client has joined in {}", layout.dir().display()),

@@ -84,6 +84,16 @@ impl<'a> Member<'a> {
             }
             None => Machine::to_repair(layout, given, &policy::server_flags(args), context)?,
         };
+        Self::plan_on(machine, token, args, context)
+    }
+
+    pub(crate) fn plan_on(
+        machine: Machine,
+        token: Option<Token>,
+        args: &'a Args,
+        context: &'a Context,
+    ) -> Result<Self, CommandError> {
+        let force = args.on(&FORCE);
         machine.check_now(args.on(&NOW))?;
         let present = machine.config()?;
         let name = token.as_ref().map_or(&present.member.name, |token| &token.name).clone();
