@@ -12,7 +12,9 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Name;
 
-pub use self::holder::{ISSUER_NAME, ISSUER_USER, is_reserved, issuer_mark};
+pub use self::holder::{
+    ALL_MACHINES, ISSUER_NAME, ISSUER_USER, holder_serial, is_reserved, issuer_mark,
+};
 pub use self::inspect::{InvalidCertificate, member_mark, name_of};
 use super::clock::rfc3339;
 use super::hosts::{SERVER_URI, name_matches};
@@ -148,12 +150,10 @@ impl CertificateInfo {
     }
 }
 
-/// The serial numbers of a certificate chain, without leading zeros.
+/// The entries of a CRL that revoke a certificate of this chain.
 pub fn serials(chain: &[CertificateDer<'_>]) -> Vec<Vec<u8>> {
-    let parsed = chain.iter().filter_map(|der| X509Certificate::from_der(der).ok());
-    parsed
-        .map(|(_, certificate)| without_leading_zeros(certificate.raw_serial()).to_vec())
-        .collect()
+    let parsed = chain.iter().filter_map(|der| CertificateInfo::parse(der).ok());
+    parsed.flat_map(|info| info.crl_serials()).collect()
 }
 
 /// The last common name, in any string type that Go decodes; old CAs use Teletex and BMP.

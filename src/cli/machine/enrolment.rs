@@ -15,9 +15,9 @@ use etcd_base::types::hex::hex;
 use etcd_base::types::pki_files::JOINING;
 use etcd_net::transport::random;
 use etcd_pki::certs::{
-    Action, CertError, CertificateInfo, Key, KeyType, Layout, Leaf, New, Owner, Pki, Present,
-    Purpose, Side, Step, Validity, certificates_in, is_reserved, lock_dir, read, set_cas_aside,
-    write_all,
+    Action, CertError, CertificateInfo, Key, KeyType, Layout, Leaf, MachineId, New, Owner, Pki,
+    Present, Purpose, Side, Step, Validity, certificates_in, is_reserved, lock_dir, read,
+    set_cas_aside, write_all,
 };
 use etcd_pki::issuer::{
     CertificateRequest, EnrolClient, Enrolled, IssuerAddress, IssuerError, OtherIssuers, Role,
@@ -84,6 +84,7 @@ impl<'a> Enrolment<'a> {
             requests.push(CertificateRequest {
                 old_certificate: certificates_in(&old.certificate).into_iter().next(),
                 old_key: layout.read_leaf_key(&old.key).ok().flatten(),
+                machine: peer_pair(layout).filter(|_| *purpose == Purpose::Client),
                 key,
                 leaf: Leaf { common_name, hosts, purpose: *purpose, validity },
             });
@@ -148,6 +149,14 @@ impl<'a> Enrolment<'a> {
             let pki = Pki::open(Layout::of(layout.dir()), context.now)?;
             pki.set_machine_name(&self.token.name)?;
             OtherIssuers::update(&pki, &self.enrolled.issuers, &[])?;
+        }
+        // CA keys that were here before must not count as those of a predecessor.
+        let chain = self.enrolled.certificates.first().filter(|_| self.token.role == Role::Member);
+        let own = chain.and_then(|chain| Present::from_pem(chain, None).certificate);
+        if let Some(id) = own.as_ref().and_then(MachineId::of)
+            && let Ok(pki) = Pki::open(Layout::of(layout.dir()), context.now)
+        {
+            pki.set_machine_id(id)?;
         }
         Ok(steps)
     }
@@ -285,6 +294,12 @@ pub(crate) fn other_root(layout: &Layout, harm: Option<&str>) -> CommandError {
              sets another cluster's store aside. --pki-dir names another directory"
         ),
     })
+}
+
+fn peer_pair(layout: &Layout) -> Option<(CertificateInfo, Key)> {
+    let files = layout.pair(Purpose::Peer, "");
+    let peer = certificates_in(&files.certificate).into_iter().next()?;
+    Some((peer, layout.read_leaf_key(&files.key).ok()??))
 }
 
 fn pending(key: &Path, token: &Token) -> PathBuf {

@@ -10,9 +10,12 @@ use tokio::task::spawn_blocking;
 use etcd_base::types::url::Url;
 use etcd_net::transport::Credentials;
 use etcd_pki::certs::{
-    CertError, Files, Layout, New, Owner, RevocationList, ServerNames, Side, lock_dir, write_all,
+    CertError, Files, Layout, New, Owner, RevocationList, ServerNames, Side, certificates_in,
+    lock_dir, write_all,
 };
-use etcd_pki::issuer::{IssuerAddress, IssuerError, Trust, follow, parse_issuers, report_text};
+use etcd_pki::issuer::{
+    IssuerAddress, IssuerError, MAX_STORED, Trust, follow, parse_issuers, report_text,
+};
 use etcd_proto::enrol::{FollowAnswer, FollowRequest};
 
 /// The certificates and member ID with which a machine polls its issuers for new CAs and CRLs.
@@ -40,6 +43,15 @@ impl TrustUpdater {
         Self { layout: layout.clone(), pairs: Vec::new(), member: 0, digests: HashMap::new() }
     }
 
+    /// What else this member's machine has, so that it can be named when the machine is lost.
+    fn stored_serials(&self) -> Vec<Vec<u8>> {
+        let leaves = if self.pairs.is_empty() { Vec::new() } else { self.layout.leaves() };
+        let with_key = leaves.iter().filter(|(_, files)| files.key.exists());
+        let all =
+            with_key.filter_map(|(_, it)| certificates_in(&it.certificate).into_iter().next());
+        all.map(|info| info.serial).take(MAX_STORED).collect()
+    }
+
     /// Tells every issuer that version `generation` of the trust bundle is loaded. Fails only if a
     /// local file is unusable.
     pub async fn poll(
@@ -57,6 +69,7 @@ impl TrustUpdater {
             certificates: certificates.iter().map(|der| der.to_vec().into()).collect(),
             signature: signature.unwrap_or_default().into(),
             revocations_digest: 0,
+            stored_serials: self.stored_serials().into_iter().map(Into::into).collect(),
         };
         let calls = address.issuers.iter().map(|url| {
             let revocations_digest = self.digests.get(url).copied().unwrap_or_default();

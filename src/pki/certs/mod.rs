@@ -21,9 +21,9 @@ pub use issue::{Issued, Leaf, Purpose, Validity};
 pub use key::{Key, KeyType, Secret};
 pub use names::{full_name, host_name, own_names};
 pub use pki::{
-    ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, Phase, Pki,
-    RevokedName, ServerNames, Side, Step, Trusted, check_name, condemned, make_dir, no_ca,
-    separate_cas, set_cas_aside, sibling,
+    ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, MachineId, Phase, Pki,
+    Renewals, RevokedName, ServerNames, Side, Step, Trusted, check_name, condemned, make_dir,
+    no_ca, separate_cas, set_cas_aside, sibling,
 };
 pub use pki::{PublicTrust, RootFit, RootKey, SavedTrust, Vouched};
 pub use request::Request;
@@ -72,7 +72,7 @@ pub enum CertError {
     )]
     Superseded { path: PathBuf },
     #[error(
-        "this machine no longer issues, because `etcd leave` was run for it ({path}); to issue \
+        "this machine no longer issues, because it has left or was replaced ({path}); to issue \
          again, it needs a token with --can-issue"
     )]
     Retired { path: PathBuf },

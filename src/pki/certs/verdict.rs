@@ -167,7 +167,7 @@ pub fn verdict(present: &Present, wanted: &Wanted, trust: &TrustState, now: i64)
     let is_missing = |host: &&String| !info.hosts.contains(host) && !info.is_for(host);
     let until = info.schedule().due_at();
     let reasons = [
-        trust.revoked.contains(&info.serial).then_some(Reason::Revoked),
+        info.is_among(&trust.revoked).then_some(Reason::Revoked),
         (now > info.not_after).then_some(Reason::Expired),
         wanted.hosts.iter().find(is_missing).cloned().map(Reason::MissingHost),
         has_other_ca.then_some(Reason::OtherCa),

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::ISSUER_NAME;
 use crate::certs::{
-    CertError, Files, ISSUER_USER, Leaf, Pki, Present, Purpose, Wanted, own_names, read, verdict,
+    CertError, Files, ISSUER_USER, Leaf, MachineId, Pki, Present, Purpose, Wanted, own_names, read,
+    verdict,
 };
 use etcd_base::types::clock::unix_time;
 
@@ -40,8 +41,9 @@ pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, 
     let mut names = vec![ISSUER_NAME.to_owned()];
     names.extend(own_names());
     names.extend(hosts.iter().cloned());
-    let mark = pki.own_issuer_mark()?;
-    names.extend(mark.clone());
+    let mut marks = Vec::from_iter(pki.own_issuer_mark()?);
+    marks.extend(pki.machine_id()?.map(MachineId::mark));
+    names.extend(marks.clone());
     names.sort_unstable();
     names.dedup();
     let leaf = |name: &str, hosts: Vec<String>, purpose| {
@@ -50,7 +52,7 @@ pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, 
     };
     for (files, leaf) in [
         (&own.server, leaf(ISSUER_NAME, names, Purpose::Server)),
-        (&own.client, leaf(ISSUER_USER, Vec::from_iter(mark), Purpose::Client)),
+        (&own.client, leaf(ISSUER_USER, marks, Purpose::Client)),
     ] {
         if !is_good(pki, files, &leaf, now)? {
             pki.make_own(files, &leaf)?;

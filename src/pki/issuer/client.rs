@@ -79,6 +79,9 @@ pub struct CertificateRequest {
     /// The certificate that is to be replaced, whose names the issuer keeps, and its key.
     pub old_certificate: Option<CertificateInfo>,
     pub old_key: Option<Key>,
+    /// For a client in a member's directory: the member's peer certificate and its key. The new
+    /// certificate then belongs to that machine.
+    pub machine: Option<(CertificateInfo, Key)>,
 }
 
 /// The result of enrolling with a token.
@@ -176,10 +179,12 @@ impl EnrolClient {
             applicant,
             ..EnrolRequest::default()
         };
-        for CertificateRequest { key, leaf, old_certificate, old_key } in wanted {
-            if let Some(old) = old_certificate {
+        for CertificateRequest { key, leaf, old_certificate, old_key, machine } in wanted {
+            let replaced = old_certificate.iter().map(|old| (old, old_key.as_ref()));
+            let peer = machine.iter().map(|(peer, key)| (peer, Some(key)));
+            for (old, old_key) in replaced.chain(peer) {
                 let text = enrolment_text(&old.der, key.public());
-                let signature = old_key.as_ref().map(|key| key.sign(&text)).transpose()?;
+                let signature = old_key.map(|key| key.sign(&text)).transpose()?;
                 request.present.push(PresentCertificate {
                     certificate: old.der.clone().into(),
                     signature: signature.unwrap_or_default().into(),

@@ -29,6 +29,9 @@ pub(super) fn plan(
         Some(holder) => holdings
             .evidence_of_ca_keys(holder)
             .map(|why| format!("{name:?} can make any certificate, because {why}")),
+        None if holdings.has_lost_records() => Some(format!(
+            "the records of the former CAs were lost, so {name:?} may have their keys"
+        )),
         None if id.is_some() => {
             Some(format!("the certificates of {name:?} are in no record, and so cannot be revoked"))
         }
@@ -50,11 +53,13 @@ pub(super) fn plan(
         )));
     }
     let exposed_ca = if has_keys { pki.shared_ca_name()? } else { String::new() };
-    let target = Target { names: holder.revocations(name, &exposed_ca), ..Target::default() };
+    let target = holder.target(name, &exposed_ca);
     let is_same = |earlier: &RevokedName| {
-        earlier.is_machine && target.names.iter().any(|name| name.mark == earlier.mark)
+        earlier.replaces(name, None)
+            || (earlier.is_machine && target.names.iter().any(|name| name.mark == earlier.mark))
     };
-    let is_repeated = pki.revoked_names()?.iter().any(is_same);
+    let is_repeated = pki.revoked_names()?.iter().any(is_same)
+        || id.is_some_and(|id| holdings.is_successor(name, id));
     Ok(Ok(Plan { target, exposure: exposure.unwrap_or_default(), is_repeated }))
 }
 
@@ -76,12 +81,30 @@ pub async fn dismiss(
 ) -> Result<DismissResponse, IssuerError> {
     let mut issuers = AllIssuers::sync(layout, timeout).await?;
     let dry_run = dismissed.dry_run;
-    members.retain(|member| !dry_run || member.id != dismissed.member_id);
-    let planned = locked(layout, move |pki| plan(pki, &dismissed, &members)).await?;
+    let id = dismissed.member_id;
+    let retires_predecessors = dry_run && dismissed.retires_predecessors;
+    let successor = members.iter().find(|it| retires_predecessors && it.id == id).cloned();
+    members.retain(|member| !dry_run || member.id != id);
+    let staying = members.clone();
+    let planned = locked(layout, move |pki| plan(pki, &dismissed, &staying)).await?;
     let Plan { target, exposure, is_repeated } = planned.map_err(IssuerError::Refused)?;
-    let revoked = if dry_run { Vec::new() } else { issuers.revoke(&target).await?.certificates };
+    let target = match &successor {
+        Some(member) => locked(layout, Holdings::read).await?.predecessors(member, &members),
+        None => (!dry_run).then_some(target),
+    };
+    let mut revoked = Vec::new();
+    let mut left = Vec::new();
+    if let Some(target) = &target {
+        revoked = issuers.revoke(target).await?.certificates;
+        let holdings = locked(layout, Holdings::read).await?;
+        let earlier = successor.map(|member| holdings.earlier_peers(&member.name, id));
+        let found = holdings.left_with(earlier.as_ref().unwrap_or(&revoked));
+        left = found.into_iter().map(|info| info.der.clone().into()).collect();
+    }
     Ok(DismissResponse {
         certificates: revoked.into_iter().map(|info| info.der.into()).collect(),
+        left,
+        has_retired_predecessors: retires_predecessors && target.is_some(),
         exposure,
         is_repeated,
         warnings: issuers.warnings(),

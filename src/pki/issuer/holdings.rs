@@ -1,16 +1,19 @@
 //! What each machine holds, by an issuer's records. Leaving revokes that, and doctor names it.
 
+mod predecessors;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ISSUER_NAME, Record, Reports, Role, Tokens};
+use super::{ISSUER_NAME, Record, Reports, Role, Target, Tokens};
 use crate::certs::{
-    CertError, CertificateInfo, Pki, Purpose, RevokedName, certificates_in, issuer_mark,
-    member_mark, own_names,
+    CertError, CertificateInfo, Pki, Purpose, Renewals, RevokedName, Side, certificates_in,
+    issuer_mark, member_mark, own_names,
 };
+use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
 use etcd_proto::etcdserverpb::Member;
 
-/// A machine, as the marks of all names that its peer certificates have had.
+/// A machine and its predecessors, as the marks of all names that their peer certificates have had.
 #[derive(Debug)]
 pub struct Holder(BTreeSet<String>);
 
@@ -51,6 +54,14 @@ impl Holder {
         };
         self.marks().map(revocation).collect()
     }
+
+    pub(super) fn target(&self, name: &str, exposed_ca: &str) -> Target {
+        Target {
+            certificates: Vec::new(),
+            names: self.revocations(name, exposed_ca),
+            unrecorded: self.marks().collect(),
+        }
+    }
 }
 
 /// A snapshot of an issuer's records.
@@ -59,6 +70,13 @@ pub struct Holdings {
     /// The certificates of the trusted CAs.
     issued: Vec<CertificateInfo>,
     revoked: BTreeSet<Vec<u8>>,
+    renewals: Renewals,
+    /// By the serial number of a peer certificate: those in hex of what its machine has reported.
+    stored: BTreeMap<Vec<u8>, BTreeSet<String>>,
+    /// See [`Pki::lost_cas`].
+    lost_cas: Vec<(CertificateInfo, CertificateInfo)>,
+    /// In Unix seconds.
+    now: i64,
     /// The peer certificate with which each member has last polled this issuer.
     reported: BTreeMap<u64, CertificateInfo>,
     tokens: Vec<Record>,
@@ -77,14 +95,24 @@ impl Holdings {
             issued.extend(pki.purpose(&info)?.map(|_| info));
         }
         let reports = Reports::beside(&layout.ca_dir()).all()?;
-        let reported = reports.iter().filter_map(|report| {
-            let serial = report.certificates.first()?;
-            let peer = issued.iter().find(|info| hex(&info.serial) == *serial)?;
-            Some((report.member, peer.clone()))
-        });
+        let mut reported = BTreeMap::new();
+        let mut stored = BTreeMap::new();
+        for peer in issued.iter().filter(|info| Purpose::stated_in(info) == Purpose::Peer) {
+            let serial = hex(&peer.serial);
+            let mut serials = pki.stored_with(peer)?;
+            for report in reports.iter().filter(|it| it.certificates.first() == Some(&serial)) {
+                reported.insert(report.member, peer.clone());
+                serials.extend(report.certificates.iter().cloned());
+            }
+            stored.insert(peer.serial.clone(), serials);
+        }
         let own = certificates_in(&layout.issuer_pair(Purpose::Server).certificate);
         Ok(Self {
-            reported: reported.collect(),
+            reported,
+            stored,
+            renewals: pki.renewals(&issued)?,
+            lost_cas: [pki.lost_cas(Side::Client)?, pki.lost_cas(Side::Peer)?].concat(),
+            now: unix_time().as_secs().cast_signed(),
             issued,
             revoked: pki.revoked_serials()?,
             exposed_to: pki.exposed_to()?,
@@ -101,7 +129,7 @@ impl Holdings {
     /// because any member can poll under another's ID.
     fn polled_with(&self, name: &str, id: u64) -> Option<&CertificateInfo> {
         let has_own =
-            self.peers().any(|peer| peer.is_held_by(name) && !self.revoked.contains(&peer.serial));
+            self.peers().any(|peer| peer.is_held_by(name) && !peer.is_among(&self.revoked));
         self.reported.get(&id).filter(|_| !has_own)
     }
 
@@ -120,7 +148,7 @@ impl Holdings {
         let polled = self.reported.get(&id).filter(|peer| holder.holds(peer));
         let is_current = |peer: &&CertificateInfo| {
             holder.holds(peer)
-                && !self.revoked.contains(&peer.serial)
+                && !peer.is_among(&self.revoked)
                 && polled.is_none_or(|polled| peer.not_before >= polled.not_before)
         };
         Some(self.peers().filter(is_current).collect())
@@ -137,7 +165,19 @@ impl Holdings {
     /// Includes expired certificates, whose connections may still be open.
     pub fn unrevoked(&self, holder: &Holder) -> Vec<&CertificateInfo> {
         let held = self.issued.iter().filter(|info| holder.holds(info));
-        held.filter(|info| !self.revoked.contains(&info.serial)).collect()
+        held.filter(|info| !info.is_among(&self.revoked)).collect()
+    }
+
+    /// The valid certificates that the machines of `peers` have reported, with their renewals.
+    pub(super) fn left_with(&self, peers: &[CertificateInfo]) -> Vec<&CertificateInfo> {
+        let stored: BTreeSet<&String> =
+            peers.iter().filter_map(|peer| self.stored.get(&peer.serial)).flatten().collect();
+        let is_left = |info: &&CertificateInfo| {
+            info.not_after >= self.now
+                && !info.is_among(&self.revoked)
+                && stored.iter().any(|serial| self.renewals.links(serial, info))
+        };
+        self.issued.iter().filter(is_left).collect()
     }
 
     /// The machines that have been members and are not among `members`, by their certificates' name.

@@ -31,6 +31,7 @@ mod roll_call;
 mod server;
 mod service;
 mod sign;
+mod succession;
 mod sync;
 mod token;
 
@@ -53,6 +54,8 @@ pub use crate::certs::ISSUER_NAME;
 pub use etcd_proto::enrol::{Member, Trust};
 
 pub const PORT: u16 = 2382;
+/// So many serial numbers of a machine's certificates fit into a poll.
+pub const MAX_STORED: usize = 1000;
 
 /// Size limit of the issuer's responses, which hold CRLs and a batch of records.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;

@@ -64,6 +64,8 @@ pub(super) fn reconcile(
 pub struct Target {
     pub certificates: Vec<CertificateInfo>,
     pub names: Vec<RevokedName>,
+    /// The marks of the holders that also lose what CAs without records have signed for them.
+    pub unrecorded: Vec<String>,
 }
 
 /// What was revoked.
@@ -97,6 +99,7 @@ impl Target {
         let certificates = self.covered(pki)?;
         pki.check_room_for(&self.names, !certificates.is_empty())?;
         let steps = pki.revoke_all(&certificates)?;
+        pki.revoke_unrecorded(&self.unrecorded)?;
         let tokens = revoke_names(pki, &self.names, &BTreeSet::new())?;
         let serials = |side| {
             pki.of_side(side, &certificates)

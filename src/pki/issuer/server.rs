@@ -126,6 +126,7 @@ impl Issuer {
         compact_records(signer.clone(), supervisor);
         renew_own_certificates(&signer, options.hosts, credentials, supervisor);
         sync(Syncer::new(signer.clone(), cluster.clone()), supervisor);
+        super::succession::watch(signer.layout.clone(), cluster.clone(), supervisor);
         promote(signer, cluster, supervisor);
         Ok(Self { urls })
     }

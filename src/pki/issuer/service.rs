@@ -306,7 +306,7 @@ impl Service {
         let dry_run = dismissed.dry_run;
         let response = dismiss(&self.signer.layout, dismissed, members, SYNC_TIMEOUT).await;
         let response = response.map_err(|error| self.fail(&from, error))?;
-        if !dry_run {
+        if !dry_run || !response.certificates.is_empty() {
             tracing::info!(
                 logger = "audit",
                 name,
@@ -463,7 +463,7 @@ impl Dismissal for Service {
             call.presented(&proof.certificate);
         }
         call.text("target_name", &dismissed.name);
-        call.text("dry_run", &dismissed.dry_run.to_string());
+        call.text("dry_run", &(dismissed.dry_run && !dismissed.retires_predecessors).to_string());
         call.run(self.revoke_other(request, dismissed), |_, _| {}).await.map(Response::new)
     }
 }

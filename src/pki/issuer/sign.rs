@@ -8,9 +8,10 @@ use super::addresses::{OtherIssuers, texts};
 use super::admission::Admission;
 use super::records::{Membership, Record, Role, Tokens};
 use super::reports::{Report, Reports};
+use super::succession::{mark_of, marks_for_token};
 use super::{
-    Holder, Holdings, ISSUER_NAME, Target, admin_text, enrolment_text, renewal_text, report_text,
-    shared_with,
+    Holder, Holdings, ISSUER_NAME, MAX_STORED, Target, admin_text, enrolment_text, renewal_text,
+    report_text, shared_with,
 };
 use crate::certs::{ADMIN, CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side};
 use etcd_base::types::clock::unix_time;
@@ -114,10 +115,12 @@ impl CsrSigner {
             },
         };
         let listed = admission.listed_member().map_err(Refusal::Request)?;
+        let marks = marks_for_token(&pki, request, &record.name, &wanted)?;
         let mut leaves = Vec::new();
         for (purpose, csr) in &wanted {
             let (kept, predecessor) = present(&pki, request, &record.name, *purpose, csr)?;
             let hosts = admission.hosts(*purpose, &csr.hosts, &kept).map_err(Refusal::Request)?;
+            let hosts = [hosts, marks.clone()].concat();
             let validity = pki.validity(self.life);
             leaves.push((
                 Leaf { common_name: record.name.clone(), hosts, purpose: *purpose, validity },
@@ -201,6 +204,12 @@ impl CsrSigner {
     pub(super) fn follow(&self, request: &FollowRequest) -> Result<FollowAnswer, Refusal> {
         let pki = self.open()?;
         if let Some(report) = reported(&pki, request)? {
+            if let Some(Ok(peer)) =
+                request.certificates.first().map(|it| CertificateInfo::parse(it))
+            {
+                let stored = request.stored_serials.iter().take(MAX_STORED);
+                pki.note_stored(&peer, stored.map(|serial| &serial[..]))?;
+            }
             Reports::beside(&self.layout.ca_dir()).keep(&pki, &report)?;
         }
         let last = request.generation == pki.trusted()?.generation;
@@ -249,7 +258,7 @@ impl CsrSigner {
         if let Some(member) = Holdings::read(&self.open()?)?.dependent(&holder, members) {
             return Err(Refusal::Request(shared_with(member, peer.name())));
         }
-        Ok(Target { names: holder.revocations(peer.name(), ""), certificates: vec![peer] })
+        Ok(Target { certificates: vec![peer.clone()], ..holder.target(peer.name(), "") })
     }
 
     /// Issues an administrator's certificate to a member, which can change all data through its
@@ -266,7 +275,7 @@ impl CsrSigner {
         }
         let common_name = ADMIN.to_owned();
         // Whichever name revokes the member's certificate must revoke this one too.
-        let hosts = info.holder_marks();
+        let hosts = [info.holder_marks(), vec![mark_of(&pki, &info)?]].concat();
         let leaf = Leaf { common_name, hosts, purpose: Purpose::Client, validity: peer.validity };
         let certificate = pki.sign_request(&wanted, &leaf, None)?;
         let right = format!("certificate {}", hex(&info.serial));

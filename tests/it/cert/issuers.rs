@@ -368,7 +368,9 @@ fn a_lost_issuers_certificate_is_shown_before_new_cas_sign_and_does_not_survive_
     let thief = client(&lost, "root");
     let kept = ["clients/root.crt", "clients/root.key"].map(|name| (name, thief.read(name)));
     thief.run(&["renew", "--force"]).good();
-    lost.etcd(&format!("cert revoke {}", thief.path("clients/root.crt").display())).good();
+    let renewed = etcd::certs::certificates_in(&thief.path("clients/root.crt")).remove(0);
+    let revoke = format!("cert revoke {}", etcd::types::hex::hex(&renewed.serial));
+    assert_refused(&lost.etcd(&revoke), "is not revoked");
     for (name, text) in kept {
         std::fs::write(thief.path(name), text).unwrap();
     }

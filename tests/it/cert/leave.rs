@@ -30,7 +30,7 @@ fn assert_shut_out(copy: &CertDir, at: &Machine) {
 }
 
 /// Doctor's report, once it has read the issuer's records.
-fn doctor(at: &Machine) -> String {
+pub(super) fn doctor(at: &Machine) -> String {
     let mut command = Kind::Ours.command("etcdctl");
     command.env("SYSTEMD_UNIT_PATH", at.certs.path("")).current_dir(at.certs.path(""));
     command.args(["doctor", "-w=json", "--endpoints", &url(at.at.0), "--cacert=ca.crt"]);
@@ -93,8 +93,7 @@ fn an_issuer_leaves_without_its_keys_and_keeps_its_data() {
     assert_refused(&first.etcd("cert leave m1"), "must pass on its records");
     first.start_issuer();
 
-    let left = first.etcd("cert leave m1").good();
-    assert!(left.stderr.contains("app.crt is not revoked"), "{}", left.stderr);
+    assert_refused(&first.etcd("cert leave m1"), "app.crt is not revoked");
     second.wait_for_voters(2);
     assert_shut_out(&kept, &second);
     for name in ["ca", "peer.key", "server.key", "clients/admin.key"] {
@@ -102,6 +101,7 @@ fn an_issuer_leaves_without_its_keys_and_keeps_its_data() {
     }
     assert!(first.certs.home.path("m1.etcd/member").is_dir());
     eventually("the other client", || third.admits(&first.certs, "app").then_some(()));
+    second.etcd("cert revoke app").good();
     first.etcd("cert leave m1").good();
 }
 

@@ -37,6 +37,7 @@ mod revocation;
 mod rotation;
 mod running_server;
 mod shared_list;
+mod successors;
 mod tokens;
 mod total_loss;
 mod unattended;

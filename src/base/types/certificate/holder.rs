@@ -1,7 +1,10 @@
 //! Who holds a certificate. The signer says so by the common name and by SANs in a reserved domain,
 //! which no request may contain.
 
+use std::collections::BTreeSet;
+
 use super::{CertificateInfo, member_mark};
+use crate::types::hash::sha256;
 
 /// The SAN that only the issuer's certificate has. Clients verify it, so that a member cannot
 /// impersonate the issuer with a certificate from the same root. RFC 2606 reserves `.invalid`, so
@@ -9,6 +12,8 @@ use super::{CertificateInfo, member_mark};
 pub const ISSUER_NAME: &str = "issuer.etcd.invalid";
 /// The common name of the issuer's client certificate, and so its etcd user name.
 pub const ISSUER_USER: &str = "etcd-issuer";
+/// For [`holder_serial`], in place of a mark.
+pub const ALL_MACHINES: &str = "*";
 
 /// Whether a SAN is in the domain of the names that identify members and issuers.
 pub fn is_reserved(host: &str) -> bool {
@@ -21,7 +26,33 @@ pub fn issuer_mark(member: &str) -> String {
     member_mark(&format!("issuer/{member}"))
 }
 
+/// The entry of a CRL that stands for all that the CA with this subject has signed for the machines
+/// with the mark `holder`. It is one byte longer than the serial numbers of our certificates.
+pub fn holder_serial(ca: &str, holder: &str) -> Vec<u8> {
+    let hash = sha256(format!("{holder} {ca}").as_bytes());
+    std::iter::once(2).chain(hash.into_iter().take(16)).collect()
+}
+
 impl CertificateInfo {
+    /// The entries of a CRL that revoke this certificate.
+    pub fn crl_serials(&self) -> Vec<Vec<u8>> {
+        let mut all = vec![self.serial.clone()];
+        if self.is_of_machine() {
+            all.push(holder_serial(&self.issuer, &self.holder()));
+            all.push(holder_serial(&self.issuer, ALL_MACHINES));
+        }
+        all
+    }
+
+    pub fn is_among(&self, revoked: &BTreeSet<Vec<u8>>) -> bool {
+        self.crl_serials().iter().any(|serial| revoked.contains(serial))
+    }
+
+    /// Whether this is a peer certificate or an issuer's, or is tied to a member.
+    pub fn is_of_machine(&self) -> bool {
+        (self.serves && self.connects) || self.is_of_issuer() || self.member_mark().is_some()
+    }
+
     /// Whether this has the name of a certificate that an issuer makes for itself.
     pub fn is_of_issuer(&self) -> bool {
         [ISSUER_NAME, ISSUER_USER].contains(&self.common_name.as_str())

@@ -146,7 +146,7 @@ fn locally(
         let wanted = wanted(&stem, more.clone(), &names);
         let is_live = |info: &CertificateInfo| {
             pki.purpose(info).is_ok_and(|purpose| purpose.is_some())
-                && !renewal.trust.revoked.contains(&info.serial)
+                && !info.is_among(&renewal.trust.revoked)
         };
         if !results.ensure(&renewal, stem, &files, &wanted, args)?
             && certificates_in(&files.certificate).first().is_some_and(is_live)

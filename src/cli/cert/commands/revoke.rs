@@ -15,7 +15,10 @@ use crate::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
 use etcd_base::types::hex::hex;
 use etcd_installation::{Advice, CertTask};
-use etcd_pki::certs::{Action, CertificateInfo, Layout, Pki, Purpose, RevokedName, Side, Step};
+use etcd_pki::certs::{
+    Action, CertificateInfo, Layout, MachineId, Pki, Purpose, RevokedName, Side, Step,
+    certificates_in,
+};
 use etcd_pki::issuer::Target;
 use harms::Impact;
 
@@ -27,6 +30,9 @@ when it changes, closes the connections of the certificate, and passes the list 
 members of its cluster. The name of a member also covers the administrator's certificate that it got.
 A name covers its tokens too, and what any issuer has signed. An issuer that is not reached revokes
 its part when it is back.
+
+A file covers the earlier and later renewals of its certificate, and a serial number does not. If the
+holder keeps a valid certificate, the command names it and exits with 1.
 
 It needs --accept-loss if the quorum may depend on a certificate, or if that is this machine's `admin`.",
     flags: &[CONFIG_FILE.spec, ENDPOINTS.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
@@ -83,6 +89,8 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     }
     let pki = open()?;
     show(&done.certificates, |info| pki.purpose(info).ok().flatten(), &mut report);
+    let left = left(&pki, &target.certificates)?;
+    show_left(&left, layout.dir(), &mut report);
     if done.tokens > 0 {
         report.say(format!("revoked   the tokens for {which:?}"));
     }
@@ -119,12 +127,54 @@ pub(crate) fn show(
     report.set("revoked", entries.into());
 }
 
+/// Reports what a holder still has, which fails the command.
+pub(crate) fn show_left(left: &[CertificateInfo], dir: &Path, report: &mut Report) {
+    let mut entries = Vec::new();
+    for info in left {
+        report.code = 1;
+        report.warn(not_revoked(info, dir));
+        entries.push(json!({ "serial": hex(&info.serial), "name": info.name() }));
+    }
+    report.set("left", entries.into());
+}
+
+pub(crate) fn not_revoked(info: &CertificateInfo, dir: &Path) -> String {
+    format!(
+        "the holder's {} {:?} is not revoked; if nobody needs it, run on a machine that can \
+         issue: {}",
+        Purpose::stated_in(info).describe(),
+        info.name(),
+        CertTask::Revoke { serial: &hex(&info.serial) }.elsewhere(dir)
+    )
+}
+
+/// The valid certificates that the holders of `revoked` still have. This machine is not meant to lose
+/// its access when it revokes an `admin` that it has replaced.
+fn left(pki: &Pki, revoked: &[CertificateInfo]) -> Result<Vec<CertificateInfo>, CommandError> {
+    if revoked.is_empty() {
+        return Ok(Vec::new());
+    }
+    let renewals = pki.renewals(&pki.issued()?)?;
+    let own = certificates_in(&pki.layout().admin().certificate).into_iter().next();
+    let shares_holder = |one: &CertificateInfo, other: &CertificateInfo| {
+        let serial = hex(&one.serial);
+        let is_same_machine = [one, other].iter().all(|info| info.serves || info.is_of_machine())
+            && one.holder() == other.holder()
+            && MachineId::of(one).zip(MachineId::of(other)).is_none_or(|(a, b)| a == b);
+        (renewals.links(&serial, other) || is_same_machine)
+            && !own.as_ref().is_some_and(|own| renewals.links(&serial, own))
+    };
+    let valid = pki.valid()?.into_iter().map(|(info, _)| info);
+    Ok(valid.filter(|info| revoked.iter().any(|one| shares_holder(one, info))).collect())
+}
+
 /// Takes `which` for a serial number, a file or a name, in this order.
 fn find(pki: &Pki, which: &str) -> Result<Target, CommandError> {
     let serial = which.replace(':', "").to_ascii_lowercase();
     let mut certificates = pki.issued()?;
     certificates.retain(|info| hex(&info.serial) == serial);
-    if certificates.is_empty() && Path::new(which).is_file() {
+    let is_file = certificates.is_empty() && Path::new(which).is_file();
+    if is_file {
         certificates.extend(context::certificates(Path::new(which))?.into_iter().take(1));
     }
     for info in &certificates {
@@ -136,8 +186,13 @@ fn find(pki: &Pki, which: &str) -> Result<Target, CommandError> {
             )));
         }
     }
+    if let Some(given) = certificates.first().filter(|_| is_file).cloned() {
+        certificates.extend(pki.issued()?.into_iter().filter(|info| *info != given));
+        let renewals = pki.renewals(&certificates)?;
+        certificates.retain(|info| renewals.links(&hex(&given.serial), info));
+    }
     let names = Vec::from_iter(certificates.is_empty().then(|| RevokedName::new(which)));
-    Ok(Target { certificates, names })
+    Ok(Target { certificates, names, ..Target::default() })
 }
 
 fn next(layout: &Layout, steps: &[Step]) -> Vec<String> {

@@ -369,7 +369,7 @@ fn problem(
 ) -> Option<String> {
     let info = row.info.as_ref()?;
     let Files { certificate, key } = files;
-    if lists.iter().any(|list| list.names(&info.serial)) {
+    if lists.iter().any(|list| info.is_among(&list.serials())) {
         return Some("revoked".to_owned());
     }
     let mode = match std::fs::metadata(key) {

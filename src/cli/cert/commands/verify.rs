@@ -324,7 +324,7 @@ fn refusal_reason(
     let is_listed = Side::ALL.iter().any(|side| {
         let text = read(&layout.revocations(*side)).ok().flatten().unwrap_or_default();
         let lists = RevocationList::all_from_pem("", text.as_bytes()).unwrap_or_default();
-        lists.iter().any(|list| list.names(&leaf.serial))
+        lists.iter().any(|list| leaf.is_among(&list.serials()))
     });
     match alert {
         _ if is_listed || alert == "CertificateRevoked" => {

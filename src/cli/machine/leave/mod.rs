@@ -1,5 +1,6 @@
 //! `etcd leave`: removes a member, and revokes what its machine holds.
 
+mod successor;
 mod this_machine;
 
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ flags! {
     FLAGS + [CONFIG_FILE, ENDPOINTS, DRY_RUN, YES, ACCEPT_LOSS];
     TIMEOUT: String = "timeout", "How long to repeat a request that the cluster cannot serve yet.", placeholder("1m");
     FORCE: bool = "force",
-        "Remove a running member even if an earlier member of that name has left.";
+        "Remove a running member even if another machine has had its name before.";
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -39,7 +40,10 @@ On the member's own machine it also stops and disables the services, and deletes
 member and of the CAs. The data stays. The issuer of another machine must be running.
 
 For a lost machine, run it on any other member. That machine's issuer stops signing as soon as it is in
-contact with another. The exit code is 1 if the machine keeps some access, such as the CA keys.",
+contact with another. The exit code is 1 if the machine keeps some access, such as the CA keys.
+
+If a successor runs under NAME, it stays a member: only the earlier machines are revoked, and the exit
+code is 1.",
 example: "leave db3",
 flags: FLAGS,
 run: Some(|_, parsed, env| perform_as("etcd leave", run, parsed, env)),
@@ -256,17 +260,17 @@ impl Departure<'_> {
             name: name.to_owned(),
             member_id: id.unwrap_or_default(),
             dry_run,
+            retires_predecessors: false,
         };
         if self.dismiss(layout, dismissed(true), &members, context)?.is_repeated
             && !self.args.on(&FORCE)
             && let Some(member) = &leaving
-            && context::block_on(self.cluster.is_running(member))?
+            && self.is_running(member)?
         {
-            return Err(CommandError::Failed(format!(
-                "nothing was changed, because {name:?} has left before, and its successor runs at \
-                 {}; to remove that too, run the command there, or here with --force",
-                member.client_ur_ls.join(",")
-            )));
+            members.push(member.clone());
+            let done =
+                self.dismiss(layout, self.for_predecessors(member.id)?, &members, context)?;
+            return Err(self.spared(&format!("at {}", member.client_ur_ls.join(",")), &done));
         }
         if let Some(preview) = preview {
             return Ok(preview);
@@ -291,6 +295,8 @@ impl Departure<'_> {
                 if before == Stamp::take([&path]) { Action::Kept } else { Action::Replaced };
             Step { path, action, what: "revoked certificates".to_owned() }
         }));
+        let left = done.left.iter().map(|der| CertificateInfo::from_der("a certificate", der));
+        revoke::show_left(&left.collect::<Result<Vec<_>, _>>()?, layout.dir(), &mut report);
         for url in &done.retired {
             report.say(format!("retired   the issuer at {url}"));
         }

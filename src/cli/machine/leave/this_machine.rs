@@ -14,7 +14,7 @@ use etcd_cluster::renewal::TrustUpdater;
 use etcd_config::Config;
 use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::{
-    ADMIN, CertError, Files, Layout, Pki, Purpose, certificates_in, remove_file, remove_tree,
+    ADMIN, CertError, Layout, Pki, Purpose, certificates_in, remove_file, remove_tree,
 };
 use etcd_pki::issuer::{EnrolClient, IssuerAddress, OtherIssuers, parse_issuers, shared_with};
 
@@ -28,13 +28,16 @@ impl Departure<'_> {
         check_ca_keys_can_go(layout)?;
         let certificates = context::certificates(&peer.certificate)?;
         let has_own = |serials: &BTreeSet<Vec<u8>>| {
-            certificates.first().is_some_and(|info| serials.contains(&info.serial))
+            certificates.first().is_some_and(|info| info.is_among(serials))
         };
         let is_revoked = has_own(&revoked);
         let mut id = None;
         if !is_revoked {
             check_records_can_be_fetched(&issuers, layout)?;
             id = self.own_id(config)?;
+        }
+        if let Some(id) = id {
+            self.spare_this_successor(id, &issuers)?;
         }
         let mut plan = self.plan(id)?;
         if machine.is_managed() {
@@ -65,7 +68,7 @@ impl Departure<'_> {
         }
         let own = [Purpose::Client, Purpose::Server, Purpose::Peer]
             .map(|purpose| layout.pair(purpose, ADMIN));
-        report_certificates(layout, &own, &revoked, &mut report);
+        report_certificates(layout, &revoked, &mut report);
         if machine.is_managed() {
             systemctl::retire(&machine.installation)?;
             report.say("stopped   etcd.service, its issuer and its backups, and disabled them");
@@ -173,26 +176,24 @@ fn check_ca_keys_can_go(layout: &Layout) -> Result<(), CommandError> {
 }
 
 /// Says of each certificate here whether it is revoked. Those of clients may be in use elsewhere.
-fn report_certificates(
-    layout: &Layout,
-    own: &[Files],
-    revoked: &BTreeSet<Vec<u8>>,
-    report: &mut Report,
-) {
+fn report_certificates(layout: &Layout, revoked: &BTreeSet<Vec<u8>>, report: &mut Report) {
+    let mut left = Vec::new();
     for (_, files) in layout.leaves() {
         let Some(info) = certificates_in(&files.certificate).into_iter().next() else { continue };
         let serial = hex(&info.serial);
         let path = files.certificate.display();
-        if revoked.contains(&info.serial) {
+        if info.is_among(revoked) {
             report.say(format!("revoked   {serial}  {path}"));
         } else {
-            report.code |= i32::from(own.contains(&files));
+            report.code = 1;
+            left.push(serde_json::json!({ "serial": serial, "name": info.name() }));
             report.warn(format!(
                 "{path} is not revoked; if nobody needs it, run on a machine that can issue: {}",
                 CertTask::Revoke { serial: &serial }.elsewhere(layout.dir())
             ));
         }
     }
+    report.set("left", left.into());
 }
 
 fn delete(paths: impl Iterator<Item = PathBuf>, report: &mut Report) -> Result<(), CertError> {

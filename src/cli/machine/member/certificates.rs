@@ -12,8 +12,8 @@ use etcd_base::types::url::Url;
 use etcd_cluster::renewal::request_admin;
 use etcd_installation::{CertTask, Certificates};
 use etcd_pki::certs::{
-    Action, Cas, CertError, Pki, Present, Purpose, Reason, Side, Step, TrustState, Verdict, Wanted,
-    certificates_in, member_mark, own_names, verdict,
+    Action, Cas, CertError, MachineId, Pki, Present, Purpose, Reason, Side, Step, TrustState,
+    Verdict, Wanted, certificates_in, member_mark, own_names, verdict,
 };
 use etcd_pki::issuer::{IssuerAddress, Token};
 
@@ -59,8 +59,12 @@ impl Member<'_> {
         let path = self.machine.layout.admin().certificate;
         let signing = certificates_in(&layout.ca(Side::Client)).into_iter().take(1).collect();
         let trust = TrustState { cas: Cas::Only(signing), ..layout.trust_state() };
-        let wanted =
-            Wanted { member_mark: self.settings.get(NAME).map(member_mark), ..Wanted::default() };
+        let peer = certificates_in(&layout.pair(Purpose::Peer, "").certificate);
+        let wanted = Wanted {
+            member_mark: self.settings.get(NAME).map(member_mark),
+            hosts: Vec::from_iter(peer.first().and_then(MachineId::of).map(MachineId::mark)),
+            ..Wanted::default()
+        };
         if verdict(&Present::read(&layout.admin()), &wanted, &trust, self.context.seconds())
             .is_keep()
         {

@@ -15,7 +15,7 @@ use etcd_base::types::url::Url;
 use etcd_cli::Holdings;
 use etcd_cli::checklist::{Finding, Severity};
 use etcd_installation::{Advice, RotationStep};
-use etcd_pki::certs::{CertificateInfo, Layout, Pki};
+use etcd_pki::certs::{CertificateInfo, Layout, Pki, is_reserved};
 use etcd_proto::etcdserverpb::Member;
 
 const SUBJECT: &str = "certificates of former members";
@@ -58,12 +58,11 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
     let configured = configs.flat_map(|config| &config.cluster.initial_members);
     let absent: Vec<_> =
         configured.filter(|(name, _)| members.iter().all(|it| it.name != *name)).collect();
+    check_predecessors(&holdings, facts, now, report);
+    check_unrecorded(&holdings, &absent, facts, report);
     for (name, holder) in holdings.former(members) {
         let held = holdings.unrevoked(&holder);
-        let valid = held.iter().filter(|info| info.not_after >= now);
-        let mut evidence: Vec<String> = valid
-            .map(|info| format!("certificate {} of {:?}", hex(&info.serial), info.name()))
-            .collect();
+        let mut evidence = describe_valid(&held, now);
         if evidence.is_empty() {
             continue;
         }
@@ -87,6 +86,61 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
                 .advise(text, &Advice::Rejoin, &facts.survey.elsewhere())
                 .advise("Only if it is gone for good, revoke them here:", &leave, &on),
         );
+    }
+}
+
+fn describe_valid(held: &[&CertificateInfo], now: i64) -> Vec<String> {
+    let valid = held.iter().filter(|info| info.not_after >= now);
+    valid.map(|info| format!("certificate {} of {:?}", hex(&info.serial), info.name())).collect()
+}
+
+fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut Report) {
+    let members = &facts.survey.members;
+    for member in members {
+        let Some(target) = holdings.predecessors(member, members) else { continue };
+        let held = Vec::from_iter(&target.certificates);
+        let evidence = describe_valid(&held, now);
+        if evidence.is_empty() {
+            continue;
+        }
+        let name = &member.name;
+        let summary = format!("The machine that was {name} before still has valid certificates.");
+        report.add(
+            Finding::new(Severity::Warning, "former-member", summary)
+                .evidence(addresses(&held))
+                .evidence(evidence)
+                .advise(
+                    "While its successor runs, this revokes only the earlier machine:",
+                    &Advice::Leave { member: name.clone() },
+                    &facts.survey.for_certificates(),
+                ),
+        );
+    }
+}
+
+/// After a loss of the records, only this machine's settings remember the `absent` members.
+fn check_unrecorded(
+    holdings: &Holdings,
+    absent: &[&(String, Vec<Url>)],
+    facts: &Facts,
+    report: &mut Report,
+) {
+    let members = &facts.survey.members;
+    let is_listed = |url: &Url| members.iter().any(|it| it.peer_ur_ls.contains(&url.to_string()));
+    for (name, urls) in absent.iter().copied() {
+        if holdings.may_have_unrecorded(name)
+            && holdings.holder(name, None).is_none()
+            && !urls.iter().any(is_listed)
+        {
+            let summary = format!(
+                "{name} is no longer a member, and its certificates of the former CAs may be valid."
+            );
+            report.add(Finding::new(Severity::Warning, "former-member", summary).advise(
+                "If it is gone for good, revoke them here:",
+                &Advice::Leave { member: name.clone() },
+                &facts.survey.for_certificates(),
+            ));
+        }
     }
 }
 
@@ -123,8 +177,7 @@ fn unstarted_at<'a>(members: &'a [Member], held: &[&CertificateInfo]) -> Option<
 fn addresses(held: &[&CertificateInfo]) -> Option<String> {
     let mut hosts = BTreeSet::new();
     for peer in held.iter().filter(|info| info.serves && info.connects) {
-        let marks = peer.holder_marks();
-        hosts.extend(peer.hosts.iter().filter(|host| !marks.contains(host)).map(String::as_str));
+        hosts.extend(peer.hosts.iter().filter(|host| !is_reserved(host)).map(String::as_str));
     }
     let hosts: Vec<&str> = hosts
         .into_iter()

@@ -14,7 +14,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use super::chain::Normalized;
 use super::server_name::{is_for, original};
-use etcd_base::types::certificate::{CertificateInfo, without_leading_zeros};
+use etcd_base::types::certificate::CertificateInfo;
 use etcd_base::types::hex::hex;
 use etcd_base::types::hosts::SERVER_URI;
 
@@ -89,10 +89,9 @@ impl Rules {
     }
 
     fn check_revoked(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
-            .map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
-        let serial = without_leading_zeros(parsed.raw_serial());
-        if self.revoked.contains(serial) {
+        let info = read(certificate)?;
+        let serial = &info.serial;
+        if info.crl_serials().iter().any(|entry| self.revoked.contains(entry)) {
             note(|peer| peer.refusal = Some(format!("certificate serial {} revoked", hex(serial))));
             return Err(Error::InvalidCertificate(CertificateError::Revoked));
         }

@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use super::records::REPLACED;
+use super::records::{REPLACED, STORED};
 use super::{Phase, Pki};
 use crate::certs::store::{New, read, write_all};
 use crate::certs::{CertError, CertificateInfo};
@@ -70,7 +70,7 @@ impl Pki {
         }
         self.keep_expired(&done)?;
         for record in done.iter().map(|info| self.layout.issued(&info.serial)) {
-            for path in [record.with_extension(REPLACED), record] {
+            for path in [record.with_extension(REPLACED), record.with_extension(STORED), record] {
                 match Resolved::remove_file(&path) {
                     Err(source) if source.kind() != ErrorKind::NotFound => {
                         return Err(CertError::Write { path, source });

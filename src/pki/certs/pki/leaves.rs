@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::{ADMIN, Action, Files, Lifetimes, Pki, Side, Step};
+use super::{ADMIN, Action, Files, Lifetimes, MachineId, Pki, Side, Step};
 use crate::certs::issue::{Leaf, Purpose, Validity};
 use crate::certs::store::{New, certificates_in, read, read_public, write_all};
 use crate::certs::{
     Ca, CertError, CertificateInfo, Issued, Key, KeyType, Layout, Present, Request, RevocationList,
-    TrustState, Verdict, Wanted, member_mark, verdict,
+    TrustState, Verdict, Wanted, is_reserved, member_mark, verdict,
 };
 
 impl Pki {
@@ -121,11 +121,27 @@ impl Pki {
             Some(foreign_ca) => {
                 (foreign_ca.issue_for(leaf, &key)?, foreign_ca.certificate().to_owned())
             }
-            None => self.issue(leaf, &key, replaced)?,
+            None => self.issue(&self.with_holder_of(files, leaf)?, &key, replaced)?,
         };
         self.write_leaf(files, &issued, &tail)?;
         let key = Step::new(&files.key, action, "its private key: keep it secret");
         Ok(vec![Step::new(&files.certificate, action, what), key])
+    }
+
+    /// `leaf` with the marks of the certificate that it replaces in `files`. The server could put
+    /// another machine's certificate there, but not its key.
+    fn with_holder_of(&self, files: &Files, leaf: &Leaf) -> Result<Leaf, CertError> {
+        let mut leaf = leaf.clone();
+        if let Some(old) = certificates_in(&files.certificate).first()
+            && let Ok(Some(key)) = self.layout.read_leaf_key(&files.key)
+            && key.public() == old.public_key
+            && self.purpose(old)?.is_some()
+            && !old.is_of_issuer()
+            && !leaf.hosts.iter().any(|host| is_reserved(host))
+        {
+            leaf.hosts.extend(old.hosts.iter().filter(|host| is_reserved(host)).cloned());
+        }
+        Ok(leaf)
     }
 
     /// Issues and records `leaf` as the successor of `replaced`; also returns the CA chain that
@@ -222,16 +238,32 @@ impl Pki {
     /// name, so that revoking the member covers them. Revoked and foreign ones stay as they are.
     pub fn mark_as_member(&self, name: &str) -> Result<Vec<Step>, CertError> {
         self.set_machine_name(name)?;
-        let mark = [member_mark(name)];
+        let mut marks = vec![member_mark(name)];
+        let peer = certificates_in(&self.layout.pair(Purpose::Peer, "").certificate);
+        if let Some(peer) = peer.first()
+            && self.purpose(peer)?.is_some()
+            && !self.is_revoked(peer)?
+        {
+            let id = match MachineId::of(peer) {
+                None if !peer.is_held_by(name) => Some(self.new_machine_id(name)?),
+                known => known,
+            };
+            if let Some(id) = id {
+                self.set_machine_id(id)?;
+                marks.push(id.mark());
+            }
+        }
         let mut steps = Vec::new();
         for purpose in [Purpose::Server, Purpose::Peer, Purpose::Client] {
             let files = self.layout.pair(purpose, ADMIN);
             let Some(info) = certificates_in(&files.certificate).into_iter().next() else {
                 continue;
             };
-            let is_covered = info.name() == name || info.is_for(&mark[0]);
-            if !is_covered && self.purpose(&info)?.is_some() && !self.is_revoked(&info)? {
-                steps.extend(self.renew(&files, &mark, None)?);
+            if !info.is_held_by(name)
+                && self.purpose(&info)?.is_some()
+                && !self.is_revoked(&info)?
+            {
+                steps.extend(self.renew(&files, &marks, None)?);
             }
         }
         Ok(steps)

@@ -2,17 +2,19 @@
 //! its predecessor. They serve to revoke by name, and during a CA rotation to find who still needs
 //! a new certificate.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs;
 
 use super::Pki;
 use super::hierarchy::is_issued_by_any;
-use crate::certs::store::{New, certificates_in, read, write_all};
+use crate::certs::store::{New, certificates_in, read, read_json, write_all, write_json};
 use crate::certs::{CertError, CertificateInfo, Purpose};
 use etcd_base::types::hex::hex;
 
 /// The extension of the file that holds the serial number of a certificate's predecessor.
 pub(super) const REPLACED: &str = "replaced";
+/// The extension of the file beside a peer certificate that lists what else its machine has.
+pub(super) const STORED: &str = "stored";
 
 impl Pki {
     /// Records a newly issued certificate and, if known, the one that it replaces.
@@ -49,6 +51,27 @@ impl Pki {
         Ok(read(&self.layout.issued(&info.serial).with_extension(REPLACED))?.unwrap_or_default())
     }
 
+    /// The serial numbers in hex that a member has reported together with this peer certificate.
+    pub fn stored_with(&self, peer: &CertificateInfo) -> Result<BTreeSet<String>, CertError> {
+        Ok(read_json(&self.layout.issued(&peer.serial).with_extension(STORED))?.unwrap_or_default())
+    }
+
+    /// Adds those with a record to [`Self::stored_with`]. A later report takes none away, since it may
+    /// be a thief's.
+    pub fn note_stored<'a>(
+        &self,
+        peer: &CertificateInfo,
+        serials: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<(), CertError> {
+        let mut all = self.stored_with(peer).unwrap_or_default();
+        let before = all.len();
+        all.extend(serials.filter(|serial| self.layout.issued(serial).exists()).map(hex));
+        if all.len() == before {
+            return Ok(());
+        }
+        write_json(&self.layout.issued(&peer.serial).with_extension(STORED), &all, self.ca_owner)
+    }
+
     /// Every certificate that is known to have been signed, oldest first: the records, and those in
     /// this directory. Renewal, revocation, rotation, doctor and `etcd cert list` all go by this.
     pub fn issued(&self) -> Result<Vec<CertificateInfo>, CertError> {
@@ -65,22 +88,17 @@ impl Pki {
         Ok(found)
     }
 
-    /// Those of [`Self::issued`] that `covers` selects, and their predecessors from before they were
-    /// tied to a member. The first machine has such certificates.
+    /// Those of [`Self::issued`] that `covers` selects, and the others of their series that are tied
+    /// to no member. The first machine has such, and `etcd cert issue --force` made them before 0.18.0.
     pub fn held(
         &self,
         covers: impl Fn(&CertificateInfo) -> bool,
     ) -> Result<Vec<CertificateInfo>, CertError> {
-        let (mut held, others): (Vec<_>, Vec<_>) = self.issued()?.into_iter().partition(covers);
-        let untied = others.into_iter().filter(|info| info.member_mark().is_none());
-        let mut untied: HashMap<_, _> =
-            untied.map(|info| ((hex(&info.serial), info.common_name.clone()), info)).collect();
-        let mut next = 0;
-        while let Some(info) = held.get(next) {
-            let predecessor = (self.predecessor(info)?, info.common_name.clone());
-            held.extend(untied.remove(&predecessor));
-            next += 1;
-        }
+        let issued = self.issued()?;
+        let renewals = self.renewals(&issued)?;
+        let (mut held, others): (Vec<_>, Vec<_>) = issued.into_iter().partition(covers);
+        let untied = renewals.untied(&held, &others);
+        held.extend(untied.into_iter().cloned());
         Ok(held)
     }
 
@@ -89,7 +107,7 @@ impl Pki {
         let revoked = self.revoked_serials()?;
         let mut valid = Vec::new();
         for info in self.issued()? {
-            if !self.has_expired(&info) && !revoked.contains(&info.serial) {
+            if !self.has_expired(&info) && !info.is_among(&revoked) {
                 valid.extend(self.purpose(&info)?.map(|purpose| (info, purpose)));
             }
         }

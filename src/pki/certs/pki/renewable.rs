@@ -27,7 +27,7 @@ impl Pki {
             (phase, _) => self.candidates(phase)?,
         };
         let revoked = self.revoked_serials()?;
-        found.retain(|info| !revoked.contains(&info.serial));
+        found.retain(|info| !info.is_among(&revoked));
         Ok(found)
     }
 

@@ -13,7 +13,7 @@ use etcd_net::transport::lock_lists;
 impl Pki {
     /// Whether any CRL names the certificate. Like the servers, this compares only serial numbers.
     pub fn is_revoked(&self, info: &CertificateInfo) -> Result<bool, CertError> {
-        Ok(self.revoked_serials()?.contains(&info.serial))
+        Ok(info.is_among(&self.revoked_serials()?))
     }
 
     pub fn has_revocations(&self) -> Result<bool, CertError> {

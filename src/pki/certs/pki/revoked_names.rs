@@ -146,13 +146,12 @@ impl Pki {
         });
         // Whoever has stolen the old keys must not stop their replacement.
         let is_rotating = self.trusted()?.phase != Phase::Settled;
-        if !own.is_empty()
-            && new.iter().any(|name| name.mark == own)
-            && !is_successor
-            && !is_rotating
-        {
-            let text =
-                "While this file exists, these CA keys sign nothing. `etcd cert leave` made it.\n";
+        let is_dismissed = new.iter().any(|name| name.mark == own) && !is_successor;
+        let own_name = self.machine_name()?.unwrap_or_default();
+        let own_id = self.machine_id()?;
+        let is_replaced = new.iter().any(|name| name.replaces(&own_name, own_id));
+        if !own.is_empty() && (is_dismissed || is_replaced) && !is_rotating {
+            let text = "While this file exists, these CA keys sign nothing. The machine has left, or was replaced.\n";
             write_all(&[New::private(&self.layout.retired(), text, self.ca_owner)])?;
         }
         // Last, so that all of this is repeated after a crash.
@@ -174,8 +173,7 @@ impl Pki {
         let revoked = self.revoked_serials()?;
         let mut all = self.issued()?;
         all.retain(|info| {
-            !revoked.contains(&info.serial)
-                && info.holder_marks().iter().any(|mark| marks.contains(mark))
+            !info.is_among(&revoked) && info.holder_marks().iter().any(|mark| marks.contains(mark))
         });
         Ok(all.iter().map(|info| hex(&info.serial)).collect())
     }

@@ -182,7 +182,9 @@ fn a_token_with_sans_overrides_the_requested_names() {
         let info = CertificateInfo::from_pem("", text).unwrap().remove(0);
         assert_eq!(info.common_name, "db2");
         let expected = ["localhost", "127.0.0.1", "::1", "db2", "10.0.0.6", "db2.example.org"];
-        assert_eq!(info.hosts, expected, "{purpose:?}");
+        let (mark, hosts) = info.hosts.split_last().unwrap();
+        assert_eq!(hosts, expected, "{purpose:?}");
+        assert_eq!(*mark, crate::certs::MachineId::of(&info).unwrap().mark());
         assert_eq!((info.serves, info.connects), (true, purpose == Purpose::Peer));
     }
 }

@@ -27,7 +27,7 @@ impl Impact {
     pub(super) fn of(pki: &Pki, target: &Target) -> Result<Self, CommandError> {
         let revoked = pki.revoked_serials()?;
         let mut covered = target.covered(pki)?;
-        covered.retain(|info| !revoked.contains(&info.serial));
+        covered.retain(|info| !info.is_among(&revoked));
         let mut plan = Plan::default();
         let mut peers = Vec::new();
         for info in &covered {

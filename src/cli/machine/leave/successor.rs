@@ -1,0 +1,81 @@
+//! Keeps a command that is meant for a lost machine from removing its successor.
+
+use super::{Departure, FORCE};
+use crate::cert::commands::revoke;
+use crate::cert::context;
+use crate::cert::report::CommandError;
+use etcd_base::types::hex::hex;
+use etcd_installation::{CertTask, RotationStep};
+use etcd_pki::certs::{CertificateInfo, Purpose};
+use etcd_pki::issuer::{EnrolClient, IssuerAddress, IssuerError};
+use etcd_proto::enrol::{DismissResponse, Dismissed};
+use etcd_proto::etcdserverpb::Member;
+
+impl Departure<'_> {
+    pub(super) fn is_running(&self, member: &Member) -> Result<bool, CommandError> {
+        let mut up = self.voters.iter().flat_map(|voters| voters.up());
+        Ok(up.any(|voter| voter.id == member.id)
+            || context::block_on(self.cluster.is_running(member))?)
+    }
+
+    /// The request that retires only the predecessors of the member `id`.
+    pub(super) fn for_predecessors(&self, id: u64) -> Result<Dismissed, CommandError> {
+        Ok(Dismissed {
+            name: self.name.to_owned(),
+            member_id: id,
+            dry_run: true,
+            retires_predecessors: !self.args.consent()?.dry_run,
+        })
+    }
+
+    /// Fails if this machine, which is the member `id`, has taken over its name from another.
+    pub(super) fn spare_this_successor(
+        &self,
+        id: u64,
+        issuers: &IssuerAddress,
+    ) -> Result<(), CommandError> {
+        if self.args.on(&FORCE) {
+            return Ok(());
+        }
+        let peer = self.machine.layout.pair(Purpose::Peer, "");
+        let request = self.for_predecessors(id)?;
+        match context::block_on(EnrolClient::of(issuers).dismiss(&peer, &request))? {
+            Ok(response) if response.is_repeated => Err(self.spared("here", &response)),
+            // An issuer before 0.10.0 refuses this call, and the departure has checks of its own.
+            Ok(_) | Err(IssuerError::Refused(_)) => Ok(()),
+            Err(error) => Err(CommandError::Failed(format!(
+                "nothing was changed, because it is not known whether another machine was {:?} \
+                 before: {error}. If you mean this machine, add --force",
+                self.name
+            ))),
+        }
+    }
+
+    /// Says that the successor stays, and what was done about its predecessors.
+    pub(super) fn spared(&self, location: &str, done: &DismissResponse) -> CommandError {
+        let dir = self.machine.layout.dir();
+        let mut lines = vec![format!(
+            "no member was removed, because {:?} may mean an earlier machine, and its successor \
+             runs {location}; to remove the successor, add --force",
+            self.name
+        )];
+        for info in done.certificates.iter().flat_map(|der| CertificateInfo::parse(der)) {
+            let serial = hex(&info.serial);
+            lines.push(format!("revoked   {serial}  {:?} of the earlier machine", info.name()));
+        }
+        if done.has_retired_predecessors {
+            lines.push("The earlier machine's own certificates are revoked.".to_owned());
+        }
+        let left = done.left.iter().flat_map(|der| CertificateInfo::parse(der));
+        lines.extend(left.map(|info| revoke::not_revoked(&info, dir)));
+        lines.extend(done.warnings.iter().cloned());
+        if !done.exposure.is_empty() {
+            lines.push(format!(
+                "If the earlier machine could issue, and its disk may be in other hands, replace \
+                 the CAs. Begin on a machine that can issue: {}",
+                CertTask::RotateCas(RotationStep::Status).elsewhere(dir)
+            ));
+        }
+        CommandError::Failed(lines.join("\n"))
+    }
+}

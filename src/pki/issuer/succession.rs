@@ -1,0 +1,148 @@
+//! Decides which machine redeems a token, and retires a machine once its successor is the member.
+//!
+//! A token alone retires nobody: the cluster may still refuse the new machine.
+
+use std::time::{Duration, SystemTime};
+
+use tokio::task::spawn_blocking;
+
+use super::reports::Report;
+use super::sync::locked;
+use super::{Cluster, Holdings, IssuerError, Reports, enrolment_text};
+use crate::certs::{CertError, CertificateInfo, Layout, MachineId, Pki, Purpose, Request};
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::hex::hex;
+use etcd_net::transport::signed_by;
+use etcd_proto::enrol::EnrolRequest;
+use etcd_proto::etcdserverpb::Member;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The SANs that say which machine holds the certificates of a token for `name`.
+pub(super) fn marks_for_token(
+    pki: &Pki,
+    request: &EnrolRequest,
+    name: &str,
+    wanted: &[(Purpose, Request)],
+) -> Result<Vec<String>, CertError> {
+    let Some((purpose, csr)) = wanted.iter().find(|(purpose, _)| *purpose != Purpose::Server)
+    else {
+        return Ok(Vec::new());
+    };
+    let proven = proven_peer(pki, request, csr)?;
+    if *purpose == Purpose::Client {
+        return Ok(match proven {
+            Some(peer) if !pki.is_revoked(&peer)? => vec![peer.holder(), mark_of(pki, &peer)?],
+            _ => Vec::new(),
+        });
+    }
+    // A repeated request has the key of a certificate that the machine may not have received.
+    let mut repeated = pki.issued()?;
+    repeated.retain(|info| info.public_key == csr.public());
+    let revocations = pki.revoked_names()?;
+    let own = proven.iter().chain(&repeated).filter(|peer| peer.is_held_by(name));
+    let machine = match own.map(MachineId::of).max() {
+        Some(known) if !revocations.iter().any(|it| it.replaces(name, known)) => known,
+        _ => Some(pki.new_machine_id(name)?),
+    };
+    Ok(Vec::from_iter(machine.map(MachineId::mark)))
+}
+
+/// The mark for further certificates of the machine that has `peer`.
+pub(super) fn mark_of(pki: &Pki, peer: &CertificateInfo) -> Result<String, CertError> {
+    Ok(pki.renewals(&pki.issued()?)?.machine(peer).mark())
+}
+
+/// The peer certificate whose key has signed for `csr`. It may have expired.
+fn proven_peer(
+    pki: &Pki,
+    request: &EnrolRequest,
+    csr: &Request,
+) -> Result<Option<CertificateInfo>, CertError> {
+    for one in &request.present {
+        if let Ok(info) = CertificateInfo::parse(&one.certificate)
+            && Purpose::stated_in(&info) == Purpose::Peer
+            && pki.has_signed(&info)?
+            && signed_by(&info.public_key, &enrolment_text(&info.der, csr.public()), &one.signature)
+        {
+            return Ok(Some(info));
+        }
+    }
+    Ok(None)
+}
+
+/// Revokes what the predecessors of `members` hold. The other issuers fetch the result.
+pub(super) fn retire_predecessors(pki: &Pki, members: &[Member]) -> Result<(), CertError> {
+    let holdings = Holdings::read(pki)?;
+    // A member that the records do not know could be using any certificate.
+    let is_unknown = |it: &Member| holdings.holder(&it.name, Some(it.id)).is_none();
+    if members.iter().any(|member| !member.name.is_empty() && is_unknown(member)) {
+        return Ok(());
+    }
+    for member in members {
+        let Some(target) = holdings.predecessors(member, members) else { continue };
+        // A successor without a mark is only inferred from dates, so doctor names the command.
+        if target.names.is_empty() {
+            continue;
+        }
+        for info in target.apply(pki)?.0.certificates {
+            tracing::info!(
+                logger = "audit",
+                member = member.name,
+                name = info.name(),
+                serial = hex(&info.serial),
+                "revoked a certificate of a machine that was replaced"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether nothing is left to do until the polls or the records change.
+async fn check(layout: &Layout, cluster: &Cluster) -> Result<bool, IssuerError> {
+    let successors = locked(layout, |pki| Ok(Holdings::read(pki)?.successors())).await?;
+    if successors.is_empty() {
+        return Ok(true);
+    }
+    let members = cluster.listed().await;
+    let is_starting = |member: &Member| member.name.is_empty() && successors.contains(&member.id);
+    let is_done = !members.is_empty() && !members.iter().any(is_starting);
+    locked(layout, move |pki| retire_predecessors(pki, &members)).await?;
+    Ok(is_done)
+}
+
+/// Changes with the polls and the records, and is much cheaper to read than they are to judge.
+fn inputs(layout: &Layout) -> (Option<Vec<Report>>, Option<SystemTime>) {
+    let recorded = std::fs::metadata(layout.issued_dir()).and_then(|dir| dir.modified());
+    (Reports::beside(&layout.ca_dir()).all().ok(), recorded.ok())
+}
+
+/// Starts the task that retires predecessors.
+pub(super) fn watch(layout: Layout, cluster: Cluster, supervisor: &Supervisor) {
+    supervisor.spawn_until_stop("issuer-successions", Stage::Maintenance, async move {
+        let errors = RateLimitedLog::once_in(Duration::MAX);
+        let mut checked = None;
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let dir = layout.clone();
+            let present = spawn_blocking(move || inputs(&dir)).await.ok();
+            if present == checked {
+                continue;
+            }
+            let began = tokio::time::Instant::now();
+            match check(&layout, &cluster).await {
+                Ok(true) => checked = present,
+                Ok(false) => {}
+                Err(error) => errors.log_text(&error.to_string(), |_| {
+                    tracing::error!(%error, "cannot retire the machines that were replaced");
+                }),
+            }
+            // With many records, the check must leave the lock to those who renew.
+            tokio::time::sleep(began.elapsed() * 4).await;
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests;

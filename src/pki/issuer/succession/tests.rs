@@ -1,0 +1,108 @@
+use super::*;
+use crate::certs::{Key, Leaf, Lifetimes, member_mark};
+use etcd_base::types::clock::unix_time;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+struct Records(tempfile::TempDir);
+
+impl Records {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let pki = Pki::create(Layout::of(dir.path()), None, unix_time() - 9 * DAY).unwrap();
+        pki.ensure_cas(Lifetimes::default().ca, false).unwrap();
+        Self(dir)
+    }
+
+    fn days_ago(&self, days: u32) -> Pki {
+        Pki::open(Layout::of(self.0.path()), unix_time() - days * DAY).unwrap()
+    }
+}
+
+fn sign(pki: &Pki, leaf: &Leaf, replaced: Option<&CertificateInfo>) -> CertificateInfo {
+    let request = Request::make(leaf, &Key::generate().unwrap()).unwrap();
+    let chain = pki.sign_request(&Request::read("", &request).unwrap(), leaf, replaced).unwrap();
+    CertificateInfo::from_pem("", &chain).unwrap().remove(0)
+}
+
+fn issue(pki: &Pki, name: &str, purpose: Purpose, hosts: Vec<String>) -> CertificateInfo {
+    let validity = pki.validity(90 * DAY);
+    sign(pki, &Leaf { common_name: name.to_owned(), hosts, purpose, validity }, None)
+}
+
+/// The peer certificate and the `admin` of a machine `db`, which has polled as the member `id`.
+fn machine(pki: &Pki, id: u64, is_marked: bool) -> Vec<CertificateInfo> {
+    let marks = Vec::from_iter(is_marked.then(|| pki.new_machine_id("db").unwrap().mark()));
+    let peer = issue(pki, "db", Purpose::Peer, marks.clone());
+    poll(pki, id, &peer);
+    vec![peer, issue(pki, "admin", Purpose::Client, [vec![member_mark("db")], marks].concat())]
+}
+
+fn poll(pki: &Pki, member: u64, peer: &CertificateInfo) {
+    let report = Report { member, generation: 0, certificates: vec![hex(&peer.serial)], at: 0 };
+    Reports::beside(&pki.layout().ca_dir()).keep(pki, &report).unwrap();
+}
+
+fn member(id: u64) -> Member {
+    Member { id, name: "db".to_owned(), ..Member::default() }
+}
+
+#[test]
+fn only_the_earlier_machine_is_retired_whichever_release_has_signed() {
+    for case @ (marks_old, marks_new) in
+        [(true, true), (false, true), (true, false), (false, false)]
+    {
+        let records = Records::new();
+        let namesake = issue(&records.days_ago(4), "db", Purpose::Client, Vec::new());
+        let mut old = machine(&records.days_ago(3), 1, marks_old);
+        let new = machine(&records.days_ago(2), 2, marks_new);
+        let pki = records.days_ago(0);
+        old.push(sign(&pki, &pki.renewal_of(&old[1]).unwrap().unwrap(), Some(&old[1])));
+        for still_listed in [vec![], vec![member(1)], vec![member(1), member(2)]] {
+            retire_predecessors(&pki, &still_listed).unwrap();
+            assert!(!pki.has_revocations().unwrap(), "{case:?}");
+        }
+        let target = Holdings::read(&pki).unwrap().predecessors(&member(2), &[]).unwrap();
+        assert_eq!(target.certificates.len(), old.len(), "{case:?}");
+        retire_predecessors(&pki, &[member(2)]).unwrap();
+        assert_eq!(pki.has_revocations().unwrap(), marks_new, "{case:?}");
+        target.apply(&pki).unwrap();
+        for info in old.iter().chain(&new).chain([&namesake]) {
+            assert_eq!(pki.is_revoked(info).unwrap(), old.contains(info), "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn a_wrong_clock_or_a_wrong_poll_does_not_make_the_predecessor_the_successor() {
+    let records = Records::new();
+    let old = machine(&records.days_ago(1), 1, true);
+    let new = machine(&records.days_ago(2), 2, true);
+    let pki = records.days_ago(0);
+    for peer in [&old[0], &new[0]] {
+        poll(&pki, 2, peer);
+        retire_predecessors(&pki, &[member(2)]).unwrap();
+    }
+    assert_eq!([&old, &new].map(|it| pki.is_revoked(&it[1]).unwrap()), [true, false]);
+}
+
+#[test]
+fn a_successor_ends_what_a_ca_without_records_has_signed_for_its_name() {
+    let records = Records::new();
+    let old = machine(&records.days_ago(3), 1, false);
+    let other = issue(&records.days_ago(3), "admin", Purpose::Client, vec![member_mark("other")]);
+    let client = issue(&records.days_ago(3), "db", Purpose::Client, Vec::new());
+    let layout = Layout::of(records.0.path());
+    let key = Key::read(&layout.root_key()).unwrap().unwrap();
+    std::fs::remove_dir_all(layout.ca_dir()).unwrap();
+    let (pki, _) = Pki::recover(&layout, key, &[], &[], 0, unix_time()).unwrap();
+    assert!(Holdings::read(&pki).unwrap().may_have_unrecorded("db"));
+    let new = machine(&pki, 2, true);
+    retire_predecessors(&pki, &[member(2)]).unwrap();
+    assert!(!Holdings::read(&pki).unwrap().may_have_unrecorded("db"));
+    let revoked =
+        || [&old[0], &old[1], &other, &client, &new[1]].map(|it| pki.is_revoked(it).unwrap());
+    assert_eq!(revoked(), [true, true, false, false, false]);
+    pki.retire_lost_machines().unwrap();
+    assert_eq!(revoked(), [true, true, true, false, false]);
+}
