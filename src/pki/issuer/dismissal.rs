@@ -94,9 +94,17 @@ pub async fn dismiss(
     };
     let mut revoked = Vec::new();
     let mut left = Vec::new();
+    let mut warnings = Vec::new();
     if let Some(target) = &target {
         revoked = issuers.revoke(target).await?.certificates;
         let holdings = locked(layout, Holdings::read).await?;
+        if holdings.has_lost_records() && !target.unrecorded.is_empty() {
+            warnings.push(
+                "members and proxies before 0.18.0 still accept what the former CAs have signed for \
+                 that machine; upgrade any that you have, or replace the CAs"
+                    .to_owned(),
+            );
+        }
         let earlier = successor.map(|member| holdings.earlier_peers(&member.name, id));
         let found = holdings.left_with(earlier.as_ref().unwrap_or(&revoked));
         left = found.into_iter().map(|info| info.der.clone().into()).collect();
@@ -107,7 +115,7 @@ pub async fn dismiss(
         has_retired_predecessors: retires_predecessors && target.is_some(),
         exposure,
         is_repeated,
-        warnings: issuers.warnings(),
+        warnings: [issuers.warnings(), warnings].concat(),
         retired: issuers.retired.iter().map(ToString::to_string).collect(),
     })
 }

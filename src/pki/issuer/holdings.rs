@@ -169,7 +169,7 @@ impl Holdings {
     }
 
     /// The valid certificates that the machines of `peers` have reported, with their renewals.
-    pub(super) fn left_with(&self, peers: &[CertificateInfo]) -> Vec<&CertificateInfo> {
+    pub fn left_with(&self, peers: &[CertificateInfo]) -> Vec<&CertificateInfo> {
         let stored: BTreeSet<&String> =
             peers.iter().filter_map(|peer| self.stored.get(&peer.serial)).flatten().collect();
         let is_left = |info: &&CertificateInfo| {

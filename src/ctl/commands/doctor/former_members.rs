@@ -98,23 +98,40 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
     let members = &facts.survey.members;
     for member in members {
         let Some(target) = holdings.predecessors(member, members) else { continue };
-        let held = Vec::from_iter(&target.certificates);
-        let evidence = describe_valid(&held, now);
-        if evidence.is_empty() {
-            continue;
-        }
         let name = &member.name;
-        let summary = format!("The machine that was {name} before still has valid certificates.");
-        report.add(
+        let held = Vec::from_iter(&target.certificates);
+        let mut evidence = describe_valid(&held, now);
+        if !target.unrecorded.is_empty() && holdings.may_have_unrecorded(name) {
+            evidence.push("those of the former CAs, whose records were lost".to_owned());
+        }
+        let mut finding = if evidence.is_empty() {
+            let left = holdings.left_with(&holdings.earlier_peers(name, member.id));
+            if left.is_empty() {
+                continue;
+            }
+            let summary = format!(
+                "The machine that was {name} before had the keys of further certificates. They \
+                 stay valid, because they may be in use elsewhere."
+            );
+            Finding::new(Severity::Note, "former-member", summary)
+                .evidence(describe_valid(&left, now))
+        } else {
+            let summary =
+                format!("The machine that was {name} before still has valid certificates.");
             Finding::new(Severity::Warning, "former-member", summary)
                 .evidence(addresses(&held))
                 .evidence(evidence)
-                .advise(
-                    "While its successor runs, this revokes only the earlier machine:",
-                    &Advice::Leave { member: name.clone() },
-                    &facts.survey.for_certificates(),
-                ),
-        );
+        };
+        // The command would remove a successor that is down.
+        if facts.survey.probe_of(member.id).is_some() {
+            finding = finding.advise(
+                "While the successor runs, this revokes only the earlier machine, and says how to \
+                 revoke what is left:",
+                &Advice::Leave { member: name.clone() },
+                &facts.survey.for_certificates(),
+            );
+        }
+        report.add(finding);
     }
 }
 

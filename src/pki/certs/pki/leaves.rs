@@ -128,14 +128,22 @@ impl Pki {
         Ok(vec![Step::new(&files.certificate, action, what), key])
     }
 
-    /// `leaf` with the marks of the certificate that it replaces in `files`. The server could put
-    /// another machine's certificate there, but not its key.
+    /// The certificate in `files`, if a trusted CA has signed it and its key is there too. The server
+    /// could put another machine's certificate there, but not its key.
+    fn owned(&self, files: &Files) -> Result<Option<CertificateInfo>, CertError> {
+        let key = self.layout.read_leaf_key(&files.key).ok().flatten();
+        match certificates_in(&files.certificate).into_iter().next().zip(key) {
+            Some((info, key)) if key.public() == info.public_key => {
+                Ok(self.purpose(&info)?.map(|_| info))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// `leaf` with the marks of the certificate that it replaces in `files`.
     fn with_holder_of(&self, files: &Files, leaf: &Leaf) -> Result<Leaf, CertError> {
         let mut leaf = leaf.clone();
-        if let Some(old) = certificates_in(&files.certificate).first()
-            && let Ok(Some(key)) = self.layout.read_leaf_key(&files.key)
-            && key.public() == old.public_key
-            && self.purpose(old)?.is_some()
+        if let Some(old) = self.owned(files)?
             && !old.is_of_issuer()
             && !leaf.hosts.iter().any(|host| is_reserved(host))
         {
@@ -239,9 +247,7 @@ impl Pki {
     pub fn mark_as_member(&self, name: &str) -> Result<Vec<Step>, CertError> {
         self.set_machine_name(name)?;
         let mut marks = vec![member_mark(name)];
-        let peer = certificates_in(&self.layout.pair(Purpose::Peer, "").certificate);
-        if let Some(peer) = peer.first()
-            && self.purpose(peer)?.is_some()
+        if let Some(peer) = &self.owned(&self.layout.pair(Purpose::Peer, ""))?
             && !self.is_revoked(peer)?
         {
             let id = match MachineId::of(peer) {

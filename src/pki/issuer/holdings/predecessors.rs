@@ -95,7 +95,7 @@ impl Holdings {
     }
 
     /// The peer certificates of the machines that had a member's name before it.
-    pub(in crate::issuer) fn earlier_peers(&self, name: &str, id: u64) -> Vec<CertificateInfo> {
+    pub fn earlier_peers(&self, name: &str, id: u64) -> Vec<CertificateInfo> {
         let own = self.in_use(name, id).map(|peer| self.renewals.machine(peer));
         let named = self.peers().filter(|peer| peer.holder() == member_mark(name));
         named.filter(|peer| Some(self.renewals.machine(peer)) < own).cloned().collect()

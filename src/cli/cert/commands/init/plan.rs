@@ -57,7 +57,7 @@ pub(super) fn add_settings(
         hosts.retain(|host| !present.is_for(host));
         let name = &config.member.name;
         let is_covered = present.name() == name.as_str() || present.is_for(&member_mark(name));
-        if name != "default" && !is_covered && !revoked.contains(&present.serial) {
+        if name != "default" && !is_covered && !present.is_among(&revoked) {
             hosts.push(format!("the member's name {name}"));
         }
         let cas = certificates_in(&machine.layout.ca(purpose.side()));
