@@ -52,7 +52,7 @@ impl<'a> Enrolment<'a> {
         layout: &'a Layout,
         wanted: &[(Purpose, Vec<String>)],
         NewKeys { force, key_type }: NewKeys,
-        applicant: Option<Applicant>,
+        applicant: Option<&Applicant>,
         args: &Args,
         context: &Context,
     ) -> Result<Self, CommandError> {
@@ -61,7 +61,7 @@ impl<'a> Enrolment<'a> {
         if token.role == Role::Client {
             context::make_dir(layout, &layout.clients_dir())?;
         }
-        let new_keys = applicant.as_ref().is_some_and(|applicant| applicant.replaces);
+        let new_keys = applicant.is_some_and(|applicant| applicant.replaces);
         let keys = wanted.iter().map(|(purpose, _)| layout.pair(*purpose, &token.name).key);
         let unbound: Vec<PathBuf> = keys
             .filter(|key| key.exists())
@@ -91,7 +91,8 @@ impl<'a> Enrolment<'a> {
         }
         let nonce = if token.can_issue { nonce(layout)? } else { Vec::new() };
         let client = EnrolClient::of(&IssuerAddress::of(token));
-        let enrol = async || client.enrol(token, &requests, applicant.clone(), nonce.clone()).await;
+        let enrol =
+            async || client.enrol(token, &requests, applicant.cloned(), nonce.clone()).await;
         let enrolled = match context::block_on(call_issuer(token, args, enrol))?? {
             Err(IssuerError::Unreachable(reason) | IssuerError::Later(reason))
                 if token.prepared.is_some() =>

@@ -325,7 +325,7 @@ impl Service {
         let members = self.cluster.listed().await;
         let leaving = peer.clone();
         let target =
-            self.with_signer(&from, move |signer, _| signer.departure(leaving, &members)).await?;
+            self.with_signer(&from, move |signer, _| signer.departure(&leaving, &members)).await?;
         let revoked = async {
             AllIssuers::sync(&self.signer.layout, SYNC_TIMEOUT).await?.revoke(&target).await
         };

@@ -251,10 +251,10 @@ impl CsrSigner {
     /// What to revoke for the machine with this peer certificate, which deletes its CA keys itself.
     pub(super) fn departure(
         &self,
-        peer: CertificateInfo,
+        peer: &CertificateInfo,
         members: &[Member],
     ) -> Result<Target, Refusal> {
-        let holder = Holder::of(&peer);
+        let holder = Holder::of(peer);
         if let Some(member) = Holdings::read(&self.open()?)?.dependent(&holder, members) {
             return Err(Refusal::Request(shared_with(member, peer.name())));
         }

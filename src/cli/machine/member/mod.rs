@@ -222,7 +222,7 @@ impl<'a> Member<'a> {
             &layout,
             &hosts,
             keys,
-            Some(applicant),
+            Some(&applicant),
             self.args,
             self.context,
         )?;
