@@ -1,0 +1,12 @@
+---
+# meta/argument_specs.yml describes these.
+etcd_group: etcd
+etcd_name: "{{ inventory_hostname }}"
+etcd_address: ""
+etcd_prepared_dir: ""
+etcd_repository: ""
+etcd_repository_key: etcd.asc
+etcd_version: ""
+etcd_settings: {}
+etcd_applications: []
+etcd_timeout: 300

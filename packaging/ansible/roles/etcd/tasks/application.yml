@@ -1,0 +1,31 @@
+---
+- name: Enrol an application
+  vars:
+    _etcd_wanted_name: "{{ etcd_application.name }}"
+    _etcd_flags:
+      - --pki-dir={{ etcd_application.pki_dir }}
+      - --owner={{ etcd_application.owner }}
+      - --on-renew={{ etcd_application.on_renew | default('') }}
+  block:
+    - name: Keep its certificate if it has one
+      ansible.builtin.import_tasks: enrolled.yml
+
+    - name: Get its certificate
+      when: _etcd_needs_token and not ansible_check_mode
+      block:
+        - name: Look for the cluster
+          ansible.builtin.import_tasks: issuers.yml
+          vars:
+            _etcd_hosts: "{{ _etcd_members }}"
+
+        - name: Check that a member can issue
+          ansible.builtin.assert:
+            that: _etcd_issuers | length > 0
+            fail_msg: No host of the group {{ etcd_group }} serves and can issue. Run `etcdctl doctor` on a member.
+            quiet: true
+
+        - name: Admit the application
+          ansible.builtin.import_tasks: admit.yml
+          vars:
+            _etcd_command: "{{ ['join'] + _etcd_flags }}"
+            _etcd_token_flags: [--role=client, "--name={{ etcd_application.name }}"]

@@ -1,0 +1,54 @@
+---
+- name: Find the package manager
+  ansible.builtin.setup:
+    gather_subset: ["!all", "!min", pkg_mgr]
+  when: ansible_facts.pkg_mgr is undefined
+
+- name: Add the repository
+  ansible.builtin.include_tasks: repository.yml
+  when: etcd_repository | length > 0
+
+# Check mode needs them to see a new version. The module apt would skip them there, or install python3-apt.
+- name: Fetch the lists of apt # noqa: command-instead-of-module
+  ansible.builtin.command: apt-get update
+  check_mode: false
+  register: _etcd_fetched
+  # On a new machine, apt's own timer may hold the lock.
+  until: _etcd_fetched is succeeded
+  retries: 12
+  changed_when: false
+  when: _etcd_has_apt
+
+- name: See whether a member runs here # noqa: command-instead-of-module
+  ansible.builtin.command: systemctl is-active etcd.service
+  register: _etcd_service
+  check_mode: false
+  changed_when: false
+  failed_when: _etcd_service.stdout | default('') | length == 0
+
+- name: Install the package where that restarts no member
+  ansible.builtin.import_tasks: package.yml
+  vars:
+    _etcd_dry_run: "{{ ansible_check_mode }}"
+  when: not _etcd_is_running
+
+- name: Set up the host, unless check mode has left out its package
+  when: not (ansible_check_mode and not _etcd_is_running and _etcd_package is changed)
+  block:
+    - name: Check that the program is not the Go etcd
+      ansible.builtin.command: etcd --version
+      register: _etcd_program
+      check_mode: false
+      changed_when: false
+      failed_when: "'etcd in Rust' not in _etcd_program.stdout"
+
+    - name: Set up the member
+      ansible.builtin.include_tasks: member.yml
+      when: _etcd_is_member
+
+    - name: Enrol the applications
+      ansible.builtin.include_tasks: application.yml
+      loop: "{{ etcd_applications }}"
+      loop_control:
+        loop_var: etcd_application
+        label: "{{ etcd_application.name }}"

@@ -1,0 +1,57 @@
+---
+- name: Write the settings of a member that does not run
+  ansible.builtin.import_tasks: settings.yml
+  vars:
+    _etcd_dry_run: "{{ ansible_check_mode }}"
+  when: not _etcd_is_running
+
+- name: Start the member if it is enrolled
+  ansible.builtin.import_tasks: enrolled.yml
+  vars:
+    _etcd_wanted_name: "{{ etcd_name }}"
+    _etcd_flags: [--now]
+    _etcd_may_be_older: "{{ _etcd_is_running }}"
+
+- name: Make the host a member
+  ansible.builtin.include_tasks: enrol.yml
+  when: _etcd_needs_token and not ansible_check_mode
+
+- name: Find out what a running member lacks
+  when: _etcd_is_running
+  vars:
+    _etcd_dry_run: true
+  block:
+    - name: Compare the package
+      ansible.builtin.import_tasks: package.yml
+
+    - name: Compare the settings, unless only the new package may know them
+      ansible.builtin.import_tasks: settings.yml
+      when: _etcd_package is not changed
+
+    - name: Note whether the member must restart
+      ansible.builtin.set_fact:
+        _etcd_is_outdated: "{{ _etcd_package is changed or _etcd_needs_restart }}"
+      changed_when: _etcd_is_outdated
+
+# Each host includes the file with another item, and Ansible runs such includes one after the other.
+- name: Update one member at a time
+  ansible.builtin.include_tasks: update.yml
+  loop: ["{{ inventory_hostname }}"]
+  loop_control:
+    loop_var: etcd_turn
+  when: _etcd_is_running and _etcd_is_outdated and not ansible_check_mode
+
+- name: Check the result
+  when: not ansible_check_mode
+  block:
+    - name: Check the cluster's health
+      ansible.builtin.import_tasks: health.yml
+
+    - name: Check that the hosts are one cluster
+      ansible.builtin.assert:
+        that: _etcd_lists | map('from_json') | map(attribute='header.cluster_id') | unique | length == 1
+        fail_msg: The hosts of the group {{ etcd_group }} are in different clusters. Compare `etcdctl member list` on them.
+        quiet: true
+      vars:
+        _etcd_lists: >-
+          {{ ansible_play_batch | intersect(_etcd_members) | map('extract', hostvars, ['_etcd_listed', 'stdout']) | list }}
