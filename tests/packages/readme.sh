@@ -58,6 +58,8 @@ read_manual() {
   name_block rejoin-by-token clusters.md packages 'rejoin TOKEN'
   name_block rejoin clusters.md packages 'etcd rejoin'
   name_block token-for-db1 clusters.md packages 'token create'
+  name_block prepare unattended.md packages 'etcd prepare'
+  name_block join-prepared unattended.md packages 'etcd join'
   name_block token-for-patroni certificates.md packages 'token create'
   name_block patroni certificates.md packages 'etcd join'
   name_block recover certificates.md packages 'cert recover'

@@ -104,7 +104,7 @@ container() { # GROUP OPTION-OF-SYSTEMD-NSPAWN...
     echo "$BASHPID" >"$group/cgroup.procs"
   done
   # What the daemon walls itself in with; machines allow it, and containers of this kind do not by themselves.
-  exec timeout --kill-after=5 900 systemd-nspawn --quiet --register=no --keep-unit --console=pipe \
+  exec timeout --kill-after=5 "${container_seconds:-900}" systemd-nspawn --quiet --register=no --keep-unit --console=pipe \
     --system-call-filter="landlock_create_ruleset landlock_add_rule landlock_restrict_self" "${@:2}" </dev/null
 }
 
