@@ -45,6 +45,12 @@ pub(super) fn losses(
                 Advice::Rejoin.instruction(&recovery.machine.as_written())
             )));
         }
+        if is_new_machine && matches!(objection, Objection::Refuses(_)) {
+            let remedy =
+                "A new machine has no certificate to ask it. If it is a member, recover there";
+            plan.harm(Harm::Data, format!("{objection}. {remedy}"));
+            continue;
+        }
         let stops_a_cluster = matches!(objection, Objection::Serves(_) | Objection::Majority);
         plan.harm(if stops_a_cluster { Harm::Quorum } else { Harm::Data }, objection.to_string());
     }

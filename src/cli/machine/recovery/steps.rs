@@ -382,6 +382,8 @@ impl Recovery {
                     "{name} still runs with the former history; at once, on that machine, {rejoin}"
                 ));
             }
+        } else if self.trust.restoration().is_some() {
+            next.push(format!("to bring the member up:\n{}", self.machine.how_to_start()));
         } else {
             next.push(format!(
                 "the former members stop when they reach this one; to bring it up:\n{}",

@@ -20,7 +20,8 @@ use etcd_config::policy::Item;
 use etcd_config::{Config, Policy};
 use etcd_installation::{Advice, CertTask, RotationStep};
 use etcd_pki::certs::{
-    CertificateInfo, Pki, PublicTrust, Purpose, RootFit, RootKey, Vouched, certificates_in,
+    Action, CertificateInfo, Pki, PublicTrust, Purpose, RootFit, RootKey, Step, Vouched,
+    certificates_in,
 };
 
 const UNRELATED_KEY: &str = "\
@@ -268,7 +269,7 @@ impl Restoration {
         let mut steps = Vec::from_iter(set_certificates_aside(&layout, context)?);
         let (pki, made) =
             Pki::recover_from_backup(&layout, &self.root, &self.vouched, context.now)?;
-        steps.extend(made);
+        steps.extend(made.into_iter().map(|step| Step { action: Action::Made, ..step }));
         steps.extend(self.new.set_up(&pki, machine, context, report)?);
         renew_server(&pki, &self.vouched)?;
         drop(pki);
@@ -303,7 +304,7 @@ pub(super) fn advice(machine: &Machine) -> Vec<String> {
     advice.extend([
         "take the root's key off this machine again".to_owned(),
         format!(
-            "for each certificate that was revoked after the backup:\n{}",
+            "for each certificate that was revoked after the backup, and for copies of the admin of a member without a name:\n{}",
             CertTask::Revoke { serial: "FILE" }.command(dir)
         ),
         format!(
