@@ -143,3 +143,11 @@ fn a_key_in_a_certificates_file_is_not_gathered() {
     std::fs::write(file, cluster.key() + &trust.server_chain).unwrap();
     assert_eq!(PublicTrust::gather(layout).unwrap(), Some(trust));
 }
+
+#[test]
+fn the_released_file_of_shared_names_is_read() {
+    let sample = include_bytes!("../../../../../tests/released/shared-names/shared-names.json");
+    let cluster = Cluster::new();
+    std::fs::write(cluster.pki.layout().dir().join("shared-names.json"), sample).unwrap();
+    assert_eq!(cluster.backup().shared_names, ["etcd.example.org"]);
+}
