@@ -1,12 +1,18 @@
 //! Archives written by released versions must restore whole.
 //!
-//! Each sample has the archives `plain` and `encrypted` of one member. Two runs of an agent wrote a
-//! lease, a limit, a compaction and 90 revisions; the user `bob` came seconds after revision 89.
+//! Each of [`SAMPLES`] has the archives `plain` and `encrypted` of one member. Two runs of an agent
+//! wrote a lease, a limit, a compaction and 90 revisions; the user `bob` came seconds after
+//! revision 89.
 
 use std::fs;
 use std::path::Path;
 
+use etcd::certs::{CertificateInfo, PublicTrust, RootFit, SavedTrust, Vouched};
+use etcd::config::Policy;
+use etcd::config::policy::Item;
 use etcd::proto::etcdserverpb::StatusRequest;
+use etcd_backup::encryption::Identities;
+use etcd_backup::{Attachments, snapshot_file};
 use serde_json::json;
 
 use super::harness::state::State;
@@ -18,6 +24,8 @@ use crate::support::wait::eventually;
 const SAMPLES: [(&str, u32); 2] = [("e857114/archive.tgz", 4_048_832_735), (FORMAT_2, 744_394_809)];
 /// Its first run is merged. In the end the member restarted empty, under a retention of 90 days.
 const FORMAT_2: &str = "archive-2/archive.tgz";
+/// Both archives, and `snapshot.db`. A client was revoked after the archives' only snapshot.
+const ATTACHMENTS: &str = "attachments/archive-and-snapshot.tgz";
 /// The public key of [`test_identity`].
 const RECIPIENT: &str =
     "--encrypt-to=age1nm8s57pg6paaa6eyw7quyasd3qgrzvjn5ygt3l8ap8waunhe4qtqpjw2f4";
@@ -107,4 +115,37 @@ async fn an_agent_upgrades_and_merges_an_encrypted_archive_of_format_1() {
     agent.stop();
     assert_eq!(fs::read_to_string(&format).unwrap(), "etcd archive 2\n");
     assert_whole(&archive, hash, &timeline).await;
+}
+
+#[test]
+fn a_released_snapshot_and_its_archives_have_the_trust_and_the_policy() {
+    let sample = open(ATTACHMENTS, "snapshot.db");
+    let snapshot = snapshot_file::open(&sample.root, &Identities::default(), true).unwrap();
+    let attached = snapshot.attachments().unwrap();
+    let policy = Policy::from_json(attached.policy.as_deref().unwrap()).unwrap();
+    assert_eq!((policy.get(Item::Quota), policy.is_encrypted()), (Some("3000000000"), Some(false)));
+    let trust: PublicTrust = serde_json::from_str(attached.trust.as_deref().unwrap()).unwrap();
+    assert_eq!(trust.shared_names, ["etcd.example.org"]);
+    let root = CertificateInfo::from_pem("the root", &trust.roots).unwrap().remove(0);
+    let vouched = Vouched::by(&root, &trust, &SavedTrust::default());
+    assert_eq!((vouched.fit, vouched.client_cas.len()), (RootFit::Trusted, 1));
+    let serial = 0x4b03_9a07_6ea1_328e_1d0b_4bde_c0dc_6b7e_u128.to_be_bytes();
+    assert!(vouched.revoked.unwrap().iter().any(|revoked| revoked.serial == serial));
+
+    for name in ["plain", "encrypted"] {
+        let printed = open(ATTACHMENTS, name).succeeds(&["attachments", IDENTITY]);
+        assert_eq!(serde_json::from_str::<Attachments>(&printed).unwrap(), attached);
+    }
+    assert_eq!(open(FORMAT_2, "plain").succeeds(&["attachments"]).trim(), "{}");
+}
+
+#[test]
+fn damaged_attachments_fail_a_verification_and_leave_the_data_restorable() {
+    let archive = open(ATTACHMENTS, "plain");
+    fs::write(archive.objects("/attachments/").pop().unwrap(), "damage").unwrap();
+    for command in ["attachments", "verify"] {
+        assert_mentions(&archive.fails(&[command]), &["/attachments/0000000002-", "is damaged"]);
+    }
+    let printed = archive.succeeds(&["export", "data.db"]);
+    assert_mentions(&printed, &["neither the trust nor the policy", "Exported revision 2"]);
 }
