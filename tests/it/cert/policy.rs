@@ -3,6 +3,9 @@
 use std::fs;
 use std::net::SocketAddr;
 
+use etcd::config::Policy;
+use serde_json::{Value, json};
+
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
 use crate::support::cluster::address;
@@ -54,8 +57,11 @@ fn follow_advice(machine: &Machine, refusal: &CommandOutput) -> String {
 
 /// Waits for a report of doctor that has all these texts.
 fn doctor_says(machine: &Machine, texts: &[&str]) -> String {
+    let login = "--cacert=pki/ca.crt --cert=pki/clients/admin.crt --key=pki/clients/admin.key";
+    let doctor =
+        format!("etcdctl doctor --command-timeout=20s --endpoints={} {login}", url(machine.at.0));
     eventually("doctor's report", || {
-        let report = machine.as_admin("doctor --command-timeout=20s").stdout;
+        let report = run(machine, &doctor).stdout;
         eprintln!("{report}");
         texts.iter().all(|text| report.contains(text)).then_some(report)
     })
@@ -134,6 +140,13 @@ fn a_replacement_needs_a_key_also_if_its_issuer_knows_no_policy() {
     restart(&mut third);
     let report = doctor_says(&second, &["versions, settings,"]);
     assert!(!report.contains("settings-differ"), "{report}");
+}
+
+#[test]
+fn every_setting_of_a_released_policy_is_read() {
+    let sample = include_str!("../../released/policy/policy.json");
+    let policy = Policy::from_json(sample).unwrap();
+    assert_eq!(json!(policy), serde_json::from_str::<Value>(sample).unwrap());
 }
 
 fn install_timer(machine: &Machine, settings: &str) {
