@@ -294,11 +294,11 @@ fn inspect_wal(data: &Path, key: Option<&str>) {
 
 fn open_all(stores: &Path) {
     let mut packed: Vec<_> = listed(stores).iter().flat_map(|version| listed(version)).collect();
-    // The tests of the archive, of the audit log and of the manifests open their own samples.
+    // Other tests open the archives, the audit logs and the samples that are not packed.
     packed.retain(|path| {
         let name = path.file_name().unwrap().to_str().unwrap();
-        let is_manifest = path.parent().unwrap().ends_with("kubernetes");
-        !name.starts_with("archive") && !name.starts_with("audit") && !is_manifest
+        let is_packed = path.extension().is_some_and(|end| end == "tgz");
+        !name.starts_with("archive") && !name.starts_with("audit") && is_packed
     });
     assert!(!packed.is_empty(), "{} is empty", stores.display());
     for store in packed {
