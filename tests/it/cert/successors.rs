@@ -1,6 +1,8 @@
 //! A machine is not its name: what ends with it, and what its successor keeps.
 
-use etcd::certs::{CertificateInfo, MachineId, certificates_in};
+use etcd::certs::{CertificateInfo, Layout, MachineId, Pki, certificates_in};
+use etcd::types::certificate::{ALL_MACHINES, holder_serial};
+use etcd::types::clock::unix_time;
 use etcd::types::hex::hex;
 
 use crate::cert::CertDir;
@@ -8,6 +10,7 @@ use crate::cert::issuers::wait_until_known;
 use crate::cert::leave::doctor;
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
+use crate::support::files::unpack;
 use crate::support::wait::eventually;
 
 fn certificate(certs: &CertDir, file: &str) -> CertificateInfo {
@@ -103,4 +106,22 @@ fn a_file_revokes_all_renewals_and_a_serial_number_names_them() {
     let other = certificates_in(&certs.home.path("other/app.crt")).remove(0);
     assert_eq!(listed["certificates"].as_array().unwrap().len(), 1, "{listed}");
     assert_eq!(listed["certificates"][0]["serial"], hex(&other.serial));
+}
+
+/// Release 0.17.0 admitted the first `m2` of the sample, and 0.18.0 its successor.
+#[test]
+fn released_records_of_a_succession_keep_their_meaning() {
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/successors/records.tgz");
+    let dir = unpack(sample.as_ref());
+    let pki = Pki::open(Layout::of(&dir.path().join("pki")), unix_time()).unwrap();
+    let own = certificates_in(&dir.path().join("pki/peer.crt")).remove(0);
+    assert_eq!(pki.machine_id().unwrap().unwrap(), MachineId::of(&own).unwrap());
+    assert_eq!(pki.stored_with(&own).unwrap().len(), 3);
+    let succession = pki.revoked_names().unwrap().remove(0);
+    let held = pki.held(|info| info.is_held_by("m2")).unwrap();
+    assert_eq!(held.len(), 9);
+    for info in &held {
+        assert_eq!(succession.replaces("m2", MachineId::of(info)), pki.is_revoked(info).unwrap());
+    }
+    assert_eq!(hex(&holder_serial("CN=ca", ALL_MACHINES)), "022c17dad96e86d9d74becaaa51d02418e");
 }
