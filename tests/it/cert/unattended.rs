@@ -17,6 +17,9 @@ use crate::support::home::Home;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 
+/// No address of this machine. Only the token of the member with this address is used, so nothing calls it.
+const ELSEWHERE: &str = "203.0.113.77";
+
 /// The computer on which `etcd prepare` has run.
 struct Workstation {
     home: Home,
@@ -190,7 +193,7 @@ fn a_single_machine_gives_up_what_it_ran_alone_only_with_consent_and_bootstraps_
 
 #[test]
 fn preparing_again_changes_nothing_and_a_token_is_for_one_machine() {
-    const PREPARE: &str = "etcd prepare db1=192.0.2.1 db2=192.0.2.2 --out=pki -w json";
+    const PREPARE: &str = "etcd prepare db1=127.0.0.2 db2=127.0.0.3 --out=pki -w json";
     let out = CertDir::new();
     let run = |line: &str| CommandOutput::run(&mut out.home.command(line));
     for members in ["", "a", "a=b:1", "a=0.0.0.0", "../a=b", "a=b a=c", "a=c b=c", "a=10.0.0.256"] {
@@ -204,10 +207,19 @@ fn preparing_again_changes_nothing_and_a_token_is_for_one_machine() {
     assert_eq!(out.contents().len(), 5);
     assert_eq!(["root.key", "db1.token", "db2.token"].map(|name| out.mode(name)), [0o600; 3]);
 
-    for name in ["db1.token", "db2.token"] {
-        let elsewhere = run(&format!("etcd join --pki-dir=other/pki --token-file=pki/{name}"));
-        assert_refused(&elsewhere, "which is not an address of this machine");
-        let visible = run(&format!("etcd join --pki-dir=other/pki {}", out.read(name)));
+    let own = address::reserve();
+    let here = format!("here={}", own.ip());
+    let there = format!("there={ELSEWHERE}");
+    for (dir, first, second) in [("a", &here, &there), ("b", &there, &here)] {
+        run(&format!("etcd prepare {first} {second} --issuer-port={} --out={dir}", own.port()))
+            .good();
+        let join = "etcd join --pki-dir=other/pki --timeout=0s";
+        let file = format!("{dir}/there.token");
+        assert_refused(
+            &run(&format!("{join} --token-file={file}")),
+            "which is not an address of this machine",
+        );
+        let visible = run(&format!("{join} {}", fs::read_to_string(out.home.path(&file)).unwrap()));
         assert_eq!(visible.code, Some(2));
         assert_no_secret(&visible.stderr);
     }
@@ -216,7 +228,7 @@ fn preparing_again_changes_nothing_and_a_token_is_for_one_machine() {
     fs::remove_file(out.path("root.key")).unwrap();
     let before = out.contents();
     assert_eq!(run(PREPARE).good().json()["changed"], false);
-    assert_refused(&run(&format!("{PREPARE} db3=192.0.2.3")), "was prepared for db1=");
+    assert_refused(&run(&format!("{PREPARE} db3=127.0.0.4")), "was prepared for db1=");
     assert!(out.contents() == before);
     fs::remove_file(out.path("prepared.json")).unwrap();
     assert_refused(&run(PREPARE), "already exists");
@@ -229,8 +241,11 @@ fn the_files_of_a_released_preparation_are_read() {
     for name in ["prepared.json", "db2.token"] {
         home.write(name, fs::read(samples.join(name)).unwrap());
     }
-    let repeated = home.ok("etcd prepare db1=192.0.2.1 db2=192.0.2.2 --out=. -w json");
+    let repeated = home.ok(&format!("etcd prepare db1=127.0.0.1 db2={ELSEWHERE} --out=. -w json"));
     assert!(repeated.contains(r#""changed": false"#), "{repeated}");
-    let mut join = home.command("etcd join --pki-dir=pki --token-file=db2.token");
-    assert_refused(&CommandOutput::run(&mut join), r#"the token is for "db2" at 192.0.2.2"#);
+    let mut join = home.command("etcd join --pki-dir=pki --token-file=db2.token --dry-run");
+    assert_refused(
+        &CommandOutput::run(&mut join),
+        &format!(r#"the token is for "db2" at {ELSEWHERE}"#),
+    );
 }
