@@ -168,6 +168,7 @@ fn a_single_machine_gives_up_what_it_ran_alone_only_with_consent_and_bootstraps_
     let (station, [mut only]) = Workstation::prepare(["m1"]);
     assert_needs_token(&only.etcd("join --if-needed -w json"), "has not joined");
     assert_needs_token(&station.join_late(&only), "the token expired");
+    assert_eq!(station.join(&only, "--san=lb").code, Some(2));
     station.join(&only, "--dry-run").good();
     assert!(!only.certs.path("").exists());
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Member;
 use super::prepared::check_expiry;
-use crate::cert::command::{Args, NOW, SAN, parse};
+use crate::cert::command::{Args, NOW, parse};
 use crate::cert::commands::init;
 use crate::cert::context;
 use crate::cert::report::{CommandError, Report};
@@ -29,9 +29,8 @@ impl Member<'_> {
         first: FirstToken<'_>,
     ) -> Result<Report, CommandError> {
         let key_type = self.args.key_type()?;
-        let sans = context::sans(self.args, &SAN)?.into_iter().map(|name| format!("--san={name}"));
         let issuers = token.issuers.iter().map(|url| format!("--issuer={url}"));
-        let words: Vec<OsString> = sans.chain(issuers).map(Into::into).collect();
+        let words: Vec<OsString> = issuers.map(Into::into).collect();
         let of_init = Args::from(parse(&init::COMMAND, &words).map_err(CommandError::Usage)?);
         context::block_on(async {
             let supervisor = Supervisor::new();

@@ -6,7 +6,7 @@ use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 use super::repair::check_stopped;
 use super::repeated::Membership;
 use super::{Member, first};
-use crate::cert::command::{Args, NOW};
+use crate::cert::command::{Args, NOW, SAN};
 use crate::cert::context::{self, timestamp};
 use crate::cert::report::{CommandError, Report};
 use crate::guard::{DRY_RUN, Plan};
@@ -20,6 +20,7 @@ use crate::machine::waiting::Waiting;
 use etcd_base::types::clock::unix_time;
 use etcd_cluster::startup::{awaited_recovery_file, is_sole_member};
 use etcd_config::Config;
+use etcd_installation::CertTask;
 use etcd_pki::certs::{ADMIN, Layout, Purpose, Side, remove_file, set_cas_aside};
 use etcd_pki::issuer::{FirstToken, Token};
 use etcd_proto::enrol::Preparation;
@@ -34,6 +35,13 @@ impl Member<'_> {
         let args = self.args;
         let context = self.context;
         let layout = self.machine.layout.clone();
+        if !args.list(&SAN).is_empty() {
+            return Err(CommandError::Usage(format!(
+                "a prepared token allows no further names, so leave --san out; once the cluster \
+                 runs, `{}` adds a name to all members",
+                CertTask::AddSharedName.command(layout.dir())
+            )));
+        }
         let is_known = self.is_named_by(token) || Joined::read(&layout).has(token);
         let has_data = self.has_data()?;
         let membership = is_known.then(|| self.membership()).transpose()?;
