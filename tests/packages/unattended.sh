@@ -69,7 +69,7 @@ reimage_first_host() {
   check "the reimaged first host gives up while the others are silent" fails_with 'no cluster was bootstrapped' join_on 1 --timeout 2s
   check "it has bootstrapped nothing" has_no_member 1
   ip -n "$wire" link set host1 master wire
-  check "once they respond, it says what it needs" fails_with 'etcd rejoin TOKEN' join_on 1
+  check "once they respond, it finds their cluster" fails_with 'the cluster exists already' join_on 1
   check "it has still bootstrapped nothing" has_no_member 1
   play_on 2 "$blocks/token-for-db1"
   play_on 1 "$blocks/rejoin-by-token"
