@@ -111,7 +111,7 @@ fn a_file_revokes_all_renewals_and_a_serial_number_names_them() {
 /// Release 0.17.0 admitted the first `m2` of the sample, and 0.18.0 its successor.
 #[test]
 fn released_records_of_a_succession_keep_their_meaning() {
-    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/successors/records.tgz");
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/successors/records.tar.gz");
     let dir = unpack(sample.as_ref());
     let pki = Pki::open(Layout::of(&dir.path().join("pki")), unix_time()).unwrap();
     let own = certificates_in(&dir.path().join("pki/peer.crt")).remove(0);
