@@ -13,7 +13,7 @@ use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Name;
 
 pub use self::holder::{
-    ALL_MACHINES, ISSUER_NAME, ISSUER_USER, holder_serial, is_reserved, issuer_mark,
+    ALL_MACHINES, ISSUER_NAME, ISSUER_USER, clients_of, holder_serial, is_reserved, issuer_mark,
 };
 pub use self::inspect::{InvalidCertificate, member_mark, name_of};
 use super::clock::rfc3339;

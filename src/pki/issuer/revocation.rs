@@ -100,6 +100,10 @@ impl Target {
         pki.check_room_for(&self.names, !certificates.is_empty())?;
         let steps = pki.revoke_all(&certificates)?;
         pki.revoke_unrecorded(&self.unrecorded)?;
+        // A later revocation of the name then finds a certificate that was given as a file.
+        for info in &self.certificates {
+            pki.record_if_missing(info)?;
+        }
         let tokens = revoke_names(pki, &self.names, &BTreeSet::new())?;
         let serials = |side| {
             pki.of_side(side, &certificates)

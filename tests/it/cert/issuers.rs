@@ -218,8 +218,11 @@ fn the_root_key_is_enough_to_go_on_and_clients_keep_their_certificates() {
     assert!(third.admits(&old, "app"));
     second.etcd("cert revoke app").good();
     eventually("the predecessor's revocation", || (!third.admits(&old, "app")).then_some(()));
-    second.etcd(&format!("cert revoke {}", stolen.path("clients/stolen.crt").display())).good();
+    let by_file = format!("cert revoke {}", stolen.path("clients/stolen.crt").display());
+    assert_refused(&second.etcd(&by_file), "cert revoke stolen");
     eventually("the revocation", || (!third.admits(&stolen, "stolen")).then_some(()));
+    second.etcd("cert revoke stolen").good();
+    second.etcd(&by_file).good();
 }
 
 #[test]

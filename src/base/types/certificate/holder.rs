@@ -33,6 +33,11 @@ pub fn holder_serial(ca: &str, holder: &str) -> Vec<u8> {
     std::iter::once(2).chain(hash.into_iter().take(16)).collect()
 }
 
+/// For [`holder_serial`], in place of a mark: the client certificates that the name with `mark` covers.
+pub fn clients_of(mark: &str) -> String {
+    format!("client/{mark}")
+}
+
 impl CertificateInfo {
     /// The entries of a CRL that revoke this certificate.
     pub fn crl_serials(&self) -> Vec<Vec<u8>> {
@@ -40,6 +45,10 @@ impl CertificateInfo {
         if self.is_of_machine() {
             all.push(holder_serial(&self.issuer, &self.holder()));
             all.push(holder_serial(&self.issuer, ALL_MACHINES));
+        }
+        if !self.serves {
+            let marks = self.holder_marks();
+            all.extend(marks.iter().map(|mark| holder_serial(&self.issuer, &clients_of(mark))));
         }
         all
     }

@@ -45,8 +45,7 @@ Use this when every machine with the CA keys is lost. It makes new issuing CAs b
 starts the packaged issuer. The old CAs stay trusted, so clients keep their certificates and ca.crt, and the
 other members find the new issuer by themselves. The root's key is only read.
 
-The records of the old CAs are lost: until a certificate has been renewed, it is revoked by its file
-and not by its name.
+The records of the old CAs are lost: `etcd cert list` lacks a certificate until it has been renewed.
 
 If no member is left, `etcd recover BACKUP --root-key FILE` does everything. In steps, run this command
 with --trust, and then `etcd init` and `etcd recover`.",

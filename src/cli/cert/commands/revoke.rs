@@ -13,6 +13,7 @@ use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use crate::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
+use etcd_base::types::certificate::{clients_of, holder_serial};
 use etcd_base::types::hex::hex;
 use etcd_installation::{Advice, CertTask};
 use etcd_pki::certs::{
@@ -67,13 +68,21 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     let Some(mut issuers) = issuers else { return Ok(preview.unwrap_or_default()) };
     let done = context::block_on(issuers.revoke(&target))??;
     let mut report = Report::default();
+    let has_lost_cas = !open()?.lost_cas(Side::Client)?.is_empty();
+    if has_lost_cas && !target.names.is_empty() {
+        report.warn(
+            "members and proxies before 0.18.0 still accept the name's certificates whose records \
+             were lost; upgrade any that you have, or revoke those by their files",
+        );
+    }
     if done.certificates.is_empty() && done.tokens == 0 {
+        let lost = if has_lost_cas { ", and for the clients of the former CAs" } else { "" };
         let unreached: String =
             issuers.warnings().iter().map(|warning| format!("\n{warning}")).collect();
         return Err(CommandError::Failed(format!(
             "no certificate with the name or serial number {which:?} was signed here; `{}` \
              shows all, and a file may be given as well. The name is recorded as revoked, for \
-             what other issuers have made until now{unreached}",
+             what other issuers have made until now{lost}{unreached}",
             CertTask::List.command(layout.dir())
         )));
     }
@@ -91,6 +100,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     show(&done.certificates, |info| pki.purpose(info).ok().flatten(), &mut report);
     let left = left(&pki, &target.certificates)?;
     show_left(&left, layout.dir(), &mut report);
+    show_unrecorded(&pki, &target.certificates, &mut report)?;
     if done.tokens > 0 {
         report.say(format!("revoked   the tokens for {which:?}"));
     }
@@ -191,8 +201,44 @@ fn find(pki: &Pki, which: &str) -> Result<Target, CommandError> {
         let renewals = pki.renewals(&certificates)?;
         certificates.retain(|info| renewals.links(&hex(&given.serial), info));
     }
-    let names = Vec::from_iter(certificates.is_empty().then(|| RevokedName::new(which)));
-    Ok(Target { certificates, names, ..Target::default() })
+    if !certificates.is_empty() {
+        return Ok(Target { certificates, ..Target::default() });
+    }
+    let name = RevokedName::new(which);
+    let mut unrecorded = vec![clients_of(&name.mark)];
+    // Without a valid peer certificate on record, the quorum would not be checked.
+    let valid = pki.valid()?;
+    if valid.iter().any(|(info, purpose)| *purpose == Purpose::Peer && info.holder() == name.mark) {
+        unrecorded.push(name.mark.clone());
+    }
+    Ok(Target { certificates, names: vec![name], unrecorded })
+}
+
+/// Fails the command if one of `revoked` may have valid renewals whose records were lost.
+fn show_unrecorded(
+    pki: &Pki,
+    revoked: &[CertificateInfo],
+    report: &mut Report,
+) -> Result<(), CommandError> {
+    let listed = pki.revoked_serials()?;
+    let lost = pki.lost_cas(Side::Client)?;
+    let has_unknown = |info: &&CertificateInfo| {
+        let by_name = holder_serial(&info.issuer, &clients_of(&info.holder()));
+        !info.serves
+            && !info.is_of_machine()
+            && lost.iter().any(|(ca, _)| info.names_issuer(ca))
+            && !listed.contains(&by_name)
+    };
+    if let Some(info) = revoked.iter().find(has_unknown) {
+        report.code = 1;
+        report.warn(format!(
+            "the records of {:?} were lost, so other renewals of this certificate may be valid; \
+             this revokes them, and all other certificates of the name: {}",
+            info.issuer_name,
+            CertTask::Revoke { serial: info.name() }.command(pki.layout().dir())
+        ));
+    }
+    Ok(())
 }
 
 fn next(layout: &Layout, steps: &[Step]) -> Vec<String> {
