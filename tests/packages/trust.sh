@@ -169,7 +169,7 @@ story_policy() {
     run_on "$number" "etcd config set encryption-key=$master_key audit-log-output=/var/log/etcd/audit.log \
       quota-backend-bytes=3000000000 auto-compaction-retention=7h; systemctl restart etcd"
     eventually "host $number serves again" has_every_write "$number"
-    [[ $number == 3 ]] || eventually "doctor on host 3 says that members differ" fails_with encryption on 3 etcdctl doctor
+    [[ $number == 3 ]] || eventually "doctor on host 3 says that members differ" fails_with --encryption-key on 3 etcdctl doctor
   done
   check "doctor says at once that backups have ended" fails_with BACKUP_ENCRYPT_TO on 1 etcdctl doctor
   check "and that the archive is in plaintext" fails_with ETCDCTL_ENCRYPT_TO on 1 etcdctl doctor
