@@ -174,7 +174,7 @@ story_policy() {
   check "doctor says at once that backups have ended" fails_with BACKUP_ENCRYPT_TO on 1 etcdctl doctor
   check "and that the archive is in plaintext" fails_with ETCDCTL_ENCRYPT_TO on 1 etcdctl doctor
   recipient=$(on_wire etcdctl archive keygen "$work/hosts/backup.identity")
-  for number in 1 2 3; do run_on "$number" "echo BACKUP_ENCRYPT_TO=$recipient >>/etc/etcd/backup.conf"; done
+  for number in 1 2 3; do run_on "$number" "echo BACKUP_ENCRYPT_TO=$recipient >>/etc/etcd/backup.conf; chmod 600 /etc/etcd/backup.conf"; done
   back_up_on 1 2 3
   eventually "a client stores a secret" at 2 put card number-of-a-card
 

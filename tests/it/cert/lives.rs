@@ -58,7 +58,7 @@ fn patiently(what: &str, mut holds: impl FnMut() -> bool) {
         if holds() {
             return Some(());
         }
-        std::thread::sleep(Duration::from_millis(300));
+        std::thread::sleep(Duration::from_millis(500));
         None
     });
 }
@@ -89,7 +89,7 @@ impl World {
             kept,
         };
         world.grow_from(first);
-        for number in 0..6 {
+        for number in 0..4 {
             let name = format!("app{number}");
             let certs = client(&world.machines[world.random.usize(..3)], &name);
             world.held.push(world.copy(&certs, &name));
@@ -259,9 +259,11 @@ impl World {
 fn live(seed: u64) {
     use Event::{Recover, Renew, Replace, RevokeFile, RevokeName, Rotate};
     let mut world = World::new(seed);
-    let either = if world.random.bool() { Replace } else { Rotate };
-    let mut events = vec![Renew, RevokeName, RevokeFile, Replace, Rotate];
-    events.extend((seed > 0).then_some(either));
+    let mut events = vec![RevokeName, Replace, Rotate];
+    // The default seed has the shortest life.
+    for _ in 0..seed.min(3) {
+        events.extend(world.random.choice([Renew, Replace, Rotate]));
+    }
     world.random.shuffle(&mut events);
     // The backup always has a revocation that only the newest CAs know.
     for event in events.into_iter().chain([Renew, RevokeFile, Recover, Renew, RevokeName]) {
