@@ -43,7 +43,8 @@ pub use etcd_cluster::go_snapshot::schema::TAKEOVER;
 #[cfg(feature = "tools")]
 pub mod rejoin {
     pub use etcd_cluster::startup::{
-        Inquiry, RejoinError, diagnose, peer_credentials, unfinished_join, unfinished_join_in,
+        Inquiry, RejoinError, awaited_recovery_file, diagnose, peer_credentials, unfinished_join,
+        unfinished_join_in,
     };
     pub use etcd_lifecycle::{
         Cause, Contents, MemberFileError, Obstacle, Refusal, Repair, Standing, Step,

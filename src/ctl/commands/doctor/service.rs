@@ -23,8 +23,8 @@ use etcd_cli::rejoin::{
     Standing, Step, peer_credentials,
 };
 use etcd_config::{Config, Loaded};
-use etcd_installation::{Advice, Installation};
-use etcd_pki::certs::Layout;
+use etcd_installation::{Advice, CertTask, Installation};
+use etcd_pki::certs::{Layout, Purpose};
 use etcd_proto::etcdserverpb::Member;
 use etcd_storage::datadir::{RecoveryDir, inspect};
 
@@ -255,8 +255,10 @@ impl LocalService {
                     (refusals, membership_on_this_thread(&config))
                 }
                 (_, Some(config)) if is_new(&config) => (Vec::new(), Membership::New),
-                (refusals, _) => {
-                    (refusals, Membership::Unchecked("that needs usable settings".to_owned()))
+                (refusals, config) => {
+                    let unusable =
+                        || Membership::Unchecked("that needs usable settings".to_owned());
+                    (refusals, config.as_ref().and_then(with_only_cas).unwrap_or_else(unusable))
                 }
             },
             Err(why) => (vec![why], Membership::Sound),
@@ -306,6 +308,21 @@ fn is_new(config: &Config) -> bool {
     config.pki_dir.as_ref().is_some_and(|dir| is_missing(&Layout::of(dir).root()))
         && inspect(&config.member.data_dir, None).is_ok_and(|it| it == Contents::EMPTY)
         && config.member.member_file.as_deref().is_none_or(is_missing)
+}
+
+/// A machine that `etcd cert recover` has given the CAs, and that has no certificates yet.
+fn with_only_cas(config: &Config) -> Option<Membership> {
+    let layout = Layout::of(config.pki_dir.as_ref()?);
+    let note = rejoin::awaited_recovery_file(&layout.member_file());
+    if !note.exists() || layout.pair(Purpose::Server, "").certificate.exists() {
+        return None;
+    }
+    let error = format!(
+        "{}. First make its certificates with `{}`",
+        Refusal::AwaitsRecovery(note),
+        CertTask::InitAtAddress.command(layout.dir())
+    );
+    Some(Membership::Broken(error, Some(Advice::RecoverBackup)))
 }
 
 async fn membership(config: &Config) -> Membership {
