@@ -189,7 +189,7 @@ fn warn_of_gaps(layout: &Layout, lists: &[RevocationList], report: &mut Report) 
     } else if !lists.iter().any(|list| cas.iter().any(|ca| list.is_signed_by(ca))) {
         report.warn(
             "--trust has no client.crl of the former CA, so clients that were revoked are accepted again \
-             until their certificates expire; revoke them by their files",
+             until their certificates expire; revoke them by their names",
         );
     }
 }

@@ -304,7 +304,11 @@ pub(super) fn advice(machine: &Machine) -> Vec<String> {
     advice.extend([
         "take the root's key off this machine again".to_owned(),
         format!(
-            "for each certificate that was revoked after the backup, and for copies of the admin of a member without a name:\n{}",
+            "for each client that was revoked after the backup:\n{}",
+            CertTask::Revoke { serial: "NAME" }.command(dir)
+        ),
+        format!(
+            "for copies of the admin of a lost member that had no name:\n{}",
             CertTask::Revoke { serial: "FILE" }.command(dir)
         ),
         format!(
