@@ -170,14 +170,10 @@ impl Holdings {
 
     /// The valid certificates that the machines of `peers` have reported, with their renewals.
     pub fn left_with(&self, peers: &[CertificateInfo]) -> Vec<&CertificateInfo> {
-        let stored: BTreeSet<&String> =
-            peers.iter().filter_map(|peer| self.stored.get(&peer.serial)).flatten().collect();
-        let is_left = |info: &&CertificateInfo| {
-            info.not_after >= self.now
-                && !info.is_among(&self.revoked)
-                && stored.iter().any(|serial| self.renewals.links(serial, info))
-        };
-        self.issued.iter().filter(is_left).collect()
+        let stored = peers.iter().filter_map(|peer| self.stored.get(&peer.serial)).flatten();
+        let mut left = self.renewals.linked(stored.cloned(), &self.issued);
+        left.retain(|info| info.not_after >= self.now && !info.is_among(&self.revoked));
+        left
     }
 
     /// The machines that have been members and are not among `members`, by their certificates' name.

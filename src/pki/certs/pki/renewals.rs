@@ -19,16 +19,28 @@ impl Renewals {
         own == serial || self.series.get(serial).is_some_and(|it| Some(it) == self.series.get(&own))
     }
 
+    /// Those of `issued` that are in one series with any of these serial numbers in hex.
+    pub fn linked<'a>(
+        &self,
+        serials: impl Iterator<Item = String>,
+        issued: &'a [CertificateInfo],
+    ) -> Vec<&'a CertificateInfo> {
+        let number = |serial: String| self.series.get(&serial).map(|it| it.0);
+        let numbers: HashSet<usize> = serials.filter_map(number).collect();
+        let all = issued.iter();
+        all.filter(|info| number(hex(&info.serial)).is_some_and(|it| numbers.contains(&it)))
+            .collect()
+    }
+
     /// Those of `others` that are tied to no member, and are in one series with one of `held`.
     pub fn untied<'a>(
         &self,
         held: &[CertificateInfo],
         others: &'a [CertificateInfo],
     ) -> Vec<&'a CertificateInfo> {
-        let number = |info: &CertificateInfo| self.series.get(&hex(&info.serial)).map(|it| it.0);
-        let numbers: HashSet<usize> = held.iter().filter_map(number).collect();
-        let untied = others.iter().filter(|info| info.member_mark().is_none());
-        untied.filter(|info| number(info).is_some_and(|it| numbers.contains(&it))).collect()
+        let mut untied = self.linked(held.iter().map(|info| hex(&info.serial)), others);
+        untied.retain(|info| info.member_mark().is_none());
+        untied
     }
 
     /// The machine of a certificate. Issuers before 0.18.0 name none: then a renewal says it, or

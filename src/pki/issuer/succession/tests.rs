@@ -74,6 +74,21 @@ fn only_the_earlier_machine_is_retired_whichever_release_has_signed() {
 }
 
 #[test]
+fn what_a_machine_has_reported_is_left_with_its_renewals_and_without_namesakes() {
+    let records = Records::new();
+    let earlier = records.days_ago(1);
+    let own = machine(&earlier, 1, true);
+    let reported = issue(&earlier, "app", Purpose::Client, Vec::new());
+    issue(&earlier, "app", Purpose::Client, Vec::new());
+    drop(earlier);
+    let pki = records.days_ago(0);
+    pki.note_stored(&own[0], std::iter::once(reported.serial.as_slice())).unwrap();
+    let renewed = sign(&pki, &pki.renewal_of(&reported).unwrap().unwrap(), Some(&reported));
+    pki.revoke_all(&own).unwrap();
+    assert_eq!(Holdings::read(&pki).unwrap().left_with(&own), [&reported, &renewed]);
+}
+
+#[test]
 fn a_wrong_clock_or_a_wrong_poll_does_not_make_the_predecessor_the_successor() {
     let records = Records::new();
     let old = machine(&records.days_ago(1), 1, true);
