@@ -4,10 +4,11 @@ use super::{Departure, FORCE};
 use crate::cert::commands::revoke;
 use crate::cert::context;
 use crate::cert::report::CommandError;
+use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
 use etcd_installation::{CertTask, RotationStep};
-use etcd_pki::certs::{CertificateInfo, Purpose};
-use etcd_pki::issuer::{EnrolClient, IssuerAddress, IssuerError};
+use etcd_pki::certs::{CertificateInfo, Pki, Purpose};
+use etcd_pki::issuer::{EnrolClient, Holdings, IssuerAddress, IssuerError};
 use etcd_proto::enrol::{DismissResponse, Dismissed};
 use etcd_proto::etcdserverpb::Member;
 
@@ -41,6 +42,15 @@ impl Departure<'_> {
         let request = self.for_predecessors(id)?;
         match context::block_on(EnrolClient::of(issuers).dismiss(&peer, &request))? {
             Ok(response) if response.is_repeated => Err(self.spared("here", &response)),
+            Ok(_) if self.is_successor_by_own_records(id) => {
+                let warnings = vec![
+                    "Nothing was revoked, because the other issuer does not know the earlier machine. \
+                     `etcdctl doctor` here lists what that still has, for `etcd cert revoke SERIAL`."
+                        .to_owned(),
+                ];
+                let nothing = DismissResponse { warnings, ..DismissResponse::default() };
+                Err(self.spared("here", &nothing))
+            }
             // An issuer before 0.10.0 refuses this call, and the departure has checks of its own.
             Ok(_) | Err(IssuerError::Refused(_)) => Ok(()),
             Err(error) => Err(CommandError::Failed(format!(
@@ -49,6 +59,16 @@ impl Departure<'_> {
                 self.name
             ))),
         }
+    }
+
+    /// Doctor advises the command by these records. Another issuer may be of a release before 0.18.0,
+    /// or may never have been polled by the earlier machine.
+    fn is_successor_by_own_records(&self, id: u64) -> bool {
+        let layout = &self.machine.layout;
+        layout.has_ca()
+            && Pki::open(layout.clone(), unix_time())
+                .and_then(|pki| Holdings::read(&pki))
+                .is_ok_and(|holdings| holdings.is_successor(self.name, id))
     }
 
     /// Says that the successor stays, and what was done about its predecessors.

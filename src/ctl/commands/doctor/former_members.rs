@@ -125,8 +125,8 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
         // The command would remove a successor that is down.
         if facts.survey.probe_of(member.id).is_some() {
             finding = finding.advise(
-                "While the successor runs, this revokes only the earlier machine, and says how to \
-                 revoke what is left:",
+                "While the successor is up, run this here. It revokes only the earlier machine, and \
+                 says how to revoke what is left:",
                 &Advice::Leave { member: name.clone() },
                 &facts.survey.for_certificates(),
             );
