@@ -29,13 +29,16 @@ impl Adoption {
     pub(crate) fn of(policy: &Policy, machine: &Machine) -> Result<Self, CommandError> {
         let mut adoption = Self::default();
         let present = Policy::of_config(&machine.config()?);
-        let refuses_audit = present.get(Item::AuditOutput) == Some(Policy::UNSET)
-            && machine.sets(Item::AuditOutput.name())?;
+        let has_output =
+            |it: &Policy| it.get(Item::AuditOutput).is_some_and(|it| it != Policy::UNSET);
+        // Without an output, the other audit settings would keep the member from starting.
+        let stays_unaudited = !has_output(&present)
+            && (!has_output(policy) || machine.sets(Item::AuditOutput.name())?);
         for (item, value) in policy.values().filter(|(item, _)| *item != Item::MasterKey) {
             let Some(own) = present.get(item).filter(|own| *own != value) else { continue };
             if machine.sets(item.name())?
                 || (item == Item::Retention && machine.sets(COMPACTION_MODE)?)
-                || (refuses_audit && Item::AUDIT.contains(&item))
+                || (stays_unaudited && Item::AUDIT.contains(&item))
             {
                 adoption.keep(item, own, value);
             } else {
@@ -76,7 +79,11 @@ impl Adoption {
         let name = Item::AuditOutput.name();
         let is_file = kind == Policy::FILE;
         let output = AuditOutput::parse(kind).ok().flatten();
-        if !is_file && output.is_some_and(|output| output.path().exists()) {
+        let setting = Settings(vec![(name, kind.to_owned())]);
+        if !is_file
+            && output.is_some_and(|output| output.path().exists())
+            && machine.config_with(setting.flags()).is_ok()
+        {
             self.settings.push((name, kind.to_owned()));
             return;
         }
@@ -87,7 +94,8 @@ impl Adoption {
         };
         if !is_file {
             self.warnings.push(format!(
-                "the cluster's audit log goes to {kind}, which this machine lacks, so it uses {file}"
+                "the cluster's audit log goes to {kind}, which is missing or taken here, so this \
+                 machine uses {file}"
             ));
         }
         self.settings.push((name, file));
