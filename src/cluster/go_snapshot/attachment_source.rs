@@ -6,6 +6,7 @@ use super::attachments::Attachments;
 use etcd_base::files;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::pem;
+use etcd_config::policy::Item;
 use etcd_config::{Config, Policy};
 use etcd_pki::certs::{CertError, Layout, PublicTrust, RevocationList};
 use etcd_storage::datadir::passed_crl_file;
@@ -17,6 +18,7 @@ pub struct AttachmentSource {
     data_dir: PathBuf,
     /// False for a plain server with the default policy, which has only its data to bring back.
     is_configured: bool,
+    settings: Policy,
 }
 
 impl AttachmentSource {
@@ -27,7 +29,15 @@ impl AttachmentSource {
             data_dir: config.member.data_dir.clone(),
             is_configured: config.member.member_file.is_some()
                 || Policy::of_config(config) != Policy::of_config(&Config::default()),
+            settings: Policy::of_config(config),
         }
+    }
+
+    /// The policy without the settings of the backups, which would need disk I/O.
+    pub fn member_policy(&self, compacts_near_quota: bool) -> Policy {
+        let mut policy = self.settings.clone();
+        policy.set(Item::NearQuota, &compacts_near_quota.to_string());
+        policy
     }
 
     /// The policy is read from the metrics, as it is for a machine that joins. Blocks on disk I/O.

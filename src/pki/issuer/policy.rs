@@ -54,7 +54,11 @@ impl Cluster {
         }
         // With `--listen-client-http-urls` this port has no metrics.
         match client.members().encryption(EncryptionRequest {}).await {
-            Ok(response) => Ok(shown.with_encryption(!response.get_ref().master_key_id.is_empty())),
+            Ok(response) => {
+                let response = response.into_inner();
+                let policy = Policy::from_json(&response.policy).unwrap_or_default();
+                Ok(policy.with_encryption(!response.master_key_id.is_empty()))
+            }
             Err(status) if status.code() == Code::Unimplemented => Ok(shown.with_encryption(false)),
             Err(status) => Err(NotYet::Wait(format!("the cluster says: {}", status.message()))),
         }

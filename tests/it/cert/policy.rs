@@ -142,6 +142,28 @@ fn a_replacement_needs_a_key_also_if_its_issuer_knows_no_policy() {
     assert!(!report.contains("settings-differ"), "{report}");
 }
 
+fn restart_with(machine: &mut Machine, settings: &str) {
+    run(machine, &format!("etcd config set --config-file=etcd.conf.yml {settings}")).good();
+    restart(machine);
+}
+
+#[test]
+fn a_port_without_metrics_reports_the_policy_and_a_taken_stdout_becomes_a_file() {
+    let mut first = Machine::first();
+    let http = url(address::reserve());
+    let shared = "audit-log-output=stdout quota-backend-bytes=3000000000";
+    restart_with(&mut first, &format!("listen-client-http-urls={http} {shared}"));
+
+    let second = Machine::new("m2");
+    second.certs.home.write("etcd.conf.yml", "log-outputs: [stdout]\n");
+    let joined = second.enter("join --force", &first.token("m2", &[])).good();
+    assert!(joined.stderr.contains("audit log goes to stdout"), "{}", joined.stderr);
+    let settings = read(&second, "etcd.conf.yml");
+    for text in ["quota-backend-bytes: 3000000000", "compact-near-quota: true", "audit/audit.log"] {
+        assert!(settings.contains(text), "{settings}");
+    }
+}
+
 #[test]
 fn every_setting_of_a_released_policy_is_read() {
     let sample = include_str!("../../released/policy/policy.json");

@@ -72,6 +72,7 @@ pub(crate) async fn encryption(
         header: header::at(backend, backend.reader.revision()),
         master_key_id: backend.master_key_id.clone().unwrap_or_default(),
         is_proxied: credentials.is_from_gateway,
+        policy: backend.attachments.member_policy(backend.near_quota.is_some()).to_json(),
     })
 }
 
