@@ -165,6 +165,27 @@ fn a_port_without_metrics_reports_the_policy_and_a_taken_stdout_becomes_a_file()
 }
 
 #[test]
+fn a_machine_without_a_key_is_refused_if_no_member_reports_the_policy() {
+    let mut first = Machine::first();
+    let second = Machine::new("m2");
+    second.enter("join", &first.token("m2", &[])).good();
+    let closed = address::reserve();
+    restart_with(&mut first, &format!("advertise-client-urls={}", url(closed)));
+    eventually("the new client URL", || {
+        first.as_admin("member list").stdout.contains(&url(closed)).then_some(())
+    });
+    restart_issuer_for(&mut first, closed);
+
+    let token = first.token("m2", &[]);
+    eventually("the refusal", || {
+        let refused = second.enter("rejoin", &token);
+        assert_eq!(refused.code, Some(1), "{}", refused.stdout);
+        eprintln!("{}", refused.stderr);
+        refused.stderr.contains("Loss of encryption: the cluster may encrypt").then_some(())
+    });
+}
+
+#[test]
 fn every_setting_of_a_released_policy_is_read() {
     let sample = include_str!("../../released/policy/policy.json");
     let policy = Policy::from_json(sample).unwrap();
