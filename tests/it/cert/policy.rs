@@ -200,6 +200,28 @@ fn install_timer(machine: &Machine, settings: &str) {
     home.write("etcd-backup.service", &format!("[Service]\nEnvironment=BACKUP_KEEP=7\n{lines}"));
 }
 
+fn join_as_service(first: &Machine, second: &Machine, flags: &str) -> CommandOutput {
+    let dir = second.certs.home.dir().display().to_string();
+    let unit =
+        format!("WorkingDirectory={dir}\nEnvironment=ETCD_PKI_DIR={dir}/pki\nExecStart=etcd");
+    second.certs.home.write("etcd.service", &format!("[Service]\n{unit}\n"));
+    let token = first.token("m2", &[]);
+    let urls = format!("--client-url={} --peer-url={}", url(second.at.0), url(second.at.1));
+    run(second, &format!("etcd join {token} --pki-dir={dir}/pki {urls} {flags}")).good()
+}
+
+#[test]
+fn a_join_warns_of_backups_that_will_fail_for_lack_of_a_key() {
+    let mut first = Machine::first();
+    let second = Machine::new("m2");
+    install_timer(&first, "");
+    run(&first, "etcdutl encryption keygen encryption.key").good();
+    restart_with(&mut first, "encryption-key=encryption.key");
+    install_timer(&second, "BACKUP_PLAINTEXT=false\n");
+    let joined = join_as_service(&first, &second, "--accept-loss=encryption");
+    assert!(joined.stderr.contains("daily backups fail until you set"), "{}", joined.stderr);
+}
+
 #[test]
 fn the_settings_of_the_backups_are_taken_over_and_compared() {
     let mut first = Machine::first();
@@ -210,13 +232,7 @@ fn the_settings_of_the_backups_are_taken_over_and_compared() {
 
     let mut second = Machine::new("m2");
     install_timer(&second, "BACKUP_KEEP=3");
-    let dir = second.certs.home.dir().display().to_string();
-    let unit =
-        format!("WorkingDirectory={dir}\nEnvironment=ETCD_PKI_DIR={dir}/pki\nExecStart=etcd");
-    second.certs.home.write("etcd.service", &format!("[Service]\n{unit}\n"));
-    let token = first.token("m2", &[]);
-    let urls = format!("--client-url={} --peer-url={}", url(second.at.0), url(second.at.1));
-    let joined = run(&second, &format!("etcd join {token} --pki-dir={dir}/pki {urls}")).good();
+    let joined = join_as_service(&first, &second, "");
     assert!(joined.stderr.contains("BACKUP_KEEP is 3 here, and 30 in"), "{}", joined.stderr);
     assert_eq!(read(&second, "backup.conf"), format!("BACKUP_KEEP=3\n{shared}"));
 
