@@ -40,18 +40,27 @@ impl AttachmentSource {
         policy
     }
 
-    /// The policy is read from the metrics, as it is for a machine that joins. Blocks on disk I/O.
+    /// Blocks on disk I/O.
     pub fn gather(&self, metrics: &Registry) -> Result<Attachments, CertError> {
+        Ok(self.with_policy(self.trust()?, metrics))
+    }
+
+    /// `None` under another CA. Blocks on disk I/O.
+    pub fn trust(&self) -> Result<Option<String>, CertError> {
         let mut layouts = self.certificates.iter().map(|file| Layout::around(file));
         let trust = layouts.find_map(|layout| PublicTrust::gather(&layout).transpose());
-        let trust = trust.transpose()?.map(|mut trust| {
+        Ok(trust.transpose()?.map(|mut trust| {
             self.add_received("client", &mut trust.client_revocations);
             self.add_received("peer", &mut trust.peer_revocations);
             trust.to_text()
-        });
+        }))
+    }
+
+    /// The policy is read from the metrics, as it is for a machine that joins. Blocks on disk I/O.
+    pub fn with_policy(&self, trust: Option<String>, metrics: &Registry) -> Attachments {
         let has_policy = self.is_configured || trust.is_some();
         let policy = has_policy.then(|| Policy::of_metrics(&metrics.render()).to_json());
-        Ok(Attachments { trust, policy })
+        Attachments { trust, policy }
     }
 
     /// A member whose PKI directory is read-only keeps newer CRLs in its data directory.

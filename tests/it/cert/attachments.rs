@@ -99,6 +99,32 @@ fn a_member_that_cannot_issue_gives_the_newest_trust_to_encrypted_backups_elsewh
     assert!(is_current(&attached(&files[0].path(), &identities)));
 }
 
+#[test]
+fn a_backup_without_the_trust_warns_and_keeps_the_policy() {
+    let mut first = Machine::first();
+    first.issuer.take().unwrap().kill();
+    let home = &first.certs.home;
+    let root = first.certs.path("ca.crt");
+    home.write("root.crt", first.certs.read("ca.crt"));
+    // No mode keeps root from reading a file. The member may write this one again at any time.
+    eventually("a directory in place of the file", || {
+        fs::remove_file(&root).and_then(|()| fs::create_dir(&root)).ok()
+    });
+    let login = "--cacert=root.crt --cert=pki/clients/admin.crt --key=pki/clients/admin.key";
+    let line = format!(
+        "etcdctl snapshot backup daily --endpoints={} {login} --max-disk-percent=0",
+        url(first.at.0)
+    );
+    eventually("the warning", || {
+        let output = CommandOutput::run(&mut home.command(&line)).good();
+        output.stderr.contains("but not the CA certificates").then_some(())
+    });
+    let file = fs::read_dir(home.path("daily")).unwrap().next().unwrap().unwrap().path();
+    let attachments = attached(&file, &Identities::default());
+    assert_eq!(attachments.trust, None);
+    assert!(attachments.policy.is_some());
+}
+
 /// Saves `s.db` from a server that can read the CAs' keys, and has a key in its certificate's file.
 fn saved() -> CertDir {
     let certs = CertDir::ready();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use crate::backend::Backend;
@@ -96,7 +97,13 @@ pub(crate) async fn record_backup(
     });
     let op = Op::MemberAttributes(backup_attributes(backup));
     let (revision, _) = decide(&shared, &credentials, op).await?;
-    Ok(RecordBackupResponse { header: header::at(&shared.backend, revision) })
+    let backend = Arc::clone(&shared.backend);
+    let failure = spawn_blocking(move || backend.attachments.trust().err()).await;
+    let failure = failure.map_err(|error| errors::internal(&error))?;
+    Ok(RecordBackupResponse {
+        header: header::at(&shared.backend, revision),
+        trust_error: failure.map(|error| error.to_string()).unwrap_or_default(),
+    })
 }
 
 /// The `errors` of a status response, in etcd's wording.

@@ -135,12 +135,11 @@ impl Client {
             Export::measure(guard, || !self.messages.is_closed())?
         };
         if self.has_keys {
-            match backend.attachments.gather(&backend.registry) {
-                Ok(attachments) => export.attach(&attachments),
-                Err(error) => {
-                    tracing::warn!(%error, "the snapshot gets neither the trust nor the policy");
-                }
-            }
+            let trust = backend.attachments.trust().unwrap_or_else(|error| {
+                tracing::warn!(%error, "the snapshot lacks the CA certificates and revocations");
+                None
+            });
+            export.attach(&backend.attachments.with_policy(trust, &backend.registry));
         }
         self.began = Instant::now();
         let total = export.bytes();

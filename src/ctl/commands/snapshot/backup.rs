@@ -32,6 +32,8 @@ const CHECK_BYTES: u64 = 4 << 20;
 /// What age adds to a file, generously: a header, and the size divided by this.
 const HEADER_BYTES: u64 = 4096;
 const OVERHEAD_DIVISOR: u64 = 2048;
+const WITHOUT_TRUST: &str = "the backup has the data, but not the CA certificates and revocations \
+                             that `etcd recover --root-key` needs: the member cannot read them";
 pub(super) const SETTINGS: &str = "/etc/etcd/backup.conf";
 
 pub(super) const KEEP: Flag<u64> = Flag::new("keep", "how many backups are kept").default("7");
@@ -172,7 +174,13 @@ async fn record(session: &Session, path: &Path, limit: Duration) {
     let location = format!("{}:{}", system.nodename().to_string_lossy(), path.display());
     let mut members = session.client.members();
     let why = match optional(limit, members.record_backup(RecordBackupRequest { location })).await {
-        Ok(response) if response.get_ref().header.is_some() => return,
+        Ok(response) if response.get_ref().header.is_some() => {
+            let error = response.get_ref().trust_error.as_str();
+            if !error.is_empty() {
+                log("warn", &[("msg", WITHOUT_TRUST), ("error", error)]);
+            }
+            return;
+        }
         Ok(_) => "this server keeps no such record".to_owned(),
         Err(status) => describe(&status),
     };
