@@ -40,6 +40,14 @@ state_of_hosts() { # NUMBER...
   done
 }
 
+# A stall on a busy machine counts as a slow commit, which a member remembers until it restarts.
+finds_at_most_a_slow_disk() { # NUMBER
+  local report code=0
+  report=$(on "$1" etcdctl doctor) || code=$?
+  echo "$report"
+  [[ $code == 0 || ($code == 1 && $(grep -o 'WARNING [a-z-]*' <<<"$report" | sort -u) == "WARNING disk-slow") ]]
+}
+
 is_set_up() { # NUMBER
   local unit
   for unit in etcd-issuer.service etcd-renew.timer etcd-backup.timer; do
@@ -47,7 +55,7 @@ is_set_up() { # NUMBER
   done
   check "it starts at the next boot" on "$1" systemctl is-enabled etcd
   check "it has no root key" test -z "$(on "$1" find /etc/etcd -name root.key)"
-  eventually "its doctor is content" on "$1" etcdctl doctor
+  eventually "its doctor is content" finds_at_most_a_slow_disk "$1"
   on "$1" journalctl --all >"$work/hosts/journal"
   check "its journal has no token" has_no_token "$work/hosts/journal"
 }
