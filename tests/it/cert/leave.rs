@@ -54,28 +54,38 @@ pub(super) fn remove(member: &Machine, at: &Machine, voters: usize) {
 
 #[test]
 fn doctor_names_a_removed_member_until_it_has_left() {
-    let [first, second, third] = Machine::three(&[]);
+    let [first, second, mut third] = Machine::three(&[]);
     assert!(!doctor(&first).contains("former-member"));
-    assert_refused(&first.etcd("cert leave m1"), "no issuer of another machine");
-    assert_refused(&first.etcd("cert leave admin"), "no record of a member certificate");
+    assert_refused(&first.with_quorum("cert leave m1"), "no issuer of another machine");
+    assert_refused(&first.with_quorum("cert leave admin"), "no record of a member certificate");
     let host = first.certs.name_of("peer.crt");
-    assert_refused(&first.etcd(&format!("cert leave {host}")), "would lose its certificates");
+    assert_refused(
+        &first.with_quorum(&format!("cert leave {host}")),
+        "would lose its certificates",
+    );
 
     remove(&third, &first, 3);
+    // Doctor may take the member list from either.
+    second.wait_for_voters(2);
     let report = doctor(&first);
     assert!(
         report.contains("etcd leave m3 --pki-dir") && report.contains(r#"of \"admin\""#),
         "{report}"
     );
     assert!(report.contains("etcd rejoin"), "{report}");
-    assert_eq!(first.etcd("cert leave m3 --output=json").good().json()["replace_cas"], false);
+    assert_eq!(
+        first.with_quorum("cert leave m3 --output=json").good().json()["replace_cas"],
+        false
+    );
     assert_shut_out(&third.certs, &first);
-    third.etcd("cert leave m3").good();
+    // If it has not heard of its removal by now, nobody will tell it.
+    third.power_off();
+    third.with_quorum("cert leave m3").good();
     assert!(!third.certs.path("peer.key").exists());
 
     let kept = copy(&second);
     remove(&second, &first, 2);
-    second.etcd("cert leave m2").good();
+    second.with_quorum("cert leave m2").good();
     assert_shut_out(&kept, &first);
     assert!(!doctor(&first).contains("former-member"));
 }
@@ -86,14 +96,14 @@ fn an_issuer_leaves_without_its_keys_and_keeps_its_data() {
     wait_until_known(&first, &[&second, &third]);
     first.etcd("cert issue client app").good();
     let kept = copy(&first);
-    assert_refused(&first.etcd("cert leave m1"), "root.key; move it off this machine");
+    assert_refused(&first.with_quorum("cert leave m1"), "root.key; move it off this machine");
     first.wait_for_voters(3);
     std::fs::remove_file(first.certs.path("ca/root.key")).unwrap();
     first.issuer.take().unwrap().kill();
-    assert_refused(&first.etcd("cert leave m1"), "must pass on its records");
+    assert_refused(&first.with_quorum("cert leave m1"), "must pass on its records");
     first.start_issuer();
 
-    assert_refused(&first.etcd("cert leave m1"), "app.crt is not revoked");
+    assert_refused(&first.with_quorum("cert leave m1"), "app.crt is not revoked");
     second.wait_for_voters(2);
     assert_shut_out(&kept, &second);
     for name in ["ca", "peer.key", "server.key", "clients/admin.key"] {
@@ -102,14 +112,14 @@ fn an_issuer_leaves_without_its_keys_and_keeps_its_data() {
     assert!(first.certs.home.path("m1.etcd/member").is_dir());
     eventually("the other client", || third.admits(&first.certs, "app").then_some(()));
     second.etcd("cert revoke app").good();
-    first.etcd("cert leave m1").good();
+    first.with_quorum("cert leave m1").good();
 }
 
 #[test]
 fn a_lost_issuer_is_removed_and_revoked_and_needs_new_cas() {
     let [first, second, mut third] = Machine::three(&["--can-issue"]);
     third.power_off();
-    let left = first.etcd("cert leave m3");
+    let left = first.with_quorum("cert leave m3");
     assert!(
         left.code == Some(1) && left.stdout.contains("The CAs must be replaced"),
         "{}{}",
@@ -125,9 +135,9 @@ fn a_lost_issuer_is_removed_and_revoked_and_needs_new_cas() {
     successor.enter("cert join", &second.token("m3", &[])).good();
     successor.start();
     successor.wait_for_voters(3);
-    assert_refused(&first.etcd("cert leave m3"), "its successor runs");
+    assert_refused(&first.with_quorum("cert leave m3"), "its successor runs");
     successor.ensure_put("k", "4");
-    first.etcd("cert leave m3 --force");
+    first.with_quorum("cert leave m3 --force");
     first.wait_for_voters(2);
 }
 
@@ -148,18 +158,18 @@ fn a_member_without_ca_keys_dismisses_another_and_ends_its_issuer() {
         first.as_admin(&format!("user grant-role {user} {role}")).good();
     }
     first.as_admin("auth enable").good();
-    assert_refused(&second.etcd("cert leave m1"), "nothing was changed");
-    assert_refused(&second.etcd("cert leave m9"), "no record of a member certificate");
+    assert_refused(&second.with_quorum("cert leave m1"), "nothing was changed");
+    assert_refused(&second.with_quorum("cert leave m9"), "no record of a member certificate");
     third.enter("cert join", &first.token("m3", &["--can-issue"])).good();
     third.start_issuer();
     wait_until_known(&second, &[&first, &third]);
 
-    assert_exposed(second.etcd("cert leave m3 --output=json"));
+    assert_exposed(second.with_quorum("cert leave m3 --output=json"));
     first.wait_for_voters(2);
     assert!(third.issuer.as_mut().unwrap().wait_end().success());
     assert_refused(&third.etcd("cert issue client root"), "no longer issues");
     assert_shut_out(&copy(&third), &second);
     assert_refused(&first.etcd("cert list"), "\"m3\" has the CA keys");
     assert!(doctor(&first).contains("ca-exposed"));
-    assert_exposed(second.etcd("cert leave m3 --output=json"));
+    assert_exposed(second.with_quorum("cert leave m3 --output=json"));
 }

@@ -180,7 +180,10 @@ impl World {
         self.end("admin");
         self.check();
         let leave = format!("leave {}", lost.name);
-        assert_refused(&self.machines[self.random.usize(..3)].etcd(&leave), "its successor runs");
+        assert_refused(
+            &self.machines[self.random.usize(..3)].with_quorum(&leave),
+            "its successor runs",
+        );
     }
 
     fn rotate(&mut self, at: usize) {

@@ -86,6 +86,17 @@ impl Machine {
         CommandOutput::of(&self.command(words).arg("--pki-dir=pki").output().unwrap())
     }
 
+    /// Repeats a command for as long as it refuses because voters are down. They seem so while they
+    /// stall or elect, and to a revoked machine while only some of them have the revocation.
+    pub(super) fn with_quorum(&self, words: &str) -> CommandOutput {
+        eventually("the voters to respond", || {
+            let output = self.etcd(words);
+            eprint!("{}", output.stderr);
+            let is_early = output.code == Some(1) && output.stderr.contains(" down: first ");
+            (!is_early).then_some(output)
+        })
+    }
+
     /// Runs `etcd cert join` or `etcd rejoin` with this machine's URLs.
     pub(super) fn enter(&self, command: &str, token: &str) -> CommandOutput {
         let client = url(self.at.0);

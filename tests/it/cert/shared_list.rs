@@ -15,7 +15,7 @@ use crate::cert::revocation::{closed, ctl, sees};
 use crate::cert::who_can_do_what::request;
 use crate::support::process::Process;
 use crate::support::proxy::Proxy;
-use crate::support::server::Kind;
+use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 
 fn revoked(certs: &CertDir) -> usize {
@@ -30,22 +30,23 @@ fn issue_server(cas: &CertDir, more: &[&str]) -> CertDir {
     certs
 }
 
-/// A proxy with the files of `certs`, in front of `member`.
-fn proxy(certs: &CertDir, trusted: &str, member: &Machine) -> Proxy {
-    let own = [("cert", "server.crt"), ("key", "server.key"), ("trusted-ca", trusted)]
+/// A proxy with the files of `certs`, in front of `backend`.
+fn proxy(certs: &CertDir, trusted: &str, backend: &Server) -> Proxy {
+    let flags = [("cert", "server.crt"), ("key", "server.key"), ("trusted-ca", trusted)]
         .map(|(flag, name)| format!("--{flag}-file={}", certs.path(name).display()));
-    let flags = [own, member.certs.client_flags("proxy")].concat();
-    Proxy::start(&url(member.at.0), &Vec::from_iter(flags.iter().map(String::as_str)))
+    Proxy::start(&backend.url(), &flags.each_ref().map(String::as_str))
 }
 
 #[test]
 fn a_revocation_reaches_the_files_and_the_proxies_of_other_machines() {
     let [mut first, second, third] = Machine::three(&[]);
     first.etcd("cert issue client app").good();
-    first.etcd("cert issue client proxy --no-common-name").good();
     first.etcd("cert issue peer m4").good();
     let edge = issue_server(&first.certs, &["--issuer", &url(first.issuer_at)]);
-    let proxies = [proxy(&second.certs, "client-ca.crt", &first), proxy(&edge, "ca.crt", &first)];
+    // It has no elections, which would fail a put or end a watch.
+    let backend = Server::start(&Kind::Ours);
+    let proxies =
+        [proxy(&second.certs, "client-ca.crt", &backend), proxy(&edge, "ca.crt", &backend)];
     let _watchers = proxies.each_ref().map(|Proxy { address, .. }| {
         let words = ["--dial-timeout=1m", "watch", "k"];
         let watcher = Process::start(&mut ctl(&Kind::Ours, &first.certs, address, "app", &words));

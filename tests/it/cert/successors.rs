@@ -77,14 +77,14 @@ fn a_machine_stays_itself_with_a_new_token_and_leaves_with_all_that_it_holds() {
     assert_ne!(after.public_key, before.public_key);
     assert_eq!(MachineId::of(&after).unwrap(), MachineId::of(&before).unwrap());
 
-    let left = first.etcd("leave m2 --output=json");
+    let left = first.with_quorum("leave m2 --output=json");
     let shared = hex(&certificate(&first.certs, "clients/shared.crt").serial);
     assert_eq!(left.code, Some(1), "{left:?}");
     assert_eq!(left.json()["left"], serde_json::json!([{ "serial": shared, "name": "shared" }]));
     wait_until_refused(&second, "backup", &first);
     assert_refused(&second.etcd("cert renew backup --force"), "was revoked");
     first.etcd(&format!("cert revoke {shared}")).good();
-    first.etcd("leave m2").good();
+    first.with_quorum("leave m2").good();
 }
 
 #[test]
