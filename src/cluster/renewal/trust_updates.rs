@@ -44,12 +44,18 @@ impl TrustUpdater {
     }
 
     /// What else this member's machine has, so that it can be named when the machine is lost.
-    fn stored_serials(&self) -> Vec<Vec<u8>> {
-        let leaves = if self.pairs.is_empty() { Vec::new() } else { self.layout.leaves() };
-        let with_key = leaves.iter().filter(|(_, files)| files.key.exists());
-        let all =
-            with_key.filter_map(|(_, it)| certificates_in(&it.certificate).into_iter().next());
-        all.map(|info| info.serial).take(MAX_STORED).collect()
+    async fn stored_serials(&self) -> Vec<Vec<u8>> {
+        if self.pairs.is_empty() {
+            return Vec::new();
+        }
+        let layout = self.layout.clone();
+        let read = tokio::task::spawn_blocking(move || {
+            let with_key = layout.leaves().into_iter().filter(|(_, files)| files.key.exists());
+            let all =
+                with_key.filter_map(|(_, it)| certificates_in(&it.certificate).into_iter().next());
+            all.map(|info| info.serial).take(MAX_STORED).collect()
+        });
+        read.await.unwrap_or_default()
     }
 
     /// Tells every issuer that version `generation` of the trust bundle is loaded. Fails only if a
@@ -69,7 +75,7 @@ impl TrustUpdater {
             certificates: certificates.iter().map(|der| der.to_vec().into()).collect(),
             signature: signature.unwrap_or_default().into(),
             revocations_digest: 0,
-            stored_serials: self.stored_serials().into_iter().map(Into::into).collect(),
+            stored_serials: self.stored_serials().await.into_iter().map(Into::into).collect(),
         };
         let calls = address.issuers.iter().map(|url| {
             let revocations_digest = self.digests.get(url).copied().unwrap_or_default();
