@@ -30,7 +30,8 @@ pub(super) fn plan(
             .evidence_of_ca_keys(holder)
             .map(|why| format!("{name:?} can make any certificate, because {why}")),
         None if holdings.has_lost_records() => Some(format!(
-            "the records of the former CAs were lost, so {name:?} may have their keys"
+            "no record has the name {name:?}, so check its spelling; the records of the former CAs \
+             were lost, so such a machine may have their keys"
         )),
         None if id.is_some() => {
             Some(format!("the certificates of {name:?} are in no record, and so cannot be revoked"))
