@@ -5,7 +5,8 @@
 const COMMANDS: [(&str, &str); 3] = [
     (
         "etcd",
-        "cert config discovery gateway grpc-proxy init join leave preflight recover rejoin reload",
+        "cert config discovery gateway grpc-proxy init join leave preflight prepare recover rejoin \
+         reload",
     ),
     (
         "etcdctl",
