@@ -13,19 +13,17 @@ use etcd_installation::keygen_command;
 use etcd_pki::certs::Layout;
 
 const ENCRYPTED: &str = "the cluster encrypts its data at rest";
-const UNKNOWN: &str = "the cluster may encrypt its data at rest (no member has said whether it \
-                       does: start the members, or use a token of an upgraded issuer)";
 /// What the package's unit hides from the member.
 const HIDDEN: [&str; 4] = ["/home", "/root", "/tmp", "/var/tmp"];
 
 /// Adds the harm of a machine without a key, unless the cluster is known not to encrypt.
-pub(crate) fn require(policy: &Policy, machine: &Machine, plan: &mut Plan) {
+pub(crate) fn require(policy: &Policy, why_unknown: &str, machine: &Machine, plan: &mut Plan) {
     let fact = match policy.is_encrypted() {
         Some(false) => return,
-        Some(true) => ENCRYPTED,
-        None => UNKNOWN,
+        Some(true) => ENCRYPTED.to_owned(),
+        None => format!("the cluster may encrypt its data at rest ({why_unknown})"),
     };
-    plan.harm(Harm::Encryption, explain(fact, &machine.layout));
+    plan.harm(Harm::Encryption, explain(&fact, &machine.layout));
 }
 
 /// The error for a machine that the issuer has refused.

@@ -253,7 +253,7 @@ impl Restoration {
         if let Some(policy) = &self.policy
             && self.new.config.encryption.key.is_none()
         {
-            master_key::require(policy, machine, plan);
+            master_key::require(policy, "the backup does not say whether it does", machine, plan);
         }
     }
 
@@ -273,7 +273,12 @@ impl Restoration {
         steps.extend(self.new.set_up(&pki, machine, context, report)?);
         renew_server(&pki, &self.vouched)?;
         drop(pki);
-        steps.extend(self.adoption.write(machine, report)?);
+        steps.extend(self.adoption.write(machine, report).map_err(|error| {
+            CommandError::Failed(format!(
+                "the CAs were made, but the data was not recovered, because the backup's policy \
+                 cannot be written to the settings ({error}); correct that, and repeat the command"
+            ))
+        })?);
         let mut seen = HashSet::new();
         steps.retain(|step| seen.insert(step.path.clone()));
         report.steps(&steps);
