@@ -34,9 +34,10 @@ pub(super) fn doctor(at: &Machine) -> String {
     let mut command = Kind::Ours.command("etcdctl");
     command.env("SYSTEMD_UNIT_PATH", at.certs.path("")).current_dir(at.certs.path(""));
     command.args(["doctor", "-w=json", "--endpoints", &url(at.at.0), "--cacert=ca.crt"]);
-    command.args(["--cert=clients/admin.crt", "--key=clients/admin.key"]);
+    command.args(["--cert=clients/admin.crt", "--key=clients/admin.key", "--command-timeout=20s"]);
     eventually("doctor's check", || {
         let report = CommandOutput::of(&command.output().unwrap()).stdout;
+        eprintln!("{report}");
         report.contains("have polled this issuer").then_some(report)
     })
 }
