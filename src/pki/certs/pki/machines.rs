@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::{Layout, Pki, RevokedName, Side};
-use crate::certs::store::{read_json, write_json};
+use crate::certs::store::{certificates_in, read_json, write_json};
 use crate::certs::{CertError, CertificateInfo, RevocationList, Revoked};
 use etcd_base::types::certificate::{ALL_MACHINES, holder_serial};
 use etcd_base::types::schedule::BACKDATED;
@@ -89,15 +89,26 @@ impl Pki {
     }
 
     /// The trusted CAs whose records were lost, each with the CA that was made in its place.
+    ///
+    /// Without an issuer's own directory, the member also writes the CAs of another machine's rotation
+    /// into these files. Those are in use, so they must never count as lost.
     pub fn lost_cas(
         &self,
         side: Side,
     ) -> Result<Vec<(CertificateInfo, CertificateInfo)>, CertError> {
         let mut all = Vec::new();
         for hierarchy in self.hierarchies()? {
-            if let Some((new, lost)) = hierarchy.issuing(side)?.split_first() {
-                all.extend(lost.iter().map(|lost| (lost.clone(), new.clone())));
+            let cas = hierarchy.issuing(side)?;
+            let Some((own, others)) = cas.split_first() else { continue };
+            if others.is_empty() || hierarchy.ca(side).is_err() {
+                continue;
             }
+            let mut own_roots = certificates_in(&hierarchy.certificates.root());
+            own_roots.retain(|root| own.is_signed_by(root));
+            let lost = others.iter().filter(|ca| {
+                ca.not_before < own.not_before || own_roots.iter().any(|root| ca.is_signed_by(root))
+            });
+            all.extend(lost.map(|lost| (lost.clone(), own.clone())));
         }
         Ok(all)
     }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::certs::{Key, Leaf, Lifetimes, member_mark};
+use crate::certs::{Key, Leaf, Lifetimes, Side, member_mark};
 use etcd_base::types::clock::unix_time;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -120,4 +120,28 @@ fn a_successor_ends_what_a_ca_without_records_has_signed_for_its_name() {
     assert_eq!(revoked(), [true, true, false, false, false]);
     pki.retire_lost_machines().unwrap();
     assert_eq!(revoked(), [true, true, true, false, false]);
+}
+
+#[test]
+fn the_cas_of_a_rotation_on_another_machine_are_not_taken_for_lost_ones() {
+    let records = Records::new();
+    let rotating = records.days_ago(1);
+    let dir = tempfile::tempdir().unwrap();
+    let layout = Layout::of(dir.path());
+    Pki::import_cas(&layout, &rotating.export_cas().unwrap().unwrap(), unix_time()).unwrap();
+    let pki = Pki::open(layout.clone(), unix_time()).unwrap();
+    machine(&pki, 1, true);
+    rotating.start_rotation(Lifetimes::default().ca).unwrap();
+    for signs_with_new in [false, true] {
+        if signs_with_new {
+            rotating.sign_with(true).unwrap();
+        }
+        std::fs::write(layout.root(), rotating.roots().unwrap()).unwrap();
+        for side in Side::ALL {
+            std::fs::write(layout.ca(side), rotating.ca_certificates(side).unwrap()).unwrap();
+        }
+        assert!(!Holdings::read(&pki).unwrap().has_lost_records(), "{signs_with_new}");
+        retire_predecessors(&pki, &[member(1)]).unwrap();
+        assert!(!pki.has_revocations().unwrap(), "{signs_with_new}");
+    }
 }
