@@ -115,12 +115,15 @@ recover_in_steps() {
   destroy 2
 }
 
+has_backups() { [[ $(find "$(host_root "$1")/var/lib/etcd/backups" -name 'etcd-*.db' | wc -l) -ge $2 ]]; } # NUMBER COUNT
 recover_after_early_start() {
   new_host_with 3 backup.db root.key
   run_on 3 'systemctl start etcd'
   eventually "the empty service serves" on 3 etcdctl get first
   sed "s/${addresses[1]}/${addresses[3]}/" "$blocks/recover-all" >"$blocks/recover-on-third"
+  eventually "it saves a backup of its empty store" has_backups 3 1
   recover_on 3 recover-on-third
+  eventually "the recovered data is saved too" has_backups 3 2
   destroy 3
 }
 

@@ -89,6 +89,15 @@ pub(crate) fn enable_now(unit: &str) -> Result<(), CommandError> {
     run("systemctl", &["start", unit]).map(drop)
 }
 
+/// Starts a backup if they are turned on. The timer would take those of a store that was set aside for
+/// this cluster's, and wait until the next day.
+pub(crate) fn start_backup() {
+    if run("systemctl", &["is-active", "etcd-backup.timer"]).is_ok() {
+        // Doctor reports a backup that is missing or has failed.
+        let _ = run("systemctl", &["start", "--no-block", "etcd-backup.service"]);
+    }
+}
+
 pub(crate) fn reload_units() -> Result<(), CommandError> {
     run("systemctl", &["daemon-reload"]).map(drop)
 }

@@ -67,7 +67,7 @@ impl Member<'_> {
         if self.args.on(&NOW) {
             systemctl::start()?;
             let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-            self.lines.push(systemctl::await_voter(timeout)?);
+            self.await_voter(timeout)?;
         } else if !self.machine.is_service {
             self.lines.push(
                 "The others wait for its member and its issuer (`etcd cert serve`).".to_owned(),

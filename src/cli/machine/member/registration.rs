@@ -8,7 +8,7 @@ use super::{DEFAULT_TIMEOUT, Member};
 use crate::cert::command::NOW;
 use crate::cert::context;
 use crate::cert::report::CommandError;
-use crate::machine::join::TIMEOUT;
+use crate::machine::join::{FORCE, TIMEOUT};
 use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE};
 use crate::machine::systemctl;
 use crate::machine::waiting::Waiting;
@@ -25,6 +25,14 @@ pub(super) fn not_admitted(timeout: Duration, why: &str) -> CommandError {
 }
 
 impl Member<'_> {
+    pub(super) fn await_voter(&mut self, timeout: Duration) -> Result<(), CommandError> {
+        self.lines.push(systemctl::await_voter(timeout)?);
+        if self.args.on(&FORCE) {
+            systemctl::start_backup();
+        }
+        Ok(())
+    }
+
     /// A machine gives up its own cluster only once the other one has admitted it.
     pub(super) fn register_before_leaving(&self, token: &Token) -> Result<String, CommandError> {
         if !self.machine.is_managed() {
@@ -97,7 +105,7 @@ impl Member<'_> {
             systemctl::stop()?;
             systemctl::start()?;
             let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-            self.lines.push(systemctl::await_voter(timeout)?);
+            self.await_voter(timeout)?;
         }
         Ok(())
     }

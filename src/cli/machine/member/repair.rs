@@ -176,8 +176,7 @@ impl Member<'_> {
         }
         systemctl::start()?;
         if is_checked {
-            self.lines
-                .push(systemctl::await_voter(self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?)?);
+            self.await_voter(self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?)?;
             return Ok(());
         }
         self.report_unchecked_start()

@@ -374,6 +374,9 @@ impl Recovery {
         if self.machine.is_managed() {
             systemctl::start()?;
             report.say(systemctl::await_voter(timeout)?);
+            if self.trust.restoration().is_some() {
+                systemctl::start_backup();
+            }
             let rejoin =
                 Advice::Rejoin.instruction(&self.machine.as_written().for_other_machines());
             for name in context::block_on(self.still_running(plan))? {
