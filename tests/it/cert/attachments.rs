@@ -180,3 +180,24 @@ fn the_go_etcd_restores_a_snapshot_with_attachments() {
         assert_restores_only_the_data(&Kind::Reference(folder), &certs.home);
     }
 }
+
+#[test]
+fn doctor_does_not_count_the_backup_of_a_cluster_with_other_cas() {
+    let [own, other] = [(); 2].map(|()| Machine::first());
+    let home = Home::new();
+    let etcdctl = |at: &Machine, words: &str| {
+        let mut command = home.command(&format!("etcdctl {words} --command-timeout=20s"));
+        command.args(["--endpoints", &url(at.at.0)]).args(at.certs.client_flags("admin"));
+        CommandOutput::run(&mut command)
+    };
+    for (source, dir, expected) in
+        [(&other, "other", "is from a cluster with other CAs"), (&own, "own", "own (the last is")]
+    {
+        etcdctl(source, &format!("snapshot backup {dir} --max-disk-percent=0")).good();
+        eventually("doctor's verdict on the backup", || {
+            let report = etcdctl(&own, &format!("doctor -w=json --backup-dir={dir}")).stdout;
+            eprintln!("{report}");
+            (report.contains(expected) && !report.contains(".db is intact")).then_some(())
+        });
+    }
+}

@@ -8,6 +8,8 @@ use std::time::{Duration, SystemTime};
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
+use super::backup_settings::known_recipients;
+use super::backup_trust::is_of_other_cas;
 use super::judgement::Facts;
 use super::last_backup::LastBackup;
 use super::report::Report;
@@ -157,6 +159,7 @@ pub(super) fn of_units(environment: &Environment) -> Vec<Source> {
 pub(super) async fn read(
     sources: Vec<Source>,
     cluster: Option<u64>,
+    pki_dir: Option<PathBuf>,
     deadline: Instant,
 ) -> Vec<Backup> {
     let read = async |source: Source| {
@@ -165,7 +168,9 @@ pub(super) async fn read(
                 let read = timeout_at(deadline, archive(store, cluster)).await;
                 read.unwrap_or_else(|_| Err(LATE.to_owned()))
             }
-            Location::Snapshots(directory) => snapshots(directory.clone(), deadline).await,
+            Location::Snapshots(directory) => {
+                snapshots(directory.clone(), pki_dir.as_deref(), deadline).await
+            }
             Location::Unknown(_, why) => Err(why.clone()),
         };
         Backup { source, found }
@@ -221,18 +226,28 @@ fn list(directory: &Path) -> Result<Vec<(SystemTime, u64, PathBuf)>, String> {
     Ok(files)
 }
 
-async fn snapshots(directory: PathBuf, deadline: Instant) -> Result<Inventory, String> {
+async fn snapshots(
+    directory: PathBuf,
+    pki_dir: Option<&Path>,
+    deadline: Instant,
+) -> Result<Inventory, String> {
     let mut found = Inventory::default();
     for (time, bytes, path) in blocking(deadline, move || list(&directory)).await.ok_or(LATE)?? {
         let name = path.display().to_string();
+        let pki_dir = pki_dir.map(Path::to_owned);
         let verify = move || {
             let file = files::open(&path).map_err(BackupError::io("open", &path))?;
-            Contents::read(file, &path, true).map(drop)
+            let contents = Contents::read(file, &path, true)?;
+            Ok(pki_dir.is_some_and(|dir| is_of_other_cas(&contents, &dir)))
         };
         let is_readable = bytes <= MAX_HASHED_BYTES && !name.ends_with(".age");
         let verified = if is_readable { blocking(deadline, verify).await } else { None };
         match verified {
-            Some(Ok(())) => {}
+            Some(Ok(false)) => {}
+            Some(Ok(true)) => {
+                found.damage.push(format!("{name} is from a cluster with other CAs"));
+                continue;
+            }
             None | Some(Err(BackupError::Open { .. })) => {
                 found.unchecked =
                     Some(format!("whether {name} is intact: `etcdutl snapshot status` reads it"));
@@ -382,9 +397,16 @@ fn with_log(survey: &Survey, finding: Finding) -> Finding {
 fn missing_key(survey: &Survey, directory: &str, found: &Inventory) -> Finding {
     let summary = "No backups are made, because the data is encrypted and they have no key.";
     let plaintext = found.newest.iter().filter(|(_, name)| !name.ends_with(".age"));
-    Finding::new(Severity::Warning, "backup", summary)
+    let finding = Finding::new(Severity::Warning, "backup", summary)
         .evidence(["BACKUP_ENCRYPT_TO is not set, and BACKUP_PLAINTEXT is false".to_owned()])
-        .evidence(plaintext.map(|_| format!("earlier backups in {directory} are in plaintext")))
+        .evidence(plaintext.map(|_| format!("earlier backups in {directory} are in plaintext; delete them once there is an encrypted one")));
+    if let Some(keys) = known_recipients(survey) {
+        let text = format!(
+            "Another member has a key. Add BACKUP_ENCRYPT_TO={keys} to /etc/etcd/backup.conf, and make a backup:"
+        );
+        return finding.advise(&text, &Advice::MakeBackup, &survey.here());
+    }
+    finding
         .advise(
             "Make a key, and then move backup.identity to another machine; a restore needs it:",
             &Advice::EncryptBackups,

@@ -5,6 +5,7 @@ mod absences;
 mod addresses;
 mod applications;
 mod backup_settings;
+mod backup_trust;
 mod backups;
 mod bundle;
 mod ca_keys;
@@ -146,6 +147,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let beside = layout.as_ref().filter(|_| urls.iter().all(|url| url.is_local()));
     let beside = beside.map(|layout| installations::of_directory(layout, urls.first()));
     let keeper = service.as_ref().map(|service| service.installation.clone()).or(beside);
+    let pki_dir = keeper.as_ref().and_then(etcd_installation::Installation::pki_dir);
     let peer_urls = peer_certificates::plan(service.as_ref(), &survey);
     let responder = survey.probes.iter().find(|probe| probe.is_here && probe.responds());
     let responder = responder.and_then(|probe| probe.url().cloned());
@@ -158,7 +160,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let wants_log = bundle.is_some() && has_unit;
     let ((), backups, examination, log, holdings, ca_keys, applications, files, handshakes) = join!(
         survey.complete(deadlines),
-        backups::read(sources, cluster, deadlines.end),
+        backups::read(sources, cluster, pki_dir, deadlines.end),
         async { Some(service.as_ref()?.examine(responder, deadlines.end).await) },
         async {
             if wants_log { service::journal("debug", 2000, deadlines.end).await } else { None }
