@@ -49,7 +49,7 @@ impl TrustUpdater {
             return Vec::new();
         }
         let layout = self.layout.clone();
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             let with_key = layout.leaves().into_iter().filter(|(_, files)| files.key.exists());
             let all =
                 with_key.filter_map(|(_, it)| certificates_in(&it.certificate).into_iter().next());

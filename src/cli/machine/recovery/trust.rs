@@ -274,6 +274,7 @@ impl Restoration {
         renew_server(&pki, &self.vouched)?;
         drop(pki);
         steps.extend(self.adoption.write(machine, report).map_err(|error| {
+            let CommandError::Failed(error) = error else { return error };
             CommandError::Failed(format!(
                 "the CAs were made, but the data was not recovered, because the backup's policy \
                  cannot be written to the settings ({error}); correct that, and repeat the command"
