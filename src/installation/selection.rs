@@ -35,7 +35,7 @@ impl Installation {
     }
 
     /// `None` unless the certificates are ours.
-    pub(crate) fn pki_dir(&self) -> Option<PathBuf> {
+    pub fn pki_dir(&self) -> Option<PathBuf> {
         match self.certificates() {
             Certificates::Ours(dir) => Some(dir),
             Certificates::None | Certificates::Foreign | Certificates::Unknown => None,
