@@ -36,7 +36,10 @@ fn the_manual_lists_every_metric_and_no_other() {
     for name in declared.iter().filter(|name| name.starts_with(OWN) && **name != OWN) {
         assert!(explained.contains(name), "{name} needs a row in docs/monitoring.md");
     }
-    for name in explained {
+    // The variables of the Ansible role look like metrics.
+    let role = texts(&root.join("packaging/ansible"), "yml").replace([':', ',', '\n'], " ");
+    let variables = names(&role, ' ');
+    for name in explained.into_iter().filter(|name| !variables.contains(name)) {
         assert!(declared.contains(&name), "the manual has {name}, which no module declares");
     }
 }
