@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::vouched::is_named_for;
 use super::{Layout, Pki, RevokedName, Side};
 use crate::certs::store::{certificates_in, read_json, write_json};
 use crate::certs::{CertError, CertificateInfo, RevocationList, Revoked};
@@ -105,7 +106,10 @@ impl Pki {
             }
             let mut own_roots = certificates_in(&hierarchy.certificates.root());
             own_roots.retain(|root| own.is_signed_by(root));
-            let lost = others.iter().filter(|ca| {
+            // An operator may have appended another CA, or this one again.
+            let ours =
+                others.iter().filter(|ca| is_named_for(ca, side) && ca.subject != own.subject);
+            let lost = ours.filter(|ca| {
                 ca.not_before < own.not_before || own_roots.iter().any(|root| ca.is_signed_by(root))
             });
             all.extend(lost.map(|lost| (lost.clone(), own.clone())));

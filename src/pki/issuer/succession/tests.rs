@@ -145,3 +145,12 @@ fn the_cas_of_a_rotation_on_another_machine_are_not_taken_for_lost_ones() {
         assert!(!pki.has_revocations().unwrap(), "{signs_with_new}");
     }
 }
+
+#[test]
+fn a_ca_that_is_listed_twice_or_with_its_root_is_not_lost() {
+    let records = Records::new();
+    let pki = records.days_ago(0);
+    let bundle = pki.ca_certificates(Side::Client).unwrap().repeat(2) + &pki.roots().unwrap();
+    std::fs::write(pki.layout().ca(Side::Client), bundle).unwrap();
+    assert_eq!(pki.lost_cas(Side::Client).unwrap().len(), 0);
+}
