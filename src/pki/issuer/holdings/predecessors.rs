@@ -75,12 +75,17 @@ impl Holdings {
             return None;
         }
         let own = self.renewals.machine(peer);
-        let used = self.stored.get(&peer.serial);
+        // The last poll may have named renewals of which this issuer had no record yet.
+        let is_own = |it: &&CertificateInfo| {
+            *it == peer || (marked.is_some() && MachineId::of(it) == marked && holder.holds(it))
+        };
+        let reports = self.peers().filter(is_own).filter_map(|it| self.stored.get(&it.serial));
+        let used: Vec<&String> = reports.flatten().collect();
         let is_earlier = |info: &CertificateInfo| {
             (info.serves || info.is_of_machine())
                 && holder.holds(info)
                 && self.renewals.machine(info) < own
-                && !used.into_iter().flatten().any(|serial| self.renewals.links(serial, info))
+                && !used.iter().any(|serial| self.renewals.links(serial, info))
         };
         let (mut certificates, rest): (Vec<_>, Vec<_>) =
             self.issued.iter().cloned().partition(is_earlier);

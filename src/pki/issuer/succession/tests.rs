@@ -154,3 +154,15 @@ fn a_ca_that_is_listed_twice_or_with_its_root_is_not_lost() {
     std::fs::write(pki.layout().ca(Side::Client), bundle).unwrap();
     assert_eq!(pki.lost_cas(Side::Client).unwrap().len(), 0);
 }
+
+#[test]
+fn what_a_machine_has_kept_from_before_a_lost_key_stays_valid_after_a_renewal() {
+    let records = Records::new();
+    let old = machine(&records.days_ago(2), 1, true);
+    let new = machine(&records.days_ago(1), 1, true);
+    let pki = records.days_ago(0);
+    pki.note_stored(&new[0], std::iter::once(old[1].serial.as_slice())).unwrap();
+    poll(&pki, 1, &sign(&pki, &pki.renewal_of(&new[0]).unwrap().unwrap(), Some(&new[0])));
+    retire_predecessors(&pki, &[member(1)]).unwrap();
+    assert_eq!([&old[0], &old[1]].map(|it| pki.is_revoked(it).unwrap()), [true, false]);
+}
