@@ -155,8 +155,9 @@ impl<'a> Enrolment<'a> {
         let chain = self.enrolled.certificates.first().filter(|_| self.token.role == Role::Member);
         let own = chain.and_then(|chain| Present::from_pem(chain, None).certificate);
         if let Some(id) = own.as_ref().and_then(MachineId::of)
-            && let Ok(pki) = Pki::open(Layout::of(layout.dir()), context.now)
+            && let Ok(pki) = Pki::lock(Layout::of(layout.dir()), context.now)
         {
+            pki.set_machine_name(&self.token.name)?;
             pki.set_machine_id(id)?;
         }
         Ok(steps)

@@ -122,7 +122,8 @@ impl Pki {
         Ok(pki)
     }
 
-    fn lock(layout: Layout, now: Duration) -> Result<Self, CertError> {
+    /// Like [`Self::open`], but also for CAs that another machine is replacing.
+    pub fn lock(layout: Layout, now: Duration) -> Result<Self, CertError> {
         let ca = layout.ca_dir();
         let to_error = |source| CertError::Read { path: ca.clone(), source };
         if fs::metadata(&ca).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
