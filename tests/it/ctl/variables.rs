@@ -161,8 +161,9 @@ fn the_certificate_commands_obey_their_directory_and_warn_of_other_variables() {
         let flags = help.split_once("\nFlags:\n").unwrap().1.lines();
         let flags = flags.filter_map(|row| row.strip_prefix("  --")?.split(' ').next());
         // A command that takes the flags of the server reads its variables too.
-        let reads_file = help.contains("[flags of the server]");
-        let flags = flags.filter(|flag| !(reads_file && *flag == "config-file"));
+        let reads_settings = help.contains("[flags of the server]");
+        let flags = flags
+            .filter(|flag| !(reads_settings && ["config-file", "encryption-key"].contains(flag)));
         for flag in flags.filter(|flag| !["data-dir", "help", "output", "pki-dir"].contains(flag)) {
             let name = format!("ETCD_{flag}").to_uppercase().replace('-', "_");
             // The output format ends the command before it acts.
