@@ -197,14 +197,14 @@ fn install_timer(machine: &Machine, settings: &str) {
     let defaults = "BACKUP_BY_DEFAULT=true\nBACKUP_MAX_DISK_PERCENT=25\n";
     let files = [home.write("backup-defaults.conf", defaults), home.write("backup.conf", settings)];
     let lines = files.map(|file| format!("EnvironmentFile={}\n", file.display())).concat();
-    home.write("etcd-backup.service", &format!("[Service]\nEnvironment=BACKUP_KEEP=7\n{lines}"));
+    home.write("etcd-backup.service", format!("[Service]\nEnvironment=BACKUP_KEEP=7\n{lines}"));
 }
 
 fn join_as_service(first: &Machine, second: &Machine, flags: &str) -> CommandOutput {
     let dir = second.certs.home.dir().display().to_string();
     let unit =
         format!("WorkingDirectory={dir}\nEnvironment=ETCD_PKI_DIR={dir}/pki\nExecStart=etcd");
-    second.certs.home.write("etcd.service", &format!("[Service]\n{unit}\n"));
+    second.certs.home.write("etcd.service", format!("[Service]\n{unit}\n"));
     let token = first.token("m2", &[]);
     let urls = format!("--client-url={} --peer-url={}", url(second.at.0), url(second.at.1));
     run(second, &format!("etcd join {token} --pki-dir={dir}/pki {urls} {flags}")).good()
