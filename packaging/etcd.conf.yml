@@ -53,6 +53,10 @@
 # GiB, negative is no limit.
 #quota-backend-bytes: 0
 
+# Memory that sizes all caches and the budgets for clients, such as 512MiB. If empty, it is the
+# limit of the cgroup, or else the memory of the machine.
+#memory-limit: ""
+
 # Maximum number of operations in one transaction.
 #max-txn-ops: 128
 

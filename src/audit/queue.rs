@@ -7,11 +7,10 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use super::pending::STORE_TIMEOUT;
+use etcd_base::memory::shares;
 use etcd_base::telemetry::metrics::{IntCounter, IntGauge, Registry};
 use etcd_base::types::clock::unix_time;
 
-/// Max bytes of queued lines: a second at the highest rate of requests.
-pub(super) const MAX_BYTES: usize = 16 << 20;
 /// How long lines that nobody waits for are collected, so that a request costs no wakeup.
 const LINGER: Duration = Duration::from_millis(10);
 
@@ -81,7 +80,7 @@ impl Queue {
 
     pub(super) fn is_available(&self) -> bool {
         let state = self.state.lock();
-        !state.is_failing && !state.is_closed && state.batch.text.len() < MAX_BYTES
+        !state.is_failing && !state.is_closed && state.batch.text.len() < shares().audit_queue
     }
 
     pub(super) fn push(
@@ -96,7 +95,8 @@ impl Queue {
         if state.busy_since.is_some_and(|since| since.elapsed() >= STORE_TIMEOUT) {
             self.failing.set(1);
         }
-        let is_full = state.batch.text.len() >= MAX_BYTES && priority == Priority::Droppable;
+        let is_full =
+            state.batch.text.len() >= shares().audit_queue && priority == Priority::Droppable;
         if is_full || state.is_closed {
             let lines = text.split_inclusive(|byte| *byte == b'\n').count() as u64;
             state.batch.dropped += lines;
@@ -128,7 +128,7 @@ impl Queue {
     /// reused. Returns whether the queue is closed.
     pub(super) fn take(&self, batch: &mut Batch, timeout: Option<Duration>) -> bool {
         batch.text.clear();
-        batch.text.shrink_to(MAX_BYTES / 16);
+        batch.text.shrink_to(shares().audit_queue / 16);
         batch.entries.clear();
         batch.dropped = 0;
         batch.reopen = false;

@@ -10,9 +10,10 @@ use serde_json::Value;
 
 use super::chain::{Chain, Link, MAX_LINE_BYTES};
 use super::policy::Policy;
-use super::queue::{MAX_BYTES, Priority, Queue};
+use super::queue::{Priority, Queue};
 use super::writer::Writer;
 use super::*;
+use etcd_base::memory::shares;
 use etcd_base::types::certificate::CertificateInfo;
 use etcd_net::transport::Identity;
 
@@ -215,7 +216,7 @@ fn the_chain_crosses_rotations_also_if_the_new_file_was_lost() {
 fn a_full_queue_drops_lines_and_the_chain_says_how_many() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("audit.log");
-    let count = MAX_BYTES / 1000;
+    let count = shares().audit_queue / 1000;
     let metrics = run(&log, "{}", |queue| {
         push(queue, count, &[b'k'; 1000]);
         assert!(!queue.is_available());

@@ -31,7 +31,11 @@ pub fn open_machine(engine: Engine, purpose: Purpose) -> Result<(Machine, Reader
     let unlimited = state::Options { quota: -1, ..state::Options::default() };
     let options = match purpose {
         Purpose::Scan => state::Options { cache_bytes: 0, ..unlimited },
-        Purpose::Replay { checkpoint } => state::Options { checkpoint, ..unlimited },
+        Purpose::Replay { checkpoint } => {
+            // A replay serves no reads, so its cache need not grow with the machine.
+            let cache_bytes = unlimited.cache_bytes.min(64 << 20);
+            state::Options { checkpoint, cache_bytes, ..unlimited }
+        }
     };
     Ok(Machine::open(engine, &options, &Registry::new())?)
 }

@@ -8,12 +8,14 @@
 //! | [`tasks`] | supervised tasks, and fair turns between them |
 //! | [`telemetry`] | logs and metrics |
 //! | [`systemd`] | readiness and the watchdog |
+//! | [`memory`] | how much memory each cache and budget can have |
 //! | [`open_file_limit`] | how many connections the process can have |
 //! | [`failpoint`] | where tests let a process die |
 
 pub mod args;
 pub mod failpoint;
 pub mod files;
+pub mod memory;
 pub mod open_file_limit;
 pub mod systemd;
 pub mod tasks;

@@ -51,6 +51,8 @@ flags! { pub FLAGS + [HELP];
         "maximum number of concurrent calls on one connection", default("4294967295"), placeholder("uint32");
     MAX_RECV_BYTES: i64 = "max-recv-bytes", "largest response of a member", default("2147483647");
     MAX_SEND_BYTES: i64 = "max-send-bytes", "largest request of a client", default("1572864");
+    MEMORY_LIMIT: String = "memory-limit",
+        "memory that sizes caches and budgets, such as 512MiB; the cgroup's or the machine's if empty";
     METRICS_ADDR: String = "metrics-addr", "URL of another listener for /metrics and /health";
     NAMESPACE: String = "namespace", "prefix put before all keys of clients";
     PERMIT_WITHOUT_STREAM: bool = "permit-without-stream",

@@ -16,14 +16,13 @@ use http::HeaderValue;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use etcd_base::memory::shares;
 use etcd_base::telemetry::metrics::{IntCounter, IntGauge, Registry};
 use etcd_base::types::range::KeyRange;
 
 /// How long a cached response is served without contacting the cluster.
 pub(super) const FRESH: Duration = Duration::from_secs(1);
-/// Capacity of the cache, in entries and in bytes of requests plus responses.
 const MAX_ENTRIES: usize = 4_096;
-const MAX_BYTES: usize = 64 << 20;
 /// Larger responses are not cached.
 pub(super) const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// Entries whose request plus response is larger are left out of the batched background refresh.
@@ -260,7 +259,7 @@ impl State {
     }
 
     fn evict(&mut self) {
-        while self.entries.len() > MAX_ENTRIES || self.bytes > MAX_BYTES {
+        while self.entries.len() > MAX_ENTRIES || self.bytes > shares().proxy_cache {
             let Some((_, cache_key)) = self.order.pop_first() else { return };
             self.remove(&cache_key);
         }

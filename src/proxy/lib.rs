@@ -47,6 +47,7 @@ use self::upstream::Upstream;
 use self::watch::Hub;
 use etcd_api::Service;
 use etcd_api::json_gateway::JSON_BYTES;
+use etcd_base::memory;
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::clock::unix_time;
@@ -86,6 +87,7 @@ pub fn start(
 ) -> Result<Proxy, ProxyError> {
     let registry = Registry::new();
     registry.watch_process();
+    memory::register_metrics(&registry);
     let upstream = Arc::new(Upstream::new(settings.cluster.clone())?);
     let serving = serving(settings, &listening, &registry, supervisor)?;
     let services = Services(Arc::new(shared(settings, &upstream, &registry, supervisor)));

@@ -16,22 +16,24 @@ use super::services::Shared;
 use super::upstream::STREAM_WINDOW;
 use etcd_api::grpc::CALL_BYTES;
 use etcd_base::types::method::Method;
-use etcd_net::transport::Charge;
+use etcd_net::transport::{Charge, MemoryLimits};
 
-/// A response above `SMALL_BYTES` leaves `HEADROOM` of the account to further calls.
+/// A response above this size leaves a sixteenth of the account to further calls.
 const SMALL_BYTES: usize = 128 << 10;
-const HEADROOM: usize = 8 << 20;
 /// The memory of a response that is forwarded as it arrives: its window and its first chunk.
 const FORWARDED_BYTES: usize = STREAM_WINDOW as usize + (32 << 10);
-/// The largest reservation that a read waits for; it must fit in a connection's account.
-const MAX_AWAITED_BYTES: usize = 64 << 20;
 /// A waiting read polls the account, which has no queue.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
+/// The largest reservation that a read waits for; it must fit in a connection's account.
+fn max_awaited_bytes() -> usize {
+    MemoryLimits::default().connection / 2
+}
+
 /// Grows a call's charge to cover a response. Returns `false` if the account has no room.
 pub(super) fn reserve(charge: &mut Charge, bytes: usize) -> bool {
-    let headroom = if bytes > SMALL_BYTES { HEADROOM } else { 0 };
+    let headroom = if bytes > SMALL_BYTES { MemoryLimits::default().connection / 16 } else { 0 };
     bytes <= charge.bytes()
         || (charge.resize(bytes + headroom).is_ok() && charge.resize(bytes).is_ok())
 }
@@ -45,7 +47,8 @@ pub(super) async fn call(
     charge: &mut Charge,
 ) -> Result<Response<Body>, Status> {
     let is_buffered = shared.namespace.rewrites_responses(method);
-    let max_bytes = if is_buffered { MAX_AWAITED_BYTES } else { FORWARDED_BYTES };
+    let held = if is_buffered { usize::MAX } else { FORWARDED_BYTES };
+    let max_bytes = held.min(max_awaited_bytes());
     loop {
         let client = shared.upstream.client();
         let response = shared.acknowledged.read(&client, method, metadata, message).await?;
@@ -79,7 +82,7 @@ pub(super) async fn admit(
     response: Bytes,
     charge: &mut Charge,
 ) -> Option<Bytes> {
-    let bytes = response.len().min(MAX_AWAITED_BYTES);
+    let bytes = response.len().min(max_awaited_bytes());
     let may_read = matches!(method, Method::Range | Method::Txn);
     if !may_read || reserve(charge, bytes) || key_if_read_only(method, message).is_none() {
         return Some(response);

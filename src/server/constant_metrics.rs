@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use etcd_base::memory;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::version::{OURS, commit};
 use etcd_config::policy::Item;
@@ -11,6 +12,7 @@ use etcd_config::{Config, Policy, Service};
 pub(super) fn registry(config: &Config) -> Registry {
     let registry = Registry::new();
     registry.watch_process();
+    memory::register_metrics(&registry);
     let version = config.member.emulated_version.release();
     registry.fact("etcd_server_version", "Which version is running.", "server_version", version);
     let help = "The version and commit of this implementation. Always 1.";

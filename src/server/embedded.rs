@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::error::ServerError;
 use super::start::{Running, start};
 use super::{proxy_mode, stop};
+use etcd_base::memory::{self, Role};
 use etcd_base::systemd::Notifier;
 use etcd_base::tasks::Supervisor;
 use etcd_config::Loaded;
@@ -35,6 +36,7 @@ impl Embedded {
                 "--memory-mlock changes nothing: an embedded member leaves its process alone"
             );
         }
+        memory::configure(loaded.config.member.memory_limit, Role::Member);
         let supervisor = Supervisor::with_stall_monitor().map_err(ServerError::Runtime)?;
         let notifier = Arc::new(Notifier::default());
         let started = tokio::select! {

@@ -30,6 +30,7 @@ mod watchdog;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::{self, Role};
 use etcd_base::open_file_limit;
 use etcd_base::systemd::Notifier;
 use etcd_base::tasks::{Signal, Signals, StallTimer, Supervisor};
@@ -122,7 +123,9 @@ async fn serve(
     free_memory::start(&supervisor).map_err(ServerError::Runtime)?;
     let notifier = Arc::new(Notifier::from_env());
     let config = &loaded.config;
-    if proxy_mode::is_proxy(config) {
+    let role = if proxy_mode::is_proxy(config) { Role::Proxy } else { Role::Member };
+    memory::configure(config.member.memory_limit, role);
+    if role == Role::Proxy {
         return proxy_mode::run(config, None, inherited, &mut signals, &log, &notifier).await;
     }
     let spare = inherited.try_clone().map_err(ServerError::Runtime)?;

@@ -28,6 +28,7 @@ pub use super::keyspace::Space;
 pub(super) use database::Database;
 use database::check_cut;
 use etcd_base::failpoint::{self, Point, scaled};
+use etcd_base::memory::shares;
 use etcd_base::types::opaque::Opaque;
 pub use runs::Run;
 use runs::{BoundedRun, RunQueue};
@@ -36,9 +37,6 @@ pub use view::{Scan, View};
 
 /// Keys per batch of [`Engine::delete_many`]; one such batch takes about a millisecond.
 const DELETE_CHUNK: usize = 4096;
-/// Staged bytes above which the writer commits them itself. Enough for the writes that arrive while
-/// fjall holds its locks for 100 ms.
-const MAX_STAGED_BYTES: u64 = 16 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -54,12 +52,11 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// A cache of 32 MiB, since the OS caches the files too. Three threads: one flushes, one
-    /// compacts, and one takes further compaction requests, which fjall would otherwise requeue in
-    /// a busy loop.
+    /// Three threads: one flushes, one compacts, and one takes further compaction requests, which
+    /// fjall would otherwise requeue in a busy loop.
     fn default() -> Self {
         Self {
-            cache_bytes: 32 << 20,
+            cache_bytes: shares().block_cache,
             worker_threads: 3,
             space: DiskSpace::unlimited(),
             cipher: None,
@@ -156,7 +153,7 @@ impl Engine {
 
     /// Whether a few kilobytes can be [staged](Batch::stage) now without blocking on fjall.
     pub fn takes_more(&self) -> bool {
-        self.inner.pending.waiting() < scaled(MAX_STAGED_BYTES) / 2
+        self.inner.pending.waiting() < scaled(shares().staged) / 2
     }
 
     /// The open fjall database; blocks while it is being reopened.
@@ -349,7 +346,7 @@ impl Batch {
     pub fn stage(self) -> Result<(), StorageError> {
         self.engine.inner.runs.add(self.runs);
         let waiting = self.engine.inner.pending.stage(self.changes);
-        let limit = scaled(MAX_STAGED_BYTES);
+        let limit = scaled(shares().staged);
         if waiting > limit { self.engine.throttle(limit) } else { Ok(()) }
     }
 }

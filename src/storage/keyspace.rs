@@ -7,6 +7,7 @@ use fjall::config::{
 };
 
 use etcd_base::failpoint::scaled;
+use etcd_base::memory::shares;
 
 /// A fjall keyspace of the state database. `docs/format.md` lists the contents of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -71,7 +72,8 @@ impl Space {
 
     /// The size at which we seal a memtable, given `stored` bytes of tables in the keyspace.
     pub(crate) fn flush_bytes(self, stored: u64) -> u64 {
-        (stored / STORED_PER_BUFFERED).max(MIN_MEMTABLE).min(self.max_memtable_bytes())
+        let max = self.max_memtable_bytes().min(shares().memtable);
+        (stored / STORED_PER_BUFFERED).max(MIN_MEMTABLE).min(max)
     }
 
     /// The size at which fjall would seal a memtable by itself.
@@ -109,6 +111,6 @@ mod tests {
     fn a_buffer_is_a_sixteenth_of_the_store_within_its_bounds() {
         let mebibytes =
             [0, 160, 16_000].map(|stored| Space::Records.flush_bytes(stored << 20) >> 20);
-        assert_eq!(mebibytes, [4, 10, 32]);
+        assert_eq!(mebibytes, [4_u64, 10, 32].map(|size| size.min(shares().memtable >> 20)));
     }
 }

@@ -7,6 +7,7 @@ use crate::schema::{Topic, settings};
 use crate::value::{
     Bool, Int, List, Millis, Origins, PositiveTime, Text, Time, Uint, Uint32, Urls, duration,
 };
+use etcd_base::memory;
 use etcd_base::types::url::Url;
 use etcd_base::types::version::Level;
 
@@ -68,6 +69,10 @@ settings! {
         /// Space quota in bytes; above it an alarm is raised and only reads and deletes are
         /// accepted. 0 is 2 GiB, negative is no limit.
         pub quota_backend_bytes: i64 = Int("quota-backend-bytes", "0");
+        /// Memory that sizes all caches and the budgets for clients, such as 512MiB. If empty, it is
+        /// the limit of the cgroup, or else the memory of the machine.
+        pub memory_limit: Option<u64> = Text("memory-limit", "")
+            => |text: String| memory::parse_setting(&text);
         /// Maximum number of operations in one transaction.
         pub max_txn_ops: usize = Uint("max-txn-ops", "128");
         /// Maximum size of a client's request in bytes.

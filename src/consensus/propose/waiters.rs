@@ -10,16 +10,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 use super::flood_window::WindowShare;
 use crate::error::ProposeError;
+use etcd_base::memory::shares;
 use etcd_state::Outcome;
 
 pub(crate) type ProposeResult = Result<Outcome, ProposeError>;
 
-/// Maximum total bytes of the proposed requests that wait for their outcome.
-const MAX_BYTES: usize = 224 << 20;
-/// Further bytes for priority requests, like compactions and alarms.
-const RESERVE_BYTES: usize = 32 << 20;
 /// What a request counts as at least, which also limits their number.
 const MIN_REQUEST_BYTES: usize = 4 << 10;
+
+/// Maximum total bytes of the proposed requests that wait for their outcome.
+fn max_bytes() -> usize {
+    shares().clients.proposals - reserve_bytes()
+}
+
+/// Further bytes for priority requests, like compactions and alarms.
+fn reserve_bytes() -> usize {
+    shares().clients.proposals / 8
+}
 
 /// The memory of the proposed requests that have no response yet. A permit is a byte.
 #[derive(Debug)]
@@ -31,20 +38,20 @@ pub(crate) struct Budget {
 impl Default for Budget {
     fn default() -> Self {
         let bytes = |count| Arc::new(Semaphore::new(count));
-        Self { free: bytes(MAX_BYTES), reserve: bytes(RESERVE_BYTES) }
+        Self { free: bytes(max_bytes()), reserve: bytes(reserve_bytes()) }
     }
 }
 
 impl Budget {
     /// A permit for a request of `size` bytes, unless it would have to wait.
     pub(crate) fn try_admit(&self, size: usize) -> Option<Permit> {
-        Arc::clone(&self.free).try_acquire_many_owned(cost(size, MAX_BYTES)).ok()
+        Arc::clone(&self.free).try_acquire_many_owned(cost(size, max_bytes())).ok()
     }
 
     /// Waits for a permit. `privileged` requests wait for the reserve, and so not behind others.
     pub(crate) async fn admit(&self, size: usize, privileged: bool) -> Option<Permit> {
         let (pool, max) =
-            if privileged { (&self.reserve, RESERVE_BYTES) } else { (&self.free, MAX_BYTES) };
+            if privileged { (&self.reserve, reserve_bytes()) } else { (&self.free, max_bytes()) };
         Arc::clone(pool).acquire_many_owned(cost(size, max)).await.ok()
     }
 
@@ -306,7 +313,7 @@ mod tests {
     #[tokio::test]
     async fn requests_wait_for_permits_and_privileged_ones_pass() {
         let budget = Budget::default();
-        let huge = budget.try_admit(MAX_BYTES * 2).expect("its own size refuses no request");
+        let huge = budget.try_admit(max_bytes() * 2).expect("its own size refuses no request");
         let mut next = Box::pin(budget.admit(1, false));
         assert!(futures::poll!(&mut next).is_pending() && budget.try_admit(0).is_none());
         assert!(budget.admit(1, true).await.is_some());

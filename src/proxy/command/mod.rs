@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::{self as proxy, Listening, Registration, Settings, revocations};
 use etcd_base::args::{Flag, HELP, Parsed, Values, parse};
+use etcd_base::memory::{self, Role};
 use etcd_base::open_file_limit;
 use etcd_base::systemd::Notifier;
 use etcd_base::tasks::{Signal, Signals, Supervisor};
@@ -109,6 +110,7 @@ fn start_with(parsed: &Parsed) -> Result<Signal, String> {
 async fn serve(parsed: &Parsed, log: &LogHandle) -> Result<Signal, String> {
     let values = &parsed.values;
     open_file_limit::raise_limit();
+    memory::configure(memory::parse_setting(values.text(&flags::MEMORY_LIMIT))?, Role::Proxy);
     let mut signals =
         Signals::listen().map_err(|error| format!("cannot listen for signals: {error}"))?;
     let settings = settings(values).await?;

@@ -15,13 +15,12 @@ use tonic::Status;
 
 use super::entry::Entry;
 use crate::metadata::Caller;
+use etcd_base::memory::shares;
 use etcd_proto::etcdserverpb::watch_create_request::FilterType;
 use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
-/// Limits on the responses retained for late and slow watchers: per shared watch, and for all of
-/// them together.
+/// Limits on the responses retained for late and slow watchers, per shared watch.
 const MAX_LOG_BYTES: usize = 1 << 20;
-const MAX_TOTAL_LOG_BYTES: usize = 256 << 20;
 const MAX_LOG_ENTRIES: usize = 4_096;
 /// A response that a watcher has yet to read is kept until so many bytes or responses follow it,
 /// within half of the total. A compaction may keep the watcher from fetching it again, and etcd's
@@ -263,13 +262,13 @@ impl Group {
         let is_over_limit = |log: &Log| {
             log.bytes > MAX_LOG_BYTES
                 || log.entries.len() > MAX_LOG_ENTRIES
-                || total_bytes > MAX_TOTAL_LOG_BYTES
+                || total_bytes > shares().proxy_events
         };
         let is_awaited = |log: &Log| {
             let following = log.bytes - log.entries.front().map_or(0, |first| first.bytes());
             following <= MAX_UNREAD_BYTES
                 && log.entries.len() <= MAX_UNREAD_ENTRIES
-                && total_bytes <= MAX_TOTAL_LOG_BYTES / 2
+                && total_bytes <= shares().proxy_events / 2
                 && subscribers.values().any(|it| it.position.load(Ordering::Relaxed) == log.first)
         };
         while log.entries.len() > 1 && is_over_limit(&log) && !is_awaited(&log) {

@@ -8,6 +8,7 @@ use crate::logins::SimpleTokens;
 use crate::mvcc::compaction::CompactionThrottle;
 use crate::snapshot::receive::SnapshotInbox;
 use etcd_base::failpoint::scaled;
+use etcd_base::memory::shares;
 use etcd_base::tasks::Supervisor;
 
 /// etcd's default for how long an unused token is valid.
@@ -48,8 +49,8 @@ impl Default for Options {
         Self {
             checkpoint: None,
             checkpoint_interval: scaled(CHECKPOINT_INTERVAL),
-            cache_bytes: 64 << 20,
-            recent_bytes: 16 << 20,
+            cache_bytes: shares().value_cache,
+            recent_bytes: shares().recent_events,
             quota: 0,
             tolerates_excess: false,
             pace: CompactionThrottle::default(),

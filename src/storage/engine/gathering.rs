@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use super::{Engine, Space};
-use crate::fjall_workarounds::pending_writes::{MAX_GATHERED_BYTES, Staged};
+use crate::fjall_workarounds::pending_writes::Staged;
 use etcd_base::failpoint::scaled;
+use etcd_base::memory::shares;
 
 /// Bytes of other changes with which a commit waits no longer, because staging copies their map
 /// whenever a view holds it.
@@ -35,7 +36,7 @@ impl Staged {
     fn is_urgent(self) -> bool {
         // A start reads the settings before it replays the WAL.
         self.has_settings
-            || self.large >= scaled(MAX_GATHERED_BYTES)
+            || self.large >= scaled(shares().gathered)
             || self.other >= scaled(MAX_OTHER_BYTES)
     }
 
@@ -68,7 +69,7 @@ impl Engine {
     pub fn gathers(&self, waited: Duration) -> bool {
         self.staged().waits(waited, self.memtable_bytes().max(scaled(MIN_TABLE_BYTES)))
             && self.inner.runs.unwritten().pairs() == 0
-            && self.inner.options.space.takes(scaled(MAX_GATHERED_BYTES))
+            && self.inner.options.space.takes(scaled(shares().gathered))
     }
 
     /// The size at which the memtable of records is sealed.
@@ -97,12 +98,12 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         for _ in 0..2_000 {
             let [large, other] = [(); 2].map(|()| rng.u64(..1 << 24) >> rng.u32(..25));
-            let table = rng.u64(MIN_TABLE_BYTES..=MAX_GATHERED_BYTES);
+            let table = rng.u64(MIN_TABLE_BYTES..=shares().gathered);
             let (staged, waited) = commit_of(large, other, table);
             let case = format!("{large} and {other} for {table}: {staged:?} after {waited:?}");
             assert!(waited <= SLOW_FILL, "{case}");
             assert!(waited <= QUICK_FILL || staged.large >= table, "{case}");
-            assert!(staged.large < MAX_GATHERED_BYTES + large.max(1), "{case}");
+            assert!(staged.large < shares().gathered + large.max(1), "{case}");
             assert!(staged.other < MAX_OTHER_BYTES + other.max(1), "{case}");
         }
     }

@@ -17,13 +17,11 @@ use parking_lot::Mutex;
 use super::{Batch, DELETE_CHUNK, Engine, Space, StorageError};
 use crate::fjall_workarounds::pending_writes::Changes;
 use etcd_base::failpoint::{self, Point, scaled};
+use etcd_base::memory::shares;
 use etcd_base::types::range::{next_key, prefix_end};
 
 /// Prefix of undo records in [`Space::Meta`]. The run's first key follows; its last is the value.
 const UNDO: &[u8] = b"undo/";
-/// Bytes that may be staged beyond the usual limit while runs delay the commit. They are granted in
-/// step with the progress of the runs, so that writers slow down instead of stopping for seconds.
-const EXTRA_STAGED_BYTES: u64 = 64 << 20;
 /// How often a writer that is over its limit checks the progress of the runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -190,10 +188,11 @@ impl RunQueue {
         self.0.lock().advanced.map_or(Duration::MAX, |at| Instant::now().duration_since(at))
     }
 
-    /// The share of [`EXTRA_STAGED_BYTES`] granted so far; `None` if no run waits.
+    /// Bytes that may be staged beyond the usual limit; `None` if no run waits. They are granted in
+    /// step with the progress of the runs, so that writers slow down instead of stopping for seconds.
     fn extra_bytes(&self) -> Option<u64> {
         let queue = self.0.lock();
-        scaled(EXTRA_STAGED_BYTES).saturating_mul(queue.written).checked_div(queue.queued)
+        scaled(shares().staged_behind_runs).saturating_mul(queue.written).checked_div(queue.queued)
     }
 
     /// The oldest run and the position of its next chunk.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use etcd_base::memory::shares;
 use etcd_test_support::copy_tree;
 use fastrand::Rng;
 use fjall::AbstractTree;
 
-use super::{Engine, MAX_STAGED_BYTES, Options, Space, StorageError, View};
+use super::{Engine, Options, Space, StorageError, View};
 use crate::fjall_workarounds::journal;
-use crate::fjall_workarounds::pending_writes::MAX_GATHERED_BYTES;
 
 fn open(dir: &Path) -> Engine {
     Engine::open(dir, &Options::default()).unwrap()
@@ -308,8 +308,8 @@ fn a_write_that_a_merge_may_hold_up_is_not_taken_for_stuck() {
 
 #[test]
 fn too_many_staged_bytes_are_committed_at_once() {
-    let of_large_records = MAX_STAGED_BYTES + MAX_GATHERED_BYTES;
-    for (bytes, limit) in [(1000, MAX_STAGED_BYTES), (1 << 20, of_large_records)] {
+    let of_large_records = shares().staged + shares().gathered;
+    for (bytes, limit) in [(1000, shares().staged), (1 << 20, of_large_records)] {
         let dir = tempfile::tempdir().unwrap();
         let engine = open(dir.path());
         let value = Bytes::from(vec![7; bytes]);

@@ -15,13 +15,12 @@ use parking_lot::Mutex;
 
 use crate::keyspace::Space;
 use etcd_base::failpoint::scaled;
+use etcd_base::memory::shares;
 
 /// Estimated memory per changed key besides key and value: the map node and two `Bytes` headers.
 const OVERHEAD: usize = 128;
 /// Bytes from which a record counts as large.
 const LARGE_RECORD: usize = 1 << 10;
-/// Bytes of large records that may be staged beyond other changes, to fill a table.
-pub(crate) const MAX_GATHERED_BYTES: u64 = 32 << 20;
 
 /// The newest value of each changed key; `None` marks a deletion.
 pub(crate) type Keys = BTreeMap<Bytes, Option<Bytes>>;
@@ -84,7 +83,7 @@ impl Changes {
 
     /// The bytes that count against the limit of staged changes.
     fn counted_bytes(&self) -> u64 {
-        self.bytes.other + self.bytes.large.saturating_sub(scaled(MAX_GATHERED_BYTES))
+        self.bytes.other + self.bytes.large.saturating_sub(scaled(shares().gathered))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -163,7 +162,7 @@ impl Pending {
     }
 
     /// Bytes of changes that wait for the next commit to fjall, excluding a running commit's and
-    /// [`MAX_GATHERED_BYTES`] of large records.
+    /// the large records that are gathered for a table.
     pub(crate) fn waiting(&self) -> u64 {
         self.layers.lock().staged.counted_bytes()
     }

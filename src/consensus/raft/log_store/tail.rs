@@ -6,9 +6,8 @@ use std::ops::Range;
 use openraft::EntryPayload;
 
 use crate::raft::types::LogEntry;
+use etcd_base::memory::shares;
 
-/// Maximum bytes of cached entries: twice what can wait between append and apply.
-const TAIL_BYTES: usize = 16 * 1024 * 1024;
 /// Committed entries stay cached for slightly lagging followers while within either of these
 /// limits. A decoded entry takes about three times its encoded size.
 const COMMITTED_BYTES: usize = 512 << 10;
@@ -36,7 +35,7 @@ impl Tail {
         }
         self.bytes += size(&entry);
         self.entries.push_back(entry);
-        while self.bytes > TAIL_BYTES && self.entries.len() > 1 {
+        while self.bytes > shares().log_tail && self.entries.len() > 1 {
             self.drop_front();
         }
         for _ in 0..FREED {

@@ -1,0 +1,175 @@
+//! Divides the memory limit.
+//!
+//! Beyond a reserve, the limit is cut into 64 parts. A share is a number of parts, up to a ceiling
+//! above which more memory is of no use to it. The key index has what the shares leave.
+
+/// A lower limit gets the shares of this one, because a part must hold a Raft entry of 1 MiB.
+pub(super) const MIN_LIMIT: u64 = 128 << 20;
+/// For the program, a small key index, and the buffers of a few chunks of 1 MiB with which the WAL,
+/// replication and snapshots work at any limit.
+const RESERVE: u64 = 64 << 20;
+const PARTS: u64 = 64;
+/// The active memtable, and the sealed ones with which writes stall.
+const MEMTABLES: u64 = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Member,
+    Proxy,
+}
+
+/// The bytes that each cache and buffer may hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shares {
+    role: Role,
+    pub clients: ClientShares,
+    pub value_cache: usize,
+    /// Stays small, since the OS caches the files too.
+    pub block_cache: u64,
+    /// One memtable.
+    pub memtable: u64,
+    /// Staged changes above which the writer commits them itself. The ceiling is enough for the
+    /// writes that arrive while fjall holds its locks for 100 ms.
+    pub staged: u64,
+    /// Large records that may be staged beyond other changes, to fill a table.
+    pub gathered: u64,
+    /// Further changes that may be staged while the runs of a large deletion delay the commit.
+    pub staged_behind_runs: u64,
+    pub recent_events: usize,
+    /// The newest Raft entries. The ceiling is twice what can wait between append and apply.
+    pub log_tail: usize,
+    /// Lines for the audit log. The ceiling is a second at the highest rate of requests.
+    pub audit_queue: usize,
+    pub proxy_cache: usize,
+    /// The responses that the proxy keeps for all shared watches.
+    pub proxy_events: usize,
+}
+
+/// The bytes that all clients together may make the server hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientShares {
+    pub unread: usize,
+    pub requests: usize,
+    pub decoded: usize,
+    pub small_responses: usize,
+    pub medium_responses: usize,
+    pub large_responses: usize,
+    /// What a response that runs alone may take instead of `large_responses`.
+    pub largest_response: usize,
+    pub streams: usize,
+    pub queued_events: usize,
+    pub accounts: usize,
+    pub proposals: usize,
+}
+
+impl Shares {
+    /// The shares of a member.
+    pub fn of(limit: u64) -> Self {
+        Self::of_role(limit, Role::Member)
+    }
+
+    pub(super) fn of_role(limit: u64, role: Role) -> Self {
+        let part = ((limit.max(MIN_LIMIT) - RESERVE) / PARTS) as usize;
+        let share = |parts: usize, ceiling_mib: usize| (parts * part).min(ceiling_mib << 20);
+        // A proxy has no store, and charges the responses that it forwards to the accounts.
+        let account_parts = match role {
+            Role::Member => 4,
+            Role::Proxy => 16,
+        };
+        Self {
+            role,
+            clients: ClientShares {
+                unread: share(3, 512),
+                requests: share(3, 256),
+                decoded: share(1, 256),
+                small_responses: share(2, 128),
+                medium_responses: share(2, 192),
+                large_responses: share(16, 384),
+                largest_response: 16 * part,
+                streams: share(2, 512),
+                queued_events: share(1, 256),
+                accounts: share(account_parts, 1024),
+                proposals: share(2, 256),
+            },
+            value_cache: 8 * part,
+            block_cache: share(2, 32) as u64,
+            memtable: share(1, 32) as u64,
+            staged: share(1, 16) as u64,
+            gathered: share(2, 32) as u64,
+            staged_behind_runs: share(2, 64) as u64,
+            recent_events: share(1, 16),
+            log_tail: share(1, 16),
+            audit_queue: share(1, 16),
+            proxy_cache: share(4, 64),
+            proxy_events: share(8, 256),
+        }
+    }
+
+    /// What each use can take at once, under the names of the log and the metric.
+    pub(super) fn list(&self) -> Vec<(&'static str, u64)> {
+        let clients = &self.clients;
+        let requests = clients.unread + clients.requests + clients.decoded + clients.proposals;
+        let responses =
+            clients.small_responses + clients.medium_responses + clients.largest_response;
+        let mut list = vec![
+            ("requests", requests as u64),
+            ("responses", responses as u64),
+            ("streams", (clients.streams + clients.queued_events) as u64),
+            ("accounts", clients.accounts as u64),
+        ];
+        match self.role {
+            // Changes and audit lines count twice: one batch is written while the next one fills.
+            Role::Member => list.extend([
+                ("value_cache", self.value_cache as u64),
+                ("block_cache", self.block_cache),
+                ("memtables", MEMTABLES * self.memtable),
+                ("write_behind", 2 * (self.staged + self.gathered) + self.staged_behind_runs),
+                ("recent_events", self.recent_events as u64),
+                ("raft_log", self.log_tail as u64),
+                ("audit_log", 2 * self.audit_queue as u64),
+            ]),
+            Role::Proxy => list.extend([
+                ("response_cache", self.proxy_cache as u64),
+                ("recent_events", self.proxy_events as u64),
+            ]),
+        }
+        list
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_shares_and_the_reserve_fit_in_the_limit() {
+        for limit in (1..600).map(|step| step * MIN_LIMIT).chain([u64::MAX]) {
+            for role in [Role::Member, Role::Proxy] {
+                let list = Shares::of_role(limit, role).list();
+                let sum: u64 = list.iter().map(|(_, bytes)| bytes).sum();
+                assert!(sum + RESERVE <= limit, "{limit}: {list:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_tiny_limit_gets_the_smallest_shares() {
+        assert_eq!(Shares::of(0), Shares::of(MIN_LIMIT));
+        assert_eq!(Shares::of(0).log_tail, 1 << 20);
+    }
+
+    #[test]
+    fn a_large_machine_reaches_every_ceiling() {
+        let large = Shares::of((16 << 30) + RESERVE);
+        let mut unlimited = Shares::of(u64::MAX);
+        unlimited.value_cache = 2 << 30;
+        unlimited.clients.largest_response = 4 << 30;
+        assert_eq!(large, unlimited);
+        assert_eq!((large.block_cache, large.clients.accounts), (32 << 20, 1 << 30));
+    }
+
+    #[test]
+    fn two_gibibytes_cache_200_000_values_of_a_kibibyte() {
+        assert!(Shares::of(2 << 30).value_cache >= 200_000 * (1024 + 256));
+    }
+}
