@@ -1,9 +1,8 @@
 //! Benchmarks releases of the Go etcd and ours with the same client: `cargo bench --bench compare`.
 //!
-//! Each workload runs on fresh servers, alternating between the programs so that drift in the
-//! machine's speed affects all alike. A ratio is the median of the rounds' ratios. The client runs
-//! on one thread and its CPU use is reported too, because a saturated client hides how fast the
-//! server could be.
+//! Each workload alternates between the programs, so that drift in the machine's speed affects all
+//! alike. A ratio is the median of the rounds' ratios. The client runs on one thread and its CPU
+//! use is reported too, because a saturated client hides how fast the server could be.
 
 mod client;
 mod cores;
@@ -20,34 +19,30 @@ mod program;
 mod relay;
 mod report;
 mod results;
+mod rounds;
 mod server;
 mod slow_disk;
 mod workloads;
 
-use std::cell::RefCell;
-use std::time::Instant;
+use std::path::Path;
 
-use futures::future::join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::cores::Cores;
-use crate::figures::{Outcome, Row, Subject};
+use crate::figures::Row;
 use crate::identity::Identity;
 use crate::options::Options;
-use crate::profile::Perf;
 use crate::program::Program;
 use crate::report::{machine, table};
 use crate::results::{Results, Run};
-use crate::server::{Layout, Server};
+use crate::rounds::Bench;
+use crate::server::Layout;
+use crate::workloads::Workload;
 use crate::workloads::plan::workloads;
-use crate::workloads::{Baseline, Set, Sink, Workload};
 
 /// The floor server must use the same allocator as ours, and mimalloc makes the client cheaper too.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// The start of the name of a row that the build of `--also` has measured.
-const ALSO: &str = "release build: ";
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -81,16 +76,7 @@ async fn compare(options: &Options, cores: Option<&Cores>) -> Result<(), Error> 
     let floor = Program::floor()?;
     let plan = plan(options)?;
     let ours = Program::ours(options.ours.as_deref(), None);
-    let also = options.also.as_deref().map(|dir| Program::ours(Some(dir), None));
-    if let Some(also) = &also
-        && std::fs::read(&also.path)? == std::fs::read(&ours.path)?
-    {
-        return Err(
-            "--also names the same build as ours: `cargo bench` overwrites target/release, \
-                    so build with another --target-dir"
-                .into(),
-        );
-    }
+    let also = options.also.as_deref().map(|dir| second_build(dir, &ours)).transpose()?;
     let run = Run {
         options: report::options(options, &rivals),
         release: ours.release()?,
@@ -101,34 +87,41 @@ async fn compare(options: &Options, cores: Option<&Cores>) -> Result<(), Error> 
         if if plain { !options.plain } else { !options.tls } {
             continue;
         }
-        let bench = Bench { identity: Identity::new(plain)?, options, cores, also: also.as_ref() };
-        for workload in plan.iter().filter(|workload| !plain || !options.tls || workload.plain_too)
-        {
-            let perf = options.perf.as_ref().map(|all| Perf {
-                dir: all.join(&workload.name),
-                call_graph: options.call_graph.clone(),
-            });
-            let ours = Program { perf, ..ours.clone() };
-            let without = Program { name: "without".to_owned(), perf: None, ..ours.clone() };
-            let with =
-                Program { name: "with".to_owned(), feature: workload.feature, ..ours.clone() };
-            let programs: Vec<&Program> = match workload.baseline {
-                Baseline::Rivals => rivals.iter().chain([&ours]).collect(),
-                Baseline::Floor => vec![&floor, &ours],
-                Baseline::Without => vec![&without, &with],
-                Baseline::Nothing => vec![&ours],
-            };
-            let known = results.rows.len();
-            let start = Instant::now();
-            bench.alternate(workload, &programs, &mut results).await;
-            results.rows[known..].iter().for_each(table::print);
-            println!("{} took {:.0?}\n", workload.name, start.elapsed());
+        let bench = Bench {
+            identity: Identity::new(plain)?,
+            options,
+            cores,
+            rivals: &rivals,
+            floor: &floor,
+            ours: &ours,
+            also: also.as_ref(),
+        };
+        let plan: Vec<&Workload> =
+            plan.iter().filter(|workload| !plain || !options.tls || workload.plain_too).collect();
+        for group in plan.chunk_by(|one, next| one.shares_servers(next, &options.scale)) {
+            bench.run(group, &mut results).await?;
         }
     }
     report::finish(&results, options)?;
     let failed = results.rows.iter().filter(|row| row.errors().iter().any(Option::is_some));
     let failed: Vec<String> = failed.map(Row::title).collect();
     if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join("; ")).into()) }
+}
+
+/// The program of `--also`. Its name starts those of its rows.
+fn second_build(dir: &Path, ours: &Program) -> Result<Program, Error> {
+    let also = Program::ours(Some(dir), None);
+    if std::fs::read(&also.path)? == std::fs::read(&ours.path)? {
+        return Err(
+            "--also names the same build as ours: `cargo bench` overwrites target/release, \
+                    so build with another --target-dir"
+                .into(),
+        );
+    }
+    let release = also.release()?;
+    let is_same = release == ours.release()?;
+    let name = if is_same { "release build".to_owned() } else { format!("ours {release}") };
+    Ok(Program { name, ..also })
 }
 
 /// The selected workloads. A store that does not fit is refused before anything is measured.
@@ -151,84 +144,4 @@ fn plan(options: &Options) -> Result<Vec<Workload>, Error> {
         plan.retain(|workload| !is_distant(workload));
     }
     Ok(plan)
-}
-
-/// What all workloads of one transport share.
-struct Bench<'a> {
-    identity: Identity,
-    options: &'a Options,
-    cores: Option<&'a Cores>,
-    also: Option<&'a Program>,
-}
-
-impl Bench<'_> {
-    /// Runs a workload on each program in turn, `--rounds` times. Ours is the last program. A
-    /// failure is a result, and stops nothing else. The build of `--also` has rows of its own, with
-    /// the same rounds of the rivals.
-    async fn alternate(&self, workload: &Workload, programs: &[&Program], results: &mut Results) {
-        // Plaintext gets a single round, unless `--plain` selected it alone.
-        let once = workload.once || (self.options.tls && self.identity.is_plain());
-        let also = self.also.filter(|_| workload.both_builds);
-        let last = programs.len() - 1;
-        let of_rival: &[&str] = if also.is_some() { &["", ALSO] } else { &[""] };
-        let mut turns: Vec<_> =
-            (0..last).map(|column| (column, programs[column], of_rival)).collect();
-        turns.push((last, programs[last], &[""]));
-        turns.extend(also.map(|also| (last, also, &[ALSO][..])));
-        let results = RefCell::new(results);
-        let take_turn = async |&(column, program, prefixes): &(usize, &Program, &[&str])| {
-            let mut sink = |name: String, in_flight: usize, outcome: Outcome| {
-                if workload.large_store().is_some() || outcome.error.is_some() {
-                    table::print_outcome(&name, &program.name, &outcome);
-                }
-                for prefix in prefixes {
-                    let subject = Subject {
-                        set: workload.set,
-                        name: format!("{prefix}{name}"),
-                        in_flight,
-                        wire: self.identity.name().to_owned(),
-                        baseline: workload.baseline,
-                        programs: programs.iter().map(|program| program.name.clone()).collect(),
-                    };
-                    results.borrow_mut().add(subject, column, outcome.clone());
-                }
-            };
-            if let Err(error) = self.round(workload, program, programs[0], &mut sink).await {
-                sink(workload.name.clone(), workload.in_flight, error.into());
-            }
-        };
-        let together = if workload.is_simultaneous() { turns.len() } else { 1 };
-        for _ in 0..if once { 1 } else { self.options.rounds } {
-            for turns in turns.chunks(together) {
-                join_all(turns.iter().map(&take_turn)).await;
-            }
-        }
-    }
-
-    /// Runs a workload on a fresh server. Every proxy and `etcdctl` talks to a server of `first`,
-    /// and ours moves in from one.
-    async fn round(
-        &self,
-        workload: &Workload,
-        program: &Program,
-        first: &Program,
-        sink: &mut Sink<'_>,
-    ) -> Result<(), Error> {
-        let identity = &self.identity;
-        let moves_in = workload.set == Set::Moving && program.name == Program::OURS;
-        let is_aside = workload.measures_etcdctl() || workload.measures_proxy || moves_in;
-        let host = if is_aside { first } else { program };
-        let mut server = Server::start(host, identity, workload.layout)?;
-        if workload.measures_proxy {
-            let start = || Server::proxy(program, identity, server);
-            server = match self.cores {
-                Some(cores) => cores.of_proxy(start)?,
-                None => start()?,
-            };
-        }
-        workload.play(program, &mut server, identity, self.options, sink).await?;
-        let deleted = server.disk_bytes()?;
-        drop(server);
-        machine::settle_disk(deleted)
-    }
 }

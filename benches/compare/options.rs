@@ -13,8 +13,8 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      earlier build of ours; may be given several times; else ETCD_REFERENCE_DIR,
                      if that is set
   --ours DIR         a folder with our etcd and etcdctl, in place of those built with the benchmark
-  --also DIR         a folder with our etcd from `cargo build --release`, which then takes its turn
-                     at small puts on one and on three members
+  --also DIR         a folder with our etcd from `cargo build --release`, or of an earlier release,
+                     which then takes its turn at small puts on one and on three members
   --kube-apiserver FILE
                      also measure what the writes of this Kubernetes API server cost
   --fleet FILE       go-fleet of tests/clients/build; without it the loads of etcd's Go client

@@ -59,6 +59,11 @@ pub(crate) async fn count(wire: &Wire, keys: u64, revision: i64) -> Result<u64, 
     Ok(wire.call(RANGE, &request).await?.count.try_into()?)
 }
 
+/// The store's newest revision.
+pub(crate) async fn revision(wire: &Wire) -> Result<i64, Error> {
+    Ok(wire.call(RANGE, &get(0)).await?.header.unwrap_or_default().revision)
+}
+
 /// Fails unless the member itself has the value of `put`. A learner can be checked too.
 pub(crate) async fn check(wire: &Wire, put: &PutRequest) -> Result<(), Error> {
     let get = RangeRequest { key: put.key.clone(), serializable: true, ..RangeRequest::default() };
@@ -77,12 +82,12 @@ pub(crate) async fn fill(wires: &[Wire], keys: u64) -> Result<i64, Error> {
 /// repeated first, so that one timeout does not cost a store that took minutes to load.
 pub(crate) async fn fill_with<P>(wires: &[Wire], keys: u64, put: P) -> Result<i64, Error>
 where
-    P: Fn(u64, &mut Rng) -> PutRequest + Copy + Send + 'static,
+    P: Fn(u64, &mut Rng) -> PutRequest + Clone + Send + 'static,
 {
     let mut tasks = JoinSet::new();
     for filler in 0..FILLERS {
         let wire = wires.get(filler as usize % wires.len()).ok_or("no connection")?;
-        tasks.spawn(fill_part(wire.clone(), filler, keys, put));
+        tasks.spawn(fill_part(wire.clone(), filler, keys, put.clone()));
     }
     tasks.join_all().await.into_iter().try_fold(0, |newest: i64, part| Ok(newest.max(part?)))
 }

@@ -15,6 +15,7 @@ use crate::figures::{Figure, Sample};
 use crate::identity::Identity;
 use crate::options::Options;
 use crate::server::Server;
+use crate::workloads::aging::Contents;
 use crate::workloads::requests::{self, Operation};
 use crate::workloads::snapshot;
 use crate::workloads::stall;
@@ -38,10 +39,8 @@ pub(crate) async fn run(
     let mut wires = server.connect(identity, CONNECTIONS).await?;
     load(keys, &wires, server, options.quick, &mut facts).await?;
     let scale = &options.scale;
-    let unary = Unary::beside(&wires).await?;
-    let count = requests::run_on(Operation::Count, 1, &unary, keys, server, scale).await?;
-    let hot =
-        requests::run_on(Operation::Range, RANGES_IN_FLIGHT, &unary, keys, server, scale).await?;
+    Contents::small_values(keys).overwrite_and_compact(&wires).await?;
+    server.idle().await?;
 
     facts.insert(Figure::Restart, millis(server.restart(Signal::TERM, identity).await?));
     let unary = Unary::beside(&server.connect(identity, CONNECTIONS).await?).await?;
@@ -50,6 +49,9 @@ pub(crate) async fn run(
     let cold =
         requests::run_on(Operation::Range, RANGES_IN_FLIGHT, &unary, keys, server, scale).await?;
     let far = requests::run_on(Operation::Get, GETS_IN_FLIGHT, &unary, keys, server, scale).await?;
+    let count = requests::run_on(Operation::Count, 1, &unary, keys, server, scale).await?;
+    let hot =
+        requests::run_on(Operation::Range, RANGES_IN_FLIGHT, &unary, keys, server, scale).await?;
     facts.insert(Figure::RestartKilled, millis(server.restart(Signal::KILL, identity).await?));
     let saved = snapshot::run(server, identity, options).await?;
 
@@ -89,7 +91,7 @@ async fn load(
 ) -> Result<(), Error> {
     let before = server.usage()?;
     let start = Instant::now();
-    keys::fill(wires, keys).await?;
+    Contents::small_values(keys).scatter(wires).await?;
     let rate = keys as f64 / start.elapsed().as_secs_f64();
     let cpu = (server.usage()?.cpu - before.cpu).as_secs_f64();
     let settled = server.settle(quick).await?;

@@ -15,6 +15,7 @@ use crate::figures::Outcome;
 use crate::identity::Identity;
 use crate::options::Options;
 use crate::server::Server;
+use crate::workloads::aging::{self, Contents};
 use crate::workloads::step::Step;
 
 const WATCHERS: u64 = 100;
@@ -23,18 +24,23 @@ const PASSES: u64 = 3;
 
 /// Every key is overwritten once, by a put of its own. One operation is one delivered event.
 pub(crate) async fn run(
-    server: &Server,
+    server: &mut Server,
     identity: &Identity,
     options: &Options,
 ) -> Result<Outcome, Error> {
     let wires = server.connect(identity, 1).await?;
     let each = options.scale.items / WATCHERS;
-    let start_revision = keys::fill(&wires, each * WATCHERS).await? + 1;
+    let stored = Contents::small_values(each * WATCHERS);
+    stored.scatter(&wires).await?;
+    stored.overwrite_and_compact(&wires).await?;
+    let start_revision = keys::revision(&wires[0]).await? + 1;
     let unary = Unary::beside(&wires).await?.pop().ok_or("no connection")?;
     let writers: JoinSet<_> =
         (0..WATCHERS).map(|prefix| overwrite(unary.clone(), prefix * each, each)).collect();
     writers.join_all().await.into_iter().collect::<Result<(), _>>()?;
-    server.idle().await?;
+    drop((unary, wires));
+    aging::restart(server, identity).await?;
+    let wires = server.connect(identity, 1).await?;
     let timeout = options.timeout;
     let step = Step { name: "catch-up", server, puts: None, until_idle: false, timeout };
     let outcome = step.measure(async {

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use etcd::proto::load::{ActivityRequest, ActivityResponse};
 use fastrand::Rng;
-use rustix::process::Signal;
 
 use crate::Error;
 use crate::client::calls::{ACTIVITY, PUT};
@@ -17,6 +16,7 @@ use crate::figures::{Figure, Sample};
 use crate::identity::Identity;
 use crate::options::{Options, Scale};
 use crate::server::Server;
+use crate::workloads::aging::Contents;
 use crate::workloads::archive::Agent;
 use crate::workloads::requests::{self, KEYS, Operation};
 use crate::workloads::step::within;
@@ -40,10 +40,12 @@ pub(crate) async fn run(
     options: &Options,
 ) -> Result<Sample, Error> {
     let stored = if let Load::ColdGets(count) = load { count } else { KEYS };
-    let filled = keys::fill(&server.connect(identity, 1).await?, stored).await?;
-    if let Load::ColdGets(_) = load {
-        server.restart(Signal::TERM, identity).await?;
+    if matches!(load, Load::Offered(_) | Load::Unlimited(Operation::Put)) {
+        keys::fill(&server.connect(identity, 1).await?, stored).await?;
+    } else {
+        Contents::small_values(stored).age(server, identity).await?;
     }
+    let filled = keys::revision(&server.wire(identity).await?).await?;
     let agent = match feature {
         Some(Feature::Archive) => {
             let agent = within(options.timeout, Agent::start(server, identity)).await?;

@@ -23,6 +23,7 @@ use crate::identity::Identity;
 use crate::options::Scale;
 use crate::report::machine::sync_time;
 use crate::server::Server;
+use crate::workloads::aging::Contents;
 
 /// The modest client's pause after each put or get.
 const PAUSE: Duration = Duration::from_millis(2);
@@ -51,13 +52,12 @@ pub(crate) enum Flood {
 pub(crate) async fn run(
     flood: Flood,
     in_flight: usize,
-    server: &Server,
+    server: &mut Server,
     identity: &Identity,
     scale: &Scale,
 ) -> Result<Sample, Error> {
+    Contents::small_values(KEYS).age(server, identity).await?;
     let wire = server.wire(identity).await?;
-    keys::fill(std::slice::from_ref(&wire), KEYS).await?;
-    server.idle().await?;
     let sync = sync_time()?.as_secs_f64() * 1e6;
     let quiet = modest(&wire.target, scale).await?;
     let done = Arc::new(AtomicU64::new(0));

@@ -24,6 +24,7 @@ use crate::identity::Identity;
 use crate::options::Scale;
 use crate::server::Server;
 use crate::workloads::Concurrency;
+use crate::workloads::aging::Contents;
 
 const OBJECTS: u64 = 10_000;
 /// Keys in one page of a list request.
@@ -37,12 +38,12 @@ const CREATIONS: u64 = 10;
 
 pub(crate) async fn run(
     Concurrency { in_flight, connections }: Concurrency,
-    server: &Server,
+    server: &mut Server,
     identity: &Identity,
     scale: &Scale,
 ) -> Result<Sample, Error> {
+    Contents::small_values(OBJECTS).age(server, identity).await?;
     let wires = server.connect(identity, connections).await?;
-    keys::fill(&wires, OBJECTS).await?;
     let seen = Arc::new(AtomicU64::new(0));
     let mut watchers = JoinSet::new();
     for wire in wires.iter().cycle().take(WATCHES) {

@@ -1,5 +1,6 @@
 //! What a workload is, and which code runs each kind.
 
+pub(crate) mod aging;
 pub(crate) mod api_server;
 pub(crate) mod archive;
 pub(crate) mod big;
@@ -38,15 +39,16 @@ use crate::client::keys;
 use crate::feature::Feature;
 use crate::figures::Outcome;
 use crate::identity::Identity;
-use crate::options::Options;
+use crate::options::{Options, Scale};
 use crate::program::Program;
 use crate::server::{Layout, Server};
+use crate::workloads::aging::Contents;
 use crate::workloads::big::Rows;
 use crate::workloads::cost::Load;
 use crate::workloads::distant::Role;
 use crate::workloads::fairness::Flood;
 use crate::workloads::large::Store;
-use crate::workloads::requests::Operation;
+use crate::workloads::requests::{KEYS, Operation};
 use crate::workloads::tool::Verb;
 
 /// The workload in which the floor server responds without a sync.
@@ -234,6 +236,25 @@ impl Workload {
     /// Whether all programs run it at the same time. It is long, and leaves the machine mostly idle.
     pub(crate) fn is_simultaneous(&self) -> bool {
         matches!(self.kind, Kind::Ordinary)
+    }
+
+    /// The aged store that the workload is given, if it only reads. Its rounds share one server.
+    pub(crate) fn aged_store(&self, scale: &Scale) -> Option<Contents> {
+        match self.kind {
+            Kind::Operation(operation) if operation != Operation::Put => {
+                Some(Contents::small_values(operation.stored(scale)))
+            }
+            Kind::Connect => Some(Contents::small_values(KEYS)),
+            _ => None,
+        }
+    }
+
+    /// Whether `next` can read from the servers that this workload has read from.
+    pub(crate) fn shares_servers(&self, next: &Self, scale: &Scale) -> bool {
+        let setup = |one: &Self| {
+            (one.aged_store(scale), one.layout, one.measures_proxy, one.baseline, one.feature)
+        };
+        self.aged_store(scale).is_some() && setup(self) == setup(next)
     }
 
     /// The store, if the workload takes gigabytes of disk and minutes.

@@ -41,7 +41,14 @@ pub(crate) enum Operation {
     KeysOnly,
 }
 
-/// Loads a fresh server, then measures one kind of request.
+impl Operation {
+    /// The number of keys in its store.
+    pub(crate) fn stored(self, scale: &Scale) -> u64 {
+        if self == Self::KeysOnly { scale.items } else { KEYS }
+    }
+}
+
+/// Measures one kind of request: puts on a fresh server, reads on an aged store.
 pub(crate) async fn run(
     operation: Operation,
     Concurrency { in_flight, connections }: Concurrency,
@@ -50,8 +57,10 @@ pub(crate) async fn run(
     scale: &Scale,
 ) -> Result<Sample, Error> {
     let wires = server.connect(identity, connections).await?;
-    let stored = if operation == Operation::KeysOnly { scale.items } else { KEYS };
-    keys::fill(&wires, stored).await?;
+    let stored = operation.stored(scale);
+    if operation == Operation::Put {
+        keys::fill(&wires, stored).await?;
+    }
     let wires = Unary::beside(&wires).await?;
     for wire in &wires {
         // A linearizable read makes the member catch up, so that serializable reads find all keys.

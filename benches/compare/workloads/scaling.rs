@@ -3,12 +3,12 @@
 use rustix::process::{Resource, getrlimit};
 
 use crate::Error;
-use crate::client::keys;
 use crate::client::unary::Unary;
 use crate::figures::Figure;
 use crate::identity::Identity;
 use crate::options::{Options, Scale};
 use crate::server::Server;
+use crate::workloads::aging::Contents;
 use crate::workloads::big::Rows;
 use crate::workloads::requests::{self, KEYS, Operation};
 
@@ -21,14 +21,14 @@ pub(crate) const OPERATIONS: [(&str, Operation); 2] =
 
 /// Measures a small store over a growing number of connections.
 pub(crate) async fn by_connections(
-    server: &Server,
+    server: &mut Server,
     identity: &Identity,
     scale: &Scale,
 ) -> Result<Rows, Error> {
     let mut rows = Rows::new();
     let mut wires = Vec::new();
+    Contents::small_values(KEYS).age(server, identity).await?;
     let first = server.connect(identity, 1).await?;
-    keys::fill(&first, KEYS).await?;
     // The server reserves some descriptors for storage and splits the rest between its two
     // listeners.
     let allowed = getrlimit(Resource::Nofile).maximum.map_or(u64::MAX, |files| files * 9 / 20);
@@ -43,14 +43,14 @@ pub(crate) async fn by_connections(
 
 /// Measures random keys of a growing store over one connection.
 pub(crate) async fn by_keys(
-    server: &Server,
+    server: &mut Server,
     identity: &Identity,
     options: &Options,
 ) -> Result<Rows, Error> {
     let mut rows = Rows::new();
-    let wires = server.connect(identity, 1).await?;
     for size in tenfold(KEYS, options.scale.max_keys) {
-        keys::fill(&wires, size).await?;
+        Contents::small_values(size).age(server, identity).await?;
+        let wires = server.connect(identity, 1).await?;
         server.settle(options.quick).await?;
         rows.extend(
             point(STORED, size, &Unary::beside(&wires).await?, size, server, &options.scale)

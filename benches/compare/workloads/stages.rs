@@ -4,10 +4,8 @@
 use std::collections::BTreeMap;
 
 use crate::Error;
-use crate::client::calls::RANGE;
 use crate::client::keys;
 use crate::client::unary::Unary;
-use crate::client::wire::Wire;
 use crate::figures::{Figure, Sample};
 use crate::identity::Identity;
 use crate::options::Options;
@@ -32,7 +30,7 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     let leader = server.leader(identity).await?;
     let wires = server.connect(identity, server.addresses().count()).await?;
-    let first = revision(&wires[0]).await?;
+    let first = keys::revision(&wires[0]).await?;
     let before = server.threads(leader)?;
     if let Some(bytes) = bytes {
         let outcome = go_client::puts(bytes, in_flight, server, identity, options).await?;
@@ -42,7 +40,7 @@ pub(crate) async fn run(
         requests::run_on(Operation::Put, in_flight, &wires, KEYS, server, &options.scale).await?;
         server.idle().await?;
     }
-    let puts = (revision(&wires[0]).await? - first) as f64;
+    let puts = (keys::revision(&wires[0]).await? - first) as f64;
     let mut kinds = BTreeMap::<String, (f64, f64)>::new();
     for (id, Thread { name, cpu, .. }) in server.threads(leader)? {
         let spent = cpu.saturating_sub(before.get(&id).map(|old| old.cpu).unwrap_or_default());
@@ -58,8 +56,4 @@ pub(crate) async fn run(
         }
     }
     Ok(())
-}
-
-async fn revision(wire: &Wire) -> Result<i64, Error> {
-    Ok(wire.call(RANGE, &keys::get(0)).await?.header.unwrap_or_default().revision)
 }

@@ -1,4 +1,4 @@
-//! Writes the keys of a large store and reads them back. A value follows from its key's number, so
+//! Reads the keys of a large store back. A value follows from its key's number, so
 //! that every step can be checked.
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use crate::Error;
 use crate::client::calls::{RANGE, USAGE};
 use crate::client::keys;
 use crate::client::wire::Wire;
+use crate::workloads::aging;
 
 pub(super) const VALUE_BYTES: usize = 2_048;
 /// Keys in one page of a list, as Kubernetes requests them.
@@ -18,13 +19,7 @@ const PAGE: i64 = 500;
 const SAMPLES: u64 = 500;
 
 fn put(number: u64) -> PutRequest {
-    keys::put_of(VALUE_BYTES, number, &mut Rng::with_seed(number))
-}
-
-/// Writes `count` keys, whose numbers are `stride` apart, and returns the highest revision.
-pub(super) async fn fill(wire: &Wire, count: u64, stride: u64) -> Result<i64, Error> {
-    let put = move |number: u64, _: &mut Rng| put(number * stride);
-    keys::fill_with(std::slice::from_ref(wire), count, put).await
+    aging::put(VALUE_BYTES, number)
 }
 
 /// Fails unless the member itself has `count` keys, and the right values in a sample of them.

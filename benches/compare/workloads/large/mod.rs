@@ -20,8 +20,9 @@ use crate::identity::Identity;
 use crate::options::Options;
 use crate::report::machine;
 use crate::server::Server;
+use crate::workloads::aging::{self, Contents};
 use crate::workloads::big::grouped;
-use crate::workloads::large::contents::{fill, list, usage};
+use crate::workloads::large::contents::{VALUE_BYTES, list, usage};
 use crate::workloads::step::{Step, within};
 use crate::workloads::{Sink, delete};
 
@@ -114,7 +115,9 @@ impl Store {
             Defragmentation => members * (bytes + bytes / OVERWRITTEN),
         };
         let extra = self.actions(options).into_iter().map(extra).max().unwrap_or_default();
-        let needed = members * (bytes + SPARE_BYTES) + extra;
+        let is_aged = self.actions(options).contains(&List);
+        let overwritten = if is_aged { bytes / aging::OVERWRITTEN } else { 0 };
+        let needed = members * (bytes + overwritten + SPARE_BYTES) + extra;
         let free = machine::free_bytes()?;
         if needed > free {
             let needed = needed as f64 / 1e9;
@@ -183,27 +186,30 @@ impl Store {
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         server.revive_ended()?;
+        let stored = Contents { keys: self.keys, value_bytes: VALUE_BYTES };
+        if action == List {
+            stored.overwrite_and_compact(&server.connect(identity, 1).await?).await?;
+            aging::restart(server, identity).await?;
+        }
         // The kill comes straight after the load, while the server still has the most to write.
         if action != Restart {
             server.idle().await?;
             self.evict(server)?;
         }
         let wire = server.wire(identity).await?;
+        let wires = std::slice::from_ref(&wire);
         let puts = server.wire(identity).await?;
         let name = action.name();
         let step = Step { name, server, puts: Some(&puts), until_idle: false, timeout };
         match action {
-            Load => {
-                let outcome = step.measure(async { fill(&wire, self.keys, 1).await.map(drop) });
-                Ok(outcome.await?.per_operation(self.keys))
-            }
+            Load => Ok(step.measure(stored.scatter(wires)).await?.per_operation(self.keys)),
             Restart => self.restart(server, identity).await,
             List => Ok(step.measure(list(&wire, self.keys)).await?.per_operation(self.keys)),
             Usage => step.measure(usage(&wire, self.keys)).await,
             Snapshot => save::run(step, self.keys, identity).await,
             Join => join::run(self.keys, server, &wire, &puts, identity, timeout).await,
             Compaction => {
-                let revision = fill(&wire, self.keys / OVERWRITTEN, OVERWRITTEN).await?;
+                let revision = stored.write(wires, self.keys / OVERWRITTEN).await?;
                 server.idle().await?;
                 let request = CompactionRequest { revision, physical: true };
                 step.measure(async { wire.call(COMPACT, &request).await.map(drop) }).await
