@@ -30,7 +30,8 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      encryption: ours with and without each; restore: an archive's snapshot and
                      restore; fairness: a modest client beside a flood; fleet: a service registry
                      through a rolling restart; moving: ours is started on the directories of the
-                     first reference; other. Default: all but record
+                     first reference; aged: lists and gets by etcd's Go client, on a plain, an
+                     encrypted and a tenfold store; other. Default: all but record
   --only TEXT        only workloads with TEXT in `^NAME, N in flight`; may be given several times
   --keys N,N         sizes of the big loads (1000000,5000000)
   --clients N,N      sizes of the registry (3000,10000)
@@ -38,6 +39,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      moved member hold (1000); a moved cluster holds at most 100
   --items N          events to catch up on, keys to list, leases to end; a third of the keys to
                      delete; 100 times the locks of the mutex (100000)
+  --aged-keys N      keys of 1 KiB in the set aged (200000)
   --large-keys N     keys of 2 KiB in the set large (4000000)
   --record-keys N,N  those in the set record, on one member and on three; 0 leaves it out
                      (10000000,1000000)
@@ -47,7 +49,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --timeout N        seconds after which work of a fixed size has failed (600)
   --tls | --plain    only with mutual TLS, or only without; else both
   --brief            whether a change has helped, within five minutes beside one reference
-  --figures          what docs/figures.md shows, within 45 minutes beside one reference
+  --figures          what docs/figures.md shows, within an hour beside one reference
   --proxy-apart      only the workloads of the proxy, which has one core to itself
   --perf FOLDER      keep samples of ours by `perf record` there, as WORKLOAD/IN-FLIGHT.data or
                      WORKLOAD/STEP.data
@@ -108,6 +110,8 @@ pub(crate) struct Scale {
     pub(crate) moved_megabytes: usize,
     /// Events to catch up on, keys to list, and leases that end together.
     pub(crate) items: u64,
+    /// Keys of 1 KiB that the Go client reads.
+    pub(crate) aged_keys: u64,
     /// Keys of 2 KiB in the large store, and in the record on one member and on three.
     pub(crate) large_keys: u64,
     pub(crate) record_keys: u64,
@@ -195,6 +199,7 @@ impl Options {
                 megabytes: 1_000,
                 moved_megabytes: 1_000,
                 items: 100_000,
+                aged_keys: 200_000,
                 large_keys: 4_000_000,
                 record_keys: 10_000_000,
                 record_cluster_keys: 1_000_000,
@@ -272,6 +277,7 @@ impl Options {
                 self.scale.moved_megabytes = self.scale.megabytes;
             }
             "--items" => self.scale.items = number(&value()?)?,
+            "--aged-keys" => self.scale.aged_keys = number(&value()?)?,
             "--large-keys" => self.scale.large_keys = number(&value()?)?,
             "--record-keys" => {
                 let [one, three] = list(&value()?, number::<u64>)?[..] else {
@@ -336,6 +342,7 @@ impl Options {
             megabytes: 2,
             moved_megabytes: 2,
             items: 1_000,
+            aged_keys: 200,
             large_keys: 1_000,
             record_keys: 2_000,
             record_cluster_keys: 1_000,

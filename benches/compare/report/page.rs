@@ -13,9 +13,10 @@ type Line = (&'static str, Figure, &'static str);
 type Table = (&'static str, &'static [Line]);
 
 /// The page's sections: a set, its heading and its tables.
-pub(crate) const SECTIONS: [(Set, &str, &[Table]); 9] = [
+pub(crate) const SECTIONS: [(Set, &str, &[Table]); 10] = [
     (Set::Ordinary, "Ordinary load", ORDINARY),
     (Set::Production, "Production", PRODUCTION),
+    (Set::Aged, "Aged stores", AGED),
     (Set::Fleet, "A service registry through a rolling restart", FLEET),
     (Set::Stages, "With more cores", &[]),
     (Set::Small, "Small requests", SMALL),
@@ -122,6 +123,31 @@ const fn values(size: &'static str) -> [Line; 6] {
         (size, Figure::ClientBusy, "cores that the client uses"),
         (size, Figure::DiskSpeed, "the disk can write, MB/s"),
         (size, Figure::OfDiskSpeed, "the values' share of that"),
+    ]
+}
+
+const AGED: &[Table] = &[
+    ("keys of 1 KiB", &aged("aged plain: first", "aged plain: lists", "aged plain: gets")),
+    (
+        "the same, ours encrypted",
+        &aged("aged encrypted: first", "aged encrypted: lists", "aged encrypted: gets"),
+    ),
+    (
+        "ten times as many",
+        &aged("aged tenfold: first", "aged tenfold: lists", "aged tenfold: gets"),
+    ),
+];
+
+const fn aged(first: &'static str, lists: &'static str, gets: &'static str) -> [Line; 8] {
+    [
+        (first, Figure::Rate, "first lists, keys/s"),
+        (first, Figure::Cpu, "their server CPU, µs/key"),
+        (lists, Figure::Rate, "later lists, keys/s"),
+        (lists, Figure::Cpu, "their server CPU, µs/key"),
+        (lists, Figure::Resident, "their resident memory, MB"),
+        (gets, Figure::Rate, "gets/s"),
+        (gets, Figure::Cpu, "their server CPU, µs/get"),
+        (gets, Figure::Resident, "their resident memory, MB"),
     ]
 }
 

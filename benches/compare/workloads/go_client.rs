@@ -17,9 +17,10 @@ use crate::workloads::step::Step;
 const ITEMS_PER_LOCK: usize = 100;
 
 #[derive(Deserialize)]
-struct Cost {
-    seconds: f64,
-    cpu_seconds: f64,
+pub(super) struct Cost {
+    pub(super) seconds: f64,
+    pub(super) cpu_seconds: f64,
+    pub(super) steps: f64,
 }
 
 /// Writes a fixed number of bytes, so that a fast server does not fill the disk.
@@ -73,7 +74,7 @@ async fn run(
     let outcome = step.measure(async {
         let before = server.usage()?.cpu;
         client.send("start")?;
-        let Cost { seconds, cpu_seconds } = client.report()?;
+        let Cost { seconds, cpu_seconds, .. } = client.report()?;
         shares.extend([
             (Figure::ServerBusy, (server.usage()?.cpu - before).as_secs_f64() / seconds),
             (Figure::ClientBusy, cpu_seconds / seconds),

@@ -1,5 +1,6 @@
 //! What a workload is, and which code runs each kind.
 
+pub(crate) mod aged;
 pub(crate) mod aging;
 pub(crate) mod api_server;
 pub(crate) mod archive;
@@ -42,6 +43,7 @@ use crate::identity::Identity;
 use crate::options::{Options, Scale};
 use crate::program::Program;
 use crate::server::{Layout, Server};
+use crate::workloads::aged::Reads;
 use crate::workloads::aging::Contents;
 use crate::workloads::big::Rows;
 use crate::workloads::cost::Load;
@@ -62,6 +64,7 @@ pub(crate) type Sink<'a> = dyn FnMut(String, usize, Outcome) + 'a;
 pub(crate) enum Set {
     Ordinary,
     Production,
+    Aged,
     Stages,
     Small,
     Heavy,
@@ -79,9 +82,10 @@ pub(crate) enum Set {
 }
 
 impl Set {
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 17] = [
         Self::Ordinary,
         Self::Production,
+        Self::Aged,
         Self::Stages,
         Self::Small,
         Self::Heavy,
@@ -102,6 +106,7 @@ impl Set {
         match self {
             Self::Ordinary => "ordinary",
             Self::Production => "production",
+            Self::Aged => "aged",
             Self::Stages => "stages",
             Self::Small => "small",
             Self::Heavy => "heavy",
@@ -133,6 +138,8 @@ pub(crate) enum Baseline {
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Operation(Operation),
+    /// Reads by the Go client among so many keys.
+    Aged(Reads, u64),
     Kubernetes,
     FanOut,
     Idle,
@@ -178,7 +185,10 @@ impl Kind {
 
     /// Whether the workload runs `go-fleet`.
     fn needs_go(self) -> bool {
-        matches!(self, Self::Values(_) | Self::Mutex | Self::Stages(Some(_)) | Self::Fleet(_))
+        matches!(
+            self,
+            Self::Aged(..) | Self::Values(_) | Self::Mutex | Self::Stages(Some(_)) | Self::Fleet(_)
+        )
     }
 }
 
@@ -244,6 +254,7 @@ impl Workload {
             Kind::Operation(operation) if operation != Operation::Put => {
                 Some(Contents::small_values(operation.stored(scale)))
             }
+            Kind::Aged(_, keys) => Some(Contents { keys, value_bytes: aged::VALUE_BYTES }),
             Kind::Connect => Some(Contents::small_values(KEYS)),
             _ => None,
         }
@@ -281,6 +292,9 @@ impl Workload {
         let outcome = match self.kind {
             Kind::Operation(operation) => {
                 requests::run(operation, clients, server, identity, scale).await?.into()
+            }
+            Kind::Aged(reads, stored) => {
+                aged::run(reads, stored, in_flight, server, identity, options).await?.into()
             }
             Kind::Kubernetes => kubernetes::run(clients, server, identity, scale).await?.into(),
             Kind::FanOut => fanout::run(clients, server, identity, scale).await?.into(),

@@ -3,6 +3,7 @@
 use crate::feature::Feature;
 use crate::options::Options;
 use crate::server::Layout;
+use crate::workloads::aged::Reads;
 use crate::workloads::big::grouped;
 use crate::workloads::cost::Load;
 use crate::workloads::distant::Role;
@@ -29,6 +30,7 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
     let scale = &options.scale;
     let mut plan = ordinary();
     plan.extend(production());
+    plan.extend(aged(scale.aged_keys));
     for (name, operation) in [
         ("put 256 B", Operation::Put),
         ("linearizable get", Operation::Get),
@@ -118,6 +120,31 @@ fn production() -> Vec<Workload> {
         stages(Layout::Three, "the leader of three, puts of 256 B", 100, None),
         stages(Layout::One, "one member, puts of 100 KB", 16, Some(100_000)),
     ]
+}
+
+/// Lists and gets by etcd's Go client. Only ours encrypts.
+fn aged(keys: u64) -> Vec<Workload> {
+    let mut plan = Vec::new();
+    for (store, keys, feature) in [
+        ("plain", keys, None),
+        ("encrypted", keys, Some(Feature::Encryption)),
+        ("tenfold", 10 * keys, None),
+    ] {
+        for (name, in_flight, reads) in [
+            ("first lists", 4, Reads::FirstLists),
+            ("lists", 4, Reads::Lists),
+            ("gets", 32, Reads::Gets),
+        ] {
+            let name = format!("aged {store}: {name}");
+            plan.push(Workload {
+                set: Set::Aged,
+                once: reads == Reads::FirstLists,
+                feature,
+                ..Workload::new(&name, in_flight, 1, Kind::Aged(reads, keys))
+            });
+        }
+    }
+    plan
 }
 
 /// The workloads of the floor server and the scaling curves.

@@ -11,6 +11,7 @@ import (
 	mathrand "math/rand/v2"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// A fixed amount of work for the benchmark.
+// Work for the benchmark.
 type load interface {
 	// Makes one operation. Each worker has one in flight.
 	step(ctx context.Context, worker int) error
@@ -30,12 +31,16 @@ type load interface {
 // Prints a line when it has connected, and starts after a line of input. It then reports its
 // cost, and checks the results when the input ends, so that only the work is measured.
 func runLoad(urls []string, config *tls.Config) error {
-	prepare, known := map[string]func([]string, *tls.Config) (load, error){"puts": newPuts, "mutex": newContest}[*loadName]
+	loads := map[string]func([]string, *tls.Config) (load, error){"puts": newPuts, "reads": newReads, "mutex": newContest}
+	prepare, known := loads[*loadName]
 	if !known {
-		return fmt.Errorf("--load is %q, and must be puts or mutex", *loadName)
+		return fmt.Errorf("--load is %q, and must be puts, reads or mutex", *loadName)
 	}
 	l, err := prepare(urls, config)
 	if err != nil {
+		return err
+	}
+	if _, err := drive(l, 0, *warmUp); err != nil {
 		return err
 	}
 	fmt.Println("{}")
@@ -43,20 +48,11 @@ func runLoad(urls []string, config *tls.Config) error {
 		return err
 	}
 	start, before := time.Now(), cpuSeconds()
-	failures := make([]error, *workers)
-	var working sync.WaitGroup
-	for worker := range *workers {
-		working.Go(func() {
-			for done := 0; done < *steps && failures[worker] == nil; done++ {
-				failures[worker] = bounded(func(ctx context.Context) error { return l.step(ctx, worker) })
-			}
-		})
-	}
-	working.Wait()
-	if err := errors.Join(failures...); err != nil {
+	made, err := drive(l, *steps, *duration)
+	if err != nil {
 		return err
 	}
-	cost := map[string]float64{"seconds": time.Since(start).Seconds(), "cpu_seconds": cpuSeconds() - before}
+	cost := map[string]float64{"seconds": time.Since(start).Seconds(), "cpu_seconds": cpuSeconds() - before, "steps": float64(made)}
 	if err := json.NewEncoder(os.Stdout).Encode(cost); err != nil {
 		return err
 	}
@@ -64,6 +60,24 @@ func runLoad(urls []string, config *tls.Config) error {
 		return err
 	}
 	return bounded(l.check)
+}
+
+// Returns the number of steps that all workers have made.
+func drive(l load, minSteps int, minTime time.Duration) (int64, error) {
+	start := time.Now()
+	failures := make([]error, *workers)
+	var made atomic.Int64
+	var working sync.WaitGroup
+	for worker := range *workers {
+		working.Go(func() {
+			for done := 0; failures[worker] == nil && (done < minSteps || time.Since(start) < minTime); done++ {
+				failures[worker] = bounded(func(ctx context.Context) error { return l.step(ctx, worker) })
+				made.Add(1)
+			}
+		})
+	}
+	working.Wait()
+	return made.Load(), errors.Join(failures...)
 }
 
 func bounded(work func(context.Context) error) error {

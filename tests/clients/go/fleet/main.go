@@ -35,10 +35,14 @@ var (
 	ttl         = flag.Int64("ttl", 10, "TTL of the leases in seconds")
 	timeout     = flag.Duration("timeout", time.Minute, "limit of each wait; what is then outstanding is lost")
 
-	loadName   = flag.String("load", "", "puts or mutex")
-	workers    = flag.Int("workers", 16, "puts in flight, or sessions")
-	steps      = flag.Int("steps", 100, "operations of each worker")
-	valueBytes = flag.Int("value-bytes", 10_000, "size of each value that is put")
+	loadName   = flag.String("load", "", "puts, reads or mutex")
+	workers    = flag.Int("workers", 16, "requests in flight, or sessions")
+	steps      = flag.Int("steps", 100, "operations that each worker makes at least")
+	duration   = flag.Duration("duration", 0, "time for which each worker continues at least")
+	warmUp     = flag.Duration("warm-up", 0, "time of work before the measured one")
+	valueBytes = flag.Int("value-bytes", 10_000, "size of each value that is put or read")
+	storedKeys = flag.Int("keys", 200_000, "keys that there are to read")
+	listDigits = flag.Int("list-digits", 0, "a read lists the keys that differ in so many last digits")
 )
 
 func main() {
