@@ -23,6 +23,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --rounds N         how often etcd and ours take turns; the median counts (3)
   --periods N        measured periods of two minutes in the ordinary life (4)
   --sets NAME,NAME   ordinary: 100 puts a second, idle members, large values for ten seconds;
+                     steady: the bytes that 100 puts a second write in six minutes and afterwards;
                      production: three members, near and distant, large values, a mutex; stages: the
                      CPU of each thread; small: puts and gets of 256 bytes, with the floor; heavy:
                      requests that touch many keys, handshakes; large: a store of gigabytes;
@@ -127,6 +128,9 @@ pub(crate) struct Scale {
     /// The time between two compactions of the ordinary life, and how many are measured.
     pub(crate) period: Duration,
     pub(crate) periods: u64,
+    /// How long the steady puts last, and how long the disk must then be quiet.
+    pub(crate) steady: Duration,
+    pub(crate) quiet: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -210,6 +214,8 @@ impl Options {
                 sustained: Duration::from_secs(10),
                 period: Duration::from_secs(120),
                 periods: 4,
+                steady: Duration::from_secs(360),
+                quiet: Duration::from_secs(15),
             },
             given: Vec::new(),
         }
@@ -353,6 +359,8 @@ impl Options {
             sustained: Duration::from_millis(600),
             period: Duration::from_secs(6),
             periods: 1,
+            steady: Duration::from_millis(600),
+            quiet: Duration::from_millis(200),
         };
     }
 

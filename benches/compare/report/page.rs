@@ -5,6 +5,7 @@ use crate::report::estimate;
 use crate::workloads::Set;
 use crate::workloads::big::grouped;
 use crate::workloads::ordinary::{IDLE, LIFE};
+use crate::workloads::steady::STEADY;
 
 /// A table line: the start of the workload's title, the figure, and the line's label.
 type Line = (&'static str, Figure, &'static str);
@@ -13,8 +14,9 @@ type Line = (&'static str, Figure, &'static str);
 type Table = (&'static str, &'static [Line]);
 
 /// The page's sections: a set, its heading and its tables.
-pub(crate) const SECTIONS: [(Set, &str, &[Table]); 10] = [
+pub(crate) const SECTIONS: [(Set, &str, &[Table]); 11] = [
     (Set::Ordinary, "Ordinary load", ORDINARY),
+    (Set::Steady, "Bytes written", WRITTEN),
     (Set::Production, "Production", PRODUCTION),
     (Set::Aged, "Aged stores", AGED),
     (Set::Fleet, "A service registry through a rolling restart", FLEET),
@@ -32,7 +34,6 @@ const ORDINARY: &[Table] = &[
         &[
             (LIFE, Figure::Rate, "puts/s"),
             (LIFE, Figure::Cpu, "server CPU, µs/put"),
-            (LIFE, Figure::Written, "bytes to a member's disk for each put"),
             (LIFE, Figure::ResidentMean, "resident memory, MB"),
         ],
     ),
@@ -56,6 +57,14 @@ const fn overwrites(size: &'static str) -> [Line; 4] {
         (size, Figure::Wait, "longest small put, ms"),
     ]
 }
+
+const WRITTEN: &[Table] = &[(
+    "six minutes on three members",
+    &[
+        (STEADY, Figure::Rate, "puts/s"),
+        (STEADY, Figure::Written, "bytes to a member's disk for each put"),
+    ],
+)];
 
 const PRODUCTION: &[Table] = &[
     (

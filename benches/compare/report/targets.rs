@@ -2,6 +2,7 @@
 
 use crate::figures::{Figure, Row, Subject};
 use crate::workloads::ordinary::{IDLE, LIFE};
+use crate::workloads::steady::STEADY;
 use crate::workloads::{ECHO, Set};
 
 /// The limit for a figure.
@@ -24,7 +25,7 @@ use Bound::{Max, MaxRatio, Min, MinRatio, NearEcho};
 
 /// (prefix of the row's name, requests in flight if it matters, figure, limit).
 const TARGETS: &[(&str, Option<usize>, Figure, Bound)] = &[
-    (LIFE, None, Figure::Written, MaxRatio(0.8)),
+    (STEADY, None, Figure::Written, MaxRatio(0.8)),
     (LIFE, None, Figure::Cpu, MaxRatio(0.3)),
     (LIFE, None, Figure::ResidentMean, MaxRatio(0.5)),
     (IDLE, None, Figure::IdleCpu, MaxRatio(0.4)),

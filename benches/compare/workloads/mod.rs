@@ -30,6 +30,7 @@ pub(crate) mod small;
 pub(crate) mod snapshot;
 pub(crate) mod stages;
 pub(crate) mod stall;
+pub(crate) mod steady;
 pub(crate) mod step;
 pub(crate) mod tool;
 
@@ -63,6 +64,7 @@ pub(crate) type Sink<'a> = dyn FnMut(String, usize, Outcome) + 'a;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Set {
     Ordinary,
+    Steady,
     Production,
     Aged,
     Stages,
@@ -82,8 +84,9 @@ pub(crate) enum Set {
 }
 
 impl Set {
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 18] = [
         Self::Ordinary,
+        Self::Steady,
         Self::Production,
         Self::Aged,
         Self::Stages,
@@ -105,6 +108,7 @@ impl Set {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Ordinary => "ordinary",
+            Self::Steady => "steady",
             Self::Production => "production",
             Self::Aged => "aged",
             Self::Stages => "stages",
@@ -157,6 +161,7 @@ enum Kind {
     /// The same for a time, on a few keys.
     Overwrites(usize),
     Ordinary,
+    Steady,
     Mutex,
     /// The threads' CPU for puts of so many bytes by the Go client, or else for small ones.
     Stages(Option<usize>),
@@ -245,7 +250,7 @@ impl Workload {
 
     /// Whether all programs run it at the same time. It is long, and leaves the machine mostly idle.
     pub(crate) fn is_simultaneous(&self) -> bool {
-        matches!(self.kind, Kind::Ordinary)
+        matches!(self.kind, Kind::Ordinary | Kind::Steady)
     }
 
     /// The aged store that the workload is given, if it only reads. Its rounds share one server.
@@ -314,6 +319,7 @@ impl Workload {
                 overwrites::run(bytes, in_flight, server, identity, options).await?
             }
             Kind::Ordinary => return ordinary::run(server, identity, options, sink).await,
+            Kind::Steady => steady::run(server, identity, options).await?.into(),
             Kind::Mutex => go_client::mutex(in_flight, server, identity, options).await?,
             Kind::CatchUp => catch_up::run(server, identity, options).await?,
             Kind::Expiry => expiry::run(server, identity, options).await?,

@@ -108,11 +108,9 @@ impl Life {
         let after = server.usage()?;
         let rate = self.puts as f64 / self.start.elapsed().as_secs_f64();
         let puts = (self.puts_per_period() * periods) as f64;
-        let copies = puts * MEMBERS as f64;
         Ok(Sample::from([
             (Figure::Rate, rate),
             (Figure::Cpu, (after.cpu - before.cpu).as_secs_f64() * 1e6 / puts),
-            (Figure::Written, (after.written - before.written) as f64 / copies),
             (Figure::ResidentMean, resident),
         ]))
     }

@@ -11,6 +11,7 @@ use crate::workloads::fairness::Flood;
 use crate::workloads::large::{Action, Store};
 use crate::workloads::ordinary::LIFE;
 use crate::workloads::requests::Operation;
+use crate::workloads::steady::STEADY;
 use crate::workloads::tool::Verb;
 use crate::workloads::{Baseline, ECHO, Kind, Set, Workload};
 
@@ -80,7 +81,7 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
     plan
 }
 
-/// A small cluster's life, and large values for longer than a burst.
+/// A small cluster's life, large values for longer than a burst, and the bytes of steady puts.
 fn ordinary() -> Vec<Workload> {
     let one = |name, in_flight, kind| Workload {
         set: Set::Ordinary,
@@ -90,6 +91,12 @@ fn ordinary() -> Vec<Workload> {
         Workload { layout: Layout::Three, once: true, ..one(LIFE, 0, Kind::Ordinary) },
         one("overwrites of 100 KB", 16, Kind::Overwrites(100_000)),
         one("overwrites of 10 KB", 16, Kind::Overwrites(10_000)),
+        Workload {
+            set: Set::Steady,
+            layout: Layout::Three,
+            once: true,
+            ..one(STEADY, 0, Kind::Steady)
+        },
     ]
 }
 
