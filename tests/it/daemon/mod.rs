@@ -3,4 +3,5 @@
 mod background_jobs;
 mod configuration;
 mod hardening;
+mod memory_limit;
 mod passwords;

@@ -152,15 +152,25 @@ fn what_has_no_effect_gets_a_warning() {
     assert_eq!(log.matches(" nothing").count(), 3, "{log}");
 }
 
+#[test]
+fn the_memory_limit_sizes_the_proxy() {
+    let flags = ["--listen-addr=127.0.0.1:0", "--endpoints=http://127.0.0.1:0"];
+    let (mut command, _home) = command(&flags);
+    let mut proxy = Process::start(command.arg("--memory-limit=256MiB"));
+    proxy.wait_line("the proxy to serve", |line| line.contains("started gRPC proxy").then_some(()));
+    assert!(proxy.has_logged("accounts=48MiB response_cache=12MiB"));
+}
+
 /// Reduces output to its flag names with their types and its error lines, without the descriptions.
 fn flags_and_errors(text: &str) -> String {
     // This flag was added in etcd 3.6.
     let is_newer = |line: &&str| line.contains("--experimental-enable-grpc-logging");
+    let is_ours = |line: &&str| line.contains("--memory-limit");
     let is_error = |line: &&str| {
         line.starts_with("Error") || line.starts_with("invalid") || line.starts_with("unknown")
     };
     let is_flag = |line: &&str| line.trim_start().starts_with('-');
-    let lines = text.lines().filter(|line| !is_newer(line));
+    let lines = text.lines().filter(|line| !is_newer(line) && !is_ours(line));
     let kept = lines.filter(|line| is_error(line) || is_flag(line));
     kept.map(|line| line.trim_start().split("   ").next().unwrap_or_default().to_owned() + "\n")
         .collect()
