@@ -53,6 +53,10 @@ impl<'de> Visitor<'de> for Object<'_> {
         Ok(())
     }
 
+    fn visit_str<E: Error>(self, value: &str) -> Result<(), E> {
+        Err(E::invalid_type(Unexpected::Str(&shown(value)), &self))
+    }
+
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let mut chosen: Option<&Field> = None;
         while let Some(name) = map.next_key::<Cow<'_, str>>()? {
@@ -175,7 +179,7 @@ impl<'de> Visitor<'de> for Value<'_> {
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<bool, E> {
-        let start: String = value.chars().take(SHOWN).collect();
+        let start = shown(value);
         let got = Unexpected::Str(&start);
         match self.kind() {
             Some(Kind::Text) => Ok(self.put_bytes(value.as_bytes())),
@@ -216,6 +220,10 @@ impl<'de> Visitor<'de> for Value<'_> {
         Object { message, out: &mut inner }.visit_map(map)?;
         Ok(self.put_bytes(&inner))
     }
+}
+
+fn shown(text: &str) -> String {
+    text.chars().take(SHOWN).collect()
 }
 
 /// The integer value of a float such as `1.0` or `1e3`. Values above 2^53 are rejected as inexact.
@@ -315,6 +323,7 @@ mod tests {
             let got = range(text).unwrap_err();
             assert!(got.contains(fault), "{text}: {got}");
         }
+        assert!(range(&format!("{:?}", "x".repeat(10_000))).unwrap_err().len() < 200);
         let txn = |text| read::<TxnRequest>("/v3/kv/txn", text).unwrap_err();
         assert!(txn(r#"{"success":{}}"#).contains("invalid type: map, expected a list as success"));
         assert!(txn(r#"{"success":[null]}"#).contains("expected an object as success"));

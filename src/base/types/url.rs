@@ -99,7 +99,7 @@ impl Url {
             return Err(UrlError::Empty);
         }
         let mut urls = text.split(',').map(Self::parse).collect::<Result<Vec<_>, _>>()?;
-        urls.sort_by_key(ToString::to_string);
+        urls.sort_by_cached_key(ToString::to_string);
         Ok(urls)
     }
 

@@ -2,6 +2,7 @@
 
 mod backup;
 mod commands;
+mod limits;
 mod quota;
 
 use std::process::{Command, Output};

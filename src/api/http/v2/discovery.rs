@@ -77,7 +77,7 @@ pub(super) fn all() -> Path {
 /// The v2 directory that lists all discovery tokens in order of expiry, so that expired ones are
 /// found without reading the members' registrations.
 fn ends() -> Path {
-    all().child("_ends".into())
+    all().child("_ends")
 }
 
 async fn create(State(service): State<Service>, request: Request) -> Response {
@@ -126,7 +126,7 @@ async fn make(store: &Store, size: usize) -> Result<String, V2Error> {
     let secret =
         random::<TOKEN_BYTES>().map_err(|error| V2Error::new(Code::RaftInternal, error))?;
     let token = hex(&secret);
-    make_at(store, &all().child(token.clone()), size).await?;
+    make_at(store, &all().child(&token), size).await?;
     Ok(token)
 }
 
@@ -149,14 +149,14 @@ async fn make_at(store: &Store, dir: &Path, size: usize) -> Result<(), V2Error> 
     // Write the expiry index entry first, so that a half-created discovery directory expires too.
     let end = Record { value: dir.to_string(), expires, ..Record::default() };
     let order = format!("{expires:020}-{}", dir.to_string().replace('/', "-"));
-    write::store(store, &ends().child(order), end).await?;
+    write::store(store, &ends().child(&order), end).await?;
     let size =
         Record { action: "set".into(), value: size.to_string(), expires, ..Record::default() };
     write::create(store, &size_of(dir), size).await
 }
 
 fn size_of(directory: &Path) -> Path {
-    directory.child("_config".into()).child("size".into())
+    directory.child("_config").child("size")
 }
 
 /// The state of a discovery directory.
@@ -206,7 +206,7 @@ async fn below_named(
         );
         return respond::text(StatusCode::BAD_REQUEST, text);
     };
-    let dir = all().child("_named".into()).child(format!("{size}-{name}"));
+    let dir = all().child("_named").child(&format!("{size}-{name}"));
     let made = match stage(&service.store, &dir) {
         Ok(Stage::Open) => Ok(()),
         Ok(stage) => {
@@ -242,7 +242,7 @@ async fn below(
     if !is_token {
         return respond::not_found();
     }
-    let dir = all().child(token);
+    let dir = all().child(&token);
     match stage(&service.store, &dir) {
         Ok(Stage::Open) => serve_member(&service, &dir, &rest, request).await,
         Ok(_) => refused(&service.store, &V2Error::new(Code::KeyNotFound, &dir)),
@@ -256,7 +256,7 @@ async fn serve_member(service: &Service, dir: &Path, rest: &str, mut request: Re
     // Reject paths that leave the directory through `..`.
     let Some(names) = path.from(dir) else { return respond::not_found() };
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        request = match member(service, dir, names, request).await {
+        request = match member(service, dir, &names, request).await {
             Ok(request) => request,
             Err(response) => return response,
         };
@@ -268,7 +268,7 @@ async fn serve_member(service: &Service, dir: &Path, rest: &str, mut request: Re
 async fn member(
     service: &Service,
     top: &Path,
-    names: &[String],
+    names: &[&str],
     request: Request,
 ) -> Result<Request, Response> {
     let refusal = |status, text: &str| respond::text(status, format!("{text}\n"));
@@ -290,9 +290,11 @@ async fn member(
         Err(error) => return Err(refused(&service.store, &error)),
     }
     let (head, body) = request.into_parts();
+    // The query may hold the value too.
+    let target = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
     match to_bytes(body, MAX_ENTRY_BYTES).await {
-        Ok(body) => Ok(Request::from_parts(head, Body::from(body))),
-        Err(_) => Err(refusal(
+        Ok(body) if target <= MAX_ENTRY_BYTES => Ok(Request::from_parts(head, Body::from(body))),
+        _ => Err(refusal(
             StatusCode::PAYLOAD_TOO_LARGE,
             "a member's entry may have at most 4096 bytes",
         )),
@@ -307,6 +309,7 @@ fn has_room(store: &Store, top: &Path, name: &str) -> Result<bool, V2Error> {
     let size = size_of(top);
     let size = nodes.iter().find(|node| node.path == size);
     let size: usize = size.and_then(|node| node.record.value.parse().ok()).unwrap_or_default();
-    let is_there = nodes.iter().any(|node| node.path == top.child(name.to_owned()));
+    let entry = top.child(name);
+    let is_there = nodes.iter().any(|node| node.path == entry);
     Ok(is_there || nodes.len() < 2 * size + 10)
 }

@@ -1,12 +1,58 @@
 //! The parameters of a request, from its query and its body.
 
+use std::fmt;
+
 use axum::extract::{Form as Body, FromRequest, Query, Request};
 use axum::http::Method;
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 
 use super::error::{Code, V2Error};
 use etcd_base::types::go_formats::syntax::boolean;
 
 type Pairs = Vec<(String, String)>;
+
+const NAMES: [&str; 13] = [
+    "dir",
+    "noValueOnSuccess",
+    "prevExist",
+    "prevIndex",
+    "prevValue",
+    "quorum",
+    "recursive",
+    "refresh",
+    "stream",
+    "ttl",
+    "value",
+    "wait",
+    "waitIndex",
+];
+
+/// The first value of each of [`NAMES`]. All pairs of a form could take thirty times its size.
+#[derive(Default)]
+struct Known(Pairs);
+
+impl<'de> Deserialize<'de> for Known {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Known {
+    type Value = Self;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("a form")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some((name, value)) = map.next_entry::<String, String>()? {
+            if NAMES.contains(&name.as_str()) && self.0.iter().all(|(other, _)| *other != name) {
+                self.0.push((name, value));
+            }
+        }
+        Ok(self)
+    }
+}
 
 /// The parameters of a `/v2/keys` request.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -32,15 +78,17 @@ impl Form {
     pub(super) async fn read(request: Request) -> Result<Self, V2Error> {
         let method = request.method().clone();
         let invalid = |error: &dyn ToString| V2Error::new(Code::InvalidForm, error.to_string());
-        let query = Query::<Pairs>::try_from_uri(request.uri()).map_err(|error| invalid(&error))?;
+        let Query(query) =
+            Query::<Known>::try_from_uri(request.uri()).map_err(|error| invalid(&error))?;
         let has_form = request
             .headers()
             .get("content-type")
             .is_some_and(|kind| kind.as_bytes().starts_with(b"application/x-www-form-urlencoded"));
         let mut pairs = Vec::new();
         if has_form && matches!(method, Method::PUT | Method::POST) {
-            let body = Body::<Pairs>::from_request(request, &()).await;
-            pairs = body.map_err(|error| invalid(&error))?.0;
+            let body = Body::<Known>::from_request(request, &()).await;
+            let Body(known) = body.map_err(|error| invalid(&error))?;
+            pairs = known.0;
         }
         pairs.extend(query.0);
         Self::of(&pairs, &method)
@@ -48,6 +96,7 @@ impl Form {
 
     fn of(pairs: &Pairs, method: &Method) -> Result<Self, V2Error> {
         let find = |name: &str| {
+            debug_assert!(NAMES.contains(&name));
             let found = pairs.iter().find(|(other, _)| other == name);
             found.map(|(_, value)| value.as_str())
         };
@@ -108,6 +157,13 @@ fn invalid(code: Code, name: &str) -> V2Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unknown_and_repeated_parameters_are_not_kept() {
+        let uri = "/?a&value=1&b=2&value=3".parse().unwrap();
+        let Query(known) = Query::<Known>::try_from_uri(&uri).unwrap();
+        assert_eq!(known.0, [("value".to_owned(), "1".to_owned())]);
+    }
 
     #[test]
     fn what_is_wrong_has_etcds_number() {

@@ -13,6 +13,7 @@ mod error;
 mod event;
 mod form;
 mod history;
+mod limits;
 mod members;
 mod metrics;
 mod path;

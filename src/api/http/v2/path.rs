@@ -7,9 +7,9 @@ use bytes::Bytes;
 /// The prefix of the v3 keys that store v2 nodes.
 const PREFIX: &str = "/_etcd/v2";
 
-/// The components of a node's path; empty for the root.
+/// A node's path, with a slash before each component; empty for the root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Path(Vec<String>);
+pub(super) struct Path(String);
 
 impl Path {
     /// Normalizes like Go's `path.Clean`: drops empty components and `.`, and resolves `..`.
@@ -19,10 +19,10 @@ impl Path {
             match name {
                 "" | "." => {}
                 ".." => drop(names.pop()),
-                name => names.push(name.to_owned()),
+                name => names.push(name),
             }
         }
-        Self(names)
+        Self(names.into_iter().flat_map(|name| ["/", name]).collect())
     }
 
     /// The path stored under a v3 key; `None` for a key outside the v2 prefix.
@@ -36,22 +36,34 @@ impl Path {
     }
 
     /// The ancestors of the path, topmost first, without the root.
-    pub(super) fn above(&self) -> impl DoubleEndedIterator<Item = Self> + '_ {
-        (1..self.0.len()).map(|names| Self(self.0.iter().take(names).cloned().collect()))
+    pub(super) fn above(&self) -> impl Iterator<Item = Self> + '_ {
+        self.ancestor_lengths().map(|length| Self(self.0.split_at(length).0.to_owned()))
     }
 
-    pub(super) fn child(&self, name: String) -> Self {
-        let names = self.0.iter().cloned().chain([name]);
-        Self(names.collect())
+    fn ancestor_lengths(&self) -> impl Iterator<Item = usize> + '_ {
+        self.0.match_indices('/').skip(1).map(|(position, _)| position)
+    }
+
+    pub(super) fn key_bytes_with_ancestors(&self) -> usize {
+        self.ancestor_lengths().chain([self.0.len()]).map(|length| PREFIX.len() + length).sum()
+    }
+
+    pub(super) fn child(&self, name: &str) -> Self {
+        Self(format!("{}/{name}", self.0))
+    }
+
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
     }
 
     pub(super) fn depth(&self) -> usize {
-        self.0.len()
+        self.0.matches('/').count()
     }
 
     /// The components of the path relative to `top`; `None` if it is not below `top`.
-    pub(super) fn from(&self, top: &Self) -> Option<&[String]> {
-        self.0.strip_prefix(top.0.as_slice())
+    pub(super) fn from(&self, top: &Self) -> Option<Vec<&str>> {
+        let mut names = self.0.strip_prefix(top.as_str())?.split('/');
+        names.next()?.is_empty().then(|| names.collect())
     }
 
     pub(super) fn key(&self) -> Bytes {
@@ -65,16 +77,13 @@ impl Path {
     }
 
     fn text(&self) -> String {
-        self.0.iter().fold(PREFIX.to_owned(), |text, name| text + "/" + name)
+        [PREFIX, self.as_str()].concat()
     }
 }
 
 impl fmt::Display for Path {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_root() {
-            return out.write_str("/");
-        }
-        self.0.iter().try_for_each(|name| write!(out, "/{name}"))
+        out.write_str(if self.is_root() { "/" } else { self.as_str() })
     }
 }
 
@@ -93,7 +102,10 @@ mod tests {
         assert_eq!(path.to_string(), "/a/b c");
         assert_eq!(Path::of_key(&path.key()), Some(path.clone()));
         assert_eq!(path.above().map(|path| path.to_string()).collect::<Vec<_>>(), ["/a"]);
-        assert_eq!(path.from(&Path::parse("a")), Some(["b c".to_owned()].as_slice()));
+        assert_eq!(path.from(&Path::parse("a")), Some(vec!["b c"]));
+        assert_eq!(path.from(&path), Some(Vec::new()));
+        assert_eq!(path.from(&Path::parse("a/b")), None);
+        assert_eq!(path.key_bytes_with_ancestors(), "/_etcd/v2/a/_etcd/v2/a/b c".len());
         assert_eq!(Path::parse("..").to_string(), "/");
         assert_eq!(Path::of_key(b"/_etcd/v20"), None);
     }

@@ -10,20 +10,23 @@ use parking_lot::Mutex;
 use super::error::{Code, V2Error};
 use super::event::Stored;
 use super::history::RecentChanges;
+use super::limits::exceeded;
 use super::number;
 use super::path::Path;
 use super::stats::Stats;
 use crate::backend::Backend;
 use crate::errors;
 use crate::grpc::{check_prefix_quotas, check_write};
+use etcd_net::transport::Refusal;
 use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use etcd_proto::etcdserverpb::{
-    Compare, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RequestOp, TxnRequest,
+    Compare, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RangeResponse, RequestOp,
+    TxnRequest,
 };
 use etcd_proto::internal::TrimV2;
 use etcd_proto::internal::request::Op;
 use etcd_state::membership::TRIM_V2_LEVEL;
-use etcd_state::{Response, quota};
+use etcd_state::{ReadError, Response, quota};
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Poll interval of a v2 write that waits for old v2 history to be deleted to free quota.
@@ -88,8 +91,7 @@ impl Store {
         Ok(lookup)
     }
 
-    /// The nodes in a key range at `revision`. Fails with [`Code::EventsCleared`] if a trim has
-    /// passed that revision meanwhile.
+    /// The nodes in a key range at `revision`.
     pub(super) fn nodes(
         &self,
         key: Bytes,
@@ -97,16 +99,35 @@ impl Store {
         revision: i64,
     ) -> Result<Vec<Stored>, V2Error> {
         let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
-        let read = self.backend.reader.range_within(&request, MAX_RESPONSE_BYTES);
-        let read = read.map_err(|error| V2Error::new(Code::RaftInternal, error))?;
-        if revision < self.backend.reader.v2_trimmed() {
+        let read = self.range(&request)?;
+        let numbering = self.numbering();
+        Ok(read.kvs.iter().filter_map(Stored::of).map(|node| node.numbered(numbering)).collect())
+    }
+
+    pub(super) fn has_descendants(&self, path: &Path, revision: i64) -> Result<bool, V2Error> {
+        let (key, range_end) = path.below();
+        let request =
+            RangeRequest { key, range_end, revision, count_only: true, ..RangeRequest::default() };
+        Ok(self.range(&request)?.count > 0)
+    }
+
+    /// Fails with [`Code::EventsCleared`] if a trim has passed the request's revision meanwhile.
+    fn range(&self, request: &RangeRequest) -> Result<RangeResponse, V2Error> {
+        let read = self.backend.reader.range_within(request, MAX_RESPONSE_BYTES);
+        let read = read.map_err(|error| match error {
+            ReadError::TooLarge(limit) => exceeded(
+                Refusal::ResponseSize,
+                format!("the directory holds more than {limit} bytes; read its nodes separately"),
+            ),
+            error => V2Error::new(Code::RaftInternal, error),
+        })?;
+        if request.revision < self.backend.reader.v2_trimmed() {
             return Err(V2Error::new(
                 Code::EventsCleared,
                 "the revision was trimmed while it was read",
             ));
         }
-        let numbering = self.numbering();
-        Ok(read.kvs.iter().filter_map(Stored::of).map(|node| node.numbered(numbering)).collect())
+        Ok(read)
     }
 
     /// Commits a transaction and returns its revision; `None` if a comparison failed.
@@ -191,7 +212,11 @@ impl Store {
 
 fn failed(status: &tonic::Status) -> V2Error {
     let is_leaderless = status.message().contains("no leader");
-    let code = if is_leaderless { Code::DuringElection } else { Code::RaftInternal };
+    let code = match status.code() {
+        tonic::Code::InvalidArgument | tonic::Code::OutOfRange => Code::InvalidField,
+        _ if is_leaderless => Code::DuringElection,
+        _ => Code::RaftInternal,
+    };
     V2Error::new(code, status.message())
 }
 

@@ -10,6 +10,7 @@ use super::Outcome;
 use super::error::{Code, V2Error};
 use super::event::{Event, IMPLIED, Node, REFRESH, Record, Stored};
 use super::form::Form;
+use super::limits::check_path;
 use super::path::Path;
 use super::store::{Lookup, Store, unchanged};
 use etcd_base::types::clock::unix_time;
@@ -23,6 +24,7 @@ pub(super) async fn put(store: &Store, path: &Path, form: &Form) -> Result<Outco
     if path.is_root() {
         return Err(V2Error::new(Code::RootIsReadOnly, path));
     }
+    check_path(store, path)?;
     with_lease(store, form.ttl, async |lease| {
         for _ in 0..TRIES {
             let lookup = store.lookup(path)?;
@@ -81,10 +83,11 @@ pub(super) async fn remove_unless_changed(
 
 /// Creates an in-order key: its name is its index, so names sort by creation.
 pub(super) async fn post(store: &Store, dir: &Path, form: &Form) -> Result<Outcome, V2Error> {
+    let path_at = |index: i64| dir.child(&format!("{index:020}"));
+    check_path(store, &path_at(0))?;
     with_lease(store, form.ttl, async |lease| {
         for _ in 0..TRIES {
-            let index = store.numbering().index(store.revision() + 1);
-            let path = dir.child(format!("{index:020}"));
+            let path = path_at(store.numbering().index(store.revision() + 1));
             let lookup = store.lookup(&path)?;
             if lookup.node.is_some() {
                 continue;
@@ -205,7 +208,7 @@ async fn set(
     lease: i64,
 ) -> Result<Option<Outcome>, V2Error> {
     if let Some(missing) = &lookup.missing
-        && !store.nodes(missing.below().0, missing.below().1, lookup.revision)?.is_empty()
+        && store.has_descendants(missing, lookup.revision)?
     {
         // An expired directory leaves its children behind; delete them before it is recreated.
         let (key, range_end) = missing.below();
@@ -271,9 +274,7 @@ pub(super) async fn delete(store: &Store, path: &Path, form: &Form) -> Result<Ou
             return Err(V2Error::new(Code::NotAFile, path));
         }
         let (key, range_end) = path.below();
-        let is_empty = !node.record.dir
-            || store.nodes(key.clone(), range_end.clone(), lookup.revision)?.is_empty();
-        if !is_empty && !form.recursive {
+        if node.record.dir && !form.recursive && store.has_descendants(path, lookup.revision)? {
             return Err(V2Error::new(Code::DirectoryNotEmpty, path));
         }
         let mut conditions = vec![unchanged(path.key(), node.modified)];
