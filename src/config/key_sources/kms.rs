@@ -6,6 +6,7 @@
 use std::error::Error;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,8 +18,11 @@ use tonic::{Code, Status};
 use zeroize::Zeroizing;
 
 use etcd_base::files;
+use etcd_base::tasks::Backoff;
 use etcd_proto::kms::key_management_service_client::KeyManagementServiceClient;
-use etcd_proto::kms::{DecryptRequest, EncryptRequest, EncryptResponse, StatusRequest};
+use etcd_proto::kms::{
+    DecryptRequest, EncryptRequest, EncryptResponse, StatusRequest, StatusResponse,
+};
 use etcd_storage::encryption::{KeyError, MasterKey, WrappedKey};
 
 /// Sets the IDs of a key service apart from those of key files.
@@ -31,7 +35,10 @@ const MAX_KEY_ID_BYTES: usize = 1024;
 const MAX_RESPONSE_BYTES: usize = 40 << 10;
 /// Characters of the service's own words that an error repeats.
 const MAX_QUOTED: usize = 300;
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const RETRY_PAUSES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
+/// Retries after a failure that may be permanent. Many plugins report throttling and a wrong key
+/// with the same code, and after a wrong key the old keys are still to be tried.
+const MAX_UNCLEAR_RETRIES: usize = 5;
 
 type Plugin = KeyManagementServiceClient<Channel>;
 
@@ -39,23 +46,25 @@ type Plugin = KeyManagementServiceClient<Channel>;
 pub struct KeyService {
     socket: PathBuf,
     timeout: Duration,
+    was_reached: AtomicBool,
 }
 
 impl KeyService {
     /// `timeout` bounds each call with its retries.
     pub fn new(socket: &Path, timeout: Duration) -> Self {
-        Self { socket: socket.to_owned(), timeout }
+        Self { socket: socket.to_owned(), timeout, was_reached: AtomicBool::new(false) }
     }
 
     /// The ID of the service's current key. Fails unless the service reports that it is healthy.
     pub async fn status(&self) -> Result<String, KeyError> {
         let call = |mut plugin: Plugin| async move { plugin.status(StatusRequest {}).await };
-        let status = self.call("Status", call).await?;
+        let is_healthy = |status: &StatusResponse| status.healthz == "ok";
+        let status = self.call("Status", call, is_healthy).await?;
         if !matches!(status.version.as_str(), "v2" | "v2beta1") {
             let version = quoted(&status.version);
             return Err(self.error(&format!("speaks version {version}: use a plugin for KMS v2")));
         }
-        if status.healthz != "ok" {
+        if !is_healthy(&status) {
             let health = quoted(&status.healthz);
             return Err(self.error(&format!("is not healthy ({health}): see the plugin's log")));
         }
@@ -66,14 +75,14 @@ impl KeyService {
         let plaintext = Bytes::from_owner(Zeroizing::new(data_key.to_vec()));
         let request = &EncryptRequest { plaintext, uid: uid() };
         let call = |mut plugin: Plugin| async move { plugin.encrypt(request.clone()).await };
-        self.call("Encrypt", call).await
+        self.call("Encrypt", call, |_| true).await
     }
 
     async fn decrypt(&self, stored: EncryptResponse) -> Result<Zeroizing<Vec<u8>>, KeyError> {
         let EncryptResponse { ciphertext, key_id, annotations } = stored;
         let request = &DecryptRequest { ciphertext, uid: uid(), key_id, annotations };
         let call = |mut plugin: Plugin| async move { plugin.decrypt(request.clone()).await };
-        Ok(Zeroizing::new(self.call("Decrypt", call).await?.plaintext.into()))
+        Ok(Zeroizing::new(self.call("Decrypt", call, |_| true).await?.plaintext.into()))
     }
 
     async fn connect(&self) -> Result<Plugin, Status> {
@@ -87,39 +96,55 @@ impl KeyService {
         let address = path.strip_prefix('@').map_or(path.clone(), |name| format!("\0{name}"));
         let endpoint = Endpoint::from_shared(format!("unix://{address}"));
         let channel = endpoint.map_err(unavailable)?.connect().await.map_err(unavailable)?;
+        self.was_reached.store(true, Ordering::Relaxed);
         Ok(KeyManagementServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES))
     }
 
-    /// Makes a call, and repeats it while the service is unavailable. A service that was never
+    /// Makes a call, and repeats it while its failure may be temporary. A service that was never
     /// reached is not waited for: it may be gone for good.
-    async fn call<T, F>(&self, method: &str, send: impl Fn(Plugin) -> F) -> Result<T, KeyError>
+    async fn call<T, F>(
+        &self,
+        method: &str,
+        send: impl Fn(Plugin) -> F,
+        is_healthy: fn(&T) -> bool,
+    ) -> Result<T, KeyError>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let mut unavailable = None;
+        let mut last: Option<Result<T, Status>> = None;
         let attempts = async {
+            let mut pauses = RETRY_PAUSES;
+            let mut unclear_failures = 0;
             loop {
-                let status = match self.connect().await {
-                    Ok(plugin) => match send(plugin).await {
-                        Err(status) if status.code() == Code::Unavailable => status,
-                        result => return result,
-                    },
-                    Err(status) if unavailable.is_some() => status,
-                    Err(status) => return Err(status),
+                let result = match self.connect().await {
+                    Ok(plugin) => send(plugin).await.map(tonic::Response::into_inner),
+                    Err(status) => Err(status),
                 };
-                if unavailable.is_none() {
-                    let error = self.failure(method, &status);
+                let is_repeated = match result.as_ref().map(is_healthy).map_err(Status::code) {
+                    Err(Code::Unavailable) => self.was_reached.load(Ordering::Relaxed),
+                    Err(Code::ResourceExhausted | Code::DeadlineExceeded | Code::Aborted) => true,
+                    Ok(false) | Err(Code::Unknown | Code::Internal | Code::Cancelled) => {
+                        unclear_failures += 1;
+                        unclear_failures <= MAX_UNCLEAR_RETRIES
+                    }
+                    Ok(true) | Err(_) => false,
+                };
+                if !is_repeated {
+                    return result;
+                }
+                if let (None, Err(status)) = (&last, &result) {
+                    let error = self.failure(method, status);
                     tracing::warn!(%error, method, "trying the key service again");
                 }
-                unavailable = Some(status);
-                sleep(RETRY_PAUSE).await;
+                last = Some(result);
+                // The jitter separates members that were throttled together.
+                sleep(pauses.next_pause().mul_f64(0.75 + fastrand::f64() / 2.0)).await;
             }
         };
         let result = timeout(self.timeout, attempts).await;
-        match (result, unavailable) {
-            (Ok(Ok(response)), _) => Ok(response.into_inner()),
-            (Ok(Err(status)), _) | (Err(_), Some(status)) => Err(self.failure(method, &status)),
-            (Err(_), None) => Err(self.error(&format!(
+        match result.ok().or(last) {
+            Some(result) => result.map_err(|status| self.failure(method, &status)),
+            None => Err(self.error(&format!(
                 "did not respond to {method} in {:?}: see the plugin's log",
                 self.timeout
             ))),
@@ -133,6 +158,9 @@ impl KeyService {
                 format!(
                     "is unavailable ({why}): start the plugin, and let this user open its socket"
                 )
+            }
+            Code::ResourceExhausted => {
+                format!("throttles {method} ({why}): try again later, or raise its quota")
             }
             Code::Unimplemented => format!("has no method {method}: use a plugin for KMS v2"),
             _ => format!("refused {method} ({why}): check that it has the key and may use it"),

@@ -13,7 +13,7 @@ use etcd::proto::kms::{
 };
 use tokio::net::UnixListener;
 use tokio::runtime::Runtime;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::support::home::Home;
 use crate::support::process::Process;
@@ -26,8 +26,9 @@ struct State {
     /// What was encrypted, and under which key ID. An annotation carries the index.
     vault: Vec<(String, Bytes)>,
     may_decrypt: bool,
-    /// The methods whose next call fails with `Unavailable`.
+    /// The methods whose next call fails with `outage_code`.
     outages: Vec<&'static str>,
+    outage_code: Code,
 }
 
 impl State {
@@ -36,7 +37,7 @@ impl State {
             return Ok(());
         };
         self.outages.remove(position);
-        Err(Status::unavailable("the vault is restarting"))
+        Err(Status::new(self.outage_code, "the vault is restarting"))
     }
 }
 
@@ -50,7 +51,11 @@ impl KeyManagementService for Plugin {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let mut state = self.0.lock().unwrap();
         state.check_is_available("Status")?;
-        Ok(Response::new(state.status.clone()))
+        let mut status = state.status.clone();
+        if state.check_is_available("healthz").is_err() {
+            status.healthz = "throttled".into();
+        }
+        Ok(Response::new(status))
     }
 
     async fn encrypt(
@@ -88,7 +93,13 @@ impl Plugin {
     fn new() -> Self {
         let status =
             StatusResponse { version: "v2".into(), healthz: "ok".into(), key_id: "one".into() };
-        let state = State { status, vault: Vec::new(), may_decrypt: true, outages: Vec::new() };
+        let state = State {
+            status,
+            vault: Vec::new(),
+            may_decrypt: true,
+            outages: Vec::new(),
+            outage_code: Code::Unavailable,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -156,6 +167,27 @@ fn a_key_service_on_an_abstract_socket_is_called_again_while_it_is_unavailable()
     plugin.change(|state| state.outages = vec!["Decrypt"; 1000]);
     let error = home.refusal(&format!("{key} --encryption-kms-timeout=2s"));
     assert!(error.contains("the key service at @"), "{error}");
+}
+
+#[test]
+fn a_key_service_that_throttles_or_fails_briefly_is_called_again() {
+    let home = Home::with_keys();
+    let plugin = Plugin::new();
+    let _serving = plugin.serve(&home.path("kms.sock"));
+    let fail = |code: Code, methods: &[&'static str]| {
+        plugin.change(|state| {
+            assert!(state.outages.is_empty(), "{:?}", state.outages);
+            state.outage_code = code;
+            state.outages = methods.to_vec();
+        });
+    };
+    fail(Code::ResourceExhausted, &["Status", "Encrypt", "Decrypt"]);
+    home.start(KEY).with_secrets().etcdctl("snapshot save s.db");
+    fail(Code::Unknown, &["Decrypt"]);
+    home.start(KEY).assert_has_secrets();
+    fail(Code::Internal, &["healthz", "Encrypt"]);
+    home.ok(&format!("etcdutl snapshot restore s.db --data-dir=new {KEY}"));
+    plugin.change(|state| assert!(state.outages.is_empty()));
 }
 
 #[test]
