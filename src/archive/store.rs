@@ -1,5 +1,6 @@
 //! The directory or S3 bucket that holds an archive's objects.
 
+mod credentials;
 mod directory;
 mod owner;
 mod s3;
@@ -51,7 +52,7 @@ impl Store {
     /// apply. Sends no request.
     pub fn open(location: &str) -> Result<Self, ArchiveError> {
         let variables = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
+            Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
         });
         Self::open_with(location, &variables.collect())
     }

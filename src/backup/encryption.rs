@@ -14,6 +14,7 @@ use etcd_base::files;
 use etcd_base::types::signatures::FIPS;
 
 const MAGIC: &[u8] = b"age-encryption.org/";
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 const POST_QUANTUM_PREFIX: &str = "age1pq1";
 const NOT_IN_FIPS: &str = "this is a FIPS build, and the algorithms of age are not approved: let \
                            the storage encrypt backups";
@@ -176,7 +177,11 @@ fn identities(path: &Path) -> Result<Vec<Box<Identity>>, String> {
         return Err(NOT_IN_FIPS.to_owned());
     }
     let file = files::open(path).map_err(|error| error.to_string())?;
-    let parsed = IdentityFile::from_buffer(io::BufReader::new(file));
+    let mut file = io::BufReader::new(file);
+    if file.fill_buf().is_ok_and(|start| start.starts_with(BYTE_ORDER_MARK)) {
+        file.consume(BYTE_ORDER_MARK.len());
+    }
+    let parsed = IdentityFile::from_buffer(file);
     let keys = parsed.map_err(|error| error.to_string())?.into_identities();
     let keys = keys.map_err(|error| error.to_string())?;
     if keys.is_empty() {

@@ -9,7 +9,9 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
 
+use super::credentials::{Source, is_url};
 use super::describe;
+use etcd_base::args::password::trimmed_token;
 
 /// The timeout for receiving data from the server. It also runs while a request's body is being
 /// sent.
@@ -29,7 +31,7 @@ const CHECKSUMS: &str = "AWS_REQUEST_CHECKSUM_CALCULATION";
 const NO_BUCKET: &str = "<Code>NoSuchBucket</Code>";
 const SET_CREDENTIALS: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
 
-type Variables<'a> = BTreeMap<&'a str, &'a str>;
+pub(super) type Variables<'a> = BTreeMap<&'a str, &'a str>;
 
 #[derive(Clone)]
 pub(super) struct Bucket {
@@ -46,16 +48,21 @@ impl Bucket {
             return Err("a bucket's name consists of letters, digits, `.`, `_` and `-`".to_owned());
         }
         let prefix = Path::parse(prefix).map_err(|error| describe(&error))?;
-        let variables = all.iter().map(|(name, value)| (name.as_str(), value.trim()));
+        let variables = all.iter().map(|(name, value)| (name.as_str(), trimmed_token(value)));
         let variables: Variables<'_> = variables
             .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty())
             .collect();
         let credentials_hint = check_credentials(&variables)?;
         let builder = configure(&variables)?.with_bucket_name(bucket);
-        let client = builder.build().map_err(|error| match describe(&error) {
-            why if why.contains("No CA certificates") => format!("{why}: set AWS_CA_BUNDLE"),
-            why => why,
-        })?;
+        let builder = match Source::of(&variables)? {
+            Some(source) => source.supply(builder),
+            None => Ok(builder),
+        };
+        let client =
+            builder.and_then(AmazonS3Builder::build).map_err(|error| match describe(&error) {
+                why if why.contains("No CA certificates") => format!("{why}: set AWS_CA_BUNDLE"),
+                why => why,
+            })?;
         let client = Arc::new(PrefixStore::new(client, prefix));
         Ok(Self { client, name: bucket.to_owned(), credentials_hint })
     }
@@ -86,6 +93,10 @@ pub(super) fn is_missing_object(error: &object_store::Error) -> bool {
 
 fn is_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}
+
+fn is_region(text: &str) -> bool {
+    is_name(text) && is_url(&format!("https://s3.{text}.amazonaws.com"))
 }
 
 /// Returns the hint for failed requests.
@@ -141,8 +152,11 @@ fn configure(variables: &Variables<'_>) -> Result<AmazonS3Builder, String> {
     }
     for (name, value) in variables {
         let Ok(key) = name.to_ascii_lowercase().parse() else { continue };
+        if value.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(format!("{name} is not valid UTF-8"));
+        }
         // object_store panics on values that are invalid in a header or a URL.
-        if value.contains(char::is_control) || name.ends_with("_REGION") && !is_name(value) {
+        if value.contains(char::is_control) || name.ends_with("_REGION") && !is_region(value) {
             return Err(format!("{name} has a character that is not allowed there"));
         }
         builder = builder.with_config(key, *value);
@@ -160,7 +174,7 @@ fn endpoint<'a>(variables: &Variables<'a>) -> Result<Option<&'a str>, String> {
         !host.is_empty() && (!has_port || authority.port_u16().is_some())
     });
     let has_scheme = text.starts_with("http://") || text.starts_with("https://");
-    if !is_valid || !has_scheme || text.contains(['@', '?', '#']) {
+    if !is_valid || !has_scheme || !is_url(text) || text.contains(['@', '?', '#']) {
         return Err(format!("{name} must be a URL such as https://s3.example.com:9000"));
     }
     Ok(Some(text))

@@ -1,8 +1,13 @@
-//! What editors add to a password that is saved in a file.
+//! What editors add to a password or a token that is saved in a file.
 
 /// The password without a byte order mark before it and line endings after it.
 pub fn stripped(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
+}
+
+/// A token or an encoded key without a byte order mark and the white space around it.
+pub fn trimmed_token(text: &str) -> &str {
+    stripped(text).trim()
 }
 
 /// Warns if the password of `user` has an invisible part, which every client must then send.

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
 use crate::KeySource;
+use etcd_base::args::password::trimmed_token;
 use etcd_base::files;
 use etcd_base::files::create_private;
 use etcd_storage::encryption::{Cipher, KEY_BYTES, KeyError, MasterKey, WrappedKey};
@@ -38,7 +39,8 @@ impl FileKey {
             };
             format!("cannot read the master key ({error}): {advice}")
         })?;
-        let key = STANDARD.decode(text.trim_ascii()).map(Zeroizing::new).ok();
+        let encoded = trimmed_token(std::str::from_utf8(&text).unwrap_or_default());
+        let key = STANDARD.decode(encoded).map(Zeroizing::new).ok();
         let key = key.filter(|key| key.len() == KEY_BYTES).ok_or_else(|| {
             format!(
                 "it is not a master key: expected {KEY_BYTES} bytes in base64, as `etcdutl encryption \
@@ -87,4 +89,23 @@ pub fn create_key_file(path: &Path) -> io::Result<String> {
     let text = Zeroizing::new(STANDARD.encode(&*key));
     create_private(path, Zeroizing::new([text.as_str(), "\n"].concat()).as_bytes())?;
     Ok(id_of(&cipher))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_file_may_have_what_editors_add() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("key");
+        let id = create_key_file(&path).unwrap();
+        let key = std::fs::read_to_string(&path).unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(&path, bytes).unwrap();
+            FileKey::read(&path, &KeySource::File(path.clone())).map(|key| id_of(&key.cipher))
+        };
+        assert_eq!(read(format!("\u{feff}{}\r\n", key.trim()).as_bytes()), Ok(id));
+        assert!(read(b"\xff\xfea\0").unwrap_err().contains("not a master key"));
+    }
 }

@@ -20,6 +20,7 @@ use crate::global_flags::{
 };
 use crate::session::client_log::log;
 use crate::session::settings::Settings;
+use etcd_base::args::password::trimmed_token;
 use etcd_base::args::{Flag, Values};
 use etcd_base::types::go_formats::io_error;
 use etcd_base::types::url::mask_logins;
@@ -246,7 +247,7 @@ fn token(values: &Values) -> Result<Option<HeaderValue>, Failure> {
     let refused = |_| {
         Failure::bad_args("--auth-jwt-token contains characters that are not allowed in a token")
     };
-    text.parse().map(Some).map_err(refused)
+    trimmed_token(text).parse().map(Some).map_err(refused)
 }
 
 fn options(values: &Values) -> Result<Options, Failure> {
