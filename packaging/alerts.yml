@@ -235,6 +235,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "no agent of {{ $labels.job }} can be scraped; changes may not be backed up"
+      - alert: EtcdArchiveAgentUnhealthy
+        expr: etcd_rs_archive_healthy{job="etcd-archive"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot archive; its /health and its log say why"
       - alert: EtcdArchiveLags
         expr: etcd_rs_archive_lag_seconds{job="etcd-archive"} > 30 and etcd_rs_archive_active{job="etcd-archive"} == 1
         for: 2m

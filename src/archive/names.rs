@@ -11,12 +11,15 @@ use time::{OffsetDateTime, PrimitiveDateTime};
 
 /// The object that names the archive's format version.
 pub const FORMAT: &str = "format";
-/// The object that holds the [`Heartbeat`].
+/// The object that holds the [`Heartbeat`] in a directory, and that of an agent before 0.19.0.
 pub const HEARTBEAT: &str = "active.json";
 /// The object that holds the archive's [settings](super::settings).
 pub const SETTINGS: &str = "settings.json";
 /// The object that asks the active agent for a snapshot.
 pub const REQUEST: &str = "snapshot-request";
+/// The folders of the numbered objects that replace [`HEARTBEAT`] and [`REQUEST`] in a bucket.
+pub const HEARTBEAT_SERIES: &str = "heartbeats";
+pub const REQUEST_SERIES: &str = "requests";
 /// The start of the name of an object that holds many segments.
 pub const MERGED: &str = "merged-";
 
@@ -42,6 +45,10 @@ impl Time {
     /// The time from `earlier` to this one; zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
+    }
+
+    pub(crate) fn plus(self, length: Duration) -> Self {
+        Self(self.0.saturating_add(i64::try_from(length.as_millis()).unwrap_or(i64::MAX)))
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -306,6 +313,13 @@ pub struct Heartbeat {
     pub attachments: u64,
     /// When the cluster last had exactly those attachments.
     pub attachments_time: Time,
+    /// When the agent's takeover timeout ends, by its clock; `None` from an agent before 0.19.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires: Option<Time>,
+    /// In [`HEARTBEAT_SERIES`] only: the digest that [`HEARTBEAT`] had. If that object has changed
+    /// since, it is the newer heartbeat.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub supersedes: Option<u64>,
 }
 
 impl Heartbeat {

@@ -16,6 +16,71 @@ const HEARTBEATS: u64 = 3;
 /// The beginning of the failure that an agent reports when it cannot delete a request.
 const UNDELETED: &str = "the snapshot is saved, but the store does not delete the request";
 
+/// Where a request is stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Slot {
+    /// The object [`REQUEST`], which is all that releases before 0.19.0 know.
+    Single,
+    Series,
+}
+
+impl Slot {
+    fn for_agent(store: &Store, heartbeat: &Heartbeat) -> Self {
+        if store.is_bucket() && heartbeat.supersedes.is_some() {
+            Self::Series
+        } else {
+            Self::Single
+        }
+    }
+
+    /// The ID of the request that waits here.
+    async fn read(self, store: &Store) -> Result<Option<String>, ArchiveError> {
+        Ok(match self {
+            Self::Single => {
+                store.get(REQUEST).await?.map(|id| String::from_utf8_lossy(&id).into_owned())
+            }
+            Self::Series if store.is_bucket() => {
+                let read = store.requests.read::<Option<String>>(store).await;
+                catalog::unless_damaged(read, &mut Vec::new())?.flatten()
+            }
+            Self::Series => None,
+        })
+    }
+
+    async fn write(self, store: &Store, id: Option<&str>) -> Result<(), ArchiveError> {
+        match (self, id) {
+            (Self::Single, Some(id)) => store.put_as_owner(REQUEST, format!("{id}\n").into()).await,
+            (Self::Single, None) => store.delete(&[REQUEST.to_owned()]).await,
+            (Self::Series, _) => store.requests.write(store, &id).await,
+        }
+    }
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) struct Request {
+    slot: Slot,
+    id: String,
+}
+
+impl Request {
+    pub(super) async fn all(store: &Store) -> Result<Vec<Self>, ArchiveError> {
+        let mut all = Vec::new();
+        for slot in [Slot::Series, Slot::Single] {
+            all.extend(slot.read(store).await?.map(|id| Self { slot, id }));
+        }
+        Ok(all)
+    }
+
+    /// Deletes a request that was served. Through the heartbeat a failure ends the wait of
+    /// [`snapshot`] too.
+    pub(super) async fn delete(&self, store: &Store) -> Result<(), ArchiveError> {
+        self.slot.write(store, None).await.map_err(|error| {
+            let id: String = self.id.trim().escape_debug().take(16).collect();
+            ArchiveError::Unrestorable(format!("{UNDELETED} {id}: {error}"))
+        })
+    }
+}
+
 /// Waits until the agent has stored a new snapshot, and returns it. Gives up if the heartbeat stays
 /// the same for `timeout`; the next agent then takes the snapshot.
 pub async fn snapshot(
@@ -26,10 +91,17 @@ pub async fn snapshot(
     let first = running(store).await?;
     let before = snapshots(store).await?;
     let id = format!("{:016x}", fastrand::u64(..));
-    store.put_as_owner(REQUEST, format!("{id}\n").into()).await?;
+    let mut slot = Slot::for_agent(store, &first);
+    slot.write(store, Some(&id)).await?;
     let mut last = (first.count, Instant::now());
-    while store.get(REQUEST).await?.is_some() {
-        let Heartbeat { agent, count, snapshot_failure, .. } = running(store).await?;
+    while slot.read(store).await?.is_some() {
+        let heartbeat = running(store).await?;
+        // An agent of an earlier release may take over meanwhile.
+        if slot == Slot::Series && Slot::for_agent(store, &heartbeat) == Slot::Single {
+            slot = Slot::Single;
+            slot.write(store, Some(&id)).await?;
+        }
+        let Heartbeat { agent, count, snapshot_failure, .. } = heartbeat;
         if count != last.0 {
             last = (count, Instant::now());
         } else if last.1.elapsed() >= timeout {
@@ -50,13 +122,6 @@ pub async fn snapshot(
     after
         .rfind(|snapshot| !before.contains(snapshot))
         .ok_or_else(|| failure("the request was deleted from the archive"))
-}
-
-/// The failure to delete a request that was served. Through the heartbeat it ends the wait of
-/// [`snapshot`].
-pub(super) fn undeleted(request: &[u8], error: &ArchiveError) -> ArchiveError {
-    let id: String = String::from_utf8_lossy(request).trim().escape_debug().take(16).collect();
-    ArchiveError::Unrestorable(format!("{UNDELETED} {id}: {error}"))
 }
 
 async fn running(store: &Store) -> Result<Heartbeat, ArchiveError> {

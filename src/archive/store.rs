@@ -2,8 +2,10 @@
 
 mod credentials;
 mod directory;
+mod heartbeat;
 mod owner;
 mod s3;
+mod series;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -21,9 +23,10 @@ use object_store::{ListResult, ObjectStore, ObjectStoreExt};
 use serde::de::DeserializeOwned;
 
 use super::ArchiveError;
-use super::names::{FORMAT, HEARTBEAT, Heartbeat};
+use super::names::{FORMAT, HEARTBEAT_SERIES, REQUEST_SERIES};
 use directory::Directory;
 use etcd_base::files::unpinned_text;
+use series::Series;
 
 /// The contents of the object [`FORMAT`], and those from before settings and merged objects.
 const VERSION: &str = "etcd archive 2\n";
@@ -39,6 +42,8 @@ type Cause = Box<dyn Error + Send + Sync>;
 pub struct Store {
     location: Arc<str>,
     backend: Backend,
+    heartbeats: Arc<Series>,
+    pub(super) requests: Arc<Series>,
 }
 
 #[derive(Clone)]
@@ -76,7 +81,16 @@ impl Store {
             None => Directory::open(location).map(Backend::Directory),
         };
         let invalid = |why| ArchiveError::Location { location: location.to_owned(), why };
-        Ok(Self { location: location.into(), backend: backend.map_err(invalid)? })
+        Ok(Self {
+            location: location.into(),
+            backend: backend.map_err(invalid)?,
+            heartbeats: Arc::new(Series::new(HEARTBEAT_SERIES)),
+            requests: Arc::new(Series::new(REQUEST_SERIES)),
+        })
+    }
+
+    pub(super) fn is_bucket(&self) -> bool {
+        matches!(self.backend, Backend::Bucket(_))
     }
 
     /// Whether this process is root's, and would leave files in another user's directory that this
@@ -216,9 +230,19 @@ impl Store {
         }
     }
 
-    /// The last heartbeat of the active agent; `None` if there never was one.
-    pub async fn heartbeat(&self) -> Result<Option<Heartbeat>, ArchiveError> {
-        self.get_json(HEARTBEAT).await
+    /// Whether a write that has failed took effect, so that to repeat it would only add a version.
+    /// A file never counts, since it may not be durable.
+    pub(super) async fn has_arrived(&self, name: &str) -> Result<bool, ArchiveError> {
+        let Backend::Bucket(bucket) = &self.backend else { return Ok(false) };
+        self.request("read", name, async {
+            // The response to a HEAD request would not say why it failed.
+            match bucket.client.get(&Path::parse(name)?).await {
+                Ok(_) => Ok(true),
+                Err(error) if s3::is_missing_object(&error) => Ok(false),
+                Err(error) => Err(error.into()),
+            }
+        })
+        .await
     }
 
     pub(super) async fn get_json<T: DeserializeOwned>(
@@ -226,10 +250,7 @@ impl Store {
         name: &str,
     ) -> Result<Option<T>, ArchiveError> {
         let Some(json) = self.get(name).await? else { return Ok(None) };
-        serde_json::from_slice(&json).map(Some).map_err(|error| ArchiveError::Damaged {
-            object: name.to_owned(),
-            why: describe(&error),
-        })
+        parse_json(name, &json).map(Some)
     }
 
     /// Fails if `bytes` more of the object `name` would use up a disk's reserve.
@@ -286,6 +307,11 @@ impl Store {
         let object = format!("{}/{name}", self.location.trim_end_matches('/'));
         Err(ArchiveError::Store { what, object, why })
     }
+}
+
+fn parse_json<T: DeserializeOwned>(name: &str, json: &[u8]) -> Result<T, ArchiveError> {
+    serde_json::from_slice(json)
+        .map_err(|error| ArchiveError::Damaged { object: name.to_owned(), why: describe(&error) })
 }
 
 fn last_part(path: &Path) -> Option<String> {

@@ -5,7 +5,6 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use tokio::time::sleep;
 
 use super::Agent;
@@ -13,7 +12,7 @@ use super::monitor::Operation;
 use super::standby::Standby;
 use super::uploads::Uploads;
 use crate::ArchiveError;
-use crate::names::{HEARTBEAT, Heartbeat};
+use crate::names::{Heartbeat, Time};
 use etcd_base::tasks::Stop;
 use etcd_proto::etcdserverpb::ResponseHeader;
 
@@ -50,7 +49,7 @@ impl<'a> Election<'a> {
         uploads: Option<&Uploads<'_>>,
         released: bool,
     ) -> Result<(), ArchiveError> {
-        let last = &mut self.last;
+        let mut last = self.last.clone();
         last.process = self.process;
         last.count += 1;
         last.released = released;
@@ -58,7 +57,8 @@ impl<'a> Election<'a> {
         last.agent.clone_from(&self.agent.settings.name);
         last.cluster = self.agent.last_seen().1;
         last.seen = self.agent.revision.load(Ordering::Relaxed);
-        self.agent.monitor.describe(last);
+        last.expires = Some(Time::now().plus(self.agent.settings.takeover_timeout));
+        self.agent.monitor.describe(&mut last);
         if let Some(stored) = uploads.and_then(|uploads| *uploads.stored.borrow()) {
             let timeline = stored.timeline.to_string();
             if timeline != last.timeline || stored.revision >= last.revision {
@@ -67,8 +67,15 @@ impl<'a> Election<'a> {
                 last.time = stored.time;
             }
         }
-        let text = serde_json::to_vec(last).unwrap_or_default();
-        self.agent.store.put(HEARTBEAT, Bytes::from(text)).await
+        self.agent.store.put_heartbeat(&last).await?;
+        self.agent.monitor.succeeded(Operation::Heartbeat);
+        self.last = last;
+        Ok(())
+    }
+
+    /// Only earlier releases need the placeholder, and its name may have no version left.
+    async fn try_placeholder(&self) {
+        let _ = self.agent.store.put_placeholder(self.last.cluster).await;
     }
 
     /// Stands by until no other agent is active, and this one can reach the cluster.
@@ -81,7 +88,7 @@ impl<'a> Election<'a> {
             let header = standby.header().await;
             match self.read().await {
                 Err(error) => {
-                    monitor.failed(Operation::Store, error);
+                    monitor.failed(Operation::Heartbeat, error);
                     // The active agent cannot reach the object store either, so restart its
                     // takeover timeout.
                     unchanged_since = Instant::now();
@@ -91,6 +98,9 @@ impl<'a> Election<'a> {
                         !self.is_rival(other) || self.is_dead_predecessor(other)
                     });
                     if let Some(read) = read.filter(|read| *read != self.last) {
+                        if !is_free {
+                            monitor.succeeded(Operation::Heartbeat);
+                        }
                         self.last = read;
                         unchanged_since = Instant::now();
                     }
@@ -99,7 +109,7 @@ impl<'a> Election<'a> {
                             match self.claim(&header).await {
                                 Ok(true) => return,
                                 Ok(false) => {}
-                                Err(error) => monitor.failed(Operation::Store, error),
+                                Err(error) => monitor.failed(Operation::Heartbeat, error),
                             }
                         }
                         Some(header) => standby.follow(&header, &self.last).await,
@@ -131,6 +141,7 @@ impl<'a> Election<'a> {
         self.agent.admitted().await?.check_cluster(header)?;
         self.agent.monitor.reset();
         self.write(None, false).await?;
+        self.try_placeholder().await;
         sleep(CLAIM_PAUSE).await;
         Ok(self.read().await?.is_some_and(|read| read.process == self.process))
     }
@@ -156,7 +167,7 @@ impl<'a> Election<'a> {
                 Err(error) => Err(error),
             };
             if let Err(error) = result {
-                self.agent.monitor.failed(Operation::Store, error);
+                self.agent.monitor.failed(Operation::Heartbeat, error);
             }
         }
     }
@@ -168,6 +179,8 @@ impl<'a> Election<'a> {
         {
             return Ok(());
         }
-        self.write(Some(uploads), true).await
+        self.write(Some(uploads), true).await?;
+        self.try_placeholder().await;
+        Ok(())
     }
 }

@@ -115,11 +115,19 @@ pub(super) struct Merges<'a> {
     done: HashSet<(TimelineId, Folder)>,
     /// The folders whose segments are stored twice, and since when.
     waiting: HashMap<(TimelineId, Folder), Instant>,
+    /// A deletion has failed in this round. A bucket that refuses them all would otherwise have
+    /// every folder listed in every round.
+    is_deletion_refused: bool,
 }
 
 impl<'a> Merges<'a> {
     pub(super) async fn run(timeline: &'a Timeline<'a>) -> ! {
-        let mut merges = Self { timeline, done: HashSet::new(), waiting: HashMap::new() };
+        let mut merges = Self {
+            timeline,
+            done: HashSet::new(),
+            waiting: HashMap::new(),
+            is_deletion_refused: false,
+        };
         let agent = timeline.agent;
         loop {
             sleep(agent.settings.takeover_timeout * MERGE_INTERVAL).await;
@@ -140,6 +148,7 @@ impl<'a> Merges<'a> {
         self.waiting.retain(|folder, _| closed.binary_search(folder).is_ok());
         // One folder that cannot be merged does not hold up the others.
         let mut result = Ok(());
+        self.is_deletion_refused = false;
         for (id, folder) in closed {
             result = result.and(self.advance(id, folder).await);
         }
@@ -151,7 +160,7 @@ impl<'a> Merges<'a> {
         let Agent { store, settings, .. } = self.timeline.agent;
         let delay = settings.takeover_timeout * DELETION_DELAY;
         let is_due = self.waiting.get(&key).map(|since| since.elapsed() >= delay);
-        if self.done.contains(&key) || is_due == Some(false) {
+        if self.done.contains(&key) || is_due.is_some_and(|is| !is || self.is_deletion_refused) {
             return Ok(());
         }
         let duplicates = merge(store, id, folder).await?;
@@ -159,7 +168,12 @@ impl<'a> Merges<'a> {
             self.waiting.insert(key, Instant::now());
             return Ok(());
         }
-        store.delete(&duplicates).await?;
+        if let Err(error) = store.delete(&duplicates).await {
+            self.is_deletion_refused = true;
+            // The next round tries another folder.
+            self.waiting.insert(key, Instant::now());
+            return Err(error);
+        }
         self.done.insert(key);
         Ok(())
     }

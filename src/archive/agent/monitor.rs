@@ -48,6 +48,10 @@ pub(super) enum Operation {
     /// The poll for the trust and the policy, without which the data can still be restored.
     Attachments,
     Standby,
+    /// Reading or writing the heartbeat.
+    Heartbeat,
+    /// Writing a segment.
+    Upload,
     Store,
     Settings,
     Snapshot,
@@ -63,7 +67,7 @@ impl Operation {
             Self::Cluster | Self::Poll(_) | Self::Hash | Self::Attachments | Self::Standby => {
                 "cluster"
             }
-            Self::Store | Self::Settings => "store",
+            Self::Heartbeat | Self::Upload | Self::Store | Self::Settings => "store",
             Self::Snapshot => "snapshot",
             Self::Prune => "prune",
             Self::Merge => "merge",
@@ -105,6 +109,17 @@ impl State {
         failures.next().map(|(_, failure)| failure.text.as_str()).or(self.obstacle.as_deref())
     }
 
+    /// Why the last attempt at an operation failed, if it did.
+    fn failure(&self, operation: Operation) -> Option<&str> {
+        let failure = self.failures.get(&operation).filter(|failure| !failure.is_over);
+        failure.map(|failure| failure.text.as_str())
+    }
+
+    /// Why new changes do not reach the store, or cannot be restored from it.
+    fn problem(&self) -> Option<&str> {
+        self.failure(Operation::Upload).or(self.obstacle())
+    }
+
     fn lag(&self) -> Duration {
         Time::now().since(self.restorable.0).max(self.restorable.1.elapsed())
     }
@@ -123,6 +138,7 @@ pub struct Monitor {
     spool: IntGauge,
     failures: IntCounterVec,
     is_restorable: IntGauge,
+    is_healthy: IntGauge,
     state: Mutex<State>,
     /// Why the agent must end.
     fatal: watch::Sender<Option<String>>,
@@ -174,6 +190,10 @@ impl Monitor {
                 "etcd_rs_archive_restorable",
                 "1 if the changes that reach the archive can be restored, else 0.",
             ),
+            is_healthy: gauge(
+                "etcd_rs_archive_healthy",
+                "1 if the agent's /health responds with 200, else 0.",
+            ),
             state: Mutex::new(State {
                 restorable: (Time::now(), Instant::now()),
                 obstacle: Some(UNCHECKED.to_owned()),
@@ -185,7 +205,8 @@ impl Monitor {
     }
 
     /// The metrics in Prometheus' text format.
-    pub fn render(&self) -> String {
+    pub fn render(&self, max_lag: Duration) -> String {
+        self.is_healthy.set(self.check_health(max_lag).is_ok().into());
         let state = self.state.lock();
         self.lag.set(state.lag().as_secs().cast_signed());
         self.is_restorable.set(state.obstacle().is_none().into());
@@ -193,10 +214,11 @@ impl Monitor {
         self.registry.render()
     }
 
-    /// Fails unless the cluster as it was `max_lag` ago, or later, can be restored.
+    /// Fails unless the store takes the agent's writes, and the cluster as it was `max_lag` ago, or
+    /// later, can be restored.
     pub fn check_health(&self, max_lag: Duration) -> Result<(), String> {
         let state = self.state.lock();
-        match (state.obstacle(), state.lag()) {
+        match (state.failure(Operation::Heartbeat).or(state.problem()), state.lag()) {
             (Some(obstacle), _) => Err(obstacle.to_owned()),
             (None, lag) if lag > max_lag => {
                 Err(format!("the last {} cannot be restored", display_length(lag)))
@@ -260,9 +282,9 @@ impl Monitor {
         let state = self.state.lock();
         let is_known = self.last_success.get() > 0;
         heartbeat.restorable = if is_known { state.restorable.0 } else { Time(0) };
-        heartbeat.obstacle = state.obstacle().unwrap_or_default().to_owned();
-        let failure = state.failures.get(&Operation::Snapshot).filter(|failure| !failure.is_over);
-        heartbeat.snapshot_failure = failure.map(|it| it.text.clone()).unwrap_or_default();
+        heartbeat.obstacle = state.problem().unwrap_or_default().to_owned();
+        heartbeat.snapshot_failure =
+            state.failure(Operation::Snapshot).unwrap_or_default().to_owned();
         if let Some((sequence, time)) = state.attachments {
             heartbeat.attachments = sequence;
             heartbeat.attachments_time = time;

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -18,8 +17,8 @@ use super::{Agent, uploads, within};
 use crate::ArchiveError;
 use crate::catalog::{self, Position};
 use crate::chain::Span;
-use crate::names::{REQUEST, SnapshotName, Time};
-use crate::request;
+use crate::names::{SnapshotName, Time};
+use crate::request::Request;
 use crate::scratch::scratch_file;
 use etcd_backup::BackupError;
 use etcd_backup::blocking;
@@ -48,8 +47,8 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Snapshots<'a> {
     pub(super) timeline: &'a Timeline<'a>,
     pub(super) metadata: &'a Metadata<'a>,
-    /// The request that the newest snapshot has served. The store may have failed to delete it.
-    pub(super) served: Mutex<Option<Bytes>>,
+    /// The requests that the newest snapshot has served. The store may have failed to delete them.
+    pub(super) served: Mutex<Vec<Request>>,
 }
 
 impl Snapshots<'_> {
@@ -103,20 +102,21 @@ impl Snapshots<'_> {
         }
     }
 
-    /// Whether the store has a request that no snapshot has served. Deletes one that was served.
+    /// Whether the store has a request that no snapshot has served. Deletes those that were served.
     async fn is_requested(&self) -> bool {
         let Agent { store, monitor, .. } = self.timeline.agent;
         // A store that fails is reported by the heartbeats.
-        let Ok(found) = store.get(REQUEST).await else { return false };
-        let is_served = found == *self.served.lock();
-        if let Some(served) = found.as_ref().filter(|_| is_served)
-            && let Err(error) = store.delete(&[REQUEST.to_owned()]).await
-        {
-            monitor.failed(Operation::Snapshot, request::undeleted(served, &error));
-            return false;
+        let Ok(found) = Request::all(store).await else { return false };
+        let mut deleted = Ok(());
+        for request in found {
+            if !self.served.lock().contains(&request) {
+                monitor.succeeded(Operation::Snapshot);
+                return true;
+            }
+            deleted = deleted.and(request.delete(store).await);
         }
-        monitor.succeeded(Operation::Snapshot);
-        found.is_some() && !is_served
+        monitor.note(Operation::Snapshot, deleted);
+        false
     }
 
     /// Keeps the agent's health true to the store while a new snapshot is slow or keeps failing.
@@ -212,7 +212,7 @@ impl Snapshots<'_> {
         // While the store or the cluster is unreachable, a snapshot would only be wasted work.
         self.wait_until_stored().await;
         // A request that cannot be read does not hold up the snapshots that are due.
-        let request = agent.store.get(REQUEST).await.ok().flatten();
+        let requests = Request::all(&agent.store).await.unwrap_or_default();
         let (cluster, _) = agent.connect().await?;
         let file = scratch_file(&agent.settings.scratch_dir)?;
         let time = self.download(&cluster, &file).await?;
@@ -251,11 +251,13 @@ impl Snapshots<'_> {
             .monitor
             .info(&format!("saved a snapshot of revision {revision}: {plain} as {stored}"));
         // A request that came during the snapshot may be for later changes.
-        if request.is_some() && agent.store.get(REQUEST).await.is_ok_and(|now| now == request) {
-            // The wait for the next request repeats a deletion that fails, and reports it.
-            let _ = agent.store.delete(&[REQUEST.to_owned()]).await;
+        for request in Request::all(&agent.store).await.unwrap_or_default() {
+            if requests.contains(&request) {
+                // The wait for the next request repeats a deletion that fails, and reports it.
+                let _ = request.delete(&agent.store).await;
+            }
         }
-        *self.served.lock() = request;
+        *self.served.lock() = requests;
         let _ = timeout(HASH_TIMEOUT, self.metadata.hashed(round)).await;
         Ok((Position { revision, time }, size))
     }

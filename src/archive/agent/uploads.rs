@@ -163,10 +163,16 @@ impl<'a> Uploads<'a> {
             let _ = self.is_empty.subscribe().wait_for(|is_empty| !is_empty).await;
             let Some(mut next) = self.queue.lock().segments.front().cloned() else { continue };
             let is_in_memory = matches!(next.payload, Payload::Plain(_));
-            while let Err(error) = self.upload(&mut next).await {
-                self.agent.monitor.failed(Operation::Store, error);
+            let mut uploaded = self.upload(&mut next).await;
+            while let Err(error) = uploaded {
+                self.agent.monitor.failed(Operation::Upload, error);
                 tokio::time::sleep(RETRY_PAUSE).await;
+                uploaded = match self.agent.store.has_arrived(&next.path).await {
+                    Ok(false) => self.upload(&mut next).await,
+                    arrived => arrived.map(drop),
+                };
             }
+            self.agent.monitor.succeeded(Operation::Upload);
             self.agent.monitor.succeeded(Operation::Store);
             let mut queue = self.queue.lock();
             let position = queue.segments.pop_front().map_or(next.position, |done| done.position);

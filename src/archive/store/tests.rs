@@ -9,6 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::names::HEARTBEAT;
 use crate::scratch::scratch_file;
 use etcd_backup::encryption::{DecryptError, Identities, Recipients};
 use etcd_storage::scratch::ScratchFile;
@@ -93,6 +94,27 @@ async fn a_heartbeat_is_missing_whole_or_damaged() {
     assert_eq!(store.heartbeat().await.unwrap().unwrap().revision, 7);
     store.put(HEARTBEAT, r#"{"revision":"#.into()).await.unwrap();
     assert!(matches!(store.heartbeat().await, Err(ArchiveError::Damaged { .. })));
+}
+
+#[tokio::test]
+async fn a_series_leaves_a_full_or_damaged_name_and_every_reader_follows() {
+    let (_dir, store) = archive().await;
+    let almost_full = format!(r#"{{"writes":{},"value":0}}"#, series::MAX_WRITES - 1);
+    store.put("s/000000/999.json", almost_full.into()).await.unwrap();
+    let reader = Series::new("s");
+    for (value, name) in [(1_u8, "000000/999"), (2, "000001/000"), (3, "000001/000")] {
+        Series::new("s").write(&store, &value).await.unwrap();
+        let stored = fs::read_to_string(path(&store, &format!("s/{name}.json"))).unwrap();
+        assert!(stored.contains(&format!("\"value\":{value}")), "{name}: {stored}");
+        assert_eq!(reader.read::<u8>(&store).await.unwrap(), Some(value));
+    }
+
+    store.put("s/000001/000.json", "damage".into()).await.unwrap();
+    assert!(matches!(reader.read::<u8>(&store).await, Err(ArchiveError::Damaged { .. })));
+    reader.write(&store, &4_u8).await.unwrap();
+    assert_eq!(reader.read::<u8>(&store).await.unwrap(), Some(4));
+    fs::remove_dir_all(path(&store, "s/000001")).unwrap();
+    assert_eq!(reader.read::<u8>(&store).await.unwrap(), Some(1));
 }
 
 #[tokio::test]

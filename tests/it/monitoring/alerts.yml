@@ -112,6 +112,17 @@ tests:
         eval_time: 8m
         exp_samples:
           - {labels: '{alertname="EtcdArchiveAgentsDown"}', value: 1}
+  - name: an agent cannot write its first heartbeat
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x40}
+      - {series: 'etcd_rs_archive_active{job="etcd-archive", instance="a"}', values: 0x40}
+      - {series: 'etcd_rs_archive_healthy{job="etcd-archive", instance="a"}', values: 0x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="EtcdArchiveAgentUnhealthy"}', value: 1}
   - name: the archive is unreachable
     interval: 1m
     input_series:

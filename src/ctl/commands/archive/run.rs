@@ -156,8 +156,9 @@ async fn serve_metrics(
         };
         std::future::ready((status, [(CONTENT_TYPE, "application/json")], body.to_string()))
     };
-    let page =
-        move || std::future::ready(([(CONTENT_TYPE, metrics::CONTENT_TYPE)], monitor.render()));
+    let page = move || {
+        std::future::ready(([(CONTENT_TYPE, metrics::CONTENT_TYPE)], monitor.render(max_lag)))
+    };
     let serving = Serving {
         name: "metrics",
         credentials: None,

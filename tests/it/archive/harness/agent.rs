@@ -18,7 +18,7 @@ const QUICK: [&str; 2] = ["--flush-interval=50ms", "--takeover-timeout=1s"];
 pub(in crate::archive) struct Agent {
     pub(in crate::archive) process: Process,
     metrics: String,
-    heartbeat: PathBuf,
+    root: PathBuf,
 }
 
 impl Archive {
@@ -34,11 +34,7 @@ impl Archive {
         let metrics = reserve().to_string();
         let mut command = self.command(&["run", "--listen-metrics", &metrics]);
         command.args(endpoints).args(["--dial-timeout=60s"]).args(QUICK).args(flags);
-        Agent {
-            process: Process::start(&mut command),
-            metrics,
-            heartbeat: self.root.join("active.json"),
-        }
+        Agent { process: Process::start(&mut command), metrics, root: self.root.clone() }
     }
 }
 
@@ -98,10 +94,19 @@ impl Agent {
     pub(in crate::archive) fn catch_up(&mut self) {
         let called = unix_time().as_millis();
         self.wait("to catch up", |agent| {
-            let text = std::fs::read(&agent.heartbeat).unwrap_or_default();
-            let heartbeat: Value = serde_json::from_slice(&text).unwrap_or_default();
-            heartbeat["time"].as_u64().is_some_and(|time| u128::from(time) > called)
+            agent.heartbeat()["time"].as_u64().is_some_and(|time| u128::from(time) > called)
         });
+    }
+
+    fn heartbeat(&self) -> Value {
+        let read = |path: PathBuf| -> Value {
+            serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
+        };
+        let series = std::fs::read_dir(self.root.join("heartbeats/000000")).into_iter().flatten();
+        match series.flatten().map(|entry| entry.path()).max() {
+            Some(newest) => read(newest)["value"].clone(),
+            None => read(self.root.join("active.json")),
+        }
     }
 
     /// Waits until the agent has failed once more at the store.
