@@ -14,13 +14,13 @@ use super::judgement::Facts;
 use super::last_backup::LastBackup;
 use super::report::Report;
 use super::survey::{Probe, Survey};
-use super::{MAX_HASHED_BYTES, blocking};
+use super::{MAX_HASHED_BYTES, archive_agent, blocking};
 use crate::commands::archive::flags::failed;
 use crate::session::Environment;
 use etcd_archive::ArchiveError;
 use etcd_archive::catalog::Catalog;
 use etcd_archive::moment::display_length;
-use etcd_archive::names::{Time, UNCHECKED};
+use etcd_archive::names::Time;
 use etcd_archive::store::Store;
 use etcd_backup::BackupError;
 use etcd_backup::contents::Contents;
@@ -88,6 +88,7 @@ pub(super) struct Inventory {
     /// Whether that is in an archive without a key.
     is_plain_archive: bool,
     damage: Vec<String>,
+    agent_problems: Vec<String>,
     unchecked: Option<String>,
 }
 
@@ -165,7 +166,7 @@ pub(super) async fn read(
     let read = async |source: Source| {
         let found = match &source.location {
             Location::Archive(store) => {
-                let read = timeout_at(deadline, archive(store, cluster)).await;
+                let read = timeout_at(deadline, archive(store, cluster, source.is_expected)).await;
                 read.unwrap_or_else(|_| Err(LATE.to_owned()))
             }
             Location::Snapshots(directory) => {
@@ -178,7 +179,12 @@ pub(super) async fn read(
     join_all(sources.into_iter().map(read)).await
 }
 
-async fn archive(store: &Store, cluster: Option<u64>) -> Result<Inventory, String> {
+async fn archive(
+    store: &Store,
+    cluster: Option<u64>,
+    is_expected: bool,
+) -> Result<Inventory, String> {
+    let began = Time::now();
     let catalog = match Catalog::read(store).await {
         Ok(catalog) => catalog,
         Err(ArchiveError::NotAnArchive { .. }) => return Ok(Inventory::default()),
@@ -193,13 +199,12 @@ async fn archive(store: &Store, cluster: Option<u64>) -> Result<Inventory, Strin
         Some((end, timeline.is_encrypted()))
     });
     let (last, is_encrypted) = ends.max_by_key(|(to, _)| to.time).unzip();
-    let mut damage = catalog.damage;
-    let obstacle = catalog.heartbeat.map(|heartbeat| heartbeat.obstacle);
-    damage.extend(obstacle.filter(|obstacle| !obstacle.is_empty() && obstacle != UNCHECKED));
+    let problems = catalog.heartbeat.map(|it| archive_agent::problems(&it, is_expected, began));
     Ok(Inventory {
         newest: last.map(|to| (Time::now().since(to.time), format!("revision {}", to.revision))),
         is_plain_archive: is_encrypted == Some(false),
-        damage,
+        damage: catalog.damage,
+        agent_problems: problems.unwrap_or_default(),
         unchecked: last.map(|_| {
             format!(
                 "the contents of the objects in {}: `etcdctl archive verify` reads them",
@@ -448,6 +453,9 @@ fn judge(survey: &Survey, source: &Source, found: &Inventory, report: &mut Repor
         Some((age, _)) if !source.is_fresh(found) => {
             format!("The last backup in {name} is {age} old.")
         }
+        Some(_) if !found.agent_problems.is_empty() => {
+            format!("New changes are not being archived in {name}.")
+        }
         Some(_) if !found.damage.is_empty() => format!("A backup in {name} cannot be restored."),
         Some(_) => return,
     };
@@ -456,7 +464,7 @@ fn judge(survey: &Survey, source: &Source, found: &Inventory, report: &mut Repor
         |(age, what)| format!("the last that can be restored is {what}, from {age} ago"),
     );
     let finding = Finding::new(Severity::Warning, "backup", summary)
-        .evidence(found.damage.iter().cloned().chain([evidence]));
+        .evidence(found.agent_problems.iter().chain(&found.damage).cloned().chain([evidence]));
     let finding = source.advise(survey, finding, "Make a new one:");
     report.add(if source.has_unit() { with_log(survey, finding) } else { finding });
 }

@@ -4,6 +4,7 @@
 mod absences;
 mod addresses;
 mod applications;
+mod archive_agent;
 mod backup_settings;
 mod backup_trust;
 mod backups;
