@@ -15,10 +15,11 @@ declare -A selection=(
   [support]="--workspace --lib -- linearizability::"
   [processes]="--test it --"
   [searches]="--lib -- --ignored $(without $children $long_searches)"
-  [comparisons]="--test it -- --ignored $(without $children $long_faults cluster::upgrade cluster::fleet many_joins many_repairs)"
+  [comparisons]="--test it -- --ignored $(without $children $long_faults cluster::upgrade agents_of_two_releases cluster::fleet many_joins many_repairs)"
   [faults]="--test it -- --ignored $long_faults"
   [fleet]="--test it -- --ignored cluster::fleet"
   [upgrade]="--test it -- --include-ignored cluster::upgrade"
+  [mixed-agents]="--test it -- --ignored agents_of_two_releases"
   [long-searches]="--lib -- --ignored $long_searches"
   [joins]="--test it -- --ignored many_joins many_repairs"
 )

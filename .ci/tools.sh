@@ -181,6 +181,11 @@ get_archive_tools() {
   cached "$tools/archive" from_conda rclone=1.73.3 age=1.3.1 zstd=1.5.7 && ln -sf archive/bin/{age,zstd,rclone} "$tools/"
 }
 
+# An S3 server with versioning and Object Lock.
+get_minio() {
+  cached "$tools/minio-server" from_conda minio-server=2025.01.20.14.49.07 && ln -sf minio-server/bin/minio "$tools/"
+}
+
 get_mdbook() { cached "$tools/mdbook" from_conda mdbook=0.5.2; }
 
 # PyPI has it prebuilt; otherwise it is compiled, unoptimised to be quick.
@@ -261,12 +266,12 @@ build_commit() { # FOLDER COMMIT TOOL...
     install -D --strip --target-directory="$1" "${names[@]/#/$sources/target/debug/}" && rm -rf "$sources"
 }
 
-get_release() { # FOLDER COMMIT
+get_release() { # FOLDER COMMIT TOOL...
   [[ -z ${ETCD_EARLIER_DIR:-} ]] || return 0
   local commit
-  commit=$(git rev-parse --verify "${EARLIER_COMMIT:-$2}") && cached "$1" build_commit "$commit"
+  commit=$(git rev-parse --verify "${EARLIER_COMMIT:-$2}") && cached "$1" build_commit "$commit" "${@:3}"
 }
-get_previous_release() { get_release "$cache/release-previous" "$(previous_commit)"; }
+get_previous_release() { get_release "$cache/release-previous" "$(previous_commit)" etcdctl; }
 get_oldest_release() { get_release "$cache/release-oldest" "$oldest_commit"; }
 get_early_trust_release() {
   [[ -n ${ETCD_EARLIER_DIR:-} ]] || cached "$cache/release-0.15.1" build_commit "${commit_of[0.15.1]}" etcdctl etcdutl

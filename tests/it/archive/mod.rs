@@ -21,3 +21,4 @@ mod s3;
 mod settings;
 mod timelines;
 mod undo;
+mod versioning;

@@ -2,6 +2,7 @@
 
 mod agent;
 pub(super) mod load;
+pub(super) mod minio;
 mod records;
 pub(super) mod relay;
 pub(super) mod s3;
@@ -39,6 +40,7 @@ pub(super) struct Archive {
     pub(super) environment: Vec<(String, String)>,
     /// The words before `etcdctl` in each command.
     wrapper: Vec<String>,
+    pub(super) etcdctl: PathBuf,
 }
 
 /// A server on a restored directory.
@@ -57,7 +59,8 @@ impl Archive {
         let location = root.to_str().unwrap().to_owned();
         let scratch = home.path().to_str().unwrap().to_owned();
         let environment = vec![("TZ".into(), "UTC0".into()), ("TMPDIR".into(), scratch)];
-        Self { home, location, root, environment, wrapper: Vec::new() }
+        let etcdctl = Kind::Ours.program("etcdctl");
+        Self { home, location, root, environment, wrapper: Vec::new(), etcdctl }
     }
 
     /// An archive in a directory whose disk follows [`Self::set_rules`].
@@ -109,8 +112,7 @@ impl Archive {
 
     /// `etcdctl archive WORDS`. It inherits no variable, so no credentials and no proxy.
     pub(super) fn command(&self, words: &[&str]) -> Command {
-        let etcdctl = Kind::Ours.program("etcdctl");
-        let mut start = self.wrapper.iter().map(Path::new).chain([etcdctl.as_path()]);
+        let mut start = self.wrapper.iter().map(Path::new).chain([self.etcdctl.as_path()]);
         let mut command = Command::new(start.next().unwrap());
         command
             .args(start)
@@ -157,6 +159,7 @@ impl Archive {
         let folders = entries.filter(|entry| entry.path().is_dir());
         let mut names: Vec<_> =
             folders.map(|entry| entry.file_name().into_string().unwrap()).collect();
+        names.retain(|name| name != "heartbeats" && name != "requests");
         names.sort();
         names
     }

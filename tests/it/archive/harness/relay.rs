@@ -29,6 +29,8 @@ pub(in crate::archive) enum Fault {
     Error(u16, &'static str),
     /// The server carries out each request, but its response is lost.
     LostResponse,
+    /// The same for the writes of segments only, whose response becomes an error.
+    LostSegmentResponse,
     /// Writes without a checksum are refused, as by a bucket with Object Lock.
     ObjectLock,
 }
@@ -121,6 +123,14 @@ async fn serve(
             let request = read_request(&mut client).await?;
             call(calls, request).await?;
             hit();
+        }
+        Fault::LostSegmentResponse => {
+            let request = read_request(&mut client).await?;
+            let is_segment = request.starts_with(b"PUT ")
+                && String::from_utf8_lossy(split_head(&request).0).contains("/changes/");
+            let response = call(calls, request).await?;
+            let lost = error_response(400, "Lost", "Lost");
+            client.write_all(if is_segment { &lost } else { &response }).await?;
         }
         Fault::ObjectLock => {
             let request = read_request(&mut client).await?;

@@ -10,7 +10,7 @@ use super::relay::Relay;
 use crate::support::process::Process;
 use crate::support::reference;
 
-const ACCESS_KEY: &str = "test-access-key";
+pub(super) const ACCESS_KEY: &str = "test-access-key";
 pub(in crate::archive) const SECRET_KEY: &str = "test-secret-key";
 
 pub(in crate::archive) struct S3 {
