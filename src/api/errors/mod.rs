@@ -96,7 +96,7 @@ pub fn unknown_alarm_action(action: i32) -> Status {
 
 /// An unknown gRPC service. This text and the other gRPC-level ones are grpc-go's.
 pub fn unknown_service(service: &str) -> Status {
-    Status::unimplemented(format!("unknown service {service}"))
+    Status::unimplemented(format!("{} {service}", Phrase::UnknownService))
 }
 
 pub fn unknown_method(service: &str, method: &str) -> Status {

@@ -14,6 +14,8 @@ pub enum Phrase {
     PrefixQuota,
     /// Ends the refusal of a request that was not executed.
     TryAgain,
+    /// grpc-go's words for a call of a service that the server lacks entirely.
+    UnknownService,
 
     // `etcd join` and `etcd rejoin` look for these in the status line of the service.
     Serving,
@@ -34,6 +36,7 @@ impl Phrase {
             Self::AuditLog => "the audit log cannot be written",
             Self::PrefixQuota => "prefix quota exceeded",
             Self::TryAgain => "try again",
+            Self::UnknownService => "unknown service",
             Self::Serving => "serving",
             Self::ServingAsLearner => "serving as learner",
             Self::AnotherProgram => "ExecStart runs another program",
@@ -52,7 +55,9 @@ impl Phrase {
                 message.split_once(": ").is_some_and(|(_, reason)| reason.starts_with(words))
             }
             Self::TryAgain => message.ends_with(words),
-            Self::Serving | Self::ServingAsLearner | Self::LoadedFile => message.starts_with(words),
+            Self::UnknownService | Self::Serving | Self::ServingAsLearner | Self::LoadedFile => {
+                message.starts_with(words)
+            }
             Self::AnotherProgram | Self::RelativePaths | Self::NoGoData | Self::OwnStore => {
                 message.contains(words)
             }

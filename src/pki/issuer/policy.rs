@@ -6,6 +6,7 @@ use futures::future::join_all;
 use tonic::{Code, Status};
 
 use super::members::{Cluster, NotYet};
+use etcd_base::types::phrase::Phrase;
 use etcd_config::Policy;
 use etcd_proto::enrol::Applicant;
 use etcd_proto::etcdserverpb::Member;
@@ -59,9 +60,21 @@ impl Cluster {
                 let policy = Policy::from_json(&response.policy).unwrap_or_default();
                 Ok(policy.with_encryption(!response.master_key_id.is_empty()))
             }
-            Err(status) if status.code() == Code::Unimplemented => Ok(shown.with_encryption(false)),
+            Err(status) if status.code() == Code::Unimplemented => {
+                Ok(policy_if_unimplemented(&status))
+            }
             Err(status) => Err(NotYet::Wait(format!("the cluster says: {}", status.message()))),
         }
+    }
+}
+
+/// The Go etcd lacks the whole service, and never encrypts. Our earlier releases lack only the
+/// method, and some of them encrypt.
+fn policy_if_unimplemented(status: &Status) -> Policy {
+    if Phrase::UnknownService.is_in(status.message()) {
+        Policy::default().with_encryption(false)
+    } else {
+        Policy::default()
     }
 }
 
@@ -84,4 +97,21 @@ pub(super) fn check_master_key(
     }
     let text = "the cluster encrypts its data, and the machine has no master key";
     Err(Status::with_details(Code::FailedPrecondition, text, NEEDS_MASTER_KEY.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_earlier_release_without_metrics_may_encrypt_and_the_go_etcd_does_not() {
+        for (message, is_encrypted) in [
+            ("unknown service members.Members", Some(false)),
+            ("unknown method Encryption for service members.Members", None),
+            ("", None),
+        ] {
+            let policy = policy_if_unimplemented(&Status::unimplemented(message));
+            assert_eq!(policy.is_encrypted(), is_encrypted, "{message}");
+        }
+    }
 }

@@ -115,8 +115,8 @@ impl Member<'_> {
             self.diagnose(&wanted)?;
         }
         let mut plan = Plan::default();
-        let why_unknown = "no member has said whether it does: start the members, or use a token \
-                           of an upgraded issuer";
+        let why_unknown = "no member has said whether it does: start or upgrade the members, or \
+                           use a token of an upgraded issuer";
         master_key::require(policy, why_unknown, &self.machine, &mut plan);
         let decision = plan.decide(&self.args.consent()?);
         if decision.is_err() && before == Before::Repairing && !self.machine.file.exists() {
