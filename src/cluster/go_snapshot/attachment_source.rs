@@ -15,6 +15,8 @@ use etcd_storage::datadir::passed_crl_file;
 pub struct AttachmentSource {
     /// The member's own certificates, beside which the trust lies.
     certificates: Vec<PathBuf>,
+    /// The directory of a member with our CA. It is found at startup, as its files may go missing.
+    pki: Option<Layout>,
     data_dir: PathBuf,
     /// False for a plain server with the default policy, which has only its data to bring back.
     is_configured: bool,
@@ -24,7 +26,10 @@ pub struct AttachmentSource {
 impl AttachmentSource {
     pub fn of(config: &Config) -> Self {
         let certificates = config.peer_tls.cert_file.iter().chain(&config.client_tls.cert_file);
+        let pki = certificates.clone().find_map(|file| Layout::of_own_certificate(file));
         Self {
+            // A pod's CAs are in a Secret, and the pod has only the files that its listeners need.
+            pki: pki.filter(|_| !config.statefulset.is_on()),
             certificates: certificates.cloned().collect(),
             data_dir: config.member.data_dir.clone(),
             is_configured: config.member.member_file.is_some()
@@ -49,7 +54,13 @@ impl AttachmentSource {
     pub fn trust(&self) -> Result<Option<String>, CertError> {
         let mut layouts = self.certificates.iter().map(|file| Layout::around(file));
         let trust = layouts.find_map(|layout| PublicTrust::gather(&layout).transpose());
-        Ok(trust.transpose()?.map(|mut trust| {
+        let trust = trust.transpose()?;
+        if let Some(pki) = &self.pki
+            && trust.as_ref().is_none_or(|it| it.roots.is_empty() || it.client_cas.is_empty())
+        {
+            pki.check_ca_certificates()?;
+        }
+        Ok(trust.map(|mut trust| {
             self.add_received("client", &mut trust.client_revocations);
             self.add_received("peer", &mut trust.peer_revocations);
             trust.to_text()

@@ -125,6 +125,31 @@ fn a_backup_without_the_trust_warns_and_keeps_the_policy() {
     assert!(attachments.policy.is_some());
 }
 
+#[test]
+fn a_backup_warns_of_a_ca_file_that_is_missing_or_empty() {
+    let certs = CertDir::ready();
+    let server = certs.server();
+    certs.home.write("root.crt", certs.read("ca.crt"));
+    let warnings = |dir: &str| {
+        let login = "--cacert=root.crt --cert=pki/clients/admin.crt --key=pki/clients/admin.key";
+        let url = server.url();
+        let line =
+            format!("etcdctl snapshot backup {dir} --endpoints={url} {login} --max-disk-percent=0");
+        eventually("a recorded backup", || {
+            let stderr = CommandOutput::run(&mut certs.home.command(&line)).good().stderr;
+            (!stderr.contains("not recorded")).then_some(stderr)
+        })
+    };
+    assert!(!warnings("whole").contains("but not the CA certificates"));
+    fs::write(certs.path("ca.crt"), "").unwrap();
+    let empty = warnings("empty");
+    fs::remove_file(certs.path("ca.crt")).unwrap();
+    for text in [empty, warnings("missing")] {
+        assert!(text.contains("but not the CA certificates"), "{text}");
+        assert!(text.contains("ca.crt: it is missing or holds no certificate"), "{text}");
+    }
+}
+
 /// Saves `s.db` from a server that can read the CAs' keys, and has a key in its certificate's file.
 fn saved() -> CertDir {
     let certs = CertDir::ready();

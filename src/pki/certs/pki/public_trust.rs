@@ -1,9 +1,10 @@
 //! What a backup carries of a cluster's certificates, so that it and the root's key are enough.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::cas::issuing_name;
 use super::recovery::to_pem;
 use super::{Layout, ServerNames, Side};
 use crate::certs::store::{Owner, certificates_in, read, read_json, write_json};
@@ -65,6 +66,28 @@ impl PublicTrust {
 }
 
 impl Layout {
+    /// The PKI directory in which `file` is the member's certificate; `None` under another CA.
+    pub fn of_own_certificate(file: &Path) -> Option<Self> {
+        let layout = Self::around(file);
+        let issuer = certificates_in(file).into_iter().next()?.issuer_name;
+        let is_own = [Purpose::Server, Purpose::Peer].into_iter().any(|purpose| {
+            layout.pair(purpose, "").certificate.file_name() == file.file_name()
+                && issuer.starts_with(&issuing_name(purpose.side(), ""))
+        });
+        is_own.then_some(layout)
+    }
+
+    /// Fails unless the certificates are here without which there is no [`PublicTrust`].
+    pub fn check_ca_certificates(&self) -> Result<(), CertError> {
+        let mut paths = [self.root(), self.ca(Side::Client)].into_iter();
+        let Some(path) = paths.find(|path| certificates_in(path).is_empty()) else { return Ok(()) };
+        Err(CertError::Content {
+            what: path.display().to_string(),
+            detail: "it is missing or holds no certificate; copy it from another machine"
+                .to_owned(),
+        })
+    }
+
     fn noted_names(&self) -> PathBuf {
         self.dir().join("shared-names.json")
     }
