@@ -231,9 +231,10 @@ impl Listeners {
             limits: Limits {
                 drain: Duration::ZERO,
                 max_concurrent_streams: u32::MAX,
+                stream_window: Limits::MAX_STREAM_WINDOW,
                 ..self.limits.with_reserve()
             },
-            memory: Memory::default(),
+            memory: Memory::for_peers(),
             stage: Stage::Consensus,
             ..self.serving("peer", supervisor)
         };

@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use etcd_base::memory::{ClientShares, Shares, shares};
 use reservation::{Allowance, Budget};
 pub use reservation::{Purpose, Reservation};
 pub(super) use slow_client::SLOW_READER;
@@ -31,11 +32,18 @@ pub struct MemoryLimits {
     pub total: usize,
 }
 
-impl Default for MemoryLimits {
+impl MemoryLimits {
     /// The limits of charges. 128 MiB hold 250,000 watchers, far above normal use. The guaranteed
     /// 256 KiB hold 60 calls, more than a normal client has pending.
+    fn of_charges(shares: &ClientShares) -> Self {
+        let total = shares.accounts;
+        Self { connection: (total / 4 * 3).min(128 << 20), granted: 256 << 10, total }
+    }
+}
+
+impl Default for MemoryLimits {
     fn default() -> Self {
-        Self { connection: 128 << 20, granted: 256 << 10, total: 1 << 30 }
+        Self::of_charges(&shares().clients)
     }
 }
 
@@ -54,16 +62,16 @@ struct Pool {
 
 impl Default for Pool {
     fn default() -> Self {
-        Self::new(MemoryLimits::default())
+        Self::new(MemoryLimits::default(), &shares().clients)
     }
 }
 
 impl Pool {
-    fn new(limits: MemoryLimits) -> Self {
+    fn new(limits: MemoryLimits, shares: &ClientShares) -> Self {
         Self {
             limits,
             free: AtomicUsize::new(limits.total),
-            budgets: Purpose::ALL.map(Budget::new),
+            budgets: Purpose::ALL.map(|purpose| Budget::new(purpose.limits_within(shares))),
         }
     }
 
@@ -75,7 +83,14 @@ impl Pool {
 
 impl Memory {
     pub fn new(limits: MemoryLimits) -> Self {
-        Self { pool: Arc::new(Pool::new(limits)) }
+        Self { pool: Arc::new(Pool::new(limits, &shares().clients)) }
+    }
+
+    /// The budgets of the peer port, which do not shrink with the member's memory: a member must
+    /// accept what a larger one replicates.
+    pub fn for_peers() -> Self {
+        let shares = Shares::of(u64::MAX).clients;
+        Self { pool: Arc::new(Pool::new(MemoryLimits::of_charges(&shares), &shares)) }
     }
 
     pub fn account(&self) -> Account {
@@ -83,7 +98,7 @@ impl Memory {
             pool: Arc::clone(&self.pool),
             held: Mutex::new(0),
             calls: AtomicUsize::new(0),
-            allowances: Purpose::ALL.map(Allowance::new),
+            allowances: self.pool.budgets.each_ref().map(Allowance::new),
             began_sending: Notify::new(),
             eviction: Notify::new(),
         };

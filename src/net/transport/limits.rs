@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::Purpose;
 use etcd_base::open_file_limit::{self, RESERVED_CONNECTIONS};
 
 /// The slots for open connections; clones share them.
@@ -88,7 +89,7 @@ impl Default for Limits {
             max_handshakes: 8192,
             connections: ConnectionPool::new(100_000),
             max_concurrent_streams: u32::MAX,
-            stream_window: 1 << 20,
+            stream_window: stream_window(),
             connection_window: 256 << 20,
             max_frame: 64 << 10,
             send_buffer: 256 << 10,
@@ -104,7 +105,16 @@ impl Default for Limits {
     }
 }
 
+/// The window with which 128 requests can begin at once, and then wait without being refused.
+fn stream_window() -> u32 {
+    let window = u32::try_from(Purpose::Unread.limits().connection / 128).unwrap_or(u32::MAX);
+    window.clamp(64 << 10, Limits::MAX_STREAM_WINDOW)
+}
+
 impl Limits {
+    /// The stream window where memory is ample.
+    pub const MAX_STREAM_WINDOW: u32 = 1 << 20;
+
     /// The defaults, with no more connections than the limit on open files allows.
     pub fn within_open_files() -> Self {
         let defaults = Self::default();

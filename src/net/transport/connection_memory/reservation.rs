@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{Account, Full, MemoryLimits};
+use etcd_base::memory::{ClientShares, shares};
 
 const MIB: usize = 1 << 20;
 
@@ -42,7 +43,7 @@ impl Purpose {
 
     /// The budget of a response that needs `bytes`.
     pub fn response(bytes: usize) -> Self {
-        if bytes <= 4 * MIB {
+        if bytes <= Self::SmallResponse.limits().connection.min(4 * MIB) {
             Self::SmallResponse
         } else if bytes <= Self::MediumResponse.limits().connection {
             Self::MediumResponse
@@ -51,34 +52,43 @@ impl Purpose {
         }
     }
 
-    pub const fn limits(self) -> MemoryLimits {
-        let (granted_kib, connection, total) = match self {
-            Self::Unread => (256, 128, 512),
-            Self::Request => (256, 32, 256),
-            Self::Decoded => (64, 128, 256),
-            Self::SmallResponse => (256, 32, 128),
-            Self::MediumResponse => (0, 64, 192),
-            Self::LargeResponse => (0, 384, 384),
-            Self::Stream => (128, 64, 512),
+    /// The limits for the clients of this process.
+    pub fn limits(self) -> MemoryLimits {
+        self.limits_within(&shares().clients)
+    }
+
+    pub(super) fn limits_within(self, shares: &ClientShares) -> MemoryLimits {
+        // A connection may take so many quarters of the total, up to a size in MiB.
+        let (granted_kib, quarters, max_mib, total) = match self {
+            Self::Unread => (256, 3, 128, shares.unread),
+            Self::Request => (256, 2, 32, shares.requests),
+            Self::Decoded => (64, 4, 128, shares.decoded),
+            Self::SmallResponse => (256, 2, 32, shares.small_responses),
+            Self::MediumResponse => (0, 2, 64, shares.medium_responses),
+            Self::LargeResponse => (0, 4, 384, shares.large_responses),
+            Self::Stream => (128, 2, 64, shares.streams),
         };
-        MemoryLimits {
-            granted: granted_kib << 10,
-            connection: connection * MIB,
-            total: total * MIB,
-        }
+        let connection = (total / 4 * quarters).min(max_mib * MIB);
+        MemoryLimits { granted: granted_kib << 10, connection, total }
     }
 }
 
 /// The memory of all connections for one purpose. A permit is a byte.
 #[derive(Debug)]
 pub(super) struct Budget {
+    limits: MemoryLimits,
     free: Semaphore,
     pub(super) waiting: AtomicUsize,
 }
 
 impl Budget {
-    pub(super) fn new(purpose: Purpose) -> Self {
-        Self { free: Semaphore::new(purpose.limits().total), waiting: AtomicUsize::new(0) }
+    pub(super) fn new(limits: MemoryLimits) -> Self {
+        Self { limits, free: Semaphore::new(limits.total), waiting: AtomicUsize::new(0) }
+    }
+
+    /// A message above the connection's limit takes all of it, and so is handled alone.
+    fn permits(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes.min(self.limits.connection)).unwrap_or(u32::MAX)
     }
 }
 
@@ -99,10 +109,10 @@ pub(super) struct Allowance {
 }
 
 impl Allowance {
-    pub(super) fn new(purpose: Purpose) -> Self {
+    pub(super) fn new(budget: &Budget) -> Self {
         Self {
-            own: Semaphore::new(purpose.limits().granted),
-            shared: Semaphore::new(purpose.limits().connection),
+            own: Semaphore::new(budget.limits.granted),
+            shared: Semaphore::new(budget.limits.connection),
             reserved: AtomicUsize::new(0),
             waiting: AtomicUsize::new(0),
             sending: AtomicUsize::new(0),
@@ -127,11 +137,6 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// A message above the connection's limit takes all of it, and so is handled alone.
-fn permits(purpose: Purpose, bytes: usize) -> u32 {
-    u32::try_from(bytes.min(purpose.limits().connection)).unwrap_or(u32::MAX)
-}
-
 async fn acquire(semaphore: &Semaphore, permits: u32) -> SemaphorePermit<'_> {
     match semaphore.acquire_many(permits).await {
         Ok(permit) => permit,
@@ -148,8 +153,8 @@ impl Account {
     /// Reserves `bytes` if that needs no waiting.
     pub fn try_reserve(&self, purpose: Purpose, bytes: usize) -> Result<Reservation, Full> {
         let (allowance, budget) = self.budget(purpose);
-        let permits = permits(purpose, bytes);
-        let limits = purpose.limits();
+        let permits = budget.permits(bytes);
+        let limits = budget.limits;
         if let Ok(own) = allowance.own.try_acquire_many(permits) {
             return Ok(self.reservation(purpose, own, None));
         }
@@ -170,7 +175,7 @@ impl Account {
 
     async fn wait_for(&self, purpose: Purpose, bytes: usize) -> Reservation {
         let (allowance, budget) = self.budget(purpose);
-        let permits = permits(purpose, bytes);
+        let permits = budget.permits(bytes);
         let _waiting = Waiting::new(&allowance.waiting);
         let shared = async {
             let shared = acquire(&allowance.shared, permits).await;
@@ -180,7 +185,7 @@ impl Account {
         tokio::select! {
             biased;
             (shared, total) = shared => self.reservation(purpose, shared, Some(total)),
-            own = acquire(&allowance.own, permits), if bytes <= purpose.limits().granted => {
+            own = acquire(&allowance.own, permits), if bytes <= budget.limits.granted => {
                 self.reservation(purpose, own, None)
             }
         }
@@ -216,6 +221,17 @@ impl Account {
         self.budget(purpose).0.waiting.load(Relaxed)
     }
 
+    /// Whether a large message of one of this connection's streams would wait behind others.
+    pub fn has_waiting_streams(&self) -> bool {
+        let (allowance, budget) = self.budget(Purpose::Stream);
+        allowance.waiting.load(Relaxed) + budget.waiting.load(Relaxed) > 0
+    }
+
+    /// How many unread bytes this connection may hold.
+    pub(in crate::transport) fn max_unread(&self) -> usize {
+        self.budget(Purpose::Unread).1.limits.connection
+    }
+
     /// Whether a request of this connection waits for memory.
     pub(in crate::transport) fn has_waiting_requests(&self) -> bool {
         self.budget(Purpose::Request).0.waiting.load(Relaxed) > 0
@@ -224,7 +240,7 @@ impl Account {
     /// Whether all connections together use more than a quarter of the memory for unread bytes.
     pub(in crate::transport) fn is_unread_scarce(&self) -> bool {
         let (_, budget) = self.budget(Purpose::Unread);
-        budget.free.available_permits() < Purpose::Unread.limits().total / 4 * 3
+        budget.free.available_permits() < budget.limits.total / 4 * 3
     }
 
     /// Whether to leave the connection's input in the kernel. One that holds a part of the budget
@@ -251,9 +267,10 @@ impl Reservation {
         self.own + self.shared
     }
 
-    /// Whether this is the largest reservation there is, which admits a response of any size.
+    /// Whether this is the largest reservation there is, with which a response runs alone.
     pub fn is_max(&self) -> bool {
-        self.bytes() == Purpose::LargeResponse.limits().connection
+        self.purpose == Purpose::LargeResponse
+            && self.bytes() == self.account.budget(self.purpose).1.limits.connection
     }
 
     /// Absorbs a reservation of the same connection and purpose. Neither may be sending.

@@ -13,9 +13,10 @@ use tokio::time::{Sleep, sleep};
 use crate::transport::{Account, Purpose};
 
 const MIN_WINDOW: usize = 16 << 10;
-/// The sum of a connection's shrunk windows. They also shrink while it has as much unread.
-const MAX_UNREAD: usize = 16 << 20;
-/// The same while the memory for the unread bytes of all connections is scarce.
+/// The sum of a connection's shrunk windows is its limit for unread bytes divided by this. They also
+/// shrink while it has as much unread.
+const SHRUNK_DIVISOR: usize = 8;
+/// That sum while the memory for the unread bytes of all connections is scarce.
 const SCARCE_UNREAD: usize = 256 << 10;
 /// A pause also delays the connection's lease renewals, pings and cancellations.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
@@ -38,11 +39,12 @@ impl Backpressure {
     /// sent twice: h2 accepts new SETTINGS only once the previous ones are acknowledged, and has no
     /// other way of reporting that.
     pub(super) fn window(&self, account: &Account, streams: usize) -> Option<u32> {
-        let max_unread = if self.current < self.wide { MAX_UNREAD / 2 } else { MAX_UNREAD };
+        let shrunk = account.max_unread() / SHRUNK_DIVISOR;
+        let max_unread = if self.current < self.wide { shrunk / 2 } else { shrunk };
         let sum = if account.is_unread_scarce() {
             SCARCE_UNREAD
         } else if account.has_waiting_requests() || account.reserved(Purpose::Unread) > max_unread {
-            MAX_UNREAD
+            shrunk
         } else {
             usize::MAX
         };
