@@ -12,6 +12,7 @@ use super::held_history;
 use super::history::{self, CatchUpGroup, Scan};
 use super::lag::Watchers;
 use super::large_revision::{Step, Transfer};
+use super::limits::MEMORY_RETRY;
 use super::metrics::Metrics;
 use super::response;
 use super::send_queue::{SendQueue, Totals};
@@ -30,8 +31,9 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Max revisions dispatched to watchers before the watcher table's lock is released.
 const STEP: usize = 256;
 
-/// A transfer that needs its next page, the size of its fragments, and where it goes back to.
-type PageRequest = (Box<Transfer>, usize, oneshot::Sender<(Box<Transfer>, Step)>);
+/// A transfer that needs its next page, the size of its fragments, the queue of its stream, and
+/// where it goes back to.
+type PageRequest = (Box<Transfer>, usize, Arc<SendQueue>, oneshot::Sender<(Box<Transfer>, Step)>);
 pub(super) type PageReply = oneshot::Receiver<(Box<Transfer>, Step)>;
 
 /// Fans the events of committed revisions out to watch streams. Clones share their state.
@@ -189,12 +191,21 @@ impl Inner {
     }
 
     async fn run_catch_up(&self, stop: &Stop) {
-        while stop.until(self.catch_up.notified()).await.is_some() {
+        while stop.until(self.until_catch_up_is_due()).await.is_some() {
             while !stop.is_stopped() && self.catch_up_round().await {
                 // Yield: catching up watchers may have kept this tokio worker for milliseconds.
                 tokio::task::yield_now().await;
             }
         }
+    }
+
+    async fn until_catch_up_is_due(&self) {
+        tokio::select! {
+            biased;
+            () = self.catch_up.notified() => {}
+            () = tokio::time::sleep(MEMORY_RETRY), if self.totals.is_delayed() => {}
+        }
+        self.totals.clear_delayed();
     }
 
     /// Runs one catch-up round. Returns `false` if no unsynced watcher has room in its send queue.
@@ -235,7 +246,11 @@ impl Inner {
     async fn run_transfers(&self, mut requests: mpsc::UnboundedReceiver<PageRequest>, stop: &Stop) {
         loop {
             let request = stop.until(requests.recv()).await.flatten();
-            let Some((mut transfer, fragment_bytes, reply)) = request else { return };
+            let Some((mut transfer, fragment_bytes, queue, reply)) = request else { return };
+            if queue.is_congested() {
+                let _ = reply.send((transfer, Step::Delayed));
+                continue;
+            }
             let source = Arc::clone(&self.source);
             let read = run_blocking(move || {
                 let step = transfer.step(&*source, fragment_bytes);
@@ -248,10 +263,15 @@ impl Inner {
     }
 
     /// Requests the next page of a large revision.
-    pub(super) fn read_page(&self, transfer: Box<Transfer>, fragment_bytes: usize) -> PageReply {
+    pub(super) fn read_page(
+        &self,
+        transfer: Box<Transfer>,
+        fragment_bytes: usize,
+        queue: &Arc<SendQueue>,
+    ) -> PageReply {
         let (reply, receiver) = oneshot::channel();
         // After the hub has stopped, the request is dropped and the receiver reports that.
-        let _ = self.pages.send((transfer, fragment_bytes, reply));
+        let _ = self.pages.send((transfer, fragment_bytes, Arc::clone(queue), reply));
         receiver
     }
 

@@ -68,6 +68,8 @@ enum Phase {
 pub(super) enum Step {
     Next(Vec<Output>),
     Last(Vec<Output>),
+    /// Nothing was read, because the stream lacks the memory to send it.
+    Delayed,
     /// The revision cannot be read, and nothing of it was sent.
     Unreadable,
     Failed(Failure),

@@ -1,5 +1,7 @@
 //! Resource limits for watchers, with their reasons.
 
+use std::time::Duration;
+
 /// Bytes of bookkeeping per watcher, besides its key and range end. They are charged to the
 /// connection's memory limit, which bounds watchers per client and in total.
 pub const WATCHER_BYTES: usize = 512;
@@ -12,9 +14,12 @@ pub const QUEUED_RESPONSES: usize = 1_024;
 /// for each watcher if that is more. An empty queue accepts a response of any size.
 pub const QUEUED_BYTES: usize = 4 << 20;
 
-/// Bytes of events queued on all streams together. Above it only empty queues accept a response, so
-/// that slow clients cannot exhaust memory.
-pub const QUEUED_BYTES_IN_ALL: usize = 256 << 20;
+/// While the queues of all streams exceed their share of memory, an empty one still accepts a new
+/// revision of up to this size. Anything else is queued only for a stream that can send it at once.
+pub const SMALL_RESPONSE_BYTES: usize = 32 << 10;
+
+/// The longest time after which a stream that lacked the memory to send is looked at again.
+pub const MEMORY_RETRY: Duration = Duration::from_millis(250);
 
 /// Revisions that may find a stream's queue full, with no response taken in between, before
 /// compactions stop waiting for its watchers. etcd buffers as many responses, whatever their size.

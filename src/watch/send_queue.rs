@@ -1,7 +1,7 @@
 //! The bounded queue of responses waiting to be sent on one watch stream.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::task::AtomicWaker;
@@ -11,11 +11,13 @@ use super::encoded::Events;
 use super::event_source::Source;
 use super::large_revision::LargeRevision;
 use super::limits::{
-    EVENT_BYTES, MISSED_REVISIONS, QUEUED_BYTES, QUEUED_BYTES_IN_ALL, QUEUED_RESPONSES,
-    WATCHER_BYTES,
+    EVENT_BYTES, MISSED_REVISIONS, QUEUED_BYTES, QUEUED_RESPONSES, REPLAYED_BYTES,
+    SMALL_RESPONSE_BYTES, WATCHER_BYTES,
 };
 use super::watcher::WatchOptions;
+use etcd_base::memory::shares;
 use etcd_base::telemetry::metrics::IntGauge;
+use etcd_net::transport::Account;
 use etcd_proto::etcdserverpb::WatchResponse;
 use etcd_proto::mvccpb::{Event, KeyValue};
 use etcd_state::mvcc::recent_events::RevisionEvents;
@@ -75,6 +77,15 @@ impl Part {
     pub(super) fn bytes(&self) -> usize {
         self.events().filter_map(|(_, event)| event.kv.as_ref()).map(kv_bytes).sum()
     }
+
+    /// Approximate size of the previous values of these events, if the watcher wants them.
+    fn previous_bytes(&self, options: WatchOptions) -> usize {
+        if !options.prev_kv {
+            return 0;
+        }
+        let batch = &self.revision.batch;
+        batch.prev_bytes / batch.events.len().max(1) * self.indexes.as_slice().len()
+    }
 }
 
 pub(super) fn kv_bytes(kv: &KeyValue) -> usize {
@@ -101,8 +112,12 @@ impl Item {
     fn cost(&self) -> usize {
         match self {
             Self::Control(_) => size_of::<WatchResponse>(),
-            Self::Synced { part, .. } => part.bytes(),
-            Self::Replay { parts, .. } => parts.iter().map(Part::bytes).sum(),
+            Self::Synced { part, options, .. } => part.bytes().max(part.previous_bytes(*options)),
+            Self::Replay { parts, options, .. } => {
+                let bytes: usize = parts.iter().map(Part::bytes).sum();
+                let previous: usize = parts.iter().map(|part| part.previous_bytes(*options)).sum();
+                bytes.max(previous.min(REPLAYED_BYTES))
+            }
             // The larger of the two parts, so that one round never fills a half-empty queue.
             Self::Stored { events, .. } => {
                 events.previous_bytes.max(events.bytes.len() - events.previous_bytes)
@@ -137,14 +152,31 @@ impl Item {
 /// Queued bytes and events, summed over all watch streams.
 #[derive(Debug)]
 pub(super) struct Totals {
+    /// Includes the responses that the streams are sending.
     bytes: AtomicUsize,
+    max_bytes: usize,
+    /// Whether catch-up has passed over a stream because other streams wait for memory.
+    is_delayed: AtomicBool,
     /// The pending events gauge, updated on every push and pop.
     events: IntGauge,
 }
 
 impl Totals {
     pub(super) fn new(events: IntGauge) -> Self {
-        Self { bytes: AtomicUsize::new(0), events }
+        let max_bytes = shares().clients.queued_events;
+        Self { bytes: AtomicUsize::new(0), max_bytes, is_delayed: AtomicBool::new(false), events }
+    }
+
+    pub(super) fn is_delayed(&self) -> bool {
+        self.is_delayed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn clear_delayed(&self) {
+        self.is_delayed.store(false, Ordering::Relaxed);
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) >= self.max_bytes
     }
 }
 
@@ -154,6 +186,7 @@ pub(super) struct SendQueue {
     queue: Mutex<Queue>,
     reader: AtomicWaker,
     totals: Arc<Totals>,
+    account: OnceLock<Account>,
 }
 
 #[derive(Debug, Default)]
@@ -170,6 +203,8 @@ struct Queue {
     last_missed: i64,
     /// [`Item::oldest_read`] of the item that is being sent, and whether it is a large revision.
     sending: Option<(i64, bool)>,
+    /// The cost of the item that is being sent; zero while the stream waits for one.
+    sending_bytes: usize,
 }
 
 impl Queue {
@@ -189,14 +224,28 @@ impl Queue {
 pub(super) enum Taken {
     /// The next queued response, and whether the queue has drained enough to wake watcher catch-up.
     Item(Item, bool),
-    /// The watch stream's send queue is empty but still open.
-    Empty,
+    /// The watch stream's send queue is empty but still open, and whether to wake catch-up.
+    Empty(bool),
     Closed,
 }
 
 impl SendQueue {
     pub(super) fn new(totals: Arc<Totals>) -> Self {
-        Self { queue: Mutex::default(), reader: AtomicWaker::new(), totals }
+        Self {
+            queue: Mutex::default(),
+            reader: AtomicWaker::new(),
+            totals,
+            account: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn set_account(&self, account: Account) {
+        self.account.get_or_init(|| account);
+    }
+
+    /// Whether events that are read for this stream now would only wait for the memory to be sent.
+    pub(super) fn is_congested(&self) -> bool {
+        self.account.get().is_some_and(Account::has_waiting_streams)
     }
 
     /// Queues a watch response without events, regardless of limits. Their number is bounded
@@ -209,7 +258,12 @@ impl SendQueue {
     /// Queues watch events if there is room; otherwise watcher catch-up is woken once there is.
     pub(super) fn offer(&self, item: Item) -> bool {
         let mut queue = self.queue.lock();
-        if !self.has_room(&queue) {
+        // Catch-up has checked this before it read its events.
+        let must_wait = self.totals.is_full()
+            && matches!(item, Item::Synced { .. })
+            && item.cost() > SMALL_RESPONSE_BYTES
+            && !self.can_send(&queue);
+        if must_wait || !self.has_room(&queue) {
             queue.starved = true;
             return false;
         }
@@ -223,7 +277,9 @@ impl SendQueue {
     /// less room, history would be read for watchers whose events are then refused.
     pub(super) fn is_ready(&self) -> bool {
         let mut queue = self.queue.lock();
-        let ready = self.has_room(&queue) && queue.is_half_empty();
+        let ready = self.has_room(&queue)
+            && queue.is_half_empty()
+            && (!self.totals.is_full() || self.can_send(&queue));
         queue.starved |= !ready;
         ready
     }
@@ -275,12 +331,18 @@ impl SendQueue {
         let mut queue = self.queue.lock();
         queue.sending = queue.items.front().and_then(|(_, item)| pending_read(item));
         queue.missed = 0;
+        let sent = std::mem::take(&mut queue.sending_bytes);
+        if sent > 0 {
+            self.totals.bytes.fetch_sub(sent, Ordering::Relaxed);
+        }
         let Some((cost, item)) = queue.items.pop_front() else {
             queue.items.shrink_to(QUEUED_RESPONSES);
-            return if queue.closed { Taken::Closed } else { Taken::Empty };
+            let has_freed = sent > SMALL_RESPONSE_BYTES && self.totals.is_delayed();
+            let wake = std::mem::take(&mut queue.starved) || has_freed;
+            return if queue.closed { Taken::Closed } else { Taken::Empty(wake) };
         };
         queue.bytes -= cost;
-        self.totals.bytes.fetch_sub(cost, Ordering::Relaxed);
+        queue.sending_bytes = cost;
         self.totals.events.sub(signed(item.events()));
         let wake = queue.starved && queue.is_half_empty();
         queue.starved &= !wake;
@@ -296,7 +358,18 @@ impl SendQueue {
         queue.items.is_empty()
             || (queue.items.len() < queue.max_items()
                 && queue.bytes < queue.max_bytes()
-                && self.totals.bytes.load(Ordering::Relaxed) < QUEUED_BYTES_IN_ALL)
+                && !self.totals.is_full())
+    }
+
+    /// Whether the stream would send a response at once. If not, catch-up runs again: when the stream
+    /// has sent what it has, or after a delay.
+    fn can_send(&self, queue: &Queue) -> bool {
+        if queue.sending_bytes > 0 {
+            return false;
+        }
+        let is_congested = self.is_congested();
+        self.totals.is_delayed.fetch_or(is_congested, Ordering::Relaxed);
+        !is_congested
     }
 
     fn push(&self, queue: &mut Queue, item: Item) {
@@ -312,7 +385,7 @@ impl Drop for SendQueue {
     fn drop(&mut self) {
         let queue = self.queue.get_mut();
         let events = queue.items.iter().map(|(_, item)| item.events()).sum();
-        self.totals.bytes.fetch_sub(queue.bytes, Ordering::Relaxed);
+        self.totals.bytes.fetch_sub(queue.bytes + queue.sending_bytes, Ordering::Relaxed);
         self.totals.events.sub(signed(events));
     }
 }

@@ -13,10 +13,10 @@ use tokio::time::{Sleep, sleep};
 use super::encoded::{Output, take_fragments};
 use super::hub::{Inner, PageReply};
 use super::large_revision::{Failure, Step, Transfer};
-use super::limits::WATCHER_BYTES;
+use super::limits::{MEMORY_RETRY, WATCHER_BYTES};
 use super::response;
 use super::send_queue::{Item, SendQueue, Taken};
-use etcd_net::transport::ClientIdentity;
+use etcd_net::transport::{Account, ClientIdentity};
 use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 /// Server settings for watch streams.
@@ -50,6 +50,8 @@ struct History {
     /// A large revision between two pages. The next is requested once `outputs` have been taken.
     transfer: Option<Box<Transfer>>,
     reading: Option<PageReply>,
+    /// The wait after [`Step::Delayed`].
+    delay: Option<Pin<Box<Sleep>>>,
     /// The response that [`WatchStream::poll_next`] is putting together, and its missing bytes.
     joined: Option<Box<(WatchResponse, usize)>>,
 }
@@ -78,6 +80,11 @@ impl WatchStream {
         if let Some(number) = self.number {
             self.hub.set_client(number, client);
         }
+    }
+
+    /// Names the memory from which responses are sent, so that none is read while that is used up.
+    pub fn set_account(&self, account: Account) {
+        self.send_queue.set_account(account);
     }
 
     /// Makes each watcher end once `user` is deleted.
@@ -169,9 +176,13 @@ impl WatchStream {
             if let Some(output) = self.history.outputs.pop_front() {
                 return Poll::Ready(Some(Ok(output)));
             }
+            if let Some(delay) = &mut self.history.delay {
+                ready!(delay.as_mut().poll(context));
+                self.history.delay = None;
+            }
             if let Some(transfer) = self.history.transfer.take() {
-                self.history.reading =
-                    Some(self.hub.read_page(transfer, self.options.fragment_bytes));
+                let limit = self.options.fragment_bytes;
+                self.history.reading = Some(self.hub.read_page(transfer, limit, &self.send_queue));
             }
             if let Some(reading) = &mut self.history.reading {
                 let read = ready!(Pin::new(reading).poll(context));
@@ -192,7 +203,10 @@ impl WatchStream {
                     self.write(item);
                 }
                 Taken::Closed => return Poll::Ready(None),
-                Taken::Empty => {
+                Taken::Empty(room) => {
+                    if room {
+                        self.hub.room();
+                    }
                     self.send_queue.reader().register(context.waker());
                     // Check again: an item may have been queued before the waker was registered.
                     if !self.send_queue.is_empty() {
@@ -212,6 +226,12 @@ impl WatchStream {
             Step::Next(outputs) => {
                 self.history.transfer = Some(transfer);
                 outputs
+            }
+            Step::Delayed => {
+                self.history.transfer = Some(transfer);
+                // Random, so that the streams do not return together.
+                self.history.delay = Some(Box::pin(sleep(MEMORY_RETRY.mul_f64(fastrand::f64()))));
+                Vec::new()
             }
             Step::Last(outputs) => {
                 self.hub.events.inc_by(transfer.counts.0);

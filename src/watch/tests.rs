@@ -126,7 +126,7 @@ impl Store {
             prev_kv: None,
         };
         let events = changes.iter().map(event).collect();
-        state.batches.push(Arc::new(RevisionEvents { revision, events, prev: Vec::new() }));
+        state.batches.push(Arc::new(RevisionEvents { revision, events, ..Default::default() }));
         state.late = true;
         revision
     }

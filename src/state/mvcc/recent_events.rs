@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use etcd_base::types::revision::Revision;
 use etcd_proto::mvccpb::Event;
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub struct RevisionEvents {
     /// The main revision of the transaction.
     pub revision: i64,
@@ -21,6 +21,15 @@ pub struct RevisionEvents {
     /// For each event the record that held the key's value before this transaction, if it had one.
     /// It may have been compacted meanwhile.
     pub prev: Vec<Option<Revision>>,
+    /// The size of the keys and values that the transaction replaced; zero if read from history.
+    pub prev_bytes: usize,
+}
+
+/// Ignores `prev_bytes`, so that a revision from memory equals the same one from history.
+impl PartialEq for RevisionEvents {
+    fn eq(&self, other: &Self) -> bool {
+        self.revision == other.revision && self.events == other.events && self.prev == other.prev
+    }
 }
 
 impl RevisionEvents {
@@ -160,7 +169,7 @@ mod tests {
     fn batch(revision: i64, bytes: usize) -> Arc<RevisionEvents> {
         let kv = KeyValue { value: vec![0; bytes].into(), ..Default::default() };
         let events = vec![Event { kv: Some(kv), ..Default::default() }];
-        Arc::new(RevisionEvents { revision, events, prev: vec![None] })
+        Arc::new(RevisionEvents { revision, events, prev: vec![None], prev_bytes: 0 })
     }
 
     fn revisions(recent: &RecentEvents, since: i64) -> Option<Vec<i64>> {

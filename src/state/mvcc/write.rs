@@ -13,6 +13,7 @@ use super::record::{self, Fetch, Records, StoredKey};
 use super::tombstones::{self, DeletedKeys, Tombstones};
 use crate::error::StateError;
 use crate::hash::rolling::{Change, RollingHash};
+use etcd_base::memory::shares;
 use etcd_base::types::range::KeyRange;
 use etcd_base::types::revision::{Revision, TOMBSTONE_BYTES};
 use etcd_proto::mvccpb::event::EventType;
@@ -73,7 +74,9 @@ pub(crate) struct Start {
 }
 
 impl Writer {
-    pub(crate) fn new(start: Start, records: Arc<Records>) -> Self {
+    pub(crate) fn new(mut start: Start, records: Arc<Records>) -> Self {
+        // What loading the index has replaced belongs to no transaction.
+        start.index.take_replaced_bytes();
         Self {
             index: start.index,
             records,
@@ -231,6 +234,7 @@ impl Writer {
             self.revision += 1;
             let mut ended = std::mem::take(&mut self.open);
             ended.revision = self.revision;
+            ended.prev_bytes = self.index.take_replaced_bytes();
             self.ended.push(Arc::new(ended));
         }
         self.revision
@@ -286,9 +290,13 @@ impl Writer {
         }
     }
 
-    /// The newest staged revision whose events are incomplete, because it has a large deletion.
+    /// The newest staged revision that watchers must read from history, in pages: it has a large
+    /// deletion, or its previous values are too large to be held at once.
     pub(crate) fn incomplete_events(&self) -> Option<i64> {
-        self.large.last().map(|deletion| deletion.first.main)
+        let max_bytes = shares().clients.queued_events;
+        let heavy = self.ended.iter().rfind(|events| events.prev_bytes > max_bytes);
+        let large = self.large.last().map(|deletion| deletion.first.main);
+        large.max(heavy.map(|events| events.revision))
     }
 
     /// Moves the staged records to the cache after their batch is committed. Returns the batch's

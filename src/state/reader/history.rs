@@ -206,7 +206,7 @@ pub(super) fn decode(scanned: Changes) -> Result<Page, StateError> {
             None => {
                 let events = vec![event];
                 let prev = vec![prev];
-                revisions.push(RevisionEvents { revision: at.main, events, prev });
+                revisions.push(RevisionEvents { revision: at.main, events, prev, prev_bytes: 0 });
             }
         }
     }

@@ -33,6 +33,7 @@ use etcd_watch::{Failure, Output, WatchStream};
 pub(crate) fn watch(call: Call) -> Reply {
     let Call { frames, context: call_context } = call;
     let stream = call_context.shared.backend.watch_stream();
+    stream.set_account(call_context.account.clone());
     let shared = Arc::clone(&call_context.shared);
     let watchers = match call_context.account.charge(0) {
         Ok(charge) => charge,

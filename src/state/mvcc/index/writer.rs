@@ -24,6 +24,7 @@ fn narrow(value_len: usize) -> u32 {
 pub struct Index {
     root: Root,
     limits: Limits,
+    replaced_bytes: u64,
 }
 
 impl Index {
@@ -38,7 +39,7 @@ impl Index {
     }
 
     pub(super) fn from_root(root: Root, limits: Limits) -> Self {
-        Self { root, limits }
+        Self { root, limits, replaced_bytes: 0 }
     }
 
     /// Takes an O(1) snapshot for readers. The next write to each node then copies that node.
@@ -49,6 +50,12 @@ impl Index {
     /// Borrows the current index, including unpublished changes.
     pub fn view(&self) -> &Root {
         &self.root
+    }
+
+    /// The size of the keys and values that were overwritten, or deleted one by one, since the last
+    /// call.
+    pub(crate) fn take_replaced_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.replaced_bytes) as usize
     }
 
     /// Records a put of a value of `value_len` bytes. Returns the key's new state and its previous
@@ -111,6 +118,7 @@ impl Index {
         totals.records += 1;
         totals.live += effect.added.keys;
         totals.live -= effect.removed.keys;
+        self.replaced_bytes += effect.removed.bytes;
         if effect.fresh {
             totals.keys += 1;
             totals.key_bytes += key.len() as u64;
