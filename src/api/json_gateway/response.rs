@@ -18,6 +18,8 @@ use etcd_net::transport::{Account, DisconnectGuard, charged};
 
 /// A text of up to this size is covered by the memory charge of its call.
 const COVERED: usize = 4 << 10;
+/// The bytes of protobuf that are converted between two looks at the connection's memory.
+const STEP: usize = 2 << 10;
 
 /// A gRPC response as a JSON body. Each chunk is converted once the client has taken the previous
 /// one.
@@ -27,6 +29,8 @@ pub(super) struct JsonBody {
     is_stream: bool,
     account: Account,
     request_error: RequestError,
+    /// The rest of a chunk whose text would have exceeded the connection's memory.
+    unconverted: Option<Bytes>,
     /// Response bytes that are converted to JSON but not yet sent.
     ready: Bytes,
     /// The final gRPC status.
@@ -54,6 +58,7 @@ impl JsonBody {
             is_stream,
             account,
             request_error,
+            unconverted: None,
             ready: Bytes::new(),
             end: None,
             _permit: permit,
@@ -82,19 +87,34 @@ impl JsonBody {
     }
 
     /// The text keeps the memory of `chunk` reserved, and only what it adds is charged.
+    /// Without memory for that, the rest of the chunk waits until the client has taken this text.
     fn convert(&mut self, chunk: Bytes) -> Result<(), Status> {
         let mut text = Vec::new();
-        let written = self.writer.write(&chunk, &mut text);
-        let added = text.len().saturating_sub(chunk.len().max(COVERED));
-        let charge = (added > 0).then(|| self.account.charge(added)).transpose();
-        self.ready = charged(text.into(), (chunk, charge.map_err(errors::memory_full)?));
-        written.map_err(|error| errors::internal(&error))
+        let mut charges = Vec::new();
+        let mut covered = chunk.len().max(COVERED);
+        let mut converted = 0;
+        for step in chunk.chunks(STEP) {
+            self.writer.write(step, &mut text).map_err(|error| errors::internal(&error))?;
+            converted += step.len();
+            if text.len() > covered {
+                let Ok(charge) = self.account.charge(text.len() - covered) else { break };
+                charges.push(charge);
+                covered = text.len();
+            }
+        }
+        self.unconverted = (converted < chunk.len()).then(|| chunk.slice(converted..));
+        self.ready = charged(text.into(), (chunk, charges));
+        Ok(())
     }
 
     fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // Even an empty text holds memory, for which the source may wait.
         self.ready = Bytes::new();
-        let end = match ready!(Pin::new(&mut self.source).poll_frame(context)) {
+        let frame = match self.unconverted.take() {
+            Some(rest) => Some(Ok(Frame::data(rest))),
+            None => ready!(Pin::new(&mut self.source).poll_frame(context)),
+        };
+        let end = match frame {
             None => Some(Status::ok("")),
             Some(Err(error)) => Some(errors::internal(&error)),
             Some(Ok(frame)) => match frame.into_data() {
