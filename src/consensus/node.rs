@@ -71,6 +71,7 @@ impl Node {
         let (log, state, history) = open_log(&mut parts).await?;
         let intake = parts.machine.intake();
         let id = parts.identity.member;
+        parts.machine.respond_as(id);
         let removal = Removal::new();
         let shared = shared(&parts, &state, &history);
 

@@ -34,7 +34,7 @@ pub mod usage;
 pub mod v2;
 
 pub use apply::check_permission::Demand;
-pub use apply::deferred_reads::DeferredRead;
+pub use apply::deferred_reads::{DeferredRead, INLINE_READ_BYTES};
 pub use command::{Entry, Payload};
 pub use error::{ApplyError, ReadError, StateError};
 pub use machine::options::Options;

@@ -268,13 +268,27 @@ pub fn response_too_large(limit: usize) -> Status {
     refused(Refusal::ResponseSize, status)
 }
 
-/// A write was applied, but its response cannot be sent.
+pub fn response_exceeds_memory(limit: usize) -> Status {
+    let status = Status::resource_exhausted(format!(
+        "etcdserver: the request needs more than the {limit} bytes that this member's memory \
+         allows; request fewer keys at a time, or give the member more memory (see --memory-limit)"
+    ));
+    refused(Refusal::ResponseSize, status)
+}
+
+/// A write was refused before it was proposed, because its response could not be sent.
+pub fn not_applied(reason: &Status) -> Status {
+    Status::new(reason.code(), format!("{}; nothing was written", reason.message()))
+}
+
+/// A write was applied, but its response cannot be sent. The code of `reason` would say that the
+/// write was refused, and clients would repeat it.
 pub fn applied_without_response(revision: i64, reason: &Status) -> Status {
     let why = reason.message();
     let text = format!(
         "etcdserver: the request was applied at revision {revision}; its response is lost: {why}"
     );
-    Status::new(reason.code(), text)
+    Status::unknown(text)
 }
 
 /// A connection's memory limit is reached; docs/security.md lists the limits.

@@ -18,6 +18,7 @@ use super::framing::frame;
 use super::framing::stream::prefix;
 use crate::backend::Backend;
 use crate::{errors, header};
+use etcd_base::memory::shares;
 use etcd_base::tasks::FairShare;
 use etcd_base::types::range::KeyRange;
 use etcd_net::transport::{Account, Purpose, Reservation};
@@ -50,6 +51,19 @@ const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
 
 /// The number of the field `RangeResponse.kvs`.
 const KVS: u32 = 2;
+
+/// The size of the largest response that this member builds.
+pub(super) fn max_response_bytes() -> usize {
+    MAX_RESPONSE_BYTES.min(shares().clients.largest_response / TWICE)
+}
+
+/// The error for a response above [`max_response_bytes`].
+pub(super) fn too_large() -> Status {
+    match max_response_bytes() {
+        MAX_RESPONSE_BYTES => errors::response_too_large(MAX_RESPONSE_BYTES),
+        limit => errors::response_exceeds_memory(limit),
+    }
+}
 
 /// The estimated cost of a KV read, which decides whether it runs on the blocking pool.
 #[derive(Clone, Copy, Default)]
@@ -170,12 +184,13 @@ pub(super) async fn read<M: WithHeader>(
 }
 
 /// Like [`read`], for the response of a write that exceeds [`SMALL_BYTES`]. It takes no turns,
-/// since compactions wait for it.
+/// since compactions wait for it. It never waits for the budget of small responses, a part of which
+/// the write may hold.
 pub(super) async fn read_large<M: WithHeader>(
     caller: &WaitingCaller,
     read: impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static,
 ) -> Result<Encoded, Status> {
-    read_blocking(caller, None, SMALL_BYTES, Arc::new(read)).await
+    read_blocking(caller, None, SMALL_BYTES + 1, Arc::new(read)).await
 }
 
 /// Reserves `bytes` for a response and runs `work` with them on the blocking pool. The jobs of a
@@ -206,7 +221,7 @@ async fn read_blocking<M: WithHeader>(
         let backend = Arc::clone(&caller.shared.backend);
         let read = Arc::clone(&read);
         let build = move |reserved: &Reservation| {
-            let max_bytes = if reserved.is_max() { MAX_RESPONSE_BYTES } else { wanted };
+            let max_bytes = if reserved.is_max() { max_response_bytes() } else { wanted };
             match read(&backend.reader, max_bytes) {
                 Err(ReadError::TooLarge(_)) => Ok(None),
                 response => completed(&backend, response)?.into_chunks().map(Some),
@@ -217,9 +232,7 @@ async fn read_blocking<M: WithHeader>(
             run_within_budget(&caller.account, connection.clone(), bytes, build).await?;
         match made? {
             Some(response) => return Ok(Encoded::reserved(response, reserved)),
-            None if reserved.is_max() => {
-                return Err(errors::response_too_large(MAX_RESPONSE_BYTES));
-            }
+            None if reserved.is_max() => return Err(too_large()),
             None => wanted = wanted.saturating_mul(STEP).max(SMALL_BYTES),
         }
     }

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use crate::error::{ReadError, StateError};
 use crate::mvcc::holds::Hold;
 use crate::mvcc::index::Root;
-use crate::mvcc::read::{self, ByteBudget, View};
+use crate::mvcc::read::{self, ByteBudget, View, sizes};
 use crate::mvcc::record::{Fetch, Records, decode};
 use crate::response::Response;
 use etcd_base::types::range::KeyRange;
@@ -21,7 +21,7 @@ use etcd_proto::mvccpb::KeyValue;
 
 /// Max bytes of response data read while one batch of Raft entries is applied. Reads beyond this
 /// are deferred until after apply.
-pub(crate) const INLINE_READ_BYTES: usize = 4 << 20;
+pub const INLINE_READ_BYTES: usize = 4 << 20;
 
 /// A part of a response that has not been read yet.
 #[derive(Clone, Debug)]
@@ -54,6 +54,7 @@ pub(crate) fn complete(
     limit: usize,
 ) -> Result<Response, ReadError> {
     let budget = ByteBudget::new(limit);
+    budget.check(late.iter().map(DeferredRead::min_bytes))?;
     let mut whole = response.clone();
     for part in late {
         part.read(records, &mut whole, &budget)?;
@@ -62,6 +63,17 @@ pub(crate) fn complete(
 }
 
 impl DeferredRead {
+    fn min_bytes(&self) -> usize {
+        match &self.what {
+            DeferredPart::Range { request, root, revision } => {
+                let view = View { root, revision: *revision, compacted: self.compacted };
+                sizes::min_range(view, request)
+            }
+            DeferredPart::PrevKv(_) => 0,
+            DeferredPart::PrevKvs { range, root } => sizes::previous(root, range),
+        }
+    }
+
     fn read(
         &self,
         records: &Records,

@@ -8,7 +8,7 @@ use crate::error::{ApplyError, Failure, ReadError, StateError};
 use crate::limits::Write;
 use crate::metrics::OpCounts;
 use crate::mvcc::index::KeyMeta;
-use crate::mvcc::read::header;
+use crate::mvcc::read::{ByteBudget, header};
 use crate::mvcc::record::Fetch;
 use etcd_base::failpoint;
 use etcd_base::types::ids::LeaseId;
@@ -104,8 +104,9 @@ impl Apply<'_> {
     /// Reads the previous value for a put's response, or defers the read if the byte budget is
     /// spent.
     fn previous(&mut self, meta: KeyMeta) -> Result<Option<KeyValue>, StateError> {
+        let Some(budget) = self.early else { return Ok(None) };
         let kv = self.record(meta)?;
-        let early = self.early.take_kv(kv).ok();
+        let early = budget.take_kv(kv).ok();
         if early.is_none() {
             self.defer(DeferredPart::PrevKv(meta.modified));
         }
@@ -115,7 +116,8 @@ impl Apply<'_> {
     /// Reads the values of a range that is about to be deleted, or defers the read if they exceed
     /// the byte budget.
     fn all_previous(&mut self, range: &KeyRange) -> Result<Vec<KeyValue>, StateError> {
-        match self.previous_within_budget(range) {
+        let Some(budget) = self.early else { return Ok(Vec::new()) };
+        match self.previous_within_budget(range, budget) {
             Ok(early) => Ok(early),
             Err(ReadError::State(error)) => Err(error),
             Err(_) => {
@@ -126,15 +128,19 @@ impl Apply<'_> {
         }
     }
 
-    fn previous_within_budget(&self, range: &KeyRange) -> Result<Vec<KeyValue>, ReadError> {
+    fn previous_within_budget(
+        &self,
+        range: &KeyRange,
+        budget: &ByteBudget,
+    ) -> Result<Vec<KeyValue>, ReadError> {
         let root = self.tables.writer.view().root;
         // Charge for all keys first, so that no value is read if their number alone is too large.
-        self.early.take((root.count(range) as usize).saturating_mul(size_of::<KeyValue>()))?;
+        budget.take((root.count(range) as usize).saturating_mul(size_of::<KeyValue>()))?;
         let mut early = Vec::new();
         let mut read = Ok(());
         root.for_each(range, |_, meta| {
             let kv = self.record(meta).map_err(ReadError::from);
-            read = kv.and_then(|kv| self.early.take_kv(kv)).map(|kv| early.push(kv));
+            read = kv.and_then(|kv| budget.take_kv(kv)).map(|kv| early.push(kv));
             if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         read.map(|()| early)

@@ -79,7 +79,8 @@ struct Apply<'a> {
     index: u64,
     request: &'a Request,
     /// Bytes of response data that may still be read during apply; the rest is deferred.
-    early: &'a ByteBudget,
+    /// `None` if another member responds, so that nothing is read for the response.
+    early: Option<&'a ByteBudget>,
     late: Vec<DeferredRead>,
     /// Path to the current operation: its index in each enclosing transaction, outermost first.
     op_path: Vec<usize>,
@@ -93,7 +94,7 @@ pub(super) fn apply(
     changes: &mut Changes,
     index: u64,
     request: &Request,
-    early: &ByteBudget,
+    early: Option<&ByteBudget>,
 ) -> Result<Outcome, StateError> {
     let late = Vec::new();
     let op_path = Vec::new();

@@ -8,7 +8,7 @@ use crate::apply::deferred_reads::DeferredPart;
 use crate::error::{ApplyError, Failure, ReadError};
 use crate::limits::Write;
 use crate::metrics::OpCounts;
-use crate::mvcc::read::{self, ByteBudget, View};
+use crate::mvcc::read::{self, ByteBudget, View, sizes};
 use crate::mvcc::record::Fetch;
 use etcd_base::types::range::KeyRange;
 use etcd_proto::etcdserverpb::request_op::Request as OpRequest;
@@ -142,6 +142,10 @@ pub(crate) fn read_only(
         Err(Failure::Fatal(error)) => return Err(error.into()),
     };
     check_ranges(view, &path)?;
+    budget.check(path.steps.iter().filter_map(|step| match step {
+        Step::Range(range) if !range.range_end.is_empty() => Some(sizes::min_range(view, range)),
+        _ => None,
+    }))?;
     let responses = path.steps.iter().map(|step| match step {
         Step::Range(request) => {
             let response = OpResponse::ResponseRange(read::range(view, source, request, budget)?);
@@ -267,9 +271,10 @@ impl Apply<'_> {
 
     /// Reads a range inside a transaction, or defers it if it is too large or too slow.
     fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
+        let Some(early) = self.early else { return Ok(RangeResponse::default()) };
         let writer = &self.tables.writer;
         if !needs_long_scan(writer.view(), request) {
-            match read::range(writer.view(), writer, request, self.early) {
+            match read::range(writer.view(), writer, request, early) {
                 Err(ReadError::TooLarge(_)) => {}
                 response => return response,
             }

@@ -15,10 +15,17 @@ use crate::mvcc::read::ByteBudget;
 use crate::outcome::Outcome;
 use crate::persistence::changes::Changes;
 use crate::persistence::progress;
+use etcd_base::types::ids::MemberId;
 use etcd_lifecycle::Baseline;
 use etcd_storage::engine::Batch;
 
 impl Machine {
+    /// Leaves ranges and previous values out of the outcomes of requests that another member than
+    /// `member` has proposed, since only that one responds.
+    pub fn respond_as(&mut self, member: MemberId) {
+        self.responder = Some(member);
+    }
+
     /// Applies entries in order, usually in one storage batch, skipping those already applied. Returns the
     /// outcomes of each entry that holds requests.
     ///
@@ -110,6 +117,8 @@ impl Machine {
             }
             Payload::Batch(proposal) => {
                 let mut outcomes = Vec::with_capacity(proposal.requests.len());
+                let responds = self.responder.is_none_or(|member| member.0 == proposal.origin);
+                let early = responds.then_some(early);
                 let mut begun = Instant::now();
                 for request in &proposal.requests {
                     let mut outcome =

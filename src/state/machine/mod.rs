@@ -38,6 +38,7 @@ use etcd_base::failpoint::{self, Point};
 use etcd_base::tasks::Supervisor;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::clock::unix_time;
+use etcd_base::types::ids::MemberId;
 use etcd_storage::encryption::Cipher;
 use etcd_storage::engine::Engine;
 
@@ -70,6 +71,8 @@ pub struct Machine {
     pace: CompactionThrottle,
     pub(super) cache_bytes: usize,
     intake: Option<SnapshotInbox>,
+    /// See [`Self::respond_as`].
+    responder: Option<MemberId>,
     /// The trail that the next batch stores.
     unsaved_trail: Option<Bytes>,
     pub(super) checkpoints: Checkpoints,
@@ -145,6 +148,7 @@ impl Machine {
             pace: options.pace,
             cache_bytes: options.cache_bytes,
             intake: options.intake.clone(),
+            responder: None,
             unsaved_trail: None,
             replaced_states: ReplacedStates::new(supervisor.clone()),
             supervisor,

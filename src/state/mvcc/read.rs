@@ -2,6 +2,7 @@
 
 mod encoded_kvs;
 mod page_counts;
+pub(crate) mod sizes;
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -62,6 +63,12 @@ impl ByteBudget {
         Ok(())
     }
 
+    /// Fails unless reads of these sizes would fit together. Charges nothing.
+    pub(crate) fn check(&self, sizes: impl IntoIterator<Item = usize>) -> Result<(), ReadError> {
+        let left = sizes.into_iter().try_fold(self.left.get(), usize::checked_sub);
+        left.map(drop).ok_or(ReadError::TooLarge(self.limit))
+    }
+
     fn give_back(&self, bytes: usize) {
         self.left.set(self.left.get() + bytes);
     }
@@ -109,6 +116,9 @@ pub(crate) fn range_stored(
 ) -> Result<RangeResult, ReadError> {
     let plan = Plan { counts, ..Plan::new(request, budget)? };
     let rev = view.resolve(request.revision)?;
+    if !request.range_end.is_empty() {
+        budget.check([sizes::min_range(view, request)])?;
+    }
     let is_current = rev == view.revision;
     let by_key = plan.target == SortTarget::Key;
     let mut result = RangeResult::default();
@@ -412,6 +422,7 @@ impl<'a> Plan<'a> {
         if !self.passes(kv.mod_revision, kv.create_revision) {
             return Ok(None);
         }
+        let kv = if self.is_from_index() { without_value(&kv) } else { kv };
         self.budget.take(KEY_BYTES)?;
         self.budget.take_kv(kv).map(Some)
     }
@@ -452,6 +463,11 @@ impl Found {
             lease: self.meta.lease,
         }
     }
+}
+
+/// The key is copied, because a slice of the record would keep the value in memory.
+pub(crate) fn without_value(kv: &KeyValue) -> KeyValue {
+    KeyValue { key: Bytes::copy_from_slice(&kv.key), value: Bytes::new(), ..*kv }
 }
 
 fn revisions(found: Vec<Found>) -> Vec<Revision> {

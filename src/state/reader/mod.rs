@@ -6,6 +6,7 @@ mod history;
 mod limits;
 mod list;
 mod occupancy;
+mod response_size;
 mod stream;
 mod usage;
 

@@ -127,11 +127,9 @@ impl RangeStream {
             if bytes >= self.wanted_bytes {
                 break;
             }
-            let mut kv = records.fetch_kv(*at)?;
-            bytes += kv.key.len() + if self.request.keys_only { 0 } else { kv.value.len() };
-            if self.request.keys_only {
-                kv.value = Bytes::new();
-            }
+            let kv = records.fetch_kv(*at)?;
+            let kv = if self.request.keys_only { read::without_value(&kv) } else { kv };
+            bytes += kv.key.len() + kv.value.len();
             kvs.push(kv);
         }
         Ok(kvs)

@@ -10,6 +10,7 @@ mod honest_load;
 mod raw;
 mod requests;
 mod responses;
+mod small_memory;
 mod watchers;
 
 use std::convert::Infallible;

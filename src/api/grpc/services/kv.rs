@@ -10,6 +10,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::read_only_txn::{is_read_only, is_serializable};
+use super::write_admission;
 use crate::backend::Backend;
 use crate::grpc::Shared;
 use crate::grpc::call::WaitingCaller;
@@ -18,7 +19,7 @@ use crate::grpc::framing::frame;
 use crate::grpc::framing::stream::Yield;
 use crate::grpc::identity::CallCredentials;
 use crate::grpc::large_responses;
-use crate::grpc::large_responses::{WithHeader, run_within_budget};
+use crate::grpc::large_responses::{WithHeader, max_response_bytes, run_within_budget};
 use crate::grpc::propose::{mismatch, propose};
 use crate::metrics::Read;
 use crate::{check, errors, header};
@@ -106,9 +107,10 @@ fn is_streamable_order(request: &RangeRequest) -> bool {
 async fn read_sorted(caller: &WaitingCaller, request: RangeRequest) -> Result<RangeChunk, Status> {
     let WaitingCaller { shared, account, .. } = caller;
     let reader = shared.backend.reader.clone();
-    let read = move |_: &Reservation| reader.range_within(&request, MAX_SORTED_BYTES);
+    let max_bytes = MAX_SORTED_BYTES.min(max_response_bytes());
+    let read = move |_: &Reservation| reader.range_within(&request, max_bytes);
     let (read, reserved) =
-        run_within_budget(account, FairShare::current(), MAX_SORTED_BYTES, read).await?;
+        run_within_budget(account, FairShare::current(), max_bytes, read).await?;
     match read {
         Err(ReadError::TooLarge(_)) => Err(errors::no_sorted_stream()),
         read => {
@@ -173,11 +175,16 @@ pub(crate) async fn delete_range(
 /// applying.
 async fn write(caller: &WaitingCaller, op: Op) -> Result<Encoded, Status> {
     let WaitingCaller { shared, credentials, .. } = caller;
+    let mut reserved = write_admission::admit(caller, &op).await?;
     let Outcome { revision, result, late, .. } = propose(&shared.backend, credentials, op).await?;
     let response = result.map_err(errors::of_apply)?;
     if late.is_empty() {
-        return large_responses::encode(&shared.backend, Ok(Written { response, revision }))
-            .map(|encoded| Encoded::Applied(encoded, revision));
+        let encoded = large_responses::encode(&shared.backend, Ok(Written { response, revision }))?;
+        return Ok(write_admission::hold(encoded, revision, reserved));
+    }
+    if let Some(reserved) = &mut reserved {
+        // Only a transaction can have parts that are read already.
+        reserved.shrink(if let Response::Txn(txn) = &response { txn.encoded_len() } else { 0 });
     }
     let read = move |reader: &Reader, max_bytes| {
         let response = reader.complete(&response, &late, max_bytes)?;

@@ -16,3 +16,4 @@ pub(super) mod read_only_txn;
 pub(super) mod snapshot;
 pub(super) mod usage;
 pub(super) mod watch;
+mod write_admission;

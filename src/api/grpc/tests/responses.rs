@@ -65,13 +65,13 @@ async fn a_read_waits_for_memory_and_holds_it_until_its_response_is_dropped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_without_memory_for_its_response_is_reported_as_applied() {
     let member = Member::start().await;
-    member.put("k", &"v".repeat(1 << 20)).await;
-    let limits = MemoryLimits { connection: 64 << 10, ..MemoryLimits::default() };
+    member.put("k", &"v".repeat(15 << 10)).await;
+    let limits = MemoryLimits { connection: 8 << 10, ..MemoryLimits::default() };
     let account = Memory::new(limits).account();
     let put = PutRequest { key: "k".into(), prev_kv: true, ..Default::default() };
     let response = call(&member, "Put", &put, account).await;
     let lost = Status::from_header_map(response.headers()).unwrap();
-    assert_eq!(lost.code(), Code::ResourceExhausted);
+    assert_eq!(lost.code(), Code::Unknown);
     let applied = "etcdserver: the request was applied at revision 3; its response is lost: ";
     assert!(lost.message().starts_with(applied), "{lost}");
     let found = member.kv().range(range("k", "")).await.unwrap().into_inner();

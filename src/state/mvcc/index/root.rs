@@ -329,6 +329,12 @@ impl Root {
         self.live(range).bytes
     }
 
+    /// [`Self::count`] and [`Self::live_bytes`] in one search.
+    pub fn count_and_bytes(&self, range: &KeyRange) -> (u64, u64) {
+        let live = self.live(range);
+        (live.keys, live.bytes)
+    }
+
     /// The length of the key plus that of its value; `None` if it is deleted or never existed.
     pub fn live_size(&self, key: &[u8]) -> Option<u64> {
         self.slot(key).filter(|slot| slot.is_live()).map(|slot| slot.live(key.len()).bytes)

@@ -5,9 +5,11 @@ use crate::tests::support::{
     Store, all, delete, keys, op_delete, op_put, op_range, op_txn, put, then,
 };
 use crate::{ReadError, Response};
+use etcd_base::types::ids::MemberId;
 use etcd_proto::etcdserverpb::response_op::Response as OpResponse;
-use etcd_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use etcd_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
 use etcd_proto::internal::request::Op;
+use prost::Message;
 
 fn stocked() -> Store {
     let mut store = Store::new();
@@ -44,6 +46,40 @@ fn deferred_reads_see_the_state_at_their_step_of_the_transaction() {
     assert!(deleted.prev_kvs.iter().all(|kv| kv.value.len() == INLINE_READ_BYTES / 4));
     assert_eq!(first.prev_kv.as_ref().unwrap().value.len(), INLINE_READ_BYTES / 4);
     assert_eq!((keys(&after.kvs), &after.kvs[0].value[..]), ("a".to_owned(), &b"new"[..]));
+}
+
+#[test]
+fn a_member_that_does_not_respond_applies_the_same_and_reads_nothing() {
+    let delete = DeleteRangeRequest { prev_kv: true, ..delete("b", "f") };
+    let kept = PutRequest { prev_kv: true, ignore_value: true, ..put("a", "") };
+    let txn = then(vec![op_put(kept), op_range(all()), op_delete(delete)]);
+    let hashes = [(1, true), (2, false)].map(|(member, responds)| {
+        let mut store = stocked();
+        store.machine.respond_as(MemberId(member));
+        let outcome = store.run(Op::Txn(txn.clone()));
+        let Ok(Response::Txn(response)) = outcome.result else { panic!() };
+        assert_eq!((response.encoded_len() > 100, !outcome.late.is_empty()), (responds, responds));
+        store.reader.applied_hash()
+    });
+    assert_eq!(hashes[0], hashes[1]);
+}
+
+#[test]
+fn the_least_size_of_a_response_leaves_out_the_other_branch_and_deleted_keys() {
+    let store = stocked();
+    let mebibytes = |txn| {
+        let op = Op::Txn(txn);
+        (
+            store.reader.expected_response_bytes(&op) >> 20,
+            store.reader.min_response_bytes(&op) >> 20,
+        )
+    };
+    assert_eq!(
+        mebibytes(then(vec![op_range(all()), op_txn(then(vec![op_range(all())]))])),
+        (10, 10)
+    );
+    assert_eq!(mebibytes(TxnRequest { failure: vec![op_range(all())], ..then(vec![]) }), (5, 0));
+    assert_eq!(mebibytes(then(vec![op_delete(delete("a", "z")), op_range(all())])), (5, 0));
 }
 
 #[test]

@@ -1,0 +1,143 @@
+//! A member with little memory refuses what cannot fit, and serves the rest in turn.
+
+use etcd::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd::proto::etcdserverpb::request_op::Request;
+use etcd::proto::etcdserverpb::{
+    DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
+};
+use futures::future::join_all;
+use tonic::{Code, Status};
+
+use super::{MIB, assert_no_refusal, peak};
+use crate::support::http::post;
+use crate::support::server::{Kind, Server};
+use crate::support::session::{Session, fill, opening, put_request};
+use crate::support::wait::within;
+
+/// The values have 12 MiB together, and the largest response has 8 MiB.
+const KEYS: usize = 48;
+const VALUE_BYTES: usize = MIB / 4;
+
+fn key(number: usize) -> String {
+    format!("k{number:02}")
+}
+
+async fn start() -> (Server, Session) {
+    let server = Server::start_with(&Kind::Ours, "http", &["--memory-limit=128MiB"]);
+    let mut session = Session::connect(&server.url()).await;
+    let value = "v".repeat(VALUE_BYTES);
+    fill(&mut session, KEYS, |number| put_request(&key(number), &value)).await;
+    (server, session)
+}
+
+fn first(keys: usize) -> RangeRequest {
+    RangeRequest { key: "k".into(), range_end: key(keys).into(), ..Default::default() }
+}
+
+fn delete_all(prev_kv: bool) -> DeleteRangeRequest {
+    DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv }
+}
+
+fn txn(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
+    let success = requests.into_iter().map(|request| RequestOp { request: Some(request) });
+    TxnRequest { success: success.collect(), ..Default::default() }
+}
+
+fn writing_txn(ranges: Vec<RangeRequest>) -> TxnRequest {
+    let put = Request::RequestPut(put_request("x", "written"));
+    txn(ranges.into_iter().map(Request::RequestRange).chain([put]))
+}
+
+async fn error<T>(code: Code, call: impl Future<Output = Result<T, Status>>) -> String {
+    let status = within("an error", call).await.map(drop).unwrap_err();
+    assert_eq!(status.code(), code, "{status}");
+    assert!(status.message().contains("request fewer keys at a time"), "{status}");
+    status.message().to_owned()
+}
+
+fn assert_within_limit(server: &Server) {
+    // The code of an unoptimized program is no part of what is tested.
+    let taken = peak(server).saturating_sub(server.process.memory("RssFile"));
+    assert!(taken < 128 * MIB, "{} MiB", taken / MIB);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_cannot_fit_is_refused_and_an_error_says_whether_it_was_written() {
+    let (server, mut session) = start().await;
+    let kv = &mut session.kv;
+    let refused = Code::ResourceExhausted;
+    let sorted = RangeRequest {
+        sort_order: SortOrder::Descend.into(),
+        sort_target: SortTarget::Value.into(),
+        ..first(KEYS)
+    };
+    let filtered = RangeRequest { min_mod_revision: 2, ..first(KEYS) };
+    let old = RangeRequest { revision: 48, ..first(KEYS) };
+    for range in [first(KEYS), sorted, filtered.clone(), old.clone()] {
+        error(refused, kv.range(range)).await;
+    }
+    error(refused, kv.txn(txn(vec![Request::RequestRange(first(20)); 64]))).await;
+    let kept = |number| PutRequest { ignore_value: true, ..put_request(&key(number), "") };
+    for message in [
+        error(refused, kv.txn(writing_txn(vec![first(20); 64]))).await,
+        error(refused, kv.txn(txn((0..KEYS).map(kept).map(Request::RequestPut)))).await,
+        error(refused, kv.delete_range(delete_all(true))).await,
+    ] {
+        assert!(message.ends_with("nothing was written"), "{message}");
+    }
+    let json = post(server.address(), "/v3/kv/range", &[], r#"{"key":"aw==","range_end":"bA=="}"#);
+    assert_eq!(json.status, 429);
+    let keys = kv.range(RangeRequest { keys_only: true, ..old }).await.unwrap().into_inner();
+    assert_eq!((keys.kvs.len(), keys.header.unwrap().revision), (47, 49));
+
+    // The size of a filtered range shows only when it is read.
+    let message = error(Code::Unknown, kv.txn(writing_txn(vec![filtered]))).await;
+    assert!(message.contains("was applied at revision 50"), "{message}");
+    assert_eq!(session.value("x").await, "written");
+    assert_within_limit(&server);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_that_fit_alone_take_turns() {
+    let (server, session) = start().await;
+    let calls = (0..16).map(|number| {
+        let mut kv = session.kv.clone();
+        async move {
+            assert_eq!(kv.range(first(20)).await.unwrap().into_inner().kvs.len(), 20);
+            kv.txn(writing_txn(vec![first(number + 4)])).await.unwrap();
+            let put = put_request(&key(number), &"w".repeat(VALUE_BYTES));
+            let response = kv.put(PutRequest { prev_kv: true, ..put }).await.unwrap();
+            assert_eq!(response.into_inner().prev_kv.unwrap().value.len(), VALUE_BYTES);
+        }
+    });
+    within("all responses", join_all(calls)).await;
+    assert_no_refusal(server.address());
+    assert_within_limit(&server);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watchers_catch_up_and_get_more_previous_values_than_a_response_may_have() {
+    let (server, mut session) = start().await;
+    let mut streams: Vec<_> = (0..6).map(|_| session.watch()).collect();
+    let catching_up = streams.iter_mut().enumerate().map(|(number, stream)| async move {
+        // Watchers of the same range would share their events.
+        let RangeRequest { key, range_end, .. } = first(KEYS + number);
+        let all = WatchCreateRequest { key, range_end, ..Default::default() };
+        stream.send(opening(WatchCreateRequest { start_revision: 1, prev_kv: true, ..all })).await;
+        let mut revisions = Vec::new();
+        while revisions.len() < KEYS {
+            let events = stream.next().await.events;
+            revisions.extend(events.into_iter().map(|event| event.kv.unwrap().mod_revision));
+        }
+        assert_eq!(revisions, (2..50).collect::<Vec<i64>>());
+    });
+    join_all(catching_up).await;
+    session.kv.delete_range(delete_all(false)).await.unwrap();
+    let deletions = streams.iter_mut().map(|stream| async move {
+        let events = stream.next().await.events.into_iter();
+        events.map(|event| event.prev_kv.unwrap().value.len()).sum::<usize>()
+    });
+    assert_eq!(join_all(deletions).await, [KEYS * VALUE_BYTES; 6]);
+    assert_no_refusal(server.address());
+    assert_within_limit(&server);
+}
