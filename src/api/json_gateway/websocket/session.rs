@@ -22,7 +22,7 @@ use tokio_tungstenite::tungstenite::{Error, Message, Utf8Bytes};
 
 use super::charged_stream::{ChargedStream, Held};
 use etcd_base::tasks::Stop;
-use etcd_net::transport::{Account, Duplex, Refusal};
+use etcd_net::transport::{Account, Charge, Duplex, Refusal};
 
 /// How long a WebSocket may stay open without a first request: as long as an idle HTTP connection.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
@@ -30,6 +30,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The read buffer, which every open WebSocket keeps allocated.
 const READ_BYTES: usize = 4 << 10;
 const AWAY: CloseFrame = closing(CloseCode::Away, "the server stops");
+const FULL: CloseFrame = closing(CloseCode::Again, "the connection exceeds its memory limit");
 
 type Socket = WebSocketStream<ChargedStream<Box<dyn Duplex>>>;
 
@@ -76,13 +77,15 @@ impl Session {
         give: Sender<Result<Bytes, Infallible>>,
         held: Held,
     ) -> CloseFrame {
+        // tungstenite's read buffer keeps the size of the largest message.
+        let mut buffer: Option<Charge> = None;
         let mut give = Some(give);
         let mut read_timeout = self.idle_timeout;
         loop {
             let Ok(next) = timeout(read_timeout, source.next()).await else {
                 return closing(CloseCode::Policy, "no request arrived in time");
             };
-            let text = match next {
+            let text: Bytes = match next {
                 Some(Ok(Message::Text(text))) => text.into(),
                 Some(Ok(Message::Binary(bytes))) => bytes,
                 Some(Ok(Message::Ping(bytes) | Message::Pong(bytes))) => {
@@ -95,6 +98,7 @@ impl Session {
                 Some(Err(error)) => return self.close_for(&error),
             };
             read_timeout = Duration::MAX;
+            let length = text.len();
             if let Some(taker) = &give {
                 let is_over = taker.send(Ok(text)).await.is_err() || !self.takes_many;
                 // The request channel has capacity again once the WebSocket message is consumed;
@@ -103,6 +107,10 @@ impl Session {
                 give = give.filter(|_| !is_over);
             }
             held.release_all();
+            if length > buffer.as_ref().map_or(READ_BYTES, Charge::bytes) {
+                let Ok(charge) = self.account.charge(length) else { return FULL };
+                buffer = Some(charge);
+            }
         }
     }
 
@@ -117,7 +125,7 @@ impl Session {
             Error::Protocol(violation) => {
                 CloseFrame { code: CloseCode::Protocol, reason: violation.to_string().into() }
             }
-            _ => closing(CloseCode::Again, "the connection exceeds its memory limit"),
+            _ => FULL,
         }
     }
 }
