@@ -15,6 +15,7 @@ mod form;
 mod history;
 mod limits;
 mod members;
+mod memory;
 mod metrics;
 mod path;
 mod rate_limit;
@@ -43,7 +44,7 @@ use self::path::Path;
 use self::store::Store;
 use super::respond;
 use crate::backend::Backend;
-use etcd_net::transport::{ClientIdentity, Departure};
+use etcd_net::transport::{ClientIdentity, Departure, Memory};
 
 const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
 
@@ -100,15 +101,24 @@ async fn serve(store: &Store, path: Path, request: Request) -> Response {
     let departure = request.extensions().get::<Departure>().cloned();
     let client = ClientIdentity::of(request.extensions().get());
     let target = request.uri().path().len();
-    let form = match Form::read(request).await {
-        Ok(form) => form,
+    let account =
+        request.extensions().get().cloned().unwrap_or_else(|| Memory::default().account());
+    let (form, _reserved) = match memory::read_form(&account, request).await {
+        Ok(read) => read,
         Err(error) => return refused(store, &error),
     };
     let bytes = target
         + [&form.value, &form.prev_value].into_iter().flatten().map(String::len).sum::<usize>();
     // A refresh is the lease renewal of this API.
     let is_exempt = form.refresh && method == Method::PUT;
-    let execution = execute(store, method, path, form, departure, client.clone());
+    let read_path = (method.is_safe() && !form.wait).then(|| path.clone());
+    let execution = Box::pin(execute(store, method, path, form, departure, client.clone()));
+    let execution = async {
+        match &read_path {
+            Some(path) => memory::respond(store, &account, path, execution).await,
+            None => execution.await,
+        }
+    };
     if is_exempt {
         execution.await
     } else {

@@ -17,6 +17,7 @@ use super::stats::Stats;
 use crate::backend::Backend;
 use crate::errors;
 use crate::grpc::{check_prefix_quotas, check_write};
+use etcd_base::memory::shares;
 use etcd_net::transport::Refusal;
 use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use etcd_proto::etcdserverpb::{
@@ -47,6 +48,10 @@ pub(super) struct Lookup {
     /// The first missing ancestor, or the path itself if only the node is missing.
     pub(super) missing: Option<Path>,
     pub(super) node: Option<Stored>,
+}
+
+pub(super) fn max_response_bytes() -> usize {
+    MAX_RESPONSE_BYTES.min(shares().clients.largest_response / 4)
 }
 
 impl Store {
@@ -113,7 +118,7 @@ impl Store {
 
     /// Fails with [`Code::EventsCleared`] if a trim has passed the request's revision meanwhile.
     fn range(&self, request: &RangeRequest) -> Result<RangeResponse, V2Error> {
-        let read = self.backend.reader.range_within(request, MAX_RESPONSE_BYTES);
+        let read = self.backend.reader.range_within(request, max_response_bytes());
         let read = read.map_err(|error| match error {
             ReadError::TooLarge(limit) => exceeded(
                 Refusal::ResponseSize,

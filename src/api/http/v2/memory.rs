@@ -1,0 +1,68 @@
+//! Makes large forms and responses wait for their memory, like those of gRPC.
+
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody, to_bytes};
+use axum::extract::Request;
+use axum::http::header::CONTENT_LENGTH;
+use axum::response::Response;
+use tokio::time::timeout;
+
+use super::error::{Code, V2Error};
+use super::form::Form;
+use super::path::Path;
+use super::store::{Store, max_response_bytes};
+use etcd_base::types::range::KeyRange;
+use etcd_net::transport::{Account, Purpose, Reservation, charged};
+
+/// Up to this size, the charge of the HTTP request covers its form and its response.
+const COVERED_BYTES: usize = 64 << 10;
+/// axum's limit for a form.
+const MAX_FORM_BYTES: usize = 2 << 20;
+/// How long a form may take to arrive while it holds memory for which others may wait.
+const FORM_TIMEOUT: Duration = Duration::from_secs(60);
+/// What a node takes beside its key and value.
+const NODE_BYTES: u64 = 256;
+
+/// Reads the request's form once there is memory for it.
+pub(super) async fn read_form(
+    account: &Account,
+    request: Request,
+) -> Result<(Form, Option<Reservation>), V2Error> {
+    let length = request.headers().get(CONTENT_LENGTH);
+    let length = length.and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+    let bytes = length.unwrap_or(usize::MAX).min(MAX_FORM_BYTES);
+    if bytes <= COVERED_BYTES || request.body().is_end_stream() {
+        return Ok((Form::read(request).await?, None));
+    }
+    let reserved = account.reserve(Purpose::Request, bytes).await;
+    let form = timeout(FORM_TIMEOUT, Form::read(request)).await;
+    let form =
+        form.map_err(|_| V2Error::new(Code::InvalidForm, "the form did not arrive in time"))?;
+    Ok((form?, Some(reserved)))
+}
+
+/// Runs `get` for the node at `path` once there is memory for it and its descendants.
+pub(super) async fn respond(
+    store: &Store,
+    account: &Account,
+    path: &Path,
+    get: impl Future<Output = Response>,
+) -> Response {
+    let reader = &store.backend.reader;
+    let (from, to) = path.below();
+    let size = |range: KeyRange| reader.count(&range) * (reader.average_size(&range) + NODE_BYTES);
+    let bytes = size(KeyRange::Single(path.key())) + size(KeyRange::new(from, to));
+    let bytes = (bytes as usize).min(max_response_bytes());
+    if bytes <= COVERED_BYTES {
+        return get.await;
+    }
+    // The nodes and their JSON are in memory together.
+    let mut reserved = account.reserve(Purpose::response(2 * bytes), 2 * bytes).await;
+    let (head, body) = get.await.into_parts();
+    // The body is one buffer, so reading it cannot fail.
+    let text = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    reserved.shrink(text.len());
+    reserved.count_sent(0);
+    Response::from_parts(head, Body::from(charged(text, reserved)))
+}
