@@ -25,7 +25,7 @@ pub struct PodFacts {
     pub is_held: bool,
     pub record: Result<ClusterRecord, ApiFailure>,
     pub restore: RestoreProgress,
-    /// The ID of the last restore that this volume knows to be complete.
+    /// The ID of a restore that this pod knows to be complete: the requested one, if that is.
     pub restored: Option<String>,
     pub stage: PodStage,
 }

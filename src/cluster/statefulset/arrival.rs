@@ -78,7 +78,7 @@ impl Pod {
             is_held: self.arrival.is_held_in_memory || self.hold_file().exists(),
             record: read.as_ref().map(|(_, facts)| facts.clone()).map_err(failure),
             restore: RestoreProgress::NotWritten,
-            restored: read.as_ref().ok().and_then(|(record, _)| record.restored.clone()),
+            restored: read.as_ref().ok().and_then(|(record, _)| record.restored()),
             stage,
         }
     }

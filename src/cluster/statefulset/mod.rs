@@ -19,6 +19,7 @@ mod prerequisites;
 mod reconcile;
 mod record;
 mod recovery;
+mod used_restores;
 mod waiting;
 
 use std::path::PathBuf;

@@ -1,13 +1,12 @@
 //! The ConfigMap `<StatefulSet>-cluster`. Like the member file of a package it records, outside the
 //! volumes, that there is data. It also carries an operator's request for a recovery.
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::api::{Changes, Object};
-use super::{Pod, is_surplus};
-use etcd_base::files::{self, Access, Replacement};
+use super::used_restores::{self, Recorded};
+use super::{Pod, is_surplus, recovery};
+use etcd_base::files::parent;
 use etcd_base::types::history::{History, HistoryId, Lineage};
 use etcd_lifecycle::{ClusterRecord, LogEnd, Recovery, Step};
 
@@ -33,13 +32,15 @@ const NEW_CAS: &str = "new-cas";
 const RESTORE: &str = "restore";
 /// The last value of [`RESTORE`] that was carried out.
 const RESTORED: &str = "restored";
+/// All such values, one on each line.
+const RESTORES: &str = "restores";
 
 pub(super) struct Record {
     object: Object,
     /// The history of the cluster; `None` if none is known to exist.
     pub(super) history: Option<HistoryId>,
-    /// The last restore that this pod knows to be complete.
-    pub(super) restored: Option<String>,
+    /// The IDs of the restores that this pod knows to be complete.
+    used_restores: BTreeSet<String>,
 }
 
 impl Record {
@@ -52,10 +53,32 @@ impl Record {
             })
         };
         let history = object.data.get(HISTORY).map(parse).transpose()?;
-        let mut record = Self { object, history, restored: None };
+        let mut record = Self { object, history, used_restores: BTreeSet::new() };
         record.refuse_unknown_survivor(pod).await?;
-        record.restored = remember_restore(&pod.file(RESTORED), record.get(RESTORED));
+        let [requested, last, all] = [RESTORE, RESTORED, RESTORES].map(|key| record.get(key));
+        let recorded = Recorded {
+            requested: requested.as_deref(),
+            last: last.as_deref(),
+            all: all.as_deref(),
+        };
+        let volume = parent(&pod.config.member.data_dir);
+        record.used_restores = used_restores::remember(volume, pod.name(), recorded);
         Ok(record)
+    }
+
+    /// The ID of the requested restore, if that has been carried out.
+    pub(super) fn restored(&self) -> Option<String> {
+        self.get(RESTORE).filter(|id| self.used_restores.contains(id))
+    }
+
+    /// Adds the used IDs to the changes. A record with a history must have them all, since the
+    /// first pod then takes any other ID for new.
+    async fn patch(&self, pod: &Pod, mut changes: Changes) -> Result<(), String> {
+        let used = used_restores::list(&self.used_restores);
+        if used != self.get(RESTORES) {
+            changes.insert(RESTORES.to_owned(), used);
+        }
+        if changes.is_empty() { Ok(()) } else { pod.api.patch(&self.object, &changes).await }
     }
 
     /// Takes a step by which a pod says what its volume holds.
@@ -66,10 +89,16 @@ impl Record {
             Step::RecordStore(own) => {
                 Changes::from([(empty, None), (store, Some(own.to_string()))])
             }
-            Step::RecordRestored(id) => Changes::from([(RESTORED.to_owned(), Some(id.clone()))]),
+            Step::RecordRestored(id) => {
+                tracing::warn!(
+                    restore = id.as_str(),
+                    "this restore is not repeated; another needs a new ID"
+                );
+                Changes::from([(RESTORED.to_owned(), Some(id.clone()))])
+            }
             other => return Err(other.to_string()),
         };
-        pod.api.patch(&self.object, &changes).await
+        self.patch(pod, changes).await
     }
 
     /// The values of the keys that consist of `prefix` and a pod's name, by ordinal.
@@ -127,7 +156,14 @@ impl Record {
         if self.history.is_some() {
             changes.extend(self.removals(&[EMPTY, STORE]));
         }
-        if changes.is_empty() { Ok(()) } else { pod.api.patch(&self.object, &changes).await }
+        // The Job of a requested restore may still be writing.
+        let requested = self.get(RESTORE);
+        for id in &self.used_restores {
+            if Some(id) != requested.as_ref() {
+                recovery::discard_restored(&pod.config, id).await;
+            }
+        }
+        self.patch(pod, changes).await
     }
 
     pub(super) async fn set_stopped(&self, pod: &Pod, end: LogEnd) -> Result<(), String> {
@@ -160,7 +196,7 @@ impl Record {
         );
         let changes = [(RECOVER_FROM, None), (RECOVER_REFUSED, Some(reason.clone()))];
         let changes = Changes::from(changes.map(|(key, value)| (key.to_owned(), value)));
-        pod.api.patch(&self.object, &changes).await?;
+        self.patch(pod, changes).await?;
         tracing::error!(reason, "the request for a recovery was refused, and withdrawn");
         Ok(())
     }
@@ -242,21 +278,8 @@ impl Record {
         if let Some(Recovery::Restore(id)) = recovery {
             changes.insert(RESTORED.to_owned(), Some(id.clone()));
         }
-        pod.api.patch(&self.object, &changes).await
+        self.patch(pod, changes).await
     }
-}
-
-/// Keeps the `recorded` ID in a file, since a replaced ConfigMap has only the request. After a
-/// failure, the next read tries again.
-fn remember_restore(path: &Path, recorded: Option<String>) -> Option<String> {
-    let known = fs::read_to_string(path).ok();
-    if let Some(id) = recorded.as_ref().filter(|_| recorded != known) {
-        let temporary = path.with_extension("restored.tmp");
-        let file =
-            Replacement { path, temporary, contents: id.as_bytes(), access: Access::Masked(0o600) };
-        let _full_volume = files::replace(&[file], |_| ());
-    }
-    recorded.or(known)
 }
 
 pub(super) fn name(pod: &Pod) -> String {
@@ -300,21 +323,4 @@ fn patch_command(pod: &Pod, change: &str) -> String {
     let namespace = &pod.api.namespace;
     let name = name(pod);
     format!("`kubectl -n {namespace} patch configmap {name} -p 'data: {{{change}}}'`")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_marker_of_a_restore_is_read_and_written_as_released() {
-        let sample = include_bytes!("../../../tests/released/kubernetes/etcd-0.restored");
-        let dir = tempfile::tempdir().unwrap();
-        let [old, new] = ["old", "new"].map(|name| dir.path().join(name));
-        fs::write(&old, sample).unwrap();
-        assert_eq!(remember_restore(&old, None).as_deref(), Some("monday"));
-        assert_eq!(remember_restore(&new, None), None);
-        remember_restore(&new, Some("monday".to_owned()));
-        assert_eq!(fs::read(new).unwrap(), sample);
-    }
 }

@@ -44,3 +44,11 @@ pub(super) fn take_restored(config: &Config, id: &str) -> Result<(), String> {
     tracing::warn!(restore = id, "set-aside" = %kept.display(), "switched to the restored store");
     Ok(())
 }
+
+/// Deletes the store that a Job has written again for a complete restore, as after a rollback.
+pub(super) async fn discard_restored(config: &Config, id: &str) {
+    let dir = restored_dir(config, id);
+    if !id.contains('/') && dir.exists() {
+        let _tried_again = tokio::task::spawn_blocking(|| std::fs::remove_dir_all(dir)).await;
+    }
+}

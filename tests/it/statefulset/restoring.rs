@@ -76,6 +76,43 @@ async fn a_restore_replaces_the_history_once_and_works_at_the_first_installation
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn no_earlier_id_restores_again_although_the_first_volume_and_the_record_are_replaced() {
+    let mut set = StatefulSet::declare(3);
+    // What 0.18.0 leaves of three restores.
+    for name in ["before-one", "before-two"] {
+        std::fs::create_dir_all(set.kubelet.volume(0).join(name)).unwrap();
+    }
+    set.api.patch(RECORD, &[("restored", Some("three"))]);
+    set.create(0..3);
+    set.voters(3).await;
+    let snapshot = set.dir.path().join("snapshot.db");
+    set.ensure(0, &["snapshot", "save", snapshot.to_str().unwrap()]).await;
+    set.write(0, "later").await;
+
+    // A rollback.
+    let restarts = [0, 1, 2].map(|ordinal| set.kubelet.restarts(ordinal));
+    set.api.patch(RECORD, &[("restore", Some("two"))]);
+    until("the record", async || set.api.get(RECORD, "restored").filter(|id| id == "two")).await;
+    assert_eq!([0, 1, 2].map(|ordinal| set.kubelet.restarts(ordinal)), restarts);
+
+    // A reinstallation.
+    set.kill(0..3);
+    set.api.empty(RECORD);
+    set.api.patch(RECORD, &[("restore", Some("one"))]);
+    std::fs::remove_dir_all(set.kubelet.volume(0)).unwrap();
+    set.create([0]);
+    run_job(&set, &snapshot, "one");
+    set.create([1, 2]);
+    set.voters(3).await;
+    set.hold(3, &["later"]).await;
+    assert_eq!(set.api.get(RECORD, "restores").unwrap(), "one\nthree\ntwo");
+
+    set.api.patch(RECORD, &[("restore", None)]);
+    let unused = set.kubelet.volume(0).join("restore-one");
+    until("the unused store to be deleted", async || (!unused.exists()).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn pods_with_old_stores_serve_nothing_of_their_own_after_a_recovery() {
     let mut set = StatefulSet::install(3).await;
     set.write(1, "kept").await;
