@@ -214,6 +214,10 @@ discovery-config:
 # Secrets in which the pods keep a client certificate, user=secret,user=secret.
 #statefulset-client-secrets: []
 
+# The ConfigMap with users and roles. The pod applies them and enables authentication before it
+# serves clients, and again when they change.
+#statefulset-auth-config-map: ""
+
 # Secrets without which Kubernetes starts no pod; etcdctl doctor reports one that is missing.
 #statefulset-mounted-secrets: []
 

@@ -14,6 +14,8 @@
 //!   comma-separated text, and numbers in quotes.
 #![warn(missing_docs)]
 
+#[doc(hidden)]
+pub mod auth_file;
 mod check;
 mod default_data_dir;
 mod derive;

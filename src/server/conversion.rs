@@ -133,7 +133,10 @@ async fn build(
 /// came from.
 pub(super) fn settings(config: &Config, joins_3_3: bool) -> Config {
     let is_of_3_3 = inherit_defaults_3_3(&config.member.data_dir, joins_3_3);
-    Config { member: config.member.after_conversion(is_of_3_3), ..config.clone() }
+    let mut member = config.member.after_conversion(is_of_3_3);
+    // etcd 3.3 served API version 2 by default, and that API has no authentication here.
+    member.enable_v2 &= config.statefulset.auth_config_map.is_empty();
+    Config { member, ..config.clone() }
 }
 
 pub(super) fn pending_v2(config: &Config) -> Result<Option<V2Pending>, ServerError> {

@@ -7,6 +7,7 @@ mod certificates;
 mod constant_metrics;
 mod conversion;
 mod damage;
+mod declared_auth;
 mod embedded;
 mod encryption;
 mod error;

@@ -17,7 +17,9 @@ use super::open_stores::{StoreOpener, Stores};
 use super::own_membership::{record_membership, show_if_moved, warn_if_moved};
 use super::service_status::{Phase, Serving, StatusReporter};
 use super::steps::{self, Entry, Steps};
-use super::{certificates, conversion, hardening, listeners, master_keys, start_log, watchdog};
+use super::{
+    certificates, conversion, declared_auth, hardening, listeners, master_keys, start_log, watchdog,
+};
 use etcd_api::{Backend, Health, RateLimits, Tracer, interim, peer};
 use etcd_audit::AuditLog;
 use etcd_base::systemd::Notifier;
@@ -103,7 +105,7 @@ pub(super) async fn start(
     .await
     .map_err(|error| recorded(error.into(), &damage))?;
     reporter.set_phase(Phase::Joining { node: node.clone(), logged });
-    let (health, health_receiver) = watch::channel(Health::Serving);
+    let (health, health_receiver) = watch::channel(Health::NotServing);
     let parts = Shared {
         pod: pod.as_ref(),
         node: &node,
@@ -135,12 +137,16 @@ pub(super) async fn start(
     enter_cluster(config, &backend, &entry, pod.as_ref(), &bound, &reporter, supervisor).await?;
     compare_before_serving(&backend, is_filled).await;
     conversion::settle_v2(pending, config, bound.peer_credentials(), &backend).await?;
+    if let Some(pod) = pod.as_ref().filter(|_| !config.statefulset.auth_config_map.is_empty()) {
+        declared_auth::start(pod, served_before, &backend, supervisor).await?;
+    }
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();
     confirm(&mut data_dir)?;
     record_membership(config, identity, &node, supervisor).await;
     show_if_moved(config, &node, &registry).await;
     watch_damage(config, &bound, &parts).await;
+    health.send_replace(Health::Serving);
     bound.serve(&backend, config, supervisor)?;
     reporter.start_serving(status_sources(&parts));
     // systemd expects watchdog pings only after `READY=1`.

@@ -11,7 +11,7 @@ use axum::routing::any;
 
 use super::health::{Pairs, excluded};
 use super::respond;
-use crate::Backend;
+use crate::{Backend, Health};
 use etcd_base::telemetry::metrics::{IntCounterVec, IntGaugeVec};
 use etcd_proto::etcdserverpb::AlarmType;
 
@@ -19,6 +19,7 @@ use etcd_proto::etcdserverpb::AlarmType;
 /// output stays etcd's.
 const DISK_SPACE: &str = "disk_space";
 const STORE_DAMAGE: &str = "store_damage";
+const SERVING: &str = "serving";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
@@ -139,8 +140,9 @@ impl Checks {
         }
         let pairs = query.map(|Query(pairs)| pairs).unwrap_or_default();
         let excluded = excluded(&pairs);
-        let exists =
-            |name: &str| known(name).is_some() || [DISK_SPACE, STORE_DAMAGE].contains(&name);
+        let exists = |name: &str| {
+            known(name).is_some() || [DISK_SPACE, STORE_DAMAGE, SERVING].contains(&name)
+        };
         let missing: Vec<_> = excluded.iter().filter(|name| !exists(name)).collect();
         if !missing.is_empty() {
             tracing::warn!("missing-health-checks" = ?missing, "some health checks cannot be excluded");
@@ -154,11 +156,15 @@ impl Checks {
         let checks: Vec<Check> = kind.checks().iter().copied().filter(chosen).collect();
         let (mut lines, mut good) = self.run(kind, &checks).await;
         if kind == Kind::Ready && only.is_none() {
+            let is_pod = self.backend.pod_urls.is_some();
             // A full member leads only while no other has space. Reads and deletions must reach one.
-            let is_last = self.backend.pod_urls.is_some() && self.backend.node.status().is_leader;
+            let is_last = is_pod && self.backend.node.status().is_leader;
             let is_full = self.backend.lacks_disk_space() && !is_last;
             let full = is_full.then_some("writes are refused until there is space");
-            for (name, failure) in [(DISK_SPACE, full), (STORE_DAMAGE, self.backend.damage())] {
+            let is_closed = is_pod && *self.backend.health.borrow() == Health::NotServing;
+            let closed = is_closed.then_some("this pod is starting or stopping; see its log");
+            let damage = self.backend.damage();
+            for (name, failure) in [(DISK_SPACE, full), (STORE_DAMAGE, damage), (SERVING, closed)] {
                 if let Some(reason) = failure.filter(|_| !excluded.contains(&name)) {
                     let _ = writeln!(lines, "[-]{name} failed: {reason}");
                     good = false;

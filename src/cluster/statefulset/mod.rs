@@ -11,6 +11,7 @@ mod ca_copy;
 mod cas;
 mod certificates;
 mod confirmation;
+mod declared_auth;
 mod departure;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
@@ -31,6 +32,7 @@ use tokio::sync::watch;
 
 use api::Api;
 use arrival::Arrival;
+pub use declared_auth::DeclaredAuth;
 use etcd_base::files::parent;
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::telemetry::metrics::{IntGaugeVec, Registry};
@@ -59,6 +61,8 @@ pub struct Pod {
     confirmed_at: Arc<Mutex<Option<u64>>>,
     /// How often in a row each object of Kubernetes was unusable.
     failures: IntGaugeVec,
+    /// The Secrets from which passwords were last read.
+    password_secrets: Arc<Mutex<Vec<String>>>,
     replica_urls: watch::Sender<Vec<String>>,
     supervisor: Supervisor,
 }
@@ -92,6 +96,7 @@ impl Pod {
             arrival,
             confirmed_at: Arc::default(),
             failures,
+            password_secrets: Arc::default(),
             replica_urls,
             supervisor,
         };

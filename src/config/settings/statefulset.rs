@@ -24,6 +24,9 @@ settings! {
         /// Secrets in which the pods keep a client certificate, user=secret,user=secret.
         pub client_secrets: Vec<(String, String)> = List("statefulset-client-secrets", "")
             => |pairs| pairs.iter().map(|pair| client_secret(pair)).collect();
+        /// The ConfigMap with users and roles. The pod applies them and enables authentication before it
+        /// serves clients, and again when they change.
+        pub auth_config_map: String = Text("statefulset-auth-config-map", "");
         /// Secrets without which Kubernetes starts no pod; etcdctl doctor reports one that is missing.
         pub mounted_secrets: Vec<String> = List("statefulset-mounted-secrets", "");
         /// Host names and addresses for the server certificate, besides those of

@@ -1,6 +1,7 @@
 //! The daemon as a pod of a StatefulSet, against a mock of the Kubernetes API and a stand-in for
 //! the kubelet. `tests/kubernetes` plays the main scenarios on a real node.
 
+mod authentication;
 mod certificates;
 mod doctor;
 mod emptied;

@@ -7,7 +7,6 @@ use std::path::Path;
 use futures::{StreamExt, stream};
 
 use super::accounts::{Accounts, add_role, add_user, delete_user, grant_role, report, revoke_role};
-use super::file::{self, AuthFile, MARK, keys};
 use super::needs::{self, Need};
 use super::passwords::{self, Passwords};
 use super::plan::Task;
@@ -19,6 +18,7 @@ use etcd_base::types::go_formats::io_error;
 use etcd_cli::command::Command;
 use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_cli::guard::{ACCEPT_LOSS, Consent, DRY_RUN, Decision, YES};
+use etcd_config::auth_file::{self, AuthFile, MARK, keys};
 use etcd_proto::authpb::Permission;
 use etcd_proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
@@ -112,7 +112,7 @@ fn read(path: &Path) -> Result<AuthFile, Failure> {
     let name = path.display();
     let text = std::fs::read_to_string(path)
         .map_err(|error| Failure::bad_args(format!("open {name}: {}", io_error(&error))))?;
-    let file = file::parse(&text)
+    let file = auth_file::parse(&text)
         .map_err(|error| Failure::bad_args(format!("{name}:{}: {}", error.line, error.text)))?;
     for warning in &file.warnings {
         eprintln!("Warning: {name}:{}: {}", warning.line, warning.text);

@@ -5,12 +5,12 @@ use tonic::{Code, Response};
 
 use super::ROOT;
 use super::accounts::{Accounts, add_role, add_user};
-use super::file::AuthFile;
 use super::passwords::{self, Passwords, Verdict};
 use crate::session::Session;
 use etcd_base::args::password::stripped;
 use etcd_base::types::hex::hex;
 use etcd_cli::command::failure::{ExitKind, Failure, describe};
+use etcd_config::auth_file::AuthFile;
 use etcd_net::transport::random;
 use etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleListRequest, AuthUserAddRequest,

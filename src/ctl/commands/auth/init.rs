@@ -1,7 +1,6 @@
 //! `auth init`: enables authentication so that the caller and the package's services keep working.
 
 use super::accounts::{Accounts, report};
-use super::file::AuthFile;
 use super::passwords::Passwords;
 use super::{ROOT, enabling, needs, open_without_arguments};
 use crate::commands::command;
@@ -10,6 +9,7 @@ use crate::session::{Environment, block_on};
 use etcd_base::args::Parsed;
 use etcd_cli::command::Command;
 use etcd_cli::command::failure::Failure;
+use etcd_config::auth_file::AuthFile;
 
 pub(crate) static COMMAND: Command = Command {
     flags: &[INTERACTIVE.spec],

@@ -3,7 +3,6 @@
 mod accounts;
 pub(super) mod apply;
 mod enabling;
-mod file;
 pub(super) mod init;
 mod needs;
 mod passwords;

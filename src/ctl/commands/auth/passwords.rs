@@ -6,12 +6,12 @@ use std::path::Path;
 
 use super::accounts::{add_user, delete_user, report};
 use super::apply::set_roles;
-use super::file::AuthFile;
 use super::{ROOT, needs};
 use crate::session::Session;
 use etcd_base::args::password::{stripped, warn_of_invisible};
 use etcd_base::types::go_formats::io_error;
 use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_config::auth_file::AuthFile;
 use etcd_proto::etcdserverpb::{AuthUserChangePasswordRequest, AuthenticateRequest};
 
 const WRONG: &str = "invalid user ID or password";

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::ROOT;
 use super::accounts::Accounts;
-use super::file::{AuthFile, MARK, keys};
 use super::needs::{self, Need};
 use super::passwords::Passwords;
 use crate::session::Session;
 use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_cli::guard::{Harm, Plan};
+use etcd_config::auth_file::{AuthFile, MARK, keys};
 use etcd_proto::authpb::Permission;
 use etcd_proto::etcdserverpb::AuthRoleGetRequest;
 

@@ -34,6 +34,8 @@ pub(crate) const RECORD: &str = "configmaps/etcd-cluster";
 pub(crate) const CA_SECRET: &str = "secrets/etcd-pki";
 pub(crate) const ROOT_SECRET: &str = "secrets/etcd-root";
 pub(crate) const APP_SECRET: &str = "secrets/etcd-app";
+pub(crate) const AUTH: &str = "configmaps/etcd-auth";
+pub(crate) const LOGINS: &str = "secrets/logins";
 
 const OBJECTS: &str = "/api/v1/namespaces/shop/";
 const SCALE: &str = "/apis/apps/v1/namespaces/shop/statefulsets/etcd/scale";
@@ -92,7 +94,7 @@ impl Api {
         let material = Material::load(&tls, &TlsLimits::default()).unwrap();
         let mut config = material.server_config().unwrap();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let names = [RECORD, CA_SECRET, ROOT_SECRET, APP_SECRET];
+        let names = [RECORD, CA_SECRET, ROOT_SECRET, APP_SECRET, AUTH, LOGINS];
         let objects = names.map(|name| (name.to_owned(), Object::default())).into();
         let state = Arc::new(Mutex::new(State { replicas, objects, ..State::default() }));
         let listener = address::listener();

@@ -4,26 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::ROOT;
+use crate::yaml::{self, Content, Node, YamlError};
 use etcd_base::types::range::{UNBOUNDED, prefix_end};
-use etcd_config::yaml::{self, Content, Node, YamlError};
 use etcd_proto::authpb::Permission;
 use etcd_proto::authpb::permission::Type;
 
+const ROOT: &str = "root";
 /// The role that marks the users which a file has named. It has no permissions.
-pub(super) const MARK: &str = "etcd:applied";
+pub const MARK: &str = "etcd:applied";
 
-#[derive(Default)]
-pub(super) struct AuthFile {
-    pub(super) roles: BTreeMap<String, Vec<Permission>>,
-    pub(super) users: BTreeMap<String, BTreeSet<String>>,
+#[derive(Default, PartialEq)]
+pub struct AuthFile {
+    pub roles: BTreeMap<String, Vec<Permission>>,
+    pub users: BTreeMap<String, BTreeSet<String>>,
     /// What is valid, and probably mistyped.
-    pub(super) warnings: Vec<YamlError>,
+    pub warnings: Vec<YamlError>,
 }
 
 type Entry = (String, usize, Node);
 
-pub(super) fn parse(text: &str) -> Result<AuthFile, YamlError> {
+pub fn parse(text: &str) -> Result<AuthFile, YamlError> {
     let document = yaml::parse(text)?;
     let source = text.replace("\r\n", "\n");
     let lines: Vec<&str> = source.split(['\n', '\r']).collect();
@@ -52,7 +52,7 @@ pub(super) fn parse(text: &str) -> Result<AuthFile, YamlError> {
 }
 
 /// What identifies a permission within its role.
-pub(super) fn keys(permission: &Permission) -> (Bytes, Bytes) {
+pub fn keys(permission: &Permission) -> (Bytes, Bytes) {
     (permission.key.clone(), permission.range_end.clone())
 }
 

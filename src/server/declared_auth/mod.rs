@@ -1,0 +1,161 @@
+//! Keeps authentication enabled in a pod, with the users and roles that its ConfigMap declares.
+//!
+//! Every member applies them before it serves, and whenever they differ from those that it last
+//! applied. So a member that was slow to apply an old version corrects that itself.
+
+mod plan;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::error::ServerError;
+use etcd_api::Backend;
+use etcd_audit::{Entry, Kind, OK};
+use etcd_base::args::password::stripped;
+use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_cluster::statefulset::{DeclaredAuth, Pod};
+use etcd_state::auth::{Auth, ROOT, has_no_password};
+use plan::{Change, NewPasswords};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(15);
+/// Members that make the same changes at once fail some of each other's, and then plan again.
+const MAX_ROUNDS: usize = 5;
+
+/// Returns once the member may serve clients. A member that has served before does not depend on
+/// the Kubernetes API for that, provided that authentication is enabled.
+pub(super) async fn start(
+    pod: &Pod,
+    served_before: bool,
+    backend: &Arc<Backend>,
+    supervisor: &Supervisor,
+) -> Result<(), ServerError> {
+    let quiet = RateLimitedLog::once_in(LOG_INTERVAL);
+    let mut applied = None;
+    while let Err(reason) = reconcile(pod, backend, &mut applied).await {
+        if served_before && !pod.has_recovered() && backend.reader.is_auth_enabled() {
+            break;
+        }
+        quiet.log(|_| {
+            tracing::warn!(reason, "this pod serves no client until users and roles are applied");
+        });
+        tokio::select! {
+            () = sleep(RETRY) => {}
+            () = backend.node.removed() => {
+                let reason = "this member was removed, so its pod restarts";
+                return Err(ServerError::Failed(reason.to_owned()));
+            }
+        }
+    }
+    let pod = pod.clone();
+    let backend = Arc::clone(backend);
+    supervisor.spawn_until_stop("declared-auth", Stage::Maintenance, async move {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if let Err(error) = reconcile(&pod, &backend, &mut applied).await {
+                quiet.log(|_| tracing::warn!(error, "cannot apply users and roles; trying again"));
+            }
+        }
+    });
+    Ok(())
+}
+
+/// A password that cannot be read is an error, but delays no other change.
+async fn reconcile(
+    pod: &Pod,
+    backend: &Backend,
+    applied: &mut Option<DeclaredAuth>,
+) -> Result<(), String> {
+    let declared = pod.declared_auth().await?;
+    let unreadable = declared.passwords.values().find_map(|it| it.as_ref().err()).cloned();
+    if applied.as_ref() != Some(&declared) || !backend.reader.is_auth_enabled() {
+        *applied = None;
+        apply(&declared, backend).await?;
+        for warning in &declared.file.warnings {
+            tracing::warn!(warning = warning.text, "a declared role may be mistyped");
+        }
+        *applied = Some(declared);
+    }
+    unreadable.map_or(Ok(()), Err)
+}
+
+async fn apply(declared: &DeclaredAuth, backend: &Backend) -> Result<(), String> {
+    let mut failure = "users and roles are being changed by somebody else".to_owned();
+    for _ in 0..MAX_ROUNDS {
+        backend.linear.read_index().await.map_err(|error| error.to_string())?;
+        let auth = backend.reader.auth();
+        let (passwords, hashed) = new_passwords(declared, &auth, backend).await;
+        let changes = plan::changes(&auth, &declared.file, &passwords);
+        if changes.is_empty() {
+            return hashed;
+        }
+        for Change { op, text } in changes {
+            let proposed = backend.proposer.propose(op).await;
+            match proposed.map_err(|error| format!("cannot {text}: {error}"))?.result {
+                Ok(_) => log_change(&text, backend),
+                Err(error) => failure = format!("cannot {text}: {error}"),
+            }
+        }
+    }
+    Err(failure)
+}
+
+fn log_change(change: &str, backend: &Backend) {
+    tracing::info!(change, "applied a declared change of users and roles");
+    if let Some(log) = &backend.audit {
+        let mut entry = Entry::new(Kind::Admin, "server", "AuthApply", None);
+        entry.text("change", change);
+        log.record(&entry, OK);
+    }
+}
+
+/// Hashes the declared passwords that do not log in, and says whether that has worked for all.
+async fn new_passwords(
+    declared: &DeclaredAuth,
+    auth: &Auth,
+    backend: &Backend,
+) -> (NewPasswords, Result<(), String>) {
+    let mut passwords = NewPasswords::new();
+    let mut result = Ok(());
+    for (name, text) in &declared.passwords {
+        let Ok(text) = text else { continue };
+        match new_password(name, text, auth, backend).await {
+            Ok(hash) => passwords.extend(hash.map(|hash| (name.clone(), hash))),
+            Err(error) => result = Err(format!("cannot set the password of {name}: {error}")),
+        }
+    }
+    (passwords, result)
+}
+
+async fn new_password(
+    name: &str,
+    text: &str,
+    auth: &Auth,
+    backend: &Backend,
+) -> Result<Option<String>, String> {
+    let password = stripped(text);
+    if let Some(user) = auth.user(name) {
+        if name == ROOT && auth.is_enabled() && has_no_password(user) {
+            tracing::warn!(
+                "the user root was added with --no-password, so it cannot get the declared \
+                 password; log in with its certificate"
+            );
+            return Ok(None);
+        }
+        // A password that was set with its line ending stays as it is.
+        let candidates = if text == password { vec![text] } else { vec![password, text] };
+        for candidate in candidates {
+            let hash = Some(user.password.clone());
+            let verified = backend.passwords.verify(None, candidate.to_owned(), hash).await;
+            if verified.map_err(|error| error.to_string())? {
+                return Ok(None);
+            }
+        }
+    }
+    let hashed = backend.passwords.hash(None, password.to_owned()).await;
+    hashed.map(Some).map_err(|error| error.to_string())
+}

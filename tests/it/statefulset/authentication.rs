@@ -1,0 +1,115 @@
+//! The users and roles of `--statefulset-auth-config-map`.
+
+use etcd::proto::etcdserverpb::{AuthStatusRequest, AuthenticateRequest};
+use tonic::{Code, Status};
+
+use super::restoring::run_job;
+use crate::support::session::put_request;
+use crate::support::statefulset::api::{APP_SECRET, AUTH, LOGINS, RECORD};
+use crate::support::statefulset::clients::attempt;
+use crate::support::statefulset::set::{StatefulSet, until};
+use crate::support::wait::LIMIT;
+
+const FLAGS: [&str; 2] = ["--statefulset-auth-config-map=etcd-auth", "--bcrypt-cost=4"];
+const WAITS: &str = "serves no client until";
+
+/// Declares `users`, and a role `writer` for the prefix.
+fn declare(set: &StatefulSet, prefix: &str, users: &str) {
+    let roles = format!("{{writer: [{{prefix: {prefix}, access: write}}]}}");
+    let file = format!("{{roles: {roles}, users: {{{users}}}}}");
+    let passwords = r#"{"app": {"name": "logins", "key": "app"}}"#;
+    set.api.patch(AUTH, &[("auth.json", Some(file.as_str())), ("passwords.json", Some(passwords))]);
+}
+
+/// Whether a call has succeeded or has got the `refusal`; `None` for any other end.
+async fn verdict<T>(call: impl Future<Output = Result<T, Status>>, refusal: Code) -> Option<bool> {
+    match tokio::time::timeout(LIMIT, call).await.ok()? {
+        Ok(_) => Some(true),
+        Err(status) => (status.code() == refusal).then_some(false),
+    }
+}
+
+/// The first verdict that the user `app` gets.
+async fn may_put(set: &StatefulSet, key: &str) -> bool {
+    until("a verdict on a put", async || {
+        set.api.get(APP_SECRET, "tls.crt")?;
+        let client = set.client_with(0, set.mount(APP_SECRET));
+        verdict(client.kv().put(put_request(key, "v")), Code::PermissionDenied).await
+    })
+    .await
+}
+
+async fn logs_in(set: &StatefulSet, name: &str, password: &str) -> bool {
+    until("a verdict on a login", async || {
+        let login = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
+        verdict(set.client(0).auth().authenticate(login), Code::InvalidArgument).await
+    })
+    .await
+}
+
+async fn auth_revision(set: &StatefulSet) -> u64 {
+    let status = async || attempt(set.client(0).auth().auth_status(AuthStatusRequest {})).await;
+    until("the auth revision", status).await.auth_revision
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_pod_serves_nobody_before_the_declared_users_hold_and_follows_their_changes() {
+    let mut set = StatefulSet::declare(1);
+    set.kubelet.flags.extend(FLAGS.map(str::to_owned));
+    set.create([0]);
+    set.logs(0, &[WAITS, "etcd-auth", "auth.json"]).await;
+    assert_eq!(set.probe(0, "/readyz").await, Some(503));
+    declare(&set, "a/", "app: [writer]");
+    set.logs(0, &["enable authentication"]).await;
+    assert_eq!(set.probe(0, "/readyz").await, Some(503), "a password is missing");
+    set.api.patch(LOGINS, &[("app", Some("first\n"))]);
+    assert!(!may_put(&set, "b/").await);
+    assert!(may_put(&set, "a/").await);
+    assert!(logs_in(&set, "app", "first").await);
+    assert!(!logs_in(&set, "root", "").await);
+
+    // A restart changes nothing, and does not depend on the ConfigMap.
+    let revision = auth_revision(&set).await;
+    for pruned in [vec![], vec![AUTH]] {
+        set.api.state().pruned = pruned;
+        set.kubelet.crash(0);
+        assert_eq!(auth_revision(&set).await, revision);
+    }
+
+    declare(&set, "b/", "app: [writer]");
+    set.api.patch(LOGINS, &[("app", Some("second"))]);
+    set.api.state().pruned.clear();
+    until("the new password", async || logs_in(&set, "app", "second").await.then_some(())).await;
+    assert!(may_put(&set, "b/").await);
+    assert!(!may_put(&set, "a/").await);
+
+    declare(&set, "b/", "");
+    until("the user's deletion", async || (!may_put(&set, "b/").await).then_some(())).await;
+    set.ensure(0, &["auth", "disable"]).await;
+    until("authentication", async || (!may_put(&set, "b/").await).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn existing_and_restored_data_is_never_served_without_authentication() {
+    let mut set = StatefulSet::install(1).await;
+    set.ensure(0, &["user", "add", "app", "--no-password"]).await;
+    let snapshot = set.dir.path().join("snapshot.db");
+    set.ensure(0, &["snapshot", "save", snapshot.to_str().unwrap()]).await;
+    set.kill([0]);
+    set.kubelet.flags.extend(FLAGS.map(str::to_owned));
+    set.create([0]);
+    set.logs(0, &[WAITS]).await;
+    assert!(!set.serves(0).await);
+    set.api.patch(LOGINS, &[("app", Some("first"))]);
+    declare(&set, "a/", "app: [writer]");
+    assert!(!may_put(&set, "b/").await);
+    assert!(may_put(&set, "a/unsaved").await);
+
+    set.kill([0]);
+    set.api.patch(RECORD, &[("restore", Some("one"))]);
+    run_job(&set, &snapshot, "one");
+    set.create([0]);
+    assert!(!may_put(&set, "b/").await);
+    assert!(logs_in(&set, "app", "first").await);
+    set.hold(1, &[]).await;
+}
