@@ -314,7 +314,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: etcd-label-9f66aef6
+  name: etcd-label-38f79260
   labels:
     app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd-label

@@ -71,21 +71,18 @@ class Surroundings(unittest.TestCase):
             role = render_in_cluster(members, {"replicas": after}, "--is-upgrade")["Role/etcd-label"]
             self.assertEqual(role["rules"][0]["resourceNames"], [f"etcd-{one}" for one in range(count)])
 
-    def test_root_gets_its_password_before_certificates_are_given_up(self):
-        def upgrade(before):
-            objects = {"/api/v1/namespaces/prod/configmaps/etcd-auth": render({"auth": before})["ConfigMap/etcd-auth"]}
-            return render_in_cluster(objects, {"auth": auth, "tls": {"clientAuth": False}}, "--is-upgrade")
-
-        auth = {"enabled": True, "existingSecret": "root"}
-        self.assertIn("ETCDCTL_PASSWORD", env(upgrade(auth)["Job/etcd-auth"]))
-        with self.assertRaisesRegex(Refused, "no password yet"):
-            upgrade({"enabled": True})
-
     def test_the_claims_of_bitnami_need_its_layout(self):
-        labels = {"labels": {"app.kubernetes.io/component": "etcd"}}
-        claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": labels}
-        with self.assertRaisesRegex(Refused, "from-bitnami.md"):
-            render_in_cluster({"/api/v1/namespaces/prod/persistentvolumeclaims/data-etcd-1": claim}, {})
+        def install(labels, ordinal=1, layout="default"):
+            claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"labels": labels}}
+            path = f"/api/v1/namespaces/prod/persistentvolumeclaims/data-etcd-{ordinal}"
+            return render_in_cluster({path: claim}, {"layout": layout})["StatefulSet/etcd"]
+
+        below_milvus = {NAME: "etcd", "app.kubernetes.io/instance": "milvus"}
+        for labels, ordinal in ({"app.kubernetes.io/component": "etcd"}, 1), (below_milvus, 1), (below_milvus, 2):
+            with self.assertRaisesRegex(Refused, "from-bitnami.md"):
+                install(labels, ordinal)
+        ours = install(below_milvus, layout="bitnami")["spec"]["selector"]["matchLabels"]
+        self.assertEqual(install(ours)["spec"]["serviceName"], "etcd")
 
     def test_the_manual_gives_the_names_that_apisix_and_milvus_dial(self):
         blocks = re.findall(r"(?s)```yaml\n(.*?)```", (SOURCE / "docs/from-bitnami.md").read_text())
@@ -166,6 +163,6 @@ class Surroundings(unittest.TestCase):
             (service["metadata"]["annotations"]["balancer"], "internal"),
             (service["spec"]["type"], "NodePort"),
             (service["spec"]["ports"], [{"name": "client", "port": 1, "targetPort": 2379, "nodePort": 2}]),
-            (env(objects["Job/etcd-auth"])["ETCDCTL_ENDPOINTS"], "https://etcd-client:1"),
+            (env(objects["Deployment/etcd-archive"])["ETCDCTL_ENDPOINTS"], "https://etcd-client:1"),
         ]:
             self.assertEqual(found, expected)

@@ -124,7 +124,7 @@ tls:
     client: ""
 
 auth:
-  # Enables authentication, and applies roles and users after each installation and upgrade.
+  # The members enable authentication, and apply these roles and users, before they serve any client.
   enabled: false
   # Such as app: [{prefix: app/, access: readwrite}].
   roles: {}

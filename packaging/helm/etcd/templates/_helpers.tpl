@@ -113,6 +113,15 @@ securityContext:
 {name: {{ quote .Values.auth.existingSecret }}, key: {{ .Values.auth.existingSecretPasswordKey | default "etcd-root-password" | quote }}}
 {{- end }}
 
+{{/* Each user that has a password, with the name and the key of its Secret, as JSON. */}}
+{{- define "etcd.passwords" -}}
+{{- $passwords := merge dict (.Values.auth.passwords | default dict) }}
+{{- if .Values.auth.existingSecret }}
+{{- $_ := set $passwords "root" (include "etcd.rootPassword" . | fromYaml) }}
+{{- end }}
+{{- toJson $passwords }}
+{{- end }}
+
 {{- define "etcd.login" -}}
 {{- if ne .Values.tls.source "none" }}
 - {name: ETCDCTL_CACERT, value: /etc/etcd/tls/ca.crt}

@@ -11,6 +11,7 @@
 metadata:
   {{- with .name }}
   name: {{ . }}
+  namespace: {{ quote $root.Release.Namespace }}
   {{- $_ := set $labels "app.kubernetes.io/managed-by" $root.Release.Service }}
   {{- $_ := set $labels "app.kubernetes.io/version" $root.Chart.AppVersion }}
   {{- $_ := set $labels "helm.sh/chart" (print "etcd-" $root.Chart.Version | replace "+" "_") }}
@@ -22,11 +23,11 @@ metadata:
 {{- end }}
 
 {{/* Takes a dict with `root`, `app`, `hook` and `pod`. To `kubectl apply` a hook is an ordinary Job, whose pod cannot change and
-     which runs once. So its name follows the pod and its `input`, and it is deleted soon after its end. */}}
+     which runs once. So its name follows the pod, and it is deleted soon after its end. */}}
 {{- define "etcd.hookJob" -}}
 {{- $metadata := include "etcd.metadata" (pick . "root" "app") }}
 {{- $hook := dict "helm.sh/hook" .hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-{{- $name := print .app "-" (print $metadata .pod .input | sha256sum | trunc 8) -}}
+{{- $name := print .app "-" (print $metadata .pod | sha256sum | trunc 8) -}}
 apiVersion: batch/v1
 kind: Job
 {{ include "etcd.metadata" (merge (dict "name" $name "annotations" $hook) .) }}

@@ -23,14 +23,13 @@
 {{- fail (printf "%s cannot change from %s: set it back, or install another release and restore a backup there; if no pod has been ready yet, uninstall and install again" . (get $before .)) }}
 {{- end }}
 {{- end }}
-{{- $auth := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-auth") }}
-{{- if and $auth (not $auth.data.rootSecret) (not (include "etcd.clientAuth" .)) }}
-{{- fail "root has no password yet, so nobody could log in: upgrade with auth.existingSecret first, and set tls.clientAuth=false after that" }}
-{{- end }}
-{{- $claim := printf "data-%s-1" $name }}
 {{- if not (or $members (include "etcd.isBitnami" .)) }}
-{{- if eq (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim | dig "metadata" "labels" "app.kubernetes.io/component" "") "etcd" }}
-{{- fail (printf "the claim %s is of Bitnami's chart: set layout=bitnami and as many replicas as it had, as docs/from-bitnami.md says; only if this chart has served that data before, remove the claim's label app.kubernetes.io/component" $claim) }}
+{{- /* A PVC gets the labels that its StatefulSet selects. Ours selects neither of these; Bitnami's older charts only the first. */}}
+{{- range $claim := list (printf "data-%s-1" $name) (printf "data-%s-2" $name) }}
+{{- $labels := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim | dig "metadata" "labels" dict }}
+{{- if or (hasKey $labels "app.kubernetes.io/instance") (eq (get $labels "app.kubernetes.io/component") "etcd") }}
+{{- fail (printf "the PVC %s is of Bitnami's chart: set layout=bitnami and as many replicas as it had, as docs/from-bitnami.md says; only if this chart has served that data before, remove the labels app.kubernetes.io/instance and app.kubernetes.io/component from the PVCs" $claim) }}
+{{- end }}
 {{- end }}
 {{- end -}}
 apiVersion: v1

@@ -14,7 +14,7 @@
 {{- $variables = append $variables .name }}
 {{- end }}
 {{- range $variable := $variables }}
-{{- if contains (printf "{name: %s," $variable) $settings }}
+{{- if or (contains (printf "{name: %s," $variable) $settings) (eq $variable "ETCD_STATEFULSET_AUTH_CONFIG_MAP") }}
 {{- fail (printf "the chart sets %s: remove it from settings and extraEnvVars" $variable) }}
 {{- else if regexMatch "^ETCD_(INITIAL_CLUSTER|DISCOVERY|FORCE_NEW_CLUSTER|CONFIG_FILE)" $variable }}
 {{- fail (printf "%s would keep the members from forming the cluster by themselves: remove it from settings and extraEnvVars" $variable) }}
@@ -76,6 +76,10 @@ spec:
       containers:
         - name: etcd
           {{- include "etcd.container" . | nindent 10 }}
+          {{- if .Values.auth.enabled }}
+          # An older image refuses this flag. It would ignore a variable, and serve without authentication.
+          args: [--statefulset-auth-config-map={{ $name }}-auth]
+          {{- end }}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}

@@ -18,7 +18,7 @@ spec:
             matchLabels: {{ include "etcd.selector" . }}
         - podSelector:
             matchExpressions:
-              - {key: app.kubernetes.io/name, operator: In, values: [{{ $name }}-archive, {{ $name }}-auth]}
+              - {key: app.kubernetes.io/name, operator: In, values: [{{ $name }}-archive]}
         {{- with .Values.networkPolicy.clients }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

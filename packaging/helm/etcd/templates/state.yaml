@@ -37,6 +37,16 @@ rules:
   {{- with include "etcd.mountedSecrets" . }}
   - {apiGroups: [""], resources: [secrets], resourceNames: {{ splitList "," . | toJson }}, verbs: [get]}
   {{- end }}
+  {{- if .Values.auth.enabled }}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-auth], verbs: [get]}
+  {{- end }}
+  {{- $passwords := list }}
+  {{- range include "etcd.passwords" . | fromJson }}
+  {{- $passwords = append $passwords .name }}
+  {{- end }}
+  {{- with $passwords }}
+  - {apiGroups: [""], resources: [secrets], resourceNames: {{ uniq . | toJson }}, verbs: [get]}
+  {{- end }}
   {{- with $secrets }}
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ join ", " . }}], verbs: [get, patch]}
   {{- end }}
