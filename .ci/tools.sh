@@ -277,3 +277,4 @@ get_early_trust_release() {
   [[ -n ${ETCD_EARLIER_DIR:-} ]] || cached "$cache/release-0.15.1" build_commit "${commit_of[0.15.1]}" etcdctl etcdutl
 }
 get_early_chart_release() { cached "$cache/release-0.7.0" build_commit "${commit_of[0.7.0]}"; }
+get_auth_job_release() { cached "$cache/release-0.18.0" build_commit "${commit_of[0.18.0]}" etcdctl etcdutl; }

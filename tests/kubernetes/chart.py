@@ -179,7 +179,8 @@ def restore(cluster):
 
     lose_majority(cluster, is_archived)
     cluster.helm(values={"restore": {"id": "monday"}})
-    cluster.kubectl("wait", "configmap/etcd-cluster", "--for=jsonpath={.data.restored}=monday", "--timeout=4m")
+    monday = cluster.revision()
+    cluster.await_restore("monday")
     cluster.settle()
     check(not (cluster.volume("etcd-0") / "restore-monday").exists(), "pod 0 has not taken the restored store")
     cluster.helm("--wait", values={"restore": {"id": ""}})
@@ -187,6 +188,14 @@ def restore(cluster):
     cluster.settle()
     newest = cluster.writer.acknowledged[-1]
     eventually("the agent archives the restored cluster", lambda: is_archived(newest))
+    # As a later restore leaves the record.
+    cluster.kubectl("patch", "configmap", "etcd-cluster", "--patch=data: {restored: tuesday}")
+    eventually("the record has both IDs", lambda: cluster.record().get("restores") == "monday\ntuesday")
+    before = cluster.containers()
+    cluster.roll_back(monday)
+    cluster.await_restore("monday")
+    cluster.settle()
+    check(cluster.containers() == before, "the rollback has stopped a member")
 
 
 def served_certificates(cluster):

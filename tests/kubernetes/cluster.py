@@ -78,6 +78,15 @@ class Cluster:
         self.has_release = True
         run("helm", *verb, "etcd", chart, "--namespace", self.namespace, *options, text=json.dumps(values))
 
+    def revision(self):
+        return json.loads(run("helm", "status", "etcd", "--namespace", self.namespace, "--output=json"))["version"]
+
+    def roll_back(self, revision):
+        run("helm", "rollback", "etcd", revision, "--namespace", self.namespace)
+
+    def await_restore(self, name):
+        self.kubectl("wait", "configmap/etcd-cluster", f"--for=jsonpath={{.data.restored}}={name}", "--timeout=4m")
+
     def pods(self):
         pods = self.get("pods", "--selector=app.kubernetes.io/name=etcd")["items"]
         return {pod["metadata"]["name"]: pod for pod in pods if pod["metadata"]["generateName"] == "etcd-"}

@@ -97,13 +97,8 @@ def applied(cluster):
         auth["users"] = {user: ["root"] for user in users}
         auth["passwords"] = {user: {"name": "logins", "key": "user"} for user in users}
         values = {"replicas": 1, "auth": auth, "tls": {"clientAuth": False, "existingCaSecret": "cas"}}
-        text = run("helm", "template", "etcd", CHART, "--values=-", text=json.dumps(values))
-        if users == ["a"]:
-            eventually("the earlier Jobs are gone", lambda: not cluster.get("jobs")["items"])
-        cluster.kubectl("apply", "--filename=-", text=text)
-        eventually(
-            "the Jobs are done", lambda: all("succeeded" in job["status"] for job in cluster.get("jobs")["items"])
-        )
+        text = run("helm", "template", "etcd", CHART, "-n", cluster.namespace, "--values=-", text=json.dumps(values))
+        run("kubectl", "apply", "--filename=-", text=text)
         if not cluster.writer:
             cluster.start_writer(context)
         cluster.settle(1)
