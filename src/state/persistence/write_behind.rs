@@ -50,6 +50,8 @@ enum Job {
 #[derive(Clone, Copy)]
 struct Waiting {
     since: Instant,
+    /// When a check last found that more had arrived.
+    grown: Instant,
     /// When the changes are next checked, and their size at the last check.
     due: Instant,
     staged: Staged,
@@ -100,8 +102,8 @@ impl WriteBehind {
         // Sending fails only if the commit thread has failed, which stops the process.
         if !thread.commit_scheduled.swap(true, Ordering::AcqRel) {
             let since = Instant::now();
-            let _ =
-                thread.jobs.send(Job::Commit(Waiting { since, due: since + COMMIT_DELAY, staged }));
+            let waiting = Waiting { since, grown: since, due: since + COMMIT_DELAY, staged };
+            let _ = thread.jobs.send(Job::Commit(waiting));
         }
         if staged.has_crossed_limit(std::mem::replace(&mut thread.staged, staged)) {
             let _ = thread.jobs.send(Job::Check);
@@ -190,18 +192,15 @@ impl Committer {
         }
     }
 
-    /// Lets changes wait for more, if that pays and more have arrived since the last check.
+    /// Lets changes wait for more, if that pays.
     fn prolong(&self, waiting: Waiting) -> Option<Waiting> {
         let engine = &self.records.engine;
         let staged = engine.staged();
         let now = Instant::now();
         let waited = now - waiting.since;
         let due = now + waited.clamp(COMMIT_DELAY, MAX_GATHER_STEP);
-        (staged != waiting.staged && engine.gathers(waited)).then_some(Waiting {
-            due,
-            staged,
-            ..waiting
-        })
+        let grown = if staged == waiting.staged { waiting.grown } else { now };
+        engine.gathers(waited, now - grown).then_some(Waiting { grown, due, staged, ..waiting })
     }
 
     fn commit(&mut self) -> Result<(), StateError> {

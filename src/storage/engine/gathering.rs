@@ -18,6 +18,8 @@ const QUICK_TABLE_BYTES: u64 = 8 << 20;
 const QUICK_FILL: Duration = Duration::from_secs(1);
 /// Slower ones make a table like a memtable's, if they fill it within this time.
 const SLOW_FILL: Duration = Duration::from_secs(90);
+/// Clients write in bursts, so a table keeps filling across shorter pauses.
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// After a compaction, fjall rewrites a small store once it has four new tables. With smaller tables
 /// that would happen after nearly every compaction.
 const MIN_TABLE_BYTES: u64 = 10 << 20;
@@ -40,9 +42,9 @@ impl Staged {
             || self.other >= scaled(MAX_OTHER_BYTES)
     }
 
-    /// Whether changes that took `waited` to arrive should wait, given the size of a slow `table`.
-    fn waits(self, waited: Duration, table: u64) -> bool {
-        if self.is_urgent() {
+    /// The rule of [`Engine::gathers`], given the size of a slow `table`.
+    fn waits(self, waited: Duration, pause: Duration, table: u64) -> bool {
+        if self.is_urgent() || pause >= MAX_PAUSE {
             return false;
         }
         let keeps_pace =
@@ -54,7 +56,7 @@ impl Staged {
         if is_mostly_large && keeps_pace(table, SLOW_FILL) {
             return self.large < table;
         }
-        self.bytes() < scaled(FEW_BYTES) && waited < FEW_WAIT
+        pause.is_zero() && self.bytes() < scaled(FEW_BYTES) && waited < FEW_WAIT
     }
 }
 
@@ -66,8 +68,10 @@ impl Engine {
     /// Whether the commit of what was staged during `waited` should be put off. Never on a disk that
     /// is short of space: writes are accepted regardless of what is staged, and a small disk's margin
     /// is less than that. Nor behind a run, which only a commit writes.
-    pub fn gathers(&self, waited: Duration) -> bool {
-        self.staged().waits(waited, self.memtable_bytes().max(scaled(MIN_TABLE_BYTES)))
+    ///
+    /// `pause` is the time since a check last found new changes, so zero if this one has.
+    pub fn gathers(&self, waited: Duration, pause: Duration) -> bool {
+        self.staged().waits(waited, pause, self.memtable_bytes().max(scaled(MIN_TABLE_BYTES)))
             && self.inner.runs.unwritten().pairs() == 0
             && self.inner.options.space.takes(scaled(shares().gathered))
     }
@@ -90,7 +94,10 @@ mod tests {
                 Staged { large: large * tenths, other: other * tenths, has_settings: false };
             (staged, Duration::from_millis(100 * tenths))
         };
-        (1..10_000).map(after).find(|(staged, waited)| !staged.waits(*waited, table)).unwrap()
+        (1..10_000)
+            .map(after)
+            .find(|(staged, waited)| !staged.waits(*waited, Duration::ZERO, table))
+            .unwrap()
     }
 
     #[test]
@@ -112,5 +119,25 @@ mod tests {
     fn a_hundred_puts_a_second_make_tables_unless_they_are_small() {
         assert!(commit_of(22_000, 1_000, MIN_TABLE_BYTES).0.large >= MIN_TABLE_BYTES);
         assert_eq!(commit_of(0, 4_000, MIN_TABLE_BYTES).1, FEW_WAIT);
+    }
+
+    #[test]
+    fn a_table_keeps_filling_between_bursts_until_they_end() {
+        let pause = Duration::from_millis(950);
+        for bursts in 1..=40 {
+            let staged = Staged { large: 220_000 * bursts, other: 1_000, has_settings: false };
+            let last_burst = Duration::from_secs(bursts - 1);
+            assert!(staged.waits(last_burst + pause, pause, MIN_TABLE_BYTES), "{bursts}");
+            assert!(!staged.waits(last_burst + MAX_PAUSE, MAX_PAUSE, MIN_TABLE_BYTES), "{bursts}");
+        }
+    }
+
+    #[test]
+    fn a_single_put_is_committed_at_the_first_pause() {
+        let pause = Duration::from_millis(50);
+        for large in [0, 2_200] {
+            let staged = Staged { large, other: 400, has_settings: false };
+            assert!(!staged.waits(pause, pause, MIN_TABLE_BYTES), "{large}");
+        }
     }
 }

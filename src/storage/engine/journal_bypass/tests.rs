@@ -107,7 +107,7 @@ fn records_that_are_few_or_not_above_all_others_take_the_journal() {
 fn a_commit_waits_only_while_large_records_arrive_steadily_and_fit() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
-    let gathers = |millis| engine.gathers(Duration::from_millis(millis));
+    let gathers = |millis| engine.gathers(Duration::from_millis(millis), Duration::ZERO);
     let mut small = engine.batch();
     small.put(Space::Records, &[0], &[0; 1000]);
     small.stage().unwrap();
@@ -135,7 +135,7 @@ fn members_users_and_alarms_never_wait_for_more() {
         batch.put(space, b"k", b"v");
         batch.stage().unwrap();
         let may_wait = matches!(space, Space::Records | Space::Leases | Space::Meta);
-        assert_eq!(engine.gathers(Duration::ZERO), may_wait, "{space:?}");
+        assert_eq!(engine.gathers(Duration::ZERO, Duration::ZERO), may_wait, "{space:?}");
         engine.commit_pending().unwrap();
     }
 }
