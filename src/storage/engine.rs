@@ -24,7 +24,7 @@ use super::fjall_workarounds::pending_writes::{Changes, Pending};
 use super::fjall_workarounds::verify;
 use super::fjall_workarounds::writeback::Writeback;
 use super::gradual_removal;
-pub use super::keyspace::Space;
+pub use super::keyspace::{RECORDS_BLOCK, Space};
 pub(super) use database::Database;
 use database::check_cut;
 use etcd_base::failpoint::{self, Point, scaled};

@@ -31,9 +31,9 @@ const RECORDS_MEMTABLE: u64 = 32 << 20;
 /// and compaction cost depends on their share of the store.
 const MIN_MEMTABLE: u64 = 4 << 20;
 const STORED_PER_BUFFERED: u64 = 16;
-/// Block size for records, which are mostly read sequentially. fjall's default of 4 KiB needs four
-/// times as many block lookups per range. An existing database keeps its original size.
-const RECORDS_BLOCK: u32 = 16 << 10;
+/// Block size for records. With fjall's default of 4 KiB, a scan takes twice the CPU, and a point
+/// lookup only a fifth less. An existing database keeps its original size.
+pub const RECORDS_BLOCK: u32 = 16 << 10;
 /// Memtable size of the small keyspaces; frequent flushes let fjall remove old journals early.
 const OTHER_MEMTABLE: u64 = 8 << 20;
 

@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::record::{Accept, Fetch, Records, StoredKey, weight};
+use super::record::{Accept, Fetch, Records, StoredKey, detached, weight};
 use crate::error::{ReadError, StateError};
 use etcd_base::types::revision::Revision;
 use etcd_storage::engine::{Batch, Space};
@@ -34,7 +34,16 @@ pub(crate) fn fetch_uncached<T>(
     at: &[Revision],
     accept: &Accept<'_, T>,
 ) -> Result<Vec<T>, ReadError> {
-    fetch_with(records, at, accept, |at| Ok(records.engine.get(Space::Records, &at.to_bytes())?))
+    fetch_with(records, at, accept, |at| records.load(at))
+}
+
+/// Like [`fetch_uncached`], for a page of a long list, whose misses count towards a warm-up.
+pub(super) fn fetch_page<T>(
+    records: &Records,
+    at: &[Revision],
+    accept: &Accept<'_, T>,
+) -> Result<Vec<T>, ReadError> {
+    fetch_with(records, at, accept, |at| records.load_missed(at))
 }
 
 /// Takes records from the value cache, from scans, and those that are far apart from `get`.
@@ -65,7 +74,7 @@ fn fetch_with<T>(
     for run in cold.chunk_by(|(one, _), (next, _)| are_near(*one, *next)) {
         let key = |(at, _): &(Revision, usize)| StoredKey::new(*at, false);
         let scanned = scan(records, run, key, |wanted, record| {
-            take(*wanted, record.ok_or(StateError::MissingRecord(wanted.0))?)
+            take(*wanted, detached(record.ok_or(StateError::MissingRecord(wanted.0))?))
         })?;
         for wanted in run.iter().skip(scanned) {
             let record = get(wanted.0)?;

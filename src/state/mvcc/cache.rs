@@ -9,6 +9,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::mem::{replace, take};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -24,20 +25,32 @@ const OVERHEAD: usize = 128;
 
 /// The record cache starts with its byte budget divided by this number.
 const INITIAL_DIVISOR: usize = 8;
+/// Writes alone fill no more than this, however large the budget is.
+const MAX_INITIAL_BYTES: usize = 10 << 20;
 /// A shard counts as unused if it has more records than this for each hit or insertion.
 const MAX_RECORDS_PER_USE: usize = 32;
+
+/// The memory that caching a record takes. The allocator has four sizes between two powers of two.
+pub(crate) fn entry_bytes(record_bytes: usize) -> usize {
+    let step = (record_bytes.next_power_of_two() / 8).max(1);
+    record_bytes.next_multiple_of(step) + OVERHEAD
+}
 
 /// A cache of MVCC records by revision, limited to a budget of bytes.
 #[derive(Debug)]
 pub struct ValueCache {
     shards: Vec<Mutex<Shard>>,
+    budget: usize,
+    /// Recent point lookups in the database for records that are small enough to be cached.
+    misses: AtomicU64,
 }
 
 impl ValueCache {
     /// Creates a cache of at most `budget` bytes including overhead. Zero disables it.
     pub fn new(budget: usize) -> Self {
         let shard = || Mutex::new(Shard::new(budget / SHARDS));
-        Self { shards: std::iter::repeat_with(shard).take(SHARDS).collect() }
+        let shards = std::iter::repeat_with(shard).take(SHARDS).collect();
+        Self { shards, budget, misses: AtomicU64::new(0) }
     }
 
     /// Caches a record unless it is large, evicting records that were not read recently.
@@ -49,17 +62,55 @@ impl ValueCache {
         }
     }
 
-    /// Caches a record after a read miss and grows the budget. Copies the record, which may
-    /// otherwise pin a whole fjall block.
-    pub fn insert_missed(&self, at: Revision, record: &[u8]) {
+    /// Caches a record after a read miss and grows the budget.
+    pub fn insert_missed(&self, at: Revision, record: &Bytes) {
         if record.len() <= MAX_RECORD_BYTES
             && let Some(shard) = self.shard(at)
         {
-            let record = Bytes::copy_from_slice(record);
-            let mut shard = shard.lock();
-            shard.budget = shard.max_budget.min(shard.budget + record.len() + OVERHEAD);
-            shard.insert(at, record);
+            shard.lock().grow_and_insert(at, record.clone());
         }
+    }
+
+    /// Caches a record that nobody has requested yet. Returns false if that would evict another.
+    pub(crate) fn preload(&self, at: Revision, record: Bytes) -> bool {
+        if record.len() <= MAX_RECORD_BYTES
+            && let Some(shard) = self.shard(at)
+        {
+            let mut shard = shard.lock();
+            if shard.bytes + entry_bytes(record.len()) > shard.max_budget {
+                return false;
+            }
+            shard.grow_and_insert(at, record);
+        }
+        true
+    }
+
+    /// Whether a record is cached. This does not count as a use.
+    pub(crate) fn has(&self, at: Revision) -> bool {
+        self.shard(at).is_some_and(|shard| shard.lock().positions.contains_key(&at))
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.shards.iter().map(|shard| shard.lock().bytes).sum()
+    }
+
+    /// The bytes by which the cache can still grow.
+    pub(crate) fn room(&self) -> usize {
+        self.budget.saturating_sub(self.bytes())
+    }
+
+    pub(crate) fn count_miss(&self, record: &[u8]) {
+        if record.len() <= MAX_RECORD_BYTES {
+            self.misses.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn misses(&self) -> u64 {
+        self.misses.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn reset_misses(&self) {
+        self.misses.store(0, Ordering::Relaxed);
     }
 
     pub fn get(&self, at: Revision) -> Option<Bytes> {
@@ -73,8 +124,9 @@ impl ValueCache {
         }
     }
 
-    /// Empties the shards that were hardly used since the last call.
+    /// Empties the shards that were hardly used since the last call, and forgets half of the misses.
     pub fn release_unused(&self) {
+        self.misses.store(self.misses() / 2, Ordering::Relaxed);
         for shard in &self.shards {
             let mut shard = shard.lock();
             if take(&mut shard.uses).saturating_mul(MAX_RECORDS_PER_USE) < shard.ring.len() {
@@ -117,13 +169,19 @@ struct Entry {
 
 impl Entry {
     fn cost(&self) -> usize {
-        self.record.len() + OVERHEAD
+        entry_bytes(self.record.len())
     }
 }
 
 impl Shard {
     fn new(max_budget: usize) -> Self {
-        Self { budget: max_budget / INITIAL_DIVISOR, max_budget, ..Self::default() }
+        let budget = (max_budget / INITIAL_DIVISOR).min(MAX_INITIAL_BYTES / SHARDS);
+        Self { budget, max_budget, ..Self::default() }
+    }
+
+    fn grow_and_insert(&mut self, at: Revision, record: Bytes) {
+        self.budget = self.max_budget.min(self.budget + entry_bytes(record.len()));
+        self.insert(at, record);
     }
 
     fn get(&mut self, at: Revision) -> Option<Bytes> {
@@ -228,7 +286,7 @@ mod tests {
     #[test]
     fn stays_within_its_budget_and_keeps_what_is_read() {
         let room_for = 8;
-        let cache = ValueCache::new(SHARDS * room_for * (100 + OVERHEAD));
+        let cache = ValueCache::new(SHARDS * room_for * entry_bytes(100));
         let all: Vec<Revision> = same_shard(40).collect();
         for at in &all {
             cache.insert_missed(*at, &record(100));
@@ -241,11 +299,19 @@ mod tests {
 
     #[test]
     fn writes_alone_fill_a_part_of_the_budget_with_the_newest_records() {
-        let cache = ValueCache::new(SHARDS * INITIAL_DIVISOR * 10 * (100 + OVERHEAD));
+        let cache = ValueCache::new(SHARDS * INITIAL_DIVISOR * 10 * entry_bytes(100));
         same_shard(200).for_each(|at| cache.insert(at, &record(100)));
         let kept =
             |first| same_shard(200).skip(first).filter(|at| cache.get(*at).is_some()).count();
         assert_eq!((kept(0), kept(180)), (10, 10));
+    }
+
+    #[test]
+    fn writes_alone_take_no_more_of_a_large_machine() {
+        let cache = ValueCache::new(8 << 30);
+        let record = record(MAX_RECORD_BYTES);
+        (0..10_000).for_each(|main| cache.insert(Revision::new(main, 0), &record));
+        assert!((MAX_INITIAL_BYTES / 2..=MAX_INITIAL_BYTES).contains(&cache.bytes()));
     }
 
     #[test]
@@ -270,7 +336,7 @@ mod tests {
         }
         cache.release_unused();
         assert_eq!(read(6_400), 0);
-        all().for_each(|at| cache.insert_missed(at, b"record"));
+        all().for_each(|at| cache.insert_missed(at, &record(6)));
         assert_eq!(read(6_400), 6_400);
     }
 }

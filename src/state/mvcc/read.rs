@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::batched_reads::fetch_uncached;
+use super::batched_reads::fetch_page;
 use super::index::{KeyMeta, Root};
 use super::record::{Fetch, Records, decode};
 use crate::error::ReadError;
@@ -143,7 +143,7 @@ pub(crate) fn range_stored(
     }
     let accept = |_, record: Bytes| budget.take(record.len()).map(|()| Some(record));
     result.records = if response.count > MAX_CACHED_KEYS && at.len() > MAX_CACHED_PAGE {
-        fetch_uncached(records, &at, &accept)?
+        fetch_page(records, &at, &accept)?
     } else {
         records.fetch_each(&at, &accept)?
     };

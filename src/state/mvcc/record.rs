@@ -11,7 +11,7 @@ use super::cache::ValueCache;
 use crate::error::{ReadError, StateError};
 use etcd_base::types::revision::Revision;
 use etcd_proto::mvccpb::KeyValue;
-use etcd_storage::engine::{Engine, Space};
+use etcd_storage::engine::{Engine, RECORDS_BLOCK, Space};
 
 /// Encodes a record as canonical protobuf: fields in number order, zero fields omitted. `HashKV`
 /// matches etcd's only with this form.
@@ -25,6 +25,12 @@ pub(crate) fn decode(at: Revision, record: Bytes) -> Result<KeyValue, StateError
         what: format!("record of revision {}.{}", at.main, at.sub),
         why: error.to_string(),
     })
+}
+
+/// A record that holds little more memory than its length. As the database returns it, a small record
+/// keeps its whole block in memory.
+pub(crate) fn detached(record: Bytes) -> Bytes {
+    if record.len() < RECORDS_BLOCK as usize { Bytes::copy_from_slice(&record) } else { record }
 }
 
 /// The storage key of a record: its revision, plus one marker byte for a tombstone.
@@ -94,8 +100,17 @@ impl Records {
         if let Some(record) = self.cache.get(at) {
             return decode(at, record);
         }
-        let record = self.engine.get(Space::Records, &at.to_bytes())?;
-        decode(at, record.ok_or(StateError::MissingRecord(at))?)
+        decode(at, self.load(at)?.ok_or(StateError::MissingRecord(at))?)
+    }
+
+    /// Reads a record from the database.
+    pub(super) fn load(&self, at: Revision) -> Result<Option<Bytes>, StateError> {
+        Ok(self.engine.get(Space::Records, &at.to_bytes())?.map(detached))
+    }
+
+    /// As [`Self::load`] for a record that a warm cache would have had.
+    pub(super) fn load_missed(&self, at: Revision) -> Result<Option<Bytes>, StateError> {
+        Ok(self.load(at)?.inspect(|record| self.cache.count_miss(record)))
     }
 }
 
@@ -104,7 +119,7 @@ impl Fetch for Records {
         if let Some(record) = self.cache.get(at) {
             return Ok(Some(record));
         }
-        let record = self.engine.get(Space::Records, &at.to_bytes())?;
+        let record = self.load_missed(at)?;
         if let Some(record) = &record {
             self.cache.insert_missed(at, record);
         }

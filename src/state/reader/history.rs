@@ -8,16 +8,13 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::error::{ReadError, StateError};
 use crate::mvcc::recent_events::RevisionEvents;
-use crate::mvcc::record;
+use crate::mvcc::record::{self, detached};
 use crate::shared::Shared;
 use etcd_base::types::range::KeyRange;
 use etcd_base::types::revision::Revision;
 use etcd_proto::mvccpb::Event;
 use etcd_proto::mvccpb::event::EventType;
 use etcd_storage::engine::Space;
-
-/// Records below this size are copied, because a slice would keep their whole block in memory.
-const COPIED_BYTES: usize = 8 << 10;
 
 /// The protobuf tag of `KeyValue.key`.
 const KEY: u8 = 1 << 3 | 2;
@@ -211,9 +208,4 @@ pub(super) fn decode(scanned: Changes) -> Result<Page, StateError> {
         }
     }
     Ok(Page { revisions: revisions.into_iter().map(Arc::new).collect(), next: scanned.next })
-}
-
-/// A record that holds little more memory than its length.
-pub(super) fn detached(record: Bytes) -> Bytes {
-    if record.len() < COPIED_BYTES { Bytes::copy_from_slice(&record) } else { record }
 }

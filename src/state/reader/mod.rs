@@ -9,6 +9,7 @@ mod occupancy;
 mod response_size;
 mod stream;
 mod usage;
+mod warm_up;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -110,7 +111,11 @@ impl Reader {
     fn read<T>(&self, read: impl Fn(&Published) -> Result<T, ReadError>) -> Result<T, ReadError> {
         loop {
             let state = self.shared.published.load();
-            match read(&state) {
+            let result = read(&state);
+            if warm_up::is_due(&state) {
+                self.shared.warm_up.notify_one();
+            }
+            match result {
                 Err(ReadError::State(StateError::MissingRecord(_)))
                     if self.shared.published.load().has_deleted_since(&state) => {}
                 result => return result,
@@ -354,9 +359,7 @@ impl Reader {
             let prev = |change: &Change| change.prev.filter(|_| change.at.main > state.retained);
             let at: Vec<Revision> = changes.iter().filter_map(prev).collect();
             let budget = ByteBudget::new(limit);
-            let accept = |_, record: Bytes| {
-                budget.take(record.len()).map(|()| Some(history::detached(record)))
-            };
+            let accept = |_, record: Bytes| budget.take(record.len()).map(|()| Some(record));
             let mut records = match fetch_uncached(&state.records, &at, &accept) {
                 Err(ReadError::State(error)) if at.len() == 1 && self.is_trimmed(&error) => {
                     Vec::new().into_iter()

@@ -19,6 +19,7 @@ mod kv {
     mod txn;
     mod usage;
     mod v2_history;
+    mod warm_up;
 }
 
 mod limits {
