@@ -2,6 +2,7 @@
 
 mod admission;
 mod backoff;
+mod coalesced_stream;
 mod compare;
 mod connections;
 mod connector;
