@@ -290,9 +290,9 @@ impl From<&StoredMembership> for NextMembership {
 impl NextMembership {
     /// Refuses peer URLs that belong to a member other than `own`.
     fn check_urls(&self, peer_urls: &[String], own: Option<MemberId>) -> Result<(), ChangeError> {
+        let wanted: BTreeSet<&String> = peer_urls.iter().collect();
         let mut others = self.nodes.iter().filter(|(id, _)| own.is_none_or(|own| own.0 != **id));
-        let taken =
-            others.any(|(_, peer)| peer.peer_urls.iter().any(|url| peer_urls.contains(url)));
+        let taken = others.any(|(_, peer)| peer.peer_urls.iter().any(|url| wanted.contains(url)));
         if taken { Err(ChangeError::UrlExists) } else { Ok(()) }
     }
 }

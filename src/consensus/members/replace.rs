@@ -11,6 +11,8 @@
 //! the entry that adds the learner; that is a single-voter change and loses no working vote. The
 //! learner's record then names itself, and it is promoted normally once it has caught up.
 
+use std::collections::BTreeSet;
+
 use openraft::EntryPayload;
 use openraft::raft::Precondition;
 
@@ -80,7 +82,8 @@ impl Inner {
         if !observed.voter_ids().any(|id| id == old.0) {
             return Err(ChangeError::NotVoter);
         }
-        if known.peer_urls.iter().any(|url| peer_urls.contains(url)) {
+        let wanted: BTreeSet<&String> = peer_urls.iter().collect();
+        if known.peer_urls.iter().any(|url| wanted.contains(url)) {
             return self.replace_in_place(observed, old, peer_urls).await;
         }
         if self.rules.strict {
