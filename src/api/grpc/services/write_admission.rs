@@ -45,11 +45,12 @@ async fn check_size(caller: &WaitingCaller, op: &Op) -> Result<(), Status> {
     let WaitingCaller { shared, credentials, .. } = caller;
     check_write(&shared.backend, op).await?;
     wait_until_current(&shared.backend, false).await?;
-    credentials.admit(shared, Demand::Op(op)).await?;
+    let admitted = credentials.admit(shared, Demand::Op(op)).await?;
     let reader = shared.backend.reader.clone();
     let op = op.clone();
     let bytes = run_blocking(move || reader.min_response_bytes(&op)).await;
     if bytes.map_err(|error| errors::internal(&error))? > max_response_bytes() {
+        admitted.recheck(&shared.backend)?;
         return Err(errors::not_applied(&too_large()));
     }
     Ok(())
