@@ -281,14 +281,13 @@ pub fn not_applied(reason: &Status) -> Status {
     Status::new(reason.code(), format!("{}; nothing was written", reason.message()))
 }
 
-/// A write was applied, but its response cannot be sent. The code of `reason` would say that the
-/// write was refused, and clients would repeat it.
+/// A write was applied, but its response cannot be sent.
 pub fn applied_without_response(revision: i64, reason: &Status) -> Status {
     let why = reason.message();
     let text = format!(
         "etcdserver: the request was applied at revision {revision}; its response is lost: {why}"
     );
-    Status::unknown(text)
+    Status::new(reason.code(), text)
 }
 
 /// A connection's memory limit is reached; docs/security.md lists the limits.

@@ -48,9 +48,9 @@ fn writing_txn(ranges: Vec<RangeRequest>) -> TxnRequest {
     txn(ranges.into_iter().map(Request::RequestRange).chain([put]))
 }
 
-async fn error<T>(code: Code, call: impl Future<Output = Result<T, Status>>) -> String {
+async fn error<T>(call: impl Future<Output = Result<T, Status>>) -> String {
     let status = within("an error", call).await.map(drop).unwrap_err();
-    assert_eq!(status.code(), code, "{status}");
+    assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
     assert!(status.message().contains("request fewer keys at a time"), "{status}");
     status.message().to_owned()
 }
@@ -65,7 +65,6 @@ fn assert_within_limit(server: &Server) {
 async fn what_cannot_fit_is_refused_and_an_error_says_whether_it_was_written() {
     let (server, mut session) = start().await;
     let kv = &mut session.kv;
-    let refused = Code::ResourceExhausted;
     let sorted = RangeRequest {
         sort_order: SortOrder::Descend.into(),
         sort_target: SortTarget::Value.into(),
@@ -74,14 +73,14 @@ async fn what_cannot_fit_is_refused_and_an_error_says_whether_it_was_written() {
     let filtered = RangeRequest { min_mod_revision: 2, ..first(KEYS) };
     let old = RangeRequest { revision: 48, ..first(KEYS) };
     for range in [first(KEYS), sorted, filtered.clone(), old.clone()] {
-        error(refused, kv.range(range)).await;
+        error(kv.range(range)).await;
     }
-    error(refused, kv.txn(txn(vec![Request::RequestRange(first(20)); 64]))).await;
+    error(kv.txn(txn(vec![Request::RequestRange(first(20)); 64]))).await;
     let kept = |number| PutRequest { ignore_value: true, ..put_request(&key(number), "") };
     for message in [
-        error(refused, kv.txn(writing_txn(vec![first(20); 64]))).await,
-        error(refused, kv.txn(txn((0..KEYS).map(kept).map(Request::RequestPut)))).await,
-        error(refused, kv.delete_range(delete_all(true))).await,
+        error(kv.txn(writing_txn(vec![first(20); 64]))).await,
+        error(kv.txn(txn((0..KEYS).map(kept).map(Request::RequestPut)))).await,
+        error(kv.delete_range(delete_all(true))).await,
     ] {
         assert!(message.ends_with("nothing was written"), "{message}");
     }
@@ -91,7 +90,7 @@ async fn what_cannot_fit_is_refused_and_an_error_says_whether_it_was_written() {
     assert_eq!((keys.kvs.len(), keys.header.unwrap().revision), (47, 49));
 
     // The size of a filtered range shows only when it is read.
-    let message = error(Code::Unknown, kv.txn(writing_txn(vec![filtered]))).await;
+    let message = error(kv.txn(writing_txn(vec![filtered]))).await;
     assert!(message.contains("was applied at revision 50"), "{message}");
     assert_eq!(session.value("x").await, "written");
     assert_within_limit(&server);

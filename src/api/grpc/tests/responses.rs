@@ -71,7 +71,7 @@ async fn a_write_without_memory_for_its_response_is_reported_as_applied() {
     let put = PutRequest { key: "k".into(), prev_kv: true, ..Default::default() };
     let response = call(&member, "Put", &put, account).await;
     let lost = Status::from_header_map(response.headers()).unwrap();
-    assert_eq!(lost.code(), Code::Unknown);
+    assert_eq!(lost.code(), Code::ResourceExhausted);
     let applied = "etcdserver: the request was applied at revision 3; its response is lost: ";
     assert!(lost.message().starts_with(applied), "{lost}");
     let found = member.kv().range(range("k", "")).await.unwrap().into_inner();
