@@ -134,8 +134,16 @@ async fn build(
 pub(super) fn settings(config: &Config, joins_3_3: bool) -> Config {
     let is_of_3_3 = inherit_defaults_3_3(&config.member.data_dir, joins_3_3);
     let mut member = config.member.after_conversion(is_of_3_3);
-    // etcd 3.3 served API version 2 by default, and that API has no authentication here.
-    member.enable_v2 &= config.statefulset.auth_config_map.is_empty();
+    if member.enable_v2
+        && !config.member.enable_v2
+        && !config.statefulset.auth_config_map.is_empty()
+    {
+        member.enable_v2 = false;
+        tracing::warn!(
+            "API version 2, which etcd 3.3 served by default, is off because it lacks the \
+             authentication that --statefulset-auth-config-map demands; --enable-v2 turns it on"
+        );
+    }
     Config { member, ..config.clone() }
 }
 

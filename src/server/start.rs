@@ -138,7 +138,7 @@ pub(super) async fn start(
     compare_before_serving(&backend, is_filled).await;
     conversion::settle_v2(pending, config, bound.peer_credentials(), &backend).await?;
     if let Some(pod) = pod.as_ref().filter(|_| !config.statefulset.auth_config_map.is_empty()) {
-        declared_auth::start(pod, served_before, &backend, supervisor).await?;
+        declared_auth::start(pod, &backend, supervisor).await?;
     }
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();

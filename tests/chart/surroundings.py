@@ -71,6 +71,16 @@ class Surroundings(unittest.TestCase):
             role = render_in_cluster(members, {"replicas": after}, "--is-upgrade")["Role/etcd-label"]
             self.assertEqual(role["rules"][0]["resourceNames"], [f"etcd-{one}" for one in range(count)])
 
+    def test_root_gets_its_password_before_certificates_are_given_up(self):
+        def upgrade(before):
+            objects = {"/api/v1/namespaces/prod/configmaps/etcd-auth": render({"auth": before})["ConfigMap/etcd-auth"]}
+            return render_in_cluster(objects, {"auth": auth, "tls": {"clientAuth": False}}, "--is-upgrade")
+
+        auth = {"enabled": True, "existingSecret": "root"}
+        self.assertIn("ETCDCTL_PASSWORD", env(upgrade(auth)["StatefulSet/etcd"]))
+        with self.assertRaisesRegex(Refused, "no password yet"):
+            upgrade({"enabled": True})
+
     def test_the_claims_of_bitnami_need_its_layout(self):
         def install(labels, ordinal=1, layout="default"):
             claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"labels": labels}}

@@ -154,6 +154,12 @@ impl Pod {
         *self.confirmed_at.lock() = facts.starts_current(contents).then(|| self.api.outages());
     }
 
+    /// Whether the ID of a restore was set at this start, so that the data may have just been restored.
+    pub fn follows_restore(&self) -> bool {
+        self.has_restored()
+            || self.arrival.record.as_ref().is_some_and(|it| it.restored().is_some())
+    }
+
     /// Waits until the record names a pod to continue with, and returns why the start then ends.
     pub async fn survivor_named(&self) -> String {
         loop {

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::Pod;
 use etcd_base::args::password::stripped;
 use etcd_config::auth_file::{self, AuthFile};
-use etcd_lifecycle::Source;
+use etcd_lifecycle::{Recovery, Source};
 
 const ACCOUNTS: &str = "auth.json";
 const PASSWORDS: &str = "passwords.json";
@@ -48,9 +48,9 @@ impl Pod {
         Ok(DeclaredAuth { file, passwords })
     }
 
-    /// Whether this start has restored or recovered the cluster.
-    pub fn has_recovered(&self) -> bool {
-        matches!(self.source, Source::Recovered(_))
+    /// Whether this start has restored the cluster.
+    pub fn has_restored(&self) -> bool {
+        matches!(self.source, Source::Recovered(Recovery::Restore(_)))
     }
 
     /// Notes whether each Secret is usable, and clears the failures of those that are no longer named.

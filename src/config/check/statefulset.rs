@@ -42,12 +42,6 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
             set.name
         ));
     }
-    if !set.auth_config_map.is_empty() && config.member.enable_v2 {
-        found.error(
-            "--statefulset-auth-config-map demands authentication, which API version 2 lacks; \
-             remove --enable-v2",
-        );
-    }
     certificates(config, found);
 }
 

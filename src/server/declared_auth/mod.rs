@@ -26,18 +26,33 @@ const LOG_INTERVAL: Duration = Duration::from_secs(15);
 /// Members that make the same changes at once fail some of each other's, and then plan again.
 const MAX_ROUNDS: usize = 5;
 
-/// Returns once the member may serve clients. A member that has served before does not depend on
-/// the Kubernetes API for that, provided that authentication is enabled.
+/// What becomes of a user's stored password while the declared one cannot be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unreadable {
+    Keep,
+    /// A restored password may have been replaced since, for a reason.
+    Clear,
+}
+
+/// Returns once the member may serve clients. That does not depend on the ConfigMap if
+/// authentication is enabled, unless the users may be those of a backup.
 pub(super) async fn start(
     pod: &Pod,
-    served_before: bool,
     backend: &Arc<Backend>,
     supervisor: &Supervisor,
 ) -> Result<(), ServerError> {
+    if backend.settings.enable_v2 {
+        tracing::warn!(
+            "API version 2 has no authentication, so every client can read and write its keys; \
+             remove --enable-v2 unless you need it"
+        );
+    }
     let quiet = RateLimitedLog::once_in(LOG_INTERVAL);
     let mut applied = None;
-    while let Err(reason) = reconcile(pod, backend, &mut applied).await {
-        if served_before && !pod.has_recovered() && backend.reader.is_auth_enabled() {
+    let unreadable = if pod.has_restored() { Unreadable::Clear } else { Unreadable::Keep };
+    while let Err(reason) = reconcile(pod, backend, unreadable, &mut applied).await {
+        let has_users = applied.is_some() || !pod.follows_restore();
+        if has_users && backend.reader.is_auth_enabled() {
             break;
         }
         quiet.log(|_| {
@@ -56,7 +71,7 @@ pub(super) async fn start(
     supervisor.spawn_until_stop("declared-auth", Stage::Maintenance, async move {
         loop {
             sleep(POLL_INTERVAL).await;
-            if let Err(error) = reconcile(&pod, &backend, &mut applied).await {
+            if let Err(error) = reconcile(&pod, &backend, Unreadable::Keep, &mut applied).await {
                 quiet.log(|_| tracing::warn!(error, "cannot apply users and roles; trying again"));
             }
         }
@@ -68,27 +83,32 @@ pub(super) async fn start(
 async fn reconcile(
     pod: &Pod,
     backend: &Backend,
+    unreadable: Unreadable,
     applied: &mut Option<DeclaredAuth>,
 ) -> Result<(), String> {
     let declared = pod.declared_auth().await?;
-    let unreadable = declared.passwords.values().find_map(|it| it.as_ref().err()).cloned();
+    let failure = declared.passwords.values().find_map(|it| it.as_ref().err()).cloned();
     if applied.as_ref() != Some(&declared) || !backend.reader.is_auth_enabled() {
         *applied = None;
-        apply(&declared, backend).await?;
+        apply(&declared, unreadable, backend).await?;
         for warning in &declared.file.warnings {
             tracing::warn!(warning = warning.text, "a declared role may be mistyped");
         }
         *applied = Some(declared);
     }
-    unreadable.map_or(Ok(()), Err)
+    failure.map_or(Ok(()), Err)
 }
 
-async fn apply(declared: &DeclaredAuth, backend: &Backend) -> Result<(), String> {
+async fn apply(
+    declared: &DeclaredAuth,
+    unreadable: Unreadable,
+    backend: &Backend,
+) -> Result<(), String> {
     let mut failure = "users and roles are being changed by somebody else".to_owned();
     for _ in 0..MAX_ROUNDS {
         backend.linear.read_index().await.map_err(|error| error.to_string())?;
         let auth = backend.reader.auth();
-        let (passwords, hashed) = new_passwords(declared, &auth, backend).await;
+        let (passwords, hashed) = new_passwords(declared, unreadable, &auth, backend).await;
         let changes = plan::changes(&auth, &declared.file, &passwords);
         if changes.is_empty() {
             return hashed;
@@ -116,13 +136,20 @@ fn log_change(change: &str, backend: &Backend) {
 /// Hashes the declared passwords that do not log in, and says whether that has worked for all.
 async fn new_passwords(
     declared: &DeclaredAuth,
+    unreadable: Unreadable,
     auth: &Auth,
     backend: &Backend,
 ) -> (NewPasswords, Result<(), String>) {
     let mut passwords = NewPasswords::new();
     let mut result = Ok(());
     for (name, text) in &declared.passwords {
-        let Ok(text) = text else { continue };
+        let Ok(text) = text else {
+            let has_password = auth.user(name).is_some_and(|user| !user.password.is_empty());
+            if has_password && unreadable == Unreadable::Clear {
+                passwords.insert(name.clone(), String::new());
+            }
+            continue;
+        };
         match new_password(name, text, auth, backend).await {
             Ok(hash) => passwords.extend(hash.map(|hash| (name.clone(), hash))),
             Err(error) => result = Err(format!("cannot set the password of {name}: {error}")),

@@ -60,12 +60,11 @@ async fn a_pod_serves_nobody_before_the_declared_users_hold_and_follows_their_ch
     set.logs(0, &[WAITS, "etcd-auth", "auth.json"]).await;
     assert_eq!(set.probe(0, "/readyz").await, Some(503));
     declare(&set, "a/", "app: [writer]");
-    set.logs(0, &["enable authentication"]).await;
-    assert_eq!(set.probe(0, "/readyz").await, Some(503), "a password is missing");
-    set.api.patch(LOGINS, &[("app", Some("first\n"))]);
     assert!(!may_put(&set, "b/").await);
     assert!(may_put(&set, "a/").await);
-    assert!(logs_in(&set, "app", "first").await);
+    assert!(!logs_in(&set, "app", "").await);
+    set.api.patch(LOGINS, &[("app", Some("first\n"))]);
+    until("the password", async || logs_in(&set, "app", "first").await.then_some(())).await;
     assert!(!logs_in(&set, "root", "").await);
 
     // A restart changes nothing, and does not depend on the ConfigMap.
@@ -97,7 +96,9 @@ async fn existing_and_restored_data_is_never_served_without_authentication() {
     set.ensure(0, &["snapshot", "save", snapshot.to_str().unwrap()]).await;
     set.kill([0]);
     set.kubelet.flags.extend(FLAGS.map(str::to_owned));
+    set.kubelet.flags.push("--enable-v2".to_owned());
     set.create([0]);
+    set.logs(0, &["API version 2 has no authentication"]).await;
     set.logs(0, &[WAITS]).await;
     assert!(!set.serves(0).await);
     set.api.patch(LOGINS, &[("app", Some("first"))]);
@@ -112,4 +113,20 @@ async fn existing_and_restored_data_is_never_served_without_authentication() {
     assert!(!may_put(&set, "b/").await);
     assert!(logs_in(&set, "app", "first").await);
     set.hold(1, &[]).await;
+
+    // A restored password does not stand in for one that cannot be read.
+    let snapshot = set.dir.path().join("with-password.db");
+    set.ensure(0, &["snapshot", "save", snapshot.to_str().unwrap()]).await;
+    set.kill([0]);
+    set.api.empty(LOGINS);
+    set.api.patch(RECORD, &[("restore", Some("two"))]);
+    run_job(&set, &snapshot, "two");
+    set.create([0]);
+    assert!(!logs_in(&set, "app", "first").await);
+
+    // While the ID is set, a restarted pod cannot tell whether its users are those of the backup.
+    set.kill([0]);
+    set.api.empty(AUTH);
+    set.create([0]);
+    set.logs(0, &[WAITS]).await;
 }

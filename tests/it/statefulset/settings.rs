@@ -21,9 +21,6 @@ async fn wrong_settings_end_the_start_with_an_error_that_names_them() {
         fails(Process::start(command.arg(flag)), texts);
     }
     let (_, _, mut command) = set.kubelet.prepare(0, &set.api);
-    command.args(["--statefulset-auth-config-map=etcd-auth", "--enable-v2"]);
-    fails(Process::start(&mut command), &["authentication", "--enable-v2"]);
-    let (_, _, mut command) = set.kubelet.prepare(0, &set.api);
     command.env_remove("KUBERNETES_SERVICE_HOST");
     fails(Process::start(&mut command), &["KUBERNETES_SERVICE_HOST"]);
     assert_eq!(set.api.data(RECORD), [].into());

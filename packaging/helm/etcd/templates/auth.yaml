@@ -7,6 +7,5 @@ kind: ConfigMap
 data:
   auth.json: {{ pick .Values.auth "roles" "users" | toJson | quote }}
   passwords.json: {{ include "etcd.passwords" . | quote }}
-  {{- /* A downgrade to a chart before 0.19.0 looks this up. */}}
   rootSecret: {{ .Values.auth.existingSecret | default "" | quote }}
 {{- end }}

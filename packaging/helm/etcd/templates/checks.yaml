@@ -52,17 +52,8 @@
 {{- end }}
 {{- end }}
 
-{{- if .Values.auth.enabled }}
-{{- if regexMatch "_0[.]([0-9]|1[0-8])[.]" .Values.image.tag }}
+{{- if and .Values.auth.enabled (regexMatch "_0[.]([0-9]|1[0-8])[.]" .Values.image.tag) }}
 {{- fail "image.tag is of a release before 0.19.0, whose members cannot apply auth.enabled: unset it, or use the chart of that release" }}
-{{- end }}
-{{- $v2 := get .Values.settings "ETCD_ENABLE_V2" }}
-{{- range .Values.extraEnvVars }}
-{{- $v2 = ternary .value $v2 (eq .name "ETCD_ENABLE_V2") }}
-{{- end }}
-{{- if has (toString $v2 | lower) (list "true" "t" "1") }}
-{{- fail "API version 2 has no authentication: remove ETCD_ENABLE_V2; or unset the values below auth, which keeps the present users, and manage those with etcdctl auth apply" }}
-{{- end }}
 {{- end }}
 
 {{- with .Values.auth }}

@@ -23,6 +23,10 @@
 {{- fail (printf "%s cannot change from %s: set it back, or install another release and restore a backup there; if no pod has been ready yet, uninstall and install again" . (get $before .)) }}
 {{- end }}
 {{- end }}
+{{- $auth := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-auth") }}
+{{- if and $auth (not $auth.data.rootSecret) (not (include "etcd.clientAuth" .)) }}
+{{- fail "root has no password yet, so nobody could log in: upgrade with auth.existingSecret first, and set tls.clientAuth=false after that" }}
+{{- end }}
 {{- if not (or $members (include "etcd.isBitnami" .)) }}
 {{- /* A PVC gets the labels that its StatefulSet selects. Ours selects neither of these; Bitnami's older charts only the first. */}}
 {{- range $claim := list (printf "data-%s-1" $name) (printf "data-%s-2" $name) }}
