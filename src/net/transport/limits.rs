@@ -105,10 +105,10 @@ impl Default for Limits {
     }
 }
 
-/// The window with which 128 requests can begin at once, and then wait without being refused.
+/// The window with which 512 requests can begin at once, and then wait without being refused.
 fn stream_window() -> u32 {
-    let window = u32::try_from(Purpose::Unread.limits().connection / 128).unwrap_or(u32::MAX);
-    window.clamp(64 << 10, Limits::MAX_STREAM_WINDOW)
+    let window = u32::try_from(Purpose::Unread.limits().total / 512).unwrap_or(u32::MAX);
+    window.clamp(16 << 10, Limits::MAX_STREAM_WINDOW)
 }
 
 impl Limits {

@@ -13,7 +13,7 @@ use super::http2::inbox::Inbox;
 #[derive(Debug)]
 pub enum RequestBody {
     Http1(Incoming),
-    /// An HTTP/2 body; each read returns as many bytes of flow-control window to the client.
+    /// An HTTP/2 body; each read returns the flow-control window of the one before to the client.
     Http2(Inbox),
 }
 

@@ -230,7 +230,7 @@ fn builder(limits: &Limits) -> h2::server::Builder {
     let mut builder = h2::server::Builder::new();
     builder
         .max_concurrent_streams(limits.max_concurrent_streams.min(MAX_STREAMS))
-        .initial_window_size(limits.stream_window)
+        .initial_window_size(Backpressure::first_window(limits.stream_window))
         .initial_connection_window_size(limits.connection_window)
         .max_frame_size(limits.max_frame)
         .max_send_buffer_size(limits.send_buffer)

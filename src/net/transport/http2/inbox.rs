@@ -40,6 +40,9 @@ struct Queue {
     chunks: VecDeque<Bytes>,
     /// The small frames that follow `chunks`.
     tail: Vec<u8>,
+    /// The size of the last chunk that was read. Its window opens with the next read, so that a call
+    /// that waits for memory holds no more than one window.
+    taken: usize,
     account: Account,
     reserved: Option<Reservation>,
     reader: Waker,
@@ -66,6 +69,7 @@ impl Inbox {
             error: None,
             chunks: VecDeque::new(),
             tail: Vec::new(),
+            taken: 0,
             account: account.clone(),
             reserved: None,
             reader: Waker::noop().clone(),
@@ -162,8 +166,12 @@ impl Queue {
     fn poll_data(&mut self, context: &Context<'_>) -> Poll<Option<Result<Bytes, BoxError>>> {
         // Also a reader that then waits for memory must learn of a refusal.
         self.reader.clone_from(context.waker());
+        let taken = std::mem::take(&mut self.taken);
+        if taken > 0 {
+            self.open_window(taken);
+        }
         if let Some(chunk) = self.chunks.pop_front().or_else(|| self.take_tail()) {
-            self.open_window(chunk.len());
+            self.taken = chunk.len();
             let reserved = self.reserved.as_mut().map(|all| all.split(chunk.len()));
             return Poll::Ready(Some(Ok(charged(chunk, reserved))));
         }

@@ -31,8 +31,13 @@ pub(super) struct Backpressure {
 }
 
 impl Backpressure {
+    /// The window of the handshake. One below HTTP/2's default is set afterwards, like any that shrinks.
+    pub(super) fn first_window(wide: u32) -> u32 {
+        wide.max(u16::MAX.into())
+    }
+
     pub(super) fn new(wide: u32) -> Self {
-        Self { wide, current: wide, is_shrinking: false, pause: None }
+        Self { wide, current: Self::first_window(wide), is_shrinking: false, pause: None }
     }
 
     /// The stream window to send, if any, while `streams` request bodies arrive. A smaller one is
