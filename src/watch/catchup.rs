@@ -14,11 +14,13 @@ use super::event_source::Source;
 use super::history::{CatchUpGroup, Found, Member, Scan, Subs};
 use super::large_revision::LargeRevision;
 use super::limits::{
-    MAX_GROUP_WATCHERS, MERGED_REVISIONS, REPLAYED_BYTES, REPLAYED_REVISIONS, WINDOW,
+    FRAGMENT_BYTES, MAX_GROUP_WATCHERS, MERGED_REVISIONS, REPLAYED_BYTES, REPLAYED_REVISIONS,
+    WINDOW,
 };
 use super::send_queue::{Item, Part, Revision};
 use super::watcher::Watcher;
 use super::watcher_table::{WatcherTable, indexes};
+use etcd_base::memory::shares;
 use etcd_state::mvcc::recent_events::RevisionEvents;
 
 /// Maximum unsynced watchers examined at the start of a catch-up round.
@@ -233,6 +235,7 @@ impl WatcherTable {
             revision,
             subs,
             header: self.dispatched,
+            fills_fragments: self.transferring.len() < shares().clients.streams / FRAGMENT_BYTES,
         };
         watcher.next = revision;
         if entry.send_queue.offer(Item::Large(Box::new(large))) {

@@ -14,6 +14,7 @@ use super::watcher::WatchOptions;
 use super::{previous, response};
 use etcd_base::types::range::KeyRange;
 use etcd_base::types::revision::Revision;
+use etcd_proto::etcdserverpb::WatchResponse;
 use etcd_state::reader::{Candidate, Changes, Choice};
 
 /// Why a watch stream cannot continue.
@@ -37,6 +38,8 @@ pub(super) struct LargeRevision {
     pub(super) subs: Subs,
     /// The revision for the response header.
     pub(super) header: i64,
+    /// Whether there is memory to gather pages until they fill a fragment.
+    pub(super) fills_fragments: bool,
 }
 
 /// The state of sending a large revision.
@@ -125,10 +128,15 @@ impl Transfer {
     fn fragments(&mut self, mut events: Bytes, limit: usize) -> Vec<Output> {
         let head = response::progress(self.of.header, self.of.id);
         let mut fragments = take_fragments(&head, &mut events, limit);
-        if self.next.is_some() {
+        if self.next.is_none() {
+            if self.has_begun || !events.is_empty() {
+                fragments.push(self.begin(events, 0));
+            }
+        } else if self.of.fills_fragments {
             self.phase = Phase::Fragments(events.into());
         } else if !events.is_empty() {
-            fragments.push(self.begin(events, 0));
+            let response = WatchResponse { fragment: true, ..head };
+            fragments.push(Output::Encoded { response, events, rest: 0 });
         }
         fragments
     }

@@ -61,5 +61,8 @@ pub const PAGE_EVENTS: usize = 2_048;
 /// holds a page of its own.
 pub const PAGE_BYTES: usize = 256 << 10;
 
+/// The size of a full fragment with the default request limit.
+pub const FRAGMENT_BYTES: usize = 2 << 20;
+
 /// The largest message that grpc-go can receive, less room for the fields beside the events.
 pub const MAX_MESSAGE_BYTES: usize = i32::MAX as usize - 128;

@@ -110,6 +110,9 @@ async fn requests_that_fit_alone_take_turns() {
         }
     });
     within("all responses", join_all(calls)).await;
+    let invalid = put_request("", &"v".repeat(100_000));
+    let put = async |_| session.kv.clone().put(invalid.clone()).await.unwrap_err().code();
+    assert_eq!(within("a burst", join_all((0..60).map(put))).await, [Code::InvalidArgument; 60]);
     assert_no_refusal(server.address());
     assert_within_limit(&server);
 }
@@ -121,7 +124,7 @@ async fn watchers_catch_up_and_get_more_previous_values_than_a_response_may_have
     let catching_up = streams.iter_mut().enumerate().map(|(number, stream)| async move {
         // Watchers of the same range would share their events.
         let RangeRequest { key, range_end, .. } = first(KEYS + number);
-        let all = WatchCreateRequest { key, range_end, ..Default::default() };
+        let all = WatchCreateRequest { key, range_end, fragment: number < 3, ..Default::default() };
         stream.send(opening(WatchCreateRequest { start_revision: 1, prev_kv: true, ..all })).await;
         let mut revisions = Vec::new();
         while revisions.len() < KEYS {
@@ -133,8 +136,16 @@ async fn watchers_catch_up_and_get_more_previous_values_than_a_response_may_have
     join_all(catching_up).await;
     session.kv.delete_range(delete_all(false)).await.unwrap();
     let deletions = streams.iter_mut().map(|stream| async move {
-        let events = stream.next().await.events.into_iter();
-        events.map(|event| event.prev_kv.unwrap().value.len()).sum::<usize>()
+        let mut bytes = 0;
+        loop {
+            let response = stream.next().await;
+            for event in response.events {
+                bytes += event.prev_kv.unwrap().value.len();
+            }
+            if !response.fragment {
+                return bytes;
+            }
+        }
     });
     assert_eq!(join_all(deletions).await, [KEYS * VALUE_BYTES; 6]);
     assert_no_refusal(server.address());
