@@ -4,13 +4,12 @@ use super::raw::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, Raw, SETTINGS, head,
     literal,
 };
-use super::{CLOSED, MIB, Neighbour, REFUSED, assert_reported, peak};
+use super::{CLOSED, MIB, Neighbour, REFUSED, assert_reported, peak, start_large};
 use crate::support::http;
-use crate::support::server::{Kind, Server};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_frames_end_their_connection_with_a_reason_and_nobody_elses() {
-    let mut server = Server::start(&Kind::Ours);
+    let mut server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let long = vec![0; 70 << 10];
     let wrong: [(&str, u8, u8, u32, &[u8]); 8] = [
@@ -35,7 +34,7 @@ async fn malformed_frames_end_their_connection_with_a_reason_and_nobody_elses() 
 
 #[test]
 fn any_http2_authority_is_served() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let mut raw = Raw::open(&server);
     let names =
         ["/run/etcd.sock", "#initially=[http://127.0.0.1:2379]", "%2Frun%2Fetcd", "a:1,b:2"];
@@ -55,7 +54,7 @@ fn any_http2_authority_is_served() {
 #[test]
 fn streams_that_h2_refuses_are_counted() {
     const STATUS: &str = "/etcdserverpb.Maintenance/Status";
-    let mut server = Server::start_with(&Kind::Ours, "http", &["--max-concurrent-streams=2"]);
+    let mut server = start_large(&["--max-concurrent-streams=2"]);
     let mut raw = Raw::open(&server);
     let mut filler = Vec::new();
     literal(&mut filler, "x-filler", &[b'x'; 15_000]);
@@ -77,7 +76,7 @@ fn streams_that_h2_refuses_are_counted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn endless_header_blocks_are_not_buffered() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut block = head("/etcdserverpb.KV/Range");
@@ -96,7 +95,7 @@ async fn endless_header_blocks_are_not_buffered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_resets_what_it_opens_is_dismissed() {
-    let mut server = Server::start(&Kind::Ours);
+    let mut server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut raw = Raw::open(&server);
@@ -116,7 +115,7 @@ async fn a_client_that_resets_what_it_opens_is_dismissed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn http1_heads_are_bounded_and_answered() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let response = http::request(server.address(), "GET", &format!("/{}", "x".repeat(200_000)));
@@ -129,7 +128,7 @@ async fn http1_heads_are_bounded_and_answered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_metrics_responses_are_bounded() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut raw = Raw::open(&server);

@@ -4,9 +4,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use super::assert_no_refusal;
 use super::raw::{DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, RST_STREAM, Raw, head};
-use crate::support::server::{Kind, Server};
+use super::{assert_no_refusal, start_large};
 
 const CANCEL: [u8; 4] = 8_u32.to_be_bytes();
 const EMPTY_MESSAGE: [u8; 5] = [0; 5];
@@ -41,7 +40,7 @@ fn assert_served(raw: &mut Raw, stream: u32) {
 
 #[test]
 fn thousands_of_calls_may_be_cancelled_at_once() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let mut raw = Raw::open(&server);
     let mut ids = (1..).step_by(2);
     let block = head("/etcdserverpb.KV/Range");
@@ -59,7 +58,7 @@ fn thousands_of_calls_may_be_cancelled_at_once() {
 
 #[test]
 fn any_number_of_calls_may_be_refused_before_their_messages_arrive() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let mut raw = Raw::open(&server);
     let mut ids = (1..).step_by(2);
     let block = head("/etcdserverpb.KV/OfALaterVersion");
@@ -74,7 +73,7 @@ fn any_number_of_calls_may_be_refused_before_their_messages_arrive() {
 
 #[test]
 fn a_handshake_outlasts_its_timeout_while_other_slow_ones_complete() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let connect = || TcpStream::connect(server.address()).unwrap();
     let finish = |mut socket: TcpStream| {
         socket.write_all(b"GET /version HTTP/1.0\r\n\r\n").unwrap();

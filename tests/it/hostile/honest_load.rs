@@ -11,7 +11,7 @@ use etcd::proto::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest, T
 use futures::future::join_all;
 
 use super::raw::Raw;
-use super::{Connection, MIB, assert_no_refusal, framed, outcome, peak, whole};
+use super::{Connection, MIB, assert_no_refusal, framed, outcome, peak, start_large, whole};
 use crate::support::cluster::production::APPLICATION;
 use crate::support::cluster::requests::{one, prefix, put_op, rpc};
 use crate::support::cluster::{Cluster, Plan};
@@ -29,7 +29,7 @@ fn put_without_key() -> PutRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_puts_on_one_connection_wait_in_bounded_memory() {
-    let server = Server::start_with(&Kind::Ours, "http", &["--election-timeout=10000"]);
+    let server = start_large(&["--election-timeout=10000"]);
     let connection = Connection::open(&server, 64 << 10).await;
     let at_once = async |count, request| {
         let body = framed(&request);
@@ -80,7 +80,7 @@ async fn bursts_of_logins_requests_and_reads_are_served_in_production() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn small_reads_do_not_queue_behind_large_ones() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(10_000);
     for batch in 0..25 {
@@ -147,7 +147,7 @@ fn listeners_share_the_open_files_and_metrics_keep_a_reserve() {
 
 #[test]
 fn a_json_put_waits_for_memory_and_is_dropped_if_its_client_leaves() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let announce_large_puts = |_| {
         let mut raw = Raw::open(&server);
         for stream in (1..64).step_by(2) {

@@ -28,7 +28,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::support::server::Server;
+use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, put_request};
 use crate::support::wait::within;
 
@@ -36,6 +36,11 @@ const MIB: usize = 1 << 20;
 const DEADLINE_EXCEEDED: u32 = 4;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
+
+/// Starts a member whose budgets are at their ceilings, whatever memory this machine has.
+fn start_large(flags: &[&str]) -> Server {
+    Server::start_with(&Kind::Ours, "http", &[&["--memory-limit=17GiB"], flags].concat())
+}
 
 /// The server's peak resident memory, in bytes.
 fn peak(server: &Server) -> usize {

@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use super::raw::{DATA, Raw, SETTINGS};
 use super::{
     Body, Connection, DEADLINE_EXCEEDED, MIB, Neighbour, REFUSED, assert_reported, framed, peak,
+    start_large,
 };
-use crate::support::server::{Kind, Server};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
@@ -56,7 +56,7 @@ async fn assert_timed_out(calls: JoinSet<(u32, String)>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_grpc_messages_are_refused_with_a_reason() {
-    let mut server = Server::start(&Kind::Ours);
+    let mut server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let mut connection = Connection::open(&server, WINDOW).await;
     for (what, body, code, reason) in [
@@ -80,7 +80,7 @@ async fn malformed_grpc_messages_are_refused_with_a_reason() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_are_bounded_in_depth_and_in_what_they_decode_to() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let mut connection = Connection::open(&server, WINDOW).await;
     let mut deep = TxnRequest::default();
@@ -126,7 +126,7 @@ async fn transactions_are_bounded_in_depth_and_in_what_they_decode_to() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_that_never_end_are_bounded_by_what_their_connection_may_hold() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut connection = Connection::open(&server, WINDOW).await;
@@ -145,7 +145,7 @@ async fn requests_that_never_end_are_bounded_by_what_their_connection_may_hold()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn total_memory_is_bounded_and_small_requests_still_pass() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let message = PutRequest { key: "k".into(), value: vec![7; MIB].into(), ..Default::default() };
@@ -167,7 +167,7 @@ async fn total_memory_is_bounded_and_small_requests_still_pass() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn trickling_requests_give_up_their_memory_to_one_that_waits() {
-    let mut server = Server::start(&Kind::Ours);
+    let mut server = start_large(&[]);
     // Eight connections announce 32 MiB each, which is all the memory for requests.
     let mut senders: Vec<Raw> = (0..8).map(|_| Raw::open(&server)).collect();
     let streams = || (1..).step_by(2).take(32);
@@ -195,7 +195,7 @@ async fn trickling_requests_give_up_their_memory_to_one_that_waits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_ignores_smaller_windows_is_refused_at_the_limit_of_unread_bytes() {
-    let mut server = Server::start(&Kind::Ours);
+    let mut server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut raw = Raw::open(&server);
@@ -215,7 +215,7 @@ async fn a_client_that_ignores_smaller_windows_is_refused_at_the_limit_of_unread
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_frames_of_one_byte_cost_about_one_byte() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let mut raw = Raw::open(&server);
     // These announce more than the connection may hold, so the last ones are not read.
     for stream in (1..).step_by(2).take(60) {

@@ -10,9 +10,10 @@ use tokio::task::JoinSet;
 
 use super::raw::Raw;
 use super::{
-    CLOSED, Connection, MIB, Neighbour, REFUSED, assert_reported, framed, outcome, peak, whole,
+    CLOSED, Connection, MIB, Neighbour, REFUSED, assert_reported, framed, outcome, peak,
+    start_large, whole,
 };
-use crate::support::server::{Kind, Server};
+use crate::support::server::Server;
 use crate::support::session::{Session, fill, put_request};
 use crate::support::wait::eventually;
 
@@ -70,7 +71,7 @@ async fn read_six(mut requested: JoinSet<Response<Incoming>>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn twenty_large_ranges_share_the_response_memory_limit() {
-    let server = Server::start_with(&Kind::Ours, "http", &["--quota-backend-bytes=8000000000"]);
+    let server = start_large(&["--quota-backend-bytes=8000000000"]);
     let megabytes = megabytes();
     write_megabytes(&server, megabytes).await;
     let neighbour = Neighbour::start(&server).await;
@@ -88,7 +89,7 @@ async fn twenty_large_ranges_share_the_response_memory_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_that_write_and_range_over_everything_share_it_too() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     write_megabytes(&server, KEYS).await;
     let neighbour = Neighbour::start(&server).await;
     let written = PutRequest { key: "x".into(), ..Default::default() };
@@ -108,7 +109,7 @@ async fn transactions_that_write_and_range_over_everything_share_it_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_values_got_one_by_one_and_never_read_are_bounded_by_their_connection() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     write_megabytes(&server, KEYS).await;
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
@@ -132,7 +133,7 @@ async fn large_values_got_one_by_one_and_never_read_are_bounded_by_their_connect
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_reads_nothing_gives_way_only_to_calls_that_wait() {
-    let mut server = Server::start(&Kind::Ours);
+    let mut server = start_large(&[]);
     write_megabytes(&server, 24).await;
     let all = framed(&everything());
     let mut alone = Connection::open(&server, 64 << 10).await;

@@ -5,8 +5,7 @@ use etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 
 use super::raw::Raw;
-use super::{MIB, Neighbour, framed, peak};
-use crate::support::server::{Kind, Server};
+use super::{MIB, Neighbour, framed, peak, start_large};
 use crate::support::session::{Session, WatchSession, put_request};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
@@ -31,7 +30,7 @@ async fn create_all(stream: &mut WatchSession, keys: impl Iterator<Item = Bytes>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_watchers_on_a_stream_and_a_thousand_streams_are_ordinary() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let mut session = Session::connect(&server.url()).await;
     let mut crowd = session.watch();
     let keys = (0..10_000).map(|number| format!("crowd{number}").into());
@@ -49,7 +48,7 @@ async fn ten_thousand_watchers_on_a_stream_and_a_thousand_streams_are_ordinary()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut session = Session::connect(&server.url()).await;
@@ -79,7 +78,7 @@ async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_are_bounded_per_connection() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut raw = Raw::open(&server);
@@ -101,7 +100,7 @@ async fn streams_are_bounded_per_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_nobody_reads_are_bounded_and_hold_up_no_other_watcher() {
-    let server = Server::start(&Kind::Ours);
+    let server = start_large(&[]);
     let before = peak(&server);
     let mut raw = Raw::open(&server);
     for number in 0..100_u32 {
