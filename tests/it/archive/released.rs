@@ -26,6 +26,9 @@ const SAMPLES: [(&str, u32); 2] = [("e857114/archive.tgz", 4_048_832_735), (FORM
 const FORMAT_2: &str = "archive-2/archive.tgz";
 /// Both archives, and `snapshot.db`. A client was revoked after the archives' only snapshot.
 const ATTACHMENTS: &str = "attachments/archive-and-snapshot.tgz";
+/// Copies of two buckets. In `superseded`, an agent of 0.18.0 used up the versions of `active.json`
+/// at revision 4.
+const NUMBERED: &str = "numbered-heartbeats/archives.tgz";
 /// The public key of [`test_identity`].
 const RECIPIENT: &str =
     "--encrypt-to=age1nm8s57pg6paaa6eyw7quyasd3qgrzvjn5ygt3l8ap8waunhe4qtqpjw2f4";
@@ -79,6 +82,18 @@ async fn archives_of_released_versions_restore_whole() {
             let archive = open(sample, name);
             assert_whole(&archive, hash, &archive.timelines()[0]).await;
         }
+    }
+}
+
+#[test]
+fn a_copy_of_a_bucket_has_its_last_numbered_heartbeat() {
+    for name in ["placeholder", "superseded"] {
+        let archive = open(NUMBERED, name);
+        let list = archive.list();
+        assert_eq!(list["agent"]["name"], "new");
+        assert_eq!(list["agent"]["stopped"], true);
+        assert_eq!(list["agent"]["revision"], 10);
+        assert_mentions(&archive.succeeds(&["verify"]), &["revisions 1 to 10; hashes are equal"]);
     }
 }
 
