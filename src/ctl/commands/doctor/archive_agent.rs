@@ -8,6 +8,10 @@ use etcd_archive::names::{Heartbeat, Time, UNCHECKED};
 /// Allows for a takeover or a restart, and for clocks that differ.
 const MAX_OVERDUE: Duration = Duration::from_secs(60);
 
+pub(super) const FIRST_STEP: &str = "First read the agent's /health and its log, which name causes \
+    such as a full archive. Do not restart an agent that runs: its spool would be lost, and it \
+    catches up by itself once the cause is gone.";
+
 /// Why new changes are not being archived. Silence counts only if an agent `is_expected` to run.
 pub(super) fn problems(heartbeat: &Heartbeat, is_expected: bool, now: Time) -> Vec<String> {
     let Heartbeat { agent, obstacle, expires, .. } = heartbeat;

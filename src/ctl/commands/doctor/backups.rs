@@ -465,6 +465,14 @@ fn judge(survey: &Survey, source: &Source, found: &Inventory, report: &mut Repor
     );
     let finding = Finding::new(Severity::Warning, "backup", summary)
         .evidence(found.agent_problems.iter().chain(&found.damage).cloned().chain([evidence]));
-    let finding = source.advise(survey, finding, "Make a new one:");
+    let finding = if found.agent_problems.is_empty() {
+        source.advise(survey, finding, "Make a new one:")
+    } else {
+        source.advise(
+            survey,
+            finding.advice(archive_agent::FIRST_STEP),
+            "If no agent runs, start one:",
+        )
+    };
     report.add(if source.has_unit() { with_log(survey, finding) } else { finding });
 }

@@ -213,7 +213,9 @@ fn an_archive_whose_agent_has_stopped() {
     running.signal("TERM");
     running.wait_end();
     clock.set(HOUR);
-    operator.finds("backup", "The last backup in archive is 1h");
+    let silent = operator.finds("backup", "The last backup in archive is 1h");
+    assert_has(&silent["remedies"][0], "Do not restart an agent that runs");
+    assert_has(&silent["remedies"][1], "If no agent runs");
     let _running = Process::start(&mut operator.shell(&agent));
     operator.loses(&["backup"]);
 }
