@@ -69,21 +69,40 @@ impl Bucket {
 
     /// The error of a request, with advice.
     pub(super) fn explain(&self, error: &str) -> String {
+        let short = shorten(error);
         if error.contains(NO_BUCKET) {
             let name = &self.name;
             format!(
                 "the bucket {name:?} does not exist: create it, or check its name and AWS_ENDPOINT_URL"
             )
         } else if error.contains("UnknownIssuer") {
-            format!("{error}; set AWS_CA_BUNDLE to the file with the server's CA")
+            format!("{short}; set AWS_CA_BUNDLE to the file with the server's CA")
         } else if error.to_ascii_lowercase().contains("x-amz-checksum") {
             format!(
-                "{error}; Object Lock needs checksums, and {CHECKSUMS}=when_required turns them off"
+                "{short}; Object Lock needs checksums, and {CHECKSUMS}=when_required turns them off"
             )
         } else {
-            format!("{error}{}", self.credentials_hint)
+            format!("{short}{}", self.credentials_hint)
         }
     }
+}
+
+/// Leaves out what differs between attempts, such as durations and request IDs. The agent logs a
+/// lasting failure once a minute only if its text stays the same.
+pub(super) fn shorten(error: &str) -> String {
+    let response = between(error, "<Code>", "</Code>").map(|code| {
+        let status = between(error, "status code: ", ":");
+        let parts = [status, Some(code), between(error, "<Message>", "</Message>")];
+        parts.into_iter().flatten().collect::<Vec<&str>>().join(": ")
+    });
+    response.unwrap_or_else(|| {
+        let request = between(error, "Error performing ", " - ").unwrap_or_default();
+        error.replace(request, request.split(" in ").next().unwrap_or_default())
+    })
+}
+
+fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
+    Some(text.split_once(start)?.1.split_once(end)?.0)
 }
 
 /// Whether an object is missing, and not its whole bucket, which has the same HTTP status.

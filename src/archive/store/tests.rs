@@ -292,3 +292,14 @@ fn a_bad_location_or_variable_is_named() {
         assert!(error.contains(expected), "{location} {changes}: {error}");
     }
 }
+
+#[test]
+fn the_error_of_a_bucket_is_the_same_at_every_attempt() {
+    let full = "Error performing PUT /b/a in 2.1ms - Server returned non-2xx status code: \
+        400 Bad Request: <Error><Code>Full</Code><Message>Bucket quota exceeded</Message>\
+        <RequestId>17</RequestId></Error>";
+    assert_eq!(s3::shorten(full), "400 Bad Request: Full: Bucket quota exceeded");
+    let down = "Error performing GET /b/a in 1.5s, after 3 retries  - HTTP error";
+    assert_eq!(s3::shorten(down), "Error performing GET /b/a - HTTP error");
+    assert_eq!(s3::shorten("no response within 150 s"), "no response within 150 s");
+}
