@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use crate::cert::execute;
 use crate::command::dispatch::finish;
 use crate::key_advice::advise_for;
+use etcd_base::memory;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::phrase::Phrase;
 use etcd_config::key_sources;
@@ -118,6 +119,7 @@ fn check(path: &str, current: &Launch) -> Exit {
     service.iter().flatten().filter(|it| it.launch.reads(path)).for_each(advise_for);
     if let Some(config) = config {
         certificates(&config, &mut errors, &mut warnings);
+        warnings.extend(config.member.memory_limit.and_then(memory::setting_warning));
         errors.extend(key_file_error(config.encryption));
     }
     errors.extend(current.risky_overrides(path));
@@ -223,6 +225,10 @@ mod tests {
             run(&["check", path.to_str().unwrap()])
         };
         assert_eq!(check("name: x\n").code, 0);
+        for (limit, warning) in [("256", "sized for at least"), ("900000GiB", "has only")] {
+            let exit = check(&format!("memory-limit: {limit}\n"));
+            assert!(exit.code == 0 && exit.stderr.contains(warning), "{}", exit.stderr);
+        }
         let bad = check("nmae: x\nelection-timeout: 3\nlogger: x\n");
         assert_eq!((bad.code, bad.stderr.lines().count()), (1, 3), "{}", bad.stderr);
         assert!(bad.stdout.ends_with(": 3 faults\n"));

@@ -81,6 +81,11 @@ pub fn configure(setting: Option<u64>, role: Role) {
     }
 }
 
+/// The warning that [`configure`] would log here for this value of `--memory-limit`.
+pub fn setting_warning(bytes: u64) -> Option<String> {
+    warning(Some(bytes), Limit { bytes, source: Source::Setting }, system::limit(Path::new("/")))
+}
+
 fn warning(setting: Option<u64>, used: Limit, available: Limit) -> Option<String> {
     let size = exact_byte_size(used.bytes);
     if setting.is_some_and(|bytes| bytes != used.bytes) {
