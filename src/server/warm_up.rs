@@ -14,10 +14,8 @@ pub(super) fn start(reader: Reader, supervisor: &Supervisor) {
             }
             let reader = reader.clone();
             let stop = stop.clone();
-            let warm_up = run_blocking(move || reader.warm_up(|| !stop.is_stopped()));
-            if let Ok(Err(error)) = warm_up.await {
-                tracing::warn!(%error, "cannot warm up the value cache");
-            }
+            // Only a shutdown keeps it from running.
+            let _ = run_blocking(move || reader.warm_up(|| !stop.is_stopped())).await;
         }
     });
 }

@@ -32,7 +32,7 @@ const RECORDS_MEMTABLE: u64 = 32 << 20;
 const MIN_MEMTABLE: u64 = 4 << 20;
 const STORED_PER_BUFFERED: u64 = 16;
 /// Block size for records. With fjall's default of 4 KiB, a scan takes twice the CPU, and a point
-/// lookup only a fifth less. An existing database keeps its original size.
+/// lookup only a quarter less. An existing database keeps its original size.
 pub const RECORDS_BLOCK: u32 = 16 << 10;
 /// Memtable size of the small keyspaces; frequent flushes let fjall remove old journals early.
 const OTHER_MEMTABLE: u64 = 8 << 20;

@@ -5,6 +5,7 @@
 //! cheaply. Scanned records bypass the value cache, so that a large range does not evict hot
 //! entries. Compaction scans too, because the quota needs the size of each deleted record.
 
+use std::cell::Cell;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -19,6 +20,8 @@ use etcd_storage::engine::{Batch, Space};
 const MAX_GAP: i64 = 4;
 /// Minimum run length for a scan, whose setup costs as much as a few point lookups.
 const MIN_SCAN_RUN: usize = 8;
+/// Records of a warm-up that a page may load for each of its own, which bounds the page's delay.
+const PRELOADED_PER_RECORD: usize = 8;
 
 pub(super) fn fetch_each<T>(
     records: &Records,
@@ -37,13 +40,30 @@ pub(crate) fn fetch_uncached<T>(
     fetch_with(records, at, accept, |at| records.load(at))
 }
 
-/// Like [`fetch_uncached`], for a page of a long list, whose misses count towards a warm-up.
+/// Like [`Fetch::fetch_each`], for a page of a list. Before a point lookup it calls `warm_up`, which
+/// returns how many records it has loaded into the value cache.
 pub(super) fn fetch_page<T>(
     records: &Records,
     at: &[Revision],
+    caches_misses: bool,
+    warm_up: &dyn Fn() -> usize,
     accept: &Accept<'_, T>,
 ) -> Result<Vec<T>, ReadError> {
-    fetch_with(records, at, accept, |at| records.load_missed(at))
+    let allowance = Cell::new(at.len() * PRELOADED_PER_RECORD);
+    fetch_with(records, at, accept, |at| {
+        while allowance.get() > 0
+            && let loaded @ 1.. = warm_up()
+        {
+            allowance.set(allowance.get().saturating_sub(loaded));
+        }
+        if caches_misses {
+            return records.fetch(at);
+        }
+        match records.cache.get(at) {
+            None => records.load_missed(at),
+            cached => Ok(cached),
+        }
+    })
 }
 
 /// Takes records from the value cache, from scans, and those that are far apart from `get`.

@@ -113,6 +113,7 @@ pub(crate) fn range_stored(
     counts: Option<&PageCounts>,
     request: &RangeRequest,
     budget: &ByteBudget,
+    warm_up: &dyn Fn() -> usize,
 ) -> Result<RangeResult, ReadError> {
     let plan = Plan { counts, ..Plan::new(request, budget)? };
     let rev = view.resolve(request.revision)?;
@@ -142,8 +143,8 @@ pub(crate) fn range_stored(
         counts.note(&plan.range, rev, response.count.cast_unsigned());
     }
     let accept = |_, record: Bytes| budget.take(record.len()).map(|()| Some(record));
-    result.records = if response.count > MAX_CACHED_KEYS && at.len() > MAX_CACHED_PAGE {
-        fetch_page(records, &at, &accept)?
+    result.records = if at.len() > MAX_CACHED_PAGE {
+        fetch_page(records, &at, response.count <= MAX_CACHED_KEYS, warm_up, &accept)?
     } else {
         records.fetch_each(&at, &accept)?
     };

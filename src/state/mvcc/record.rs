@@ -1,8 +1,10 @@
 //! MVCC records: their encoding, storage keys and retrieval.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::RwLock;
 
@@ -84,6 +86,8 @@ pub(crate) trait Fetch {
 pub(crate) struct Records {
     pub(crate) engine: Engine,
     pub(crate) cache: ValueCache,
+    /// The records that the running warm-up of the cache has yet to load.
+    pub(crate) warm_up: Mutex<VecDeque<Revision>>,
     /// Snapshot exports hold this lock for reading; compaction needs it for writing before it
     /// deletes records.
     pub(crate) deletion_lock: Arc<RwLock<()>>,
@@ -91,7 +95,7 @@ pub(crate) struct Records {
 
 impl Records {
     pub(crate) fn new(engine: Engine, cache: ValueCache) -> Self {
-        Self { engine, cache, deletion_lock: Arc::default() }
+        Self { engine, cache, warm_up: Mutex::default(), deletion_lock: Arc::default() }
     }
 
     /// As [`Fetch::fetch_kv`] for a record that is no longer the newest of its key, and so must not

@@ -153,7 +153,8 @@ impl Reader {
                 let is_final = !(1..state.v2_trim.revision).contains(&request.revision);
                 let counts = is_final.then_some(&*self.counts);
                 let budget = ByteBudget::new(limit);
-                read::range_stored(state.view(), &state.records, counts, request, &budget)
+                let warm_up = || warm_up::advance(state);
+                read::range_stored(state.view(), &state.records, counts, request, &budget, &warm_up)
             })
         })
     }

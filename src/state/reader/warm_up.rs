@@ -3,8 +3,10 @@
 //! Records lie on disk in revision order, so keys that are neighbours in a list are far apart, and
 //! each costs a block that is read and verified. In revision order, one block serves many records.
 //! A warm-up begins only after misses have cost about as much as it does, so a reader of a few keys
-//! never pays for the whole store.
+//! never pays for the whole store. Lists take steps of the warm-up too, instead of competing with it
+//! for the processors.
 
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -13,6 +15,7 @@ use super::Reader;
 use crate::error::{ReadError, StateError};
 use crate::mvcc::batched_reads::fetch_uncached;
 use crate::mvcc::cache::entry_bytes;
+use crate::mvcc::record::Records;
 use crate::published::Published;
 use etcd_base::types::range::KeyRange;
 use etcd_base::types::revision::Revision;
@@ -53,6 +56,50 @@ fn records_to_load(state: &Published) -> Vec<Revision> {
     at
 }
 
+/// Takes the next records of the running warm-up, or of one that is due.
+fn next_step(state: &Published) -> Vec<Revision> {
+    let mut queue = state.records.warm_up.lock();
+    if queue.is_empty() {
+        if !is_due(state) {
+            return Vec::new();
+        }
+        *queue = records_to_load(state).into();
+    }
+    let count = queue.len().min(STEP);
+    let step = queue.drain(..count).collect();
+    if queue.is_empty() {
+        finish(&state.records, &mut queue);
+    }
+    step
+}
+
+fn finish(records: &Records, queue: &mut VecDeque<Revision>) {
+    *queue = VecDeque::new();
+    records.cache.reset_misses();
+}
+
+/// Runs one step of a warm-up, and returns the number of its records: zero if there is nothing to do.
+pub(super) fn advance(state: &Published) -> usize {
+    let records = &*state.records;
+    let mut step = next_step(state);
+    let count = step.len();
+    step.retain(|at| !records.cache.has(*at));
+    let overflow = |at, record| Ok((!records.cache.preload(at, record)).then_some(at));
+    let ends = match fetch_uncached(records, &step, &overflow) {
+        Ok(overflow) => overflow.len() > step.len() / 2,
+        // A key was overwritten and compacted meanwhile.
+        Err(ReadError::State(StateError::MissingRecord(_))) => false,
+        Err(error) => {
+            tracing::warn!(%error, "cannot warm up the value cache");
+            true
+        }
+    };
+    if ends {
+        finish(records, &mut records.warm_up.lock());
+    }
+    count
+}
+
 impl Reader {
     /// Waits until a read finds that [`Self::warm_up`] is due.
     pub async fn warm_up_wanted(&self) {
@@ -61,28 +108,7 @@ impl Reader {
 
     /// If a warm-up is due, loads the live values into the cache's free room for as long as
     /// `goes_on` returns true. Blocks for seconds per gigabyte; reads and writes continue.
-    pub fn warm_up(&self, goes_on: impl Fn() -> bool) -> Result<(), ReadError> {
-        let at = {
-            let state = self.shared.published.load_full();
-            if !is_due(&state) {
-                return Ok(());
-            }
-            state.records.cache.reset_misses();
-            records_to_load(&state)
-        };
-        for step in at.chunks(STEP).take_while(|_| goes_on()) {
-            let (records, _) = self.records();
-            let cache = &records.cache;
-            let cold: Vec<Revision> = step.iter().copied().filter(|at| !cache.has(*at)).collect();
-            let overflow = |at, record| Ok((!cache.preload(at, record)).then_some(at));
-            cache.reset_misses();
-            match fetch_uncached(&records, &cold, &overflow) {
-                Ok(overflow) if overflow.len() > cold.len() / 2 => break,
-                // A key was overwritten and compacted meanwhile.
-                Ok(_) | Err(ReadError::State(StateError::MissingRecord(_))) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
+    pub fn warm_up(&self, goes_on: impl Fn() -> bool) {
+        while goes_on() && advance(&self.shared.published.load_full()) > 0 {}
     }
 }

@@ -1,6 +1,6 @@
 //! Reads of keys that were written in scattered order.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use futures::FutureExt;
 
@@ -43,10 +43,21 @@ fn many_misses_load_the_other_values_and_a_few_do_not() {
     let store = aged(16 << 20);
     assert_eq!(list(&store, 500), 500);
     assert!(store.reader.warm_up_wanted().now_or_never().is_none());
-    store.reader.warm_up(|| true).unwrap();
+    store.reader.warm_up(|| true);
     assert_eq!(list(&store, 1_100), 600);
     assert!(store.reader.warm_up_wanted().now_or_never().is_some());
-    store.reader.warm_up(|| true).unwrap();
+    store.reader.warm_up(|| true);
+    assert_eq!(list(&store, KEYS), 0);
+}
+
+#[test]
+fn a_page_takes_a_bounded_part_of_the_warm_up() {
+    let store = aged(16 << 20);
+    list(&store, 1_100);
+    let page = store.reader.range_stored(&range("2000", "2100"), usize::MAX).unwrap();
+    assert_eq!(page.records.len(), PAGE);
+    assert_eq!(store.reader.records().0.warm_up.lock().len(), KEYS - 1_024);
+    store.reader.warm_up(|| true);
     assert_eq!(list(&store, KEYS), 0);
 }
 
@@ -55,7 +66,7 @@ fn a_warm_up_fills_only_free_room() {
     let budget = 1200 << 10;
     let store = aged(budget);
     list(&store, 1_100);
-    store.reader.warm_up(|| true).unwrap();
+    store.reader.warm_up(|| true);
     assert!((budget * 9 / 10..=budget).contains(&cached(&store)), "{}", cached(&store));
     assert_eq!(list(&store, 1_100), 0);
 }
@@ -66,7 +77,7 @@ fn a_warm_up_loads_nothing_into_a_small_cache_or_after_a_stop() {
         let store = aged(budget);
         list(&store, 1_100);
         let before = cached(&store);
-        store.reader.warm_up(|| goes_on).unwrap();
+        store.reader.warm_up(|| goes_on);
         assert_eq!(cached(&store), before);
     }
 }
@@ -77,15 +88,17 @@ fn a_warm_up_continues_past_a_record_that_was_compacted_meanwhile() {
     list(&store, 1_100);
     let reader = store.reader.clone();
     let store = RefCell::new(store);
+    let steps = Cell::new(0);
     let overwrite = || {
         let mut store = store.borrow_mut();
-        let (key, value) = pair(KEYS - PAGE);
+        // These keys belong to the third step.
+        let (key, value) = pair(KEYS - 40 + steps.replace(steps.get() + 1));
         let revision = store.put(&key, &value);
         store.compact(revision);
         true
     };
-    reader.warm_up(overwrite).unwrap();
-    assert!(list(&store.borrow(), KEYS) < 1_024);
+    reader.warm_up(overwrite);
+    assert!((1..1_024).contains(&list(&store.borrow(), KEYS)));
 }
 
 #[test]
