@@ -19,7 +19,6 @@ use tower::service_fn;
 
 use super::admission::{PeerIdentity, is_from_recipient};
 use super::backoff::Backoff;
-use super::coalesced_stream::Coalesced;
 use super::connections::PeerHeaders;
 use super::counted_stream::{Counted, counted};
 use super::metrics::{PeerMetrics, Presence, Traffic};
@@ -304,8 +303,7 @@ impl Connector {
         // Double the ping timeout: TCP and TLS 1.2 take three round trips, a ping only one.
         let limit = 2 * self.ping_timeout;
         match timeout(limit, dialled).await {
-            Ok(Ok(connection)) => Ok(Box::new(Coalesced::new(connection))),
-            Ok(Err(error)) => Err(error.to_string()),
+            Ok(result) => result.map_err(|error| error.to_string()),
             Err(_) => Err(format!("dial {url}: no connection within {limit:?}")),
         }
     }

@@ -2,7 +2,6 @@
 
 mod admission;
 mod backoff;
-mod coalesced_stream;
 mod compare;
 mod connections;
 mod connector;

@@ -8,7 +8,6 @@ use std::sync::{Arc, OnceLock};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 use prost::Message;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
@@ -231,9 +230,10 @@ impl Raft for PeerService {
             stream::once(ready(())).filter_map(move |()| ready(refusal.get().cloned().map(Err)));
         let history = self.history.clone();
         let id = self.links.identity().member;
-        // In a task of its own, openraft's reader would wake a second worker for every message.
-        let requests = requests.inspect(wake_worker_for_entries);
-        let responses = joined::within_stream(|| self.core.stream_append(requests));
+        // In a task of its own, openraft's reader wakes a second worker for each message. That worker
+        // can receive further entries while the core writes, but has nothing to do for a heartbeat.
+        let open = || self.core.stream_append(requests);
+        let responses = if is_heartbeats { joined::within_stream(open) } else { open().boxed() };
         let responses = responses.map(move |response| {
             let response = response.map_err(|error| gone(&error))?;
             history.check_peer(from)?;
@@ -441,14 +441,6 @@ fn readable(
             metrics.receive_failed(from);
         })
         .ok()
-}
-
-/// Has a second worker serve the sockets while openraft's core syncs entries on this one. tokio
-/// unparks it because two tasks are ready: an empty one, and then the core.
-fn wake_worker_for_entries(request: &AppendEntriesRequest<TypeConfig>) {
-    if !request.entries.is_empty() {
-        Handle::current().spawn(async {});
-    }
 }
 
 /// Drops append responses that repeat the previous one. A leader sends two messages per entry, the
