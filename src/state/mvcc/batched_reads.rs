@@ -257,7 +257,7 @@ mod tests {
     fn the_first_refusal_ends_the_read() {
         let dir = tempfile::tempdir().unwrap();
         let (records, puts) = records(&dir, 0);
-        let seen = std::cell::Cell::new(0);
+        let seen = Cell::new(0);
         let refuse = |_, _| -> Result<Option<()>, ReadError> {
             seen.set(seen.get() + 1);
             Err(ReadError::TooLarge(1))
