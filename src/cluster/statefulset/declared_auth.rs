@@ -12,6 +12,7 @@ use super::Pod;
 use etcd_base::args::password::stripped;
 use etcd_config::auth_file::{self, AuthFile};
 use etcd_lifecycle::{Recovery, Source};
+use etcd_state::logins::MAX_PASSWORD_BYTES;
 
 const ACCOUNTS: &str = "auth.json";
 const PASSWORDS: &str = "passwords.json";
@@ -70,12 +71,17 @@ impl Pod {
         let secret = self.api.get("secrets", name).await?;
         let bytes = secret.data.get(key).and_then(|value| STANDARD.decode(value).ok());
         let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).map(Zeroizing::new);
-        text.filter(|text| !stripped(text).is_empty() && !text.contains('\0')).ok_or_else(|| {
+        text.filter(|text| is_password(text)).ok_or_else(|| {
             format!(
-                "the Secret {name} has no password under the key {key}; write one there, in UTF-8"
+                "the Secret {name} has no password under the key {key}; write one there, in UTF-8 \
+                 and with at most {MAX_PASSWORD_BYTES} bytes"
             )
         })
     }
+}
+
+fn is_password(text: &str) -> bool {
+    (1..=MAX_PASSWORD_BYTES).contains(&stripped(text).len()) && !text.contains('\0')
 }
 
 fn parse(
@@ -90,6 +96,14 @@ fn parse(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_password_that_cannot_be_hashed_counts_as_unreadable() {
+        assert!(is_password(&format!("{}\n", "x".repeat(72))));
+        for text in ["\n", "a\0b", &"x".repeat(73)] {
+            assert!(!is_password(text), "{text:?}");
+        }
+    }
 
     #[test]
     fn the_released_config_map_is_read_and_an_empty_one_is_refused() {

@@ -11,6 +11,6 @@ mod provider;
 mod simple;
 
 pub use jwt::{JwtKeys, KeyError, SignError};
-pub use password::{PasswordError, Passwords};
+pub use password::{MAX_PASSWORD_BYTES, PasswordError, Passwords};
 pub use provider::{Provider, TokenOwner};
 pub use simple::{SimpleTokens, prefix};

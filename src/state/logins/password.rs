@@ -19,7 +19,7 @@ use etcd_base::tasks::FairQueue;
 pub const MIN_COST: u32 = 4;
 pub const MAX_COST: u32 = 31;
 /// bcrypt uses at most 72 bytes; Go's bcrypt also refuses longer passwords.
-const MAX_PASSWORD_BYTES: usize = 72;
+pub const MAX_PASSWORD_BYTES: usize = 72;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PasswordError {
