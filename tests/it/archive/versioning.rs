@@ -131,7 +131,7 @@ async fn agents_of_two_releases_share_a_bucket() {
     new.wait_line("stands by");
     old.terminate();
     new.wait_revision(write(&client, "new", 3).await);
-    earlier.succeeds(&["snapshot"]);
+    earlier.succeeds(&["snapshot", "--agent-timeout=10m"]);
 
     let mut old = earlier.launch(&endpoints, &["--agent-name=old"]);
     comes_true("both agents to report a new revision, and one to stand by", async || {
