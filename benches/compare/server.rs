@@ -354,6 +354,17 @@ impl Server {
         Ok(())
     }
 
+    /// Reads the files of all members into the page cache. Some kernels reclaim pages that were idle
+    /// while the other program was loaded.
+    pub(crate) fn cache_files(&self) -> Result<(), Error> {
+        for (path, _) in self.files()? {
+            if let Some(mut file) = unless_deleted(File::open(path))? {
+                io::copy(&mut file, &mut io::sink())?;
+            }
+        }
+        Ok(())
+    }
+
     fn files(&self) -> Result<Vec<(PathBuf, Metadata)>, Error> {
         let mut dirs: Vec<PathBuf> = self.members.iter().map(|one| one.home().into()).collect();
         let mut files = Vec::new();

@@ -47,6 +47,7 @@ pub(crate) async fn run(
         format!("--workers={in_flight}"),
     ];
     if reads == Reads::FirstLists {
+        server.cache_files()?;
         flags.push(format!("--steps={}", FIRST_LISTS / in_flight as u64));
     } else {
         flags.extend([
@@ -64,6 +65,17 @@ pub(crate) async fn run(
     let after = server.usage()?;
     drop(profile);
     client.finish()?;
+    let prefixes = stored / 10_u64.pow(digits);
+    if reads == Reads::FirstLists && prefixes > FIRST_LISTS {
+        // The later workloads find a store that was listed once, whatever its size.
+        flags.pop();
+        flags.push(format!("--steps={}", prefixes.div_ceil(in_flight as u64)));
+        let mut client = Part::start(&flags, server, identity, options)?;
+        client.report::<IgnoredAny>()?;
+        client.send("start")?;
+        client.report::<IgnoredAny>()?;
+        client.finish()?;
+    }
     let operations = steps * f64::from(10_u32.pow(digits));
     let server_cpu = (after.cpu - before.cpu).as_secs_f64();
     Ok(Sample::from([
