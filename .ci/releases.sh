@@ -17,6 +17,7 @@ declare -A commit_of=(
   [0.16.0]=3cbf15be298aa7936c36c2019d0cd750da7f746d
   [0.17.0]=af03bf52545c7833fb2db051ecab825afe2103a1
   [0.18.0]=7fab9176292f957e424f2cc5922c93897e4f5e9d
+  [0.19.0]=81d19b3be1000134d6a278009282833e8a0bec4f
 )
 # shellcheck disable=SC2034 # for the scripts that source this one
 oldest_commit=e857114f54211aee5601ad715657d53d7ab86663
