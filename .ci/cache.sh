@@ -1,4 +1,4 @@
-# The cache outside the checkout, for fetched tools and compiled dependencies. docs/testing.md describes it.
+# The cache outside the checkout, for fetched tools and compiled dependencies. docs/internals/testing.md describes it.
 # shellcheck shell=bash
 
 cache=$(realpath -m "${ETCD_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/etcd-ci}")

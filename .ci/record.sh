@@ -1,4 +1,4 @@
-# Tells `evidence`, which writes docs/evidence.md, what a step has tested.
+# Tells `evidence`, which writes docs/reference/evidence.md, what a step has tested.
 # shellcheck shell=bash
 
 # The steps that have a row on the page; none unless the tier release runs.
@@ -9,7 +9,7 @@ is_recorded() { [[ " ${recorded[*]} " == *" $1 "* ]]; } # STEP
 
 tested_commit() {
   local commit changes
-  commit=$(git rev-parse --verify HEAD) && changes=$(git status --porcelain -- . ':!docs/evidence.md*') || return 1
+  commit=$(git rev-parse --verify HEAD) && changes=$(git status --porcelain -- . ':!docs/reference/evidence.md*') || return 1
   say "${commit:0:8}${changes:+ modified}"
 }
 

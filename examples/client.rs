@@ -1,4 +1,4 @@
-//! A client with mutual TLS that writes a key and receives the watch event. `docs/embedding.md`
+//! A client with mutual TLS that writes a key and receives the watch event. `docs/reference/embedding.md`
 //! quotes this file, and `tests/it/library` runs it.
 //!
 //!     cargo run --example client -- PKI_DIR ENDPOINT...

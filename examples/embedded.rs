@@ -1,4 +1,4 @@
-//! A member inside another program, and a client that talks to it. `docs/embedding.md` quotes this file, and
+//! A member inside another program, and a client that talks to it. `docs/reference/embedding.md` quotes this file, and
 //! `tests/it/library` runs it.
 //!
 //!     cargo run --example embedded

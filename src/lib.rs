@@ -4,7 +4,7 @@
 //! own, on [`client`] with [`config::Tls`], and on the messages in [`proto`]; `examples/` uses them. Everything else may
 //! change. The default feature `tools` builds `etcdctl` and `etcdutl`; none of these items needs it.
 //!
-//! This crate builds and stops a node from the parts in the crates beside it, of which `docs/architecture.md` has a
+//! This crate builds and stops a node from the parts in the crates beside it, of which `docs/internals/architecture.md` has a
 //! diagram.
 #![warn(missing_docs)]
 

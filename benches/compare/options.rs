@@ -50,7 +50,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --timeout N        seconds after which work of a fixed size has failed (600)
   --tls | --plain    only with mutual TLS, or only without; else both
   --brief            whether a change has helped, within five minutes beside one reference
-  --figures          what docs/figures.md shows, within an hour beside one reference
+  --figures          what docs/reference/benchmarks.md shows, within an hour beside one reference
   --proxy-apart      only the workloads of the proxy, which has one core to itself
   --perf FOLDER      keep samples of ours by `perf record` there, as WORKLOAD/IN-FLIGHT.data or
                      WORKLOAD/STEP.data

@@ -1,5 +1,5 @@
 #cloud-config
-# For an image that has the package. The first member's token must not go into user data: see docs/ansible.md.
+# For an image that has the package. The first member's token must not go into user data: see docs/deploy/ansible.md.
 write_files:
   - path: /root/etcd.token
     permissions: "0600"

@@ -1,4 +1,4 @@
-# Members that serve clients in plaintext, and verify nobody. See docs/helm.md.
+# Members that serve clients in plaintext, and verify nobody. See docs/deploy/helm.md.
 # `tests/chart/run --write` renders this file from packaging/helm/etcd.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,4 +1,4 @@
-# Members with mutual TLS, which issue and renew their certificates. See docs/helm.md.
+# Members with mutual TLS, which issue and renew their certificates. See docs/deploy/helm.md.
 # `tests/chart/run --write` renders this file from packaging/helm/etcd.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

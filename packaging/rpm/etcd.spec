@@ -121,14 +121,14 @@ case $other:${REPLACE_GO_ETCD:-} in
 :* | *:unchecked | remains:yes | remains:later) ;;
 member:yes)
   passes_preflight >&2 || refuse "$found, and \`etcd preflight\` has not passed" <<'TEXT'
-Resolve what it refuses: see docs/moving-in.md. REPLACE_GO_ETCD=unchecked skips the check.
+Resolve what it refuses: see docs/migrate/from-etcd.md. REPLACE_GO_ETCD=unchecked skips the check.
 TEXT
   ;;
 member:*)
   refuse "$found" <<TEXT
 This package is another program, and a cluster runs only one of the two. To move to it, with the same settings and data:
   REPLACE_GO_ETCD=yes yum $verb etcd
-First read docs/moving-in.md, "Replace the distribution's package".
+First read docs/migrate/from-etcd.md, "Replace the distribution's package".
 To keep the other etcd and update everything else: yum update --exclude=etcd
 TEXT
   ;;
@@ -136,7 +136,7 @@ TEXT
   refuse "$found" <<TEXT
 To install the package, start nothing and leave the data as it is:
   REPLACE_GO_ETCD=later yum $verb etcd
-First read docs/moving-in.md, "Replace the distribution's package".
+First read docs/migrate/from-etcd.md, "Replace the distribution's package".
 TEXT
   ;;
 esac

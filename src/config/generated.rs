@@ -1,4 +1,4 @@
-//! Generates the tables in `docs/configuration.md` and the settings in `packaging/etcd.conf.yml`
+//! Generates the tables in `docs/reference/configuration.md` and the settings in `packaging/etcd.conf.yml`
 //! from the declarations. The tests compare the files, or rewrite them if `ETCD_WRITE_DOCS` is set.
 
 use std::fmt::Write as _;
@@ -110,7 +110,7 @@ fn check_or_write(file: &str, start: &str, end: Option<&str>, generated: &str) {
 #[test]
 fn the_manual_lists_every_setting() {
     let end = Some("<!-- /settings -->");
-    check_or_write("docs/configuration.md", "<!-- settings -->\n", end, &manual());
+    check_or_write("docs/reference/configuration.md", "<!-- settings -->\n", end, &manual());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::stack::{Entry, Layer, Origin, Stack};
 use super::value::{Format, Kind};
 
 /// Declares a struct whose fields are settings. Each declaration yields the flag, the variable,
-/// the key in the file, the help text, the default, and the rows in `docs/configuration.md` and
+/// the key in the file, the help text, the default, and the rows in `docs/reference/configuration.md` and
 /// `packaging/etcd.conf.yml`:
 ///
 /// ```text

@@ -123,7 +123,7 @@ impl StoreOpener<'_> {
     }
 
     /// Opens the state, and stores the IDs of a new member. That comes after the WAL and the state
-    /// exist, and before the first vote; see "Header" in docs/format.md.
+    /// exist, and before the first vote; see "Header" in docs/internals/format.md.
     pub(super) fn open_state(
         &self,
         mut log: OpenLog,

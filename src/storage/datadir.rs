@@ -1,4 +1,4 @@
-//! The data directory: locking, layout and first start. `docs/format.md` lists its files.
+//! The data directory: locking, layout and first start. `docs/internals/format.md` lists its files.
 
 mod damaged;
 mod first_start;

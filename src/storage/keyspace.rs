@@ -9,7 +9,7 @@ use fjall::config::{
 use etcd_base::failpoint::scaled;
 use etcd_base::memory::shares;
 
-/// A fjall keyspace of the state database. `docs/format.md` lists the contents of each.
+/// A fjall keyspace of the state database. `docs/internals/format.md` lists the contents of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Space {
     /// Revision records of the key-value store.

@@ -1,4 +1,4 @@
-//! Bytes on disk: the data directory, the state database and the WAL. `docs/format.md` has the
+//! Bytes on disk: the data directory, the state database and the WAL. `docs/internals/format.md` has the
 //! layouts.
 //!
 //! This layer knows nothing of protobuf, Raft or etcd's rules: keys, values, log IDs and votes are

@@ -92,10 +92,10 @@ func newCA(t *testing.T) (issue func(name string) transport.TLSInfo) {
 }
 
 func advisedRate(t *testing.T) int {
-	page, err := os.ReadFile("../../docs/kubernetes.md")
+	page, err := os.ReadFile("../../docs/deploy/kubeadm.md")
 	require.NoError(t, err)
 	advice := regexp.MustCompile(limitedName + `\s+--requests\s+(\d+)`).FindSubmatch(page)
-	require.NotNil(t, advice, "docs/kubernetes.md advises no rate")
+	require.NotNil(t, advice, "docs/deploy/kubeadm.md advises no rate")
 	rate, err := strconv.Atoi(string(advice[1]))
 	require.NoError(t, err)
 	return rate

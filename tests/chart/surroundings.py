@@ -95,7 +95,7 @@ class Surroundings(unittest.TestCase):
         self.assertEqual(install(ours)["spec"]["serviceName"], "etcd")
 
     def test_the_manual_gives_the_names_that_apisix_and_milvus_dial(self):
-        blocks = re.findall(r"(?s)```yaml\n(.*?)```", (SOURCE / "docs/from-bitnami.md").read_text())
+        blocks = re.findall(r"(?s)```yaml\n(.*?)```", (SOURCE / "docs/migrate/from-bitnami.md").read_text())
         ours, apisix, settings, milvus = blocks
         file = self.folder / "values.yaml"
         file.write_text(re.sub(r"auth: .*", "", ours) + settings)

@@ -1,4 +1,4 @@
-"""The phases that play docs/from-bitnami.md. The chart `neighbour` stands in for Bitnami's."""
+"""The phases that play docs/migrate/from-bitnami.md. The chart `neighbour` stands in for Bitnami's."""
 
 import json
 import re
@@ -45,7 +45,7 @@ def uninstall_theirs(cluster):
 
 def install_ours(cluster, replicas, *options):
     values = cluster.folder / "values.yaml"
-    values.write_text(re.search(r"(?s)```yaml\n(.*?)```", (SOURCE / "docs/from-bitnami.md").read_text())[1])
+    values.write_text(re.search(r"(?s)```yaml\n(.*?)```", (SOURCE / "docs/migrate/from-bitnami.md").read_text())[1])
     cluster.helm(f"--values={values}", f"--set=replicas={replicas},image.registry=", *options)
 
 

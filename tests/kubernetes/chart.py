@@ -1,4 +1,4 @@
-"""The phases that play docs/helm.md with the chart."""
+"""The phases that play docs/deploy/helm.md with the chart."""
 
 import json
 import secrets

@@ -64,7 +64,7 @@ fn no_file_breaks_a_rule() {
 #[test]
 fn every_crate_is_small_and_in_the_diagram() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = fs::read_to_string(root.join("docs/architecture.md")).unwrap();
+    let page = fs::read_to_string(root.join("docs/internals/architecture.md")).unwrap();
     let diagram = page.split("```").nth(1).unwrap();
     let dirs = fs::read_dir(root.join("src")).unwrap().map(|entry| entry.unwrap().path());
     let crates: Vec<PathBuf> = dirs.filter(|dir| dir.join("Cargo.toml").exists()).collect();

@@ -1,4 +1,4 @@
-"""The closed list of cases in which we refuse and etcd serves. docs/differences.md has the same list."""
+"""The closed list of cases in which we refuse and etcd serves. docs/reference/differences.md has the same list."""
 
 import contextlib
 import re
@@ -11,7 +11,7 @@ from commands import backup_of, copy, delete, entry_of
 from gateway import Unavailable
 from processes import demand
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "differences.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/reference/differences.md"
 HEADING = "## Where etcd is lucky\n"
 LOST_DATA = "has lost data|has already been bootstrapped"
 WAITS = "had another store before"

@@ -30,7 +30,7 @@ check_contents() {
     "-rw-r--r-- root /usr/share/fish/vendor_completions.d/etcdctl.fish" \
     "-rw-r--r-- root /usr/share/doc/etcd/alerts.yml" "-rw-r--r-- root /usr/share/doc/etcd/dashboard.json" \
     "-rw-r--r-- root /usr/share/doc/etcd/THIRD-PARTY.gz" "-rw-r--r-- root /usr/share/doc/etcd/LICENSE" \
-    "-rw-r--r-- root /usr/share/doc/etcd/etcd.cdx.json" "-rw-r--r-- root /usr/share/doc/etcd/docs/troubleshooting.md" \
+    "-rw-r--r-- root /usr/share/doc/etcd/etcd.cdx.json" "-rw-r--r-- root /usr/share/doc/etcd/docs/runbooks/error-messages.md" \
     "drwx------ etcd /var/lib/etcd" "drwx------ etcd /var/lib/etcd-archive" "drwx------ etcd /etc/etcd/pki" \
     "drwx------ etcd /var/log/etcd" "drwx------ etcd-issuer /etc/etcd/pki-issuer" \
     "drwx------ etcd-issuer /var/log/etcd-issuer"; do
@@ -44,7 +44,7 @@ check_contents() {
   done
   for name in /usr/lib/systemd/system/etcd{,-archive,-discovery,-issuer,-pki}.service /usr/lib/systemd/system/etcd-{applications,renew,backup}.{service,timer} /etc/etcd/etcd.conf \
     /usr/lib/firewalld/services/etcd.xml \
-    /usr/lib/sysusers.d/etcd.conf /usr/share/doc/etcd/{copyright,THIRD-PARTY.gz,alerts.yml,dashboard.json,etcd.cdx.json,docs/troubleshooting.md} \
+    /usr/lib/sysusers.d/etcd.conf /usr/share/doc/etcd/{copyright,THIRD-PARTY.gz,alerts.yml,dashboard.json,etcd.cdx.json,docs/runbooks/error-messages.md} \
     /usr/share/man/man{8/etcd.8,1/etcd.1,1/etcd-cert.1,1/etcdctl.1,1/etcdutl.1}.gz /usr/share/zsh/vendor-completions/_etcd{,ctl} \
     /usr/share/bash-completion/completions/etcd{,ctl} /usr/share/fish/vendor_completions.d/etcd{,ctl}.fish; do
     contains "$list" "-rw-r--r-- root/root $name" || fail "the deb lacks $name"

@@ -45,8 +45,8 @@ follow_advice() { # [PATTERN]
     grep -- "${1:-.}" >/guest/advice
   play /guest/advice
 }
-by_yum_steps='is no release of this program*REPLACE_GO_ETCD=yes yum update etcd*docs/moving-in.md'
-by_apt_steps='apt-get remove *etcd-server etcd-client*REPLACE_GO_ETCD=yes apt-get install etcd*docs/moving-in.md'
+by_yum_steps='is no release of this program*REPLACE_GO_ETCD=yes yum update etcd*docs/migrate/from-etcd.md'
+by_apt_steps='apt-get remove *etcd-server etcd-client*REPLACE_GO_ETCD=yes apt-get install etcd*docs/migrate/from-etcd.md'
 still_serves() { [ "$(at_old_url get --print-value-only of-old)" = theirs ]; }
 
 serves_the_same() {
@@ -69,7 +69,7 @@ unpackaged_is_left_alone() { # COMMAND...
     >/etc/systemd/system/etcd.service
   systemctl daemon-reload
   systemctl start etcd
-  changes_nothing 'etcd.service runs /opt/go-etcd/etcd*docs/moving-in.md' "$@"
+  changes_nothing 'etcd.service runs /opt/go-etcd/etcd*docs/migrate/from-etcd.md' "$@"
   systemctl stop etcd
   rm -r /etc/systemd/system/etcd.service /opt/go-etcd
   systemctl daemon-reload
@@ -137,7 +137,7 @@ replaces_centos_etcd() {
   systemctl start etcd
   v2 --total-timeout=60s user add root:pw >/dev/null
   v2 --total-timeout=60s auth enable >/dev/null
-  changes_nothing 'has not passed*docs/moving-in.md' env REPLACE_GO_ETCD=yes yum update etcd
+  changes_nothing 'has not passed*docs/migrate/from-etcd.md' env REPLACE_GO_ETCD=yes yum update etcd
   v2 --total-timeout=60s --timeout=60s --username root:pw auth disable >/dev/null
   before=$(old_settings)
   play /guest/blocks/yum-replace

@@ -28,7 +28,7 @@ form_used_cluster() {
   run_on 2 'etcd cert join TOKEN'
   run_on 3 'etcd cert issue client backup; etcd cert issue client admin --force'
   for number in 2 3; do
-    grep '^ETCDCTL_[A-Z]*=[^ ]*$' "$source/docs/users-and-roles.md" >>"$(host_root "$number")/etc/etcd/backup.conf"
+    grep '^ETCDCTL_[A-Z]*=[^ ]*$' "$source/docs/operate/users-and-roles.md" >>"$(host_root "$number")/etc/etcd/backup.conf"
     run_on "$number" 'grep backup.key /etc/etcd/backup.conf; systemctl start etcd-backup'
   done
   for number in 1 2 3; do copy_disk "$number" "disk$number"; done

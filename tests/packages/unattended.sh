@@ -1,4 +1,4 @@
-# Three machines set themselves up with the two commands of docs/unattended.md.
+# Three machines set themselves up with the two commands of docs/deploy/unattended.md.
 # shellcheck shell=bash disable=SC2154 # run and hosts.sh set the variables
 
 # On a workstation without a network. It sets `prepared` to the folder with the tokens.

@@ -61,7 +61,7 @@ class Cluster:
         database.install_certificates(*go_etcd.CLIENT_FILES)
 
     def make_certificates(self):
-        """docs/certificates.md: Make a CA and the first certificates, Certificates for other machines and clients."""
+        """docs/operate/certificates.md: Make a CA and the first certificates, Certificates for other machines and clients."""
         self.first.run(f"etcd cert init --san {self.first.address}")
         self.first.run("etcd cert issue client patroni")
         for host in self.hosts[1:]:
@@ -70,7 +70,7 @@ class Cluster:
             shutil.copytree(self.first.pki / "nodes" / host.name, host.pki)
 
     def move_in(self):
-        """docs/moving-in.md: With a pause of seconds."""
+        """docs/migrate/from-etcd.md: With a pause of seconds."""
         self.make_certificates()
         old = f"{self.endpoints} {go_etcd.CLIENT_FLAGS} {ROOT}"
         followers = [
@@ -99,7 +99,7 @@ class Cluster:
         self.wait_until_healthy()
 
     def start_issuer(self):
-        """docs/users-and-roles.md: With certificates."""
+        """docs/operate/users-and-roles.md: With certificates."""
         for command in (
             "user add etcd-issuer --no-password",
             "role add etcd:join",
@@ -109,7 +109,7 @@ class Cluster:
         self.first.spawn("issuer", f"etcd cert serve {self.endpoints}")
 
     def replace_member(self):
-        """docs/clusters.md: Change members."""
+        """docs/deploy/cluster.md: Change members."""
         self.start_issuer()
         host = self.hosts[-1]
         (old,) = [member["ID"] for member in self.members() if member["name"] == host.name]
@@ -132,7 +132,7 @@ class Cluster:
         self.wait_until_healthy()
 
     def rotate_ca(self):
-        """docs/certificates.md: Replace the CAs."""
+        """docs/operate/certificates.md: Replace the CAs."""
         old = shutil.copytree(database.PKI, WORK / "pki-before-rotation")
         self.first.run("etcd cert rotate-ca start")
         self.give_patroni_its_certificate()
@@ -156,7 +156,7 @@ class Cluster:
         self.first.run(f"{OUR_ETCDCTL} --endpoints {self.first.client_url} {ROOT} snapshot save {WORK / name}")
 
     def restore(self):
-        """docs/backup.md: Restore. The members are stopped."""
+        """docs/operate/backup.md: Restore. The members are stopped."""
         for host in self.hosts:
             host.run(
                 f"etcdutl snapshot restore {WORK}/backup.db --data-dir /var/lib/etcd/restored {self.identity(host)} "
@@ -169,7 +169,7 @@ class Cluster:
         self.require_marker("saved")
 
     def move_back(self):
-        """docs/moving-in.md: Go back."""
+        """docs/migrate/from-etcd.md: Go back."""
         self.etcdctl(f"{ROOT} put marker last")
         self.etcdctl(f"{ROOT} freeze")
         self.save("last.db")

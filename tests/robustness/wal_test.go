@@ -1,4 +1,4 @@
-// Reads the persisted requests from the members' WALs, by docs/format.md. No response or watch event has a part in it.
+// Reads the persisted requests from the members' WALs, by docs/internals/format.md. No response or watch event has a part in it.
 
 package robustness
 

@@ -1,4 +1,4 @@
-//! The summary tables for `docs/figures.md`.
+//! The summary tables for `docs/reference/benchmarks.md`.
 
 use crate::figures::{Figure, Row};
 use crate::report::estimate;

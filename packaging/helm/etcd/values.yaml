@@ -1,4 +1,4 @@
-# docs/helm.md explains the tasks that these values serve.
+# docs/deploy/helm.md explains the tasks that these values serve.
 
 # The name of the StatefulSet, with which all other names begin. By default it is the release's name, with -etcd
 # appended unless that contains etcd.
@@ -8,7 +8,7 @@ nameOverride: ""
 
 # The names of the Services. Choose at the installation; it cannot change later.
 #   default  NAME-client for clients, and NAME for the members
-#   bitnami  NAME and NAME-headless, with the peer URLs of Bitnami's chart; see docs/from-bitnami.md
+#   bitnami  NAME and NAME-headless, with the peer URLs of Bitnami's chart; see docs/migrate/from-bitnami.md
 layout: default
 
 # For all objects. The pods get these labels too.
@@ -41,7 +41,7 @@ service:
   nodePorts: {}
   annotations: {}
 
-# Kubernetes lets no upgrade change these; docs/helm.md shows how to enlarge the volumes.
+# Kubernetes lets no upgrade change these; docs/deploy/helm.md shows how to enlarge the volumes.
 storage:
   size: 10Gi
   # By default the cluster's default class; "-" is none.

@@ -290,7 +290,7 @@ pub fn applied_without_response(revision: i64, reason: &Status) -> Status {
     Status::new(reason.code(), text)
 }
 
-/// A connection's memory limit is reached; docs/security.md lists the limits.
+/// A connection's memory limit is reached; docs/reference/security.md lists the limits.
 pub fn memory_full(full: Full) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: {full}; send less at once and read the responses"
@@ -299,7 +299,7 @@ pub fn memory_full(full: Full) -> Status {
 }
 
 /// A request was refused before it was executed. etcd's clients retry only after this code, and only
-/// if they do not know the text under another one; docs/decisions.md has the details.
+/// if they do not know the text under another one; docs/internals/decisions.md has the details.
 pub fn rate_limited(kind: &str, name: &str) -> Status {
     let status = Status::unavailable(format!(
         "etcdserver: {} for {kind} {name}; the request was not executed, {}",

@@ -2,7 +2,7 @@
 //!
 //! Only one parked worker polls for I/O. When an event arrives, it runs the woken task itself and
 //! unparks another worker only if more work is queued. If that task blocks on a slow disk, no
-//! worker polls for I/O, and all clients stall although workers are idle. See docs/decisions.md.
+//! worker polls for I/O, and all clients stall although workers are idle. See docs/internals/decisions.md.
 
 use std::io;
 use std::os::fd::OwnedFd;

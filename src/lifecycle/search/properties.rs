@@ -1,4 +1,4 @@
-//! What must hold in every life, and the named exceptions of `docs/guarantees.md`.
+//! What must hold in every life, and the named exceptions of `docs/reference/guarantees.md`.
 
 use super::events::Accident;
 use super::world::{Disk, Group, Line, Log, Setup, World};

@@ -59,9 +59,12 @@ fn search_each(firsts: Vec<(String, World)>, bounds: Bounds) -> BTreeSet<Excepti
 #[ignore = "takes long; `.ci/run searches` runs it"]
 fn every_life_with_two_accidents_needs_only_the_exceptions_that_the_manual_names() {
     assert_eq!(search_all(3, bounds(Grain::Coarse, 2)), BTreeSet::from(Exception::ALL));
-    let page = include_str!("../../../docs/guarantees.md").to_lowercase();
+    let page = include_str!("../../../docs/reference/guarantees.md").to_lowercase();
     for name in Exception::ALL.map(Exception::name) {
-        assert!(page.contains(&format!("- **{name}**")), "docs/guarantees.md lacks \"{name}\"");
+        assert!(
+            page.contains(&format!("- **{name}**")),
+            "docs/reference/guarantees.md lacks \"{name}\""
+        );
     }
 }
 

@@ -15,7 +15,7 @@ use etcd_base::telemetry::logging::{Severity, journal_stream};
 /// What tools write in a data directory beside `member`.
 const BESIDE_MEMBER: [&str; 7] =
     [LOCK, FORMAT, "format.tmp", SET_ASIDE, RECOVERING, REVOCATIONS, STAGING];
-/// The words of which the names in a store consist, beside numbers. `docs/format.md` has the names.
+/// The words of which the names in a store consist, beside numbers. `docs/internals/format.md` has the names.
 const WORDS: &str = "CURRENT STORE applied broken changing-key client contact crl current cut damaged \
                      defaults der exchanging format history index checkpoint checkpoint-unstarted jnl \
                      keyspaces location lock member new peer set-aside snap spare state tables tmp \
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn every_documented_name_in_a_store_is_its_own_and_no_key_is() {
-        let manual = include_str!("../../../docs/format.md");
+        let manual = include_str!("../../../docs/internals/format.md");
         let rows = manual.lines().filter_map(|line| line.split('|').nth(1));
         let paths = rows.flat_map(|row| row.split('`')).filter(|it| it.starts_with("member/"));
         let names: Vec<_> = paths.flat_map(|path| path.split('/')).collect();

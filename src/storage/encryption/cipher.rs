@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(Cipher::new(b"short").unwrap_err(), CipherError::KeyLength(5));
     }
 
-    /// The expected bytes come from another implementation of docs/format.md.
+    /// The expected bytes come from another implementation of docs/internals/format.md.
     #[test]
     fn the_format_is_the_documented_one() {
         let cipher = cipher(1);

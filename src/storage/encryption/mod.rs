@@ -1,5 +1,5 @@
 //! Encryption at rest. A store has one random data key, which its format header holds wrapped by a
-//! [`MasterKey`]. `docs/format.md` has the layouts.
+//! [`MasterKey`]. `docs/internals/format.md` has the layouts.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,5 +1,5 @@
 //! Workarounds for fjall. Several parse its private file formats or call its hidden API, so the
-//! compiler does not notice when they stop fitting. `docs/decisions.md` says when each can go.
+//! compiler does not notice when they stop fitting. `docs/internals/decisions.md` says when each can go.
 //!
 //! | module | what fjall does | what the workaround relies on |
 //! |---|---|---|
@@ -21,9 +21,9 @@
 //! 3. Check the log messages that `telemetry/engine_errors.rs` matches.
 //! 4. Run `cargo test -p etcd-storage`, `cargo test --test it durability::` (which opens the stores
 //!    of released versions), `.ci/run faults`, and the long crash and decay runs of
-//!    `docs/testing.md`.
+//!    `docs/internals/testing.md`.
 //! 5. If fjall's format has changed, earlier releases cannot read the new files: raise
-//!    `format::VERSION`, and update `docs/format.md`.
+//!    `format::VERSION`, and update `docs/internals/format.md`.
 //! 6. Remove each workaround that the new version makes unnecessary.
 
 pub(super) mod journal;

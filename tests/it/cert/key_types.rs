@@ -102,7 +102,7 @@ fn curl_with_nss_connects_after_the_command_of_the_manual() {
         return skip("there is no Python, or no libcurl with NSS and its module for PEM files");
     };
     assert_eq!(refused.code, Some(35), "NSS cannot use an ECDSA key");
-    let manual = include_str!("../../../docs/troubleshooting.md");
+    let manual = include_str!("../../../docs/runbooks/error-messages.md");
     assert!(manual.contains("`etcd cert renew admin --key-type rsa`"));
     certs.run(&["renew", "admin", "--key-type", "rsa"]).good();
     assert!(curl().unwrap().good().stdout.contains("etcdserver"));

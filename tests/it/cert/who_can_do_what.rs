@@ -1,4 +1,4 @@
-//! One test for each line of "Who can do what" in docs/security.md, which tries what it rules out.
+//! One test for each line of "Who can do what" in docs/reference/security.md, which tries what it rules out.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -61,7 +61,7 @@ const HERE: [&str; 1] = ["127.0.0.1"];
 
 #[test]
 fn every_line_has_a_test() {
-    let page = include_str!("../../../docs/security.md").lines();
+    let page = include_str!("../../../docs/reference/security.md").lines();
     let table = page.skip_while(|line| !line.starts_with("| a client with |")).skip(2);
     let claims = table.take_while(|line| line.starts_with('|')).map(|line| {
         let cells: Vec<_> = line.split('|').map(str::trim).collect();

@@ -1,5 +1,5 @@
 //! Random sequences of operations, run on real etcd and on ours side by side: responses, event
-//! streams and the hash over the history must be equal. `docs/testing.md` explains long runs and
+//! streams and the hash over the history must be equal. `docs/internals/testing.md` explains long runs and
 //! replaying a finding.
 
 mod campaign;

@@ -1,5 +1,5 @@
 //! Kills a member at every fail point in random order, half of the time with a power cut.
-//! docs/testing.md shows how to run more rounds.
+//! docs/internals/testing.md shows how to run more rounds.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Damages random bytes of random files in the state database. docs/testing.md shows how to run
+//! Damages random bytes of random files in the state database. docs/internals/testing.md shows how to run
 //! more rounds.
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! docs/format.md must name every file that a member writes.
+//! docs/internals/format.md must name every file that a member writes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +12,8 @@ use crate::support::cluster::{Cluster, Plan};
 
 /// The names in the first column of the page's table of files.
 fn documented() -> Vec<&'static str> {
-    let (_, rest) = include_str!("../../../docs/format.md").split_once("\n## Files\n").unwrap();
+    let (_, rest) =
+        include_str!("../../../docs/internals/format.md").split_once("\n## Files\n").unwrap();
     let rows = rest.split("\n## ").next().unwrap().lines();
     let cells = rows.filter_map(|row| row.strip_prefix('|')?.split('|').next());
     cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect()
@@ -48,7 +49,7 @@ fn files(root: &Path) -> BTreeSet<String> {
 #[track_caller]
 fn assert_documented(names: &BTreeSet<String>) {
     let unknown: Vec<_> = names.iter().filter(|name| !is_documented(name)).collect();
-    assert!(unknown.is_empty(), "docs/format.md lacks {unknown:#?}");
+    assert!(unknown.is_empty(), "docs/internals/format.md lacks {unknown:#?}");
 }
 
 /// The shim's trace also has the files that exist only for a moment.

@@ -94,7 +94,8 @@ fn the_manual_quotes_the_examples() {
         include_str!("../../../examples/client.rs"),
     ];
     let examples = unindented(&examples.concat());
-    let blocks: Vec<_> = include_str!("../../../docs/embedding.md").split("```rust\n").collect();
+    let blocks: Vec<_> =
+        include_str!("../../../docs/reference/embedding.md").split("```rust\n").collect();
     assert!(blocks.len() > 1);
     for block in &blocks[1..] {
         let (code, _) = block.split_once("```").unwrap();

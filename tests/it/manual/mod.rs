@@ -233,7 +233,8 @@ pub(crate) fn sources(dir: &Path, text: &mut String) {
 
 #[test]
 fn every_message_explained_is_one_that_is_printed() {
-    let page = fs::read_to_string(Path::new(SOURCE).join("docs/troubleshooting.md")).unwrap();
+    let page =
+        fs::read_to_string(Path::new(SOURCE).join("docs/runbooks/error-messages.md")).unwrap();
     let mut text = String::new();
     sources(&Path::new(SOURCE).join("src"), &mut text);
     // Long texts are broken across lines in the source.

@@ -132,7 +132,7 @@ fn variables_of(body: &str) -> Vec<&str> {
 
 #[test]
 fn every_guarantee_names_a_test_that_its_command_runs() {
-    let page = read("docs/guarantees.md");
+    let page = read("docs/reference/guarantees.md");
     let tests = code(&["tests/it"]);
     let command = spans(&page).into_iter().find(|span| span.starts_with("cargo test")).unwrap();
     let arguments = command.strip_prefix("cargo test --test it ").unwrap();
@@ -153,7 +153,7 @@ fn every_guarantee_names_a_test_that_its_command_runs() {
 
 #[test]
 fn the_command_for_advisories_runs_a_test_of_each() {
-    let page = read("docs/security.md");
+    let page = read("docs/reference/security.md");
     let spans = spans(&page);
     let arguments = spans.iter().find_map(|span| span.strip_prefix("cargo test --test it "));
     let tests = selected(&arguments.unwrap().split(' ').collect::<Vec<_>>()).unwrap();

@@ -7,7 +7,7 @@ use crate::support::server::{Kind, Server};
 
 #[test]
 fn the_first_commands_of_the_page_on_etcdctl_work() {
-    let page = include_str!("../../../docs/etcdctl.md");
+    let page = include_str!("../../../docs/reference/etcdctl.md");
     let mut scripts = page.split("```").filter_map(|block| block.strip_prefix("sh\n"));
     let script = scripts.find(|script| script.starts_with("etcdctl put")).unwrap();
 

@@ -4,7 +4,7 @@
 {{- $variables := keys .Values.settings }}
 {{- range $variables }}
 {{- if not (has . ($.Files.Lines "settings.txt")) }}
-{{- fail (printf "settings.%s is not a setting of etcd: look it up in docs/configuration.md, or move it to extraEnvVars" .) }}
+{{- fail (printf "settings.%s is not a setting of etcd: look it up in docs/reference/configuration.md, or move it to extraEnvVars" .) }}
 {{- end }}
 {{- end }}
 {{- range .Values.extraEnvVars }}

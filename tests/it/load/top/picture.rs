@@ -99,7 +99,7 @@ async fn the_load_of_kubernetes_is_shown_by_resource_type_and_certificate() {
     let picture = svg(pty.screen());
     assert!(picture.contains(">CERTIFICATE<"), "{picture}");
     if std::env::var_os("ETCD_WRITE_DOCS").is_some() {
-        std::fs::write(Path::new(SOURCE).join("docs/top.svg"), picture).unwrap();
+        std::fs::write(Path::new(SOURCE).join("docs/operate/top.svg"), picture).unwrap();
     }
 }
 
