@@ -68,7 +68,7 @@ make_tree() { # TREE
     put 644 "$source/$name" "$doc/$(basename "$name")"
   done
   # The manual, where the links of README.md lead.
-  for page in "$source"/docs/*; do put 644 "$page" "$doc/docs/$(basename "$page")"; done
+  for page in "$source"/docs/*.md "$source"/docs/*/*.{md,svg}; do put 644 "$page" "$doc/${page#"$source"/}"; done
   put 644 "$work/THIRD-PARTY" "$doc/THIRD-PARTY"
   put 644 "$out/$bill" "$doc/etcd.cdx.json"
   gzip -9n "$doc/THIRD-PARTY"

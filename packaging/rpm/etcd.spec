@@ -29,6 +29,7 @@ cp -a %{tree} %{buildroot}
 cd %{buildroot}
 # What may be missing or has a name of its own is listed here; the rest stands below.
 find usr/share -type f -path '*completion*' -printf '/%%p\n' -o -type f -path '*/zsh/*' -printf '/%%p\n' >%{_topdir}/completions
+find usr/share/doc/etcd -type d -printf '%%%%dir /%%p\n' >>%{_topdir}/completions
 find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 
 %files -f %{_topdir}/completions
@@ -59,8 +60,6 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 /usr/share/man/man1/etcdctl.1.gz
 /usr/share/man/man1/etcdutl.1.gz
 /usr/share/man/man8/etcd.8.gz
-%dir /usr/share/doc/etcd
-%dir /usr/share/doc/etcd/docs
 %dir /etc/etcd
 %config(noreplace) /etc/etcd/etcd.conf
 %attr(0700,etcd,etcd) %dir /etc/etcd/pki
