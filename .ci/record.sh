@@ -19,16 +19,16 @@ note_shipped() { # FOLDER
   printed=$("$1/etcd" --version)
   grep -qwF "$own_version" <<<"$printed" || fail "$1 has programs of another version than $own_version: run the step dist"
   commit=$(sed -n 's/^Git SHA: //p' <<<"$printed")
-  if [[ $commit == "${ETCD_GIT_SHA:-}" ]]; then say "PROGRAMS: shipped"; else say "PROGRAMS: shipped, of ${commit:0:8}"; fi
+  if [[ $commit == "${ETCD_GIT_SHA:-}" ]]; then say "PROGRAMS: shipped"; else say "PROGRAMS: shipped, from ${commit:0:8}"; fi
 }
 
 record() { # STEP EXIT-CODE COMMIT LOG
   local programs
   case $1 in
   test | processes | searches | compat* | faults | fleet | upgrade | lives | hardened | imports)
-    programs="tests'${ETCD_SUBJECT_DIR:+ and those of ETCD_SUBJECT_DIR}"
+    programs="debug${ETCD_SUBJECT_DIR:+ and those of ETCD_SUBJECT_DIR}"
     ;;
-  e2e | operations | advice | packages | newcomer | fips) programs="tests'" ;;
+  e2e | operations | advice | packages | newcomer | fips) programs="debug" ;;
   *) programs=$(sed -n 's/^PROGRAMS: //p' "$4" | tail -n 1) ;;
   esac
   .ci/evidence --step "$1" --code "$2" --version "$own_version" --commit "$3" --programs "$programs" --log "$4" "${recorded[@]}"
