@@ -3,8 +3,8 @@
 
 # A block is played without a terminal, so the confirmation is a flag.
 recover_on() { # NUMBER BLOCK [TIME]
-  sed -e '/^etcd recover/s/$/ --yes/' -e "s/10m ago/${3:-}/" "$blocks/$2" >"$work/hosts/recover"
-  play_on "$1" "$work/hosts/recover"
+  sed -e '/^etcd recover/s/$/ --yes/' -e "s/10m ago/${3:-}/" "$blocks/$2" >"$work/hosts/$2"
+  play_on "$1" "$work/hosts/$2"
   check "host $1 is the only member" has_voters "$1" 1
   check "it has every write" has_every_write "$1"
   check "its data is the service's" test -z "$(on "$1" find /var/lib/etcd -not -user etcd)"

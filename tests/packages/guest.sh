@@ -54,7 +54,7 @@ starts() {
   [ "$(stat -c %U "/proc/$(shows MainPID)")" = etcd ]
   [ "$(stat -c '%a %U %G' /var/lib/etcd)" = "700 etcd etcd" ]
   ok "systemctl enable --now: active, as user etcd"
-  [ "$(bare bash -e /guest/blocks/use)" = OK ]
+  [ "$(bash /guest/play.sh /guest/blocks/use)" = OK ]
   holds foo bar
   refused env -u ETCDCTL_CERT -u ETCDCTL_KEY etcdctl get foo
   ok "etcdctl puts and gets with its certificate, and not without"

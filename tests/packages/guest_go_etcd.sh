@@ -330,7 +330,7 @@ first_member_waits_and_goes_back() {
   echo 'convert-data-dir: false' >>/etc/etcd/old.yml
   refused play /guest/blocks/apt-replace
   is MainPID 0
-  grep -q 'NOT STARTED, and the data is unchanged' /guest/blocks/apt-replace.{out,err}
+  grep -q 'NOT STARTED, and the data is unchanged' /guest/blocks/apt-replace.out
   ok "the package starts nothing that preflight refuses"
   sed -i '$d' /etc/etcd/old.yml
   rm /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d/zz-go-etcd.conf

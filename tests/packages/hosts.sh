@@ -96,6 +96,7 @@ play_on() { # NUMBER BLOCK
   local printed
   sed "s|TOKEN|$token|" "$2" >"$(host_root "$1")/guest/block"
   printed=$(on "$1" bash /guest/play.sh /guest/block) || { tell_hosts; fail "on host $1: $(cat "$2")"; }
+  keep_transcript "$transcripts" "$2" <<<"$printed"
   token=$(grep -m 1 '^etcd1\.' <<<"$printed" || echo "$token")
   say "ok: on host $1: $(head -n 1 "$2" | cut -c 1-70)"
 }

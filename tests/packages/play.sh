@@ -2,18 +2,19 @@
 # play.sh BLOCK: pastes a block of the manual into a new shell of root, in a booted container, and prints its output.
 # A block that ends with the issuer keeps its terminal: this returns once that serves, and leaves it running.
 set -euo pipefail
+. /guest/transcript.sh
 block=$1
 cd /root
 : >"$block.out"
-: >"$block.err"
 env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root DEBIAN_FRONTEND=noninteractive \
-  bash -e "$block" </dev/null >>"$block.out" 2>>"$block.err" &
+  bash -e "$block" </dev/null >>"$block.out" 2>&1 &
 while kill -0 $! 2>/dev/null; do
-  if grep -q 'serving certificates' "$block.out" "$block.err"; then exit 0; fi
+  if grep -q 'serving certificates' "$block.out"; then exit 0; fi
   sleep 0.05
 done
 if ! wait $!; then
-  { echo "this block of the manual failed:"; cat "$block" "$block.out" "$block.err"; } >&2
+  { echo "this block of the manual failed:"; cat "$block" "$block.out"; } >&2
   exit 1
 fi
+keep_transcript /guest/transcripts "$block" <"$block.out"
 cat "$block.out"

@@ -4,8 +4,8 @@
 copy_guest_scripts() { # ROOT
   local script
   rm -rf "$1/guest"
-  mkdir "$1/guest"
-  cp -r "$here"/{guest*.sh,play.sh,../support/waiting.sh} "$blocks" "$1/guest/"
+  mkdir -p "$1/guest/transcripts"
+  cp -r "$here"/{guest*.sh,play.sh,../support/waiting.sh,../manual/transcript.sh} "$blocks" "$1/guest/"
   # CentOS has them, since yum needs them.
   cp /usr/bin/rpm2cpio "$(command -v cpio)" "$1/usr/bin/"
   for script in POSTIN PREUN POSTUN; do rpm -qp --qf "%{$script}" "$rpm" >"$1/guest/$script" 2>/dev/null; done
@@ -32,6 +32,7 @@ UNIT
   (container "$group" --directory="$root" --boot --private-network --bind-ro="$first:/srv/etcd" \
     --bind-ro="$second:/srv/next" "${@:3}") >"$work/$part.console" 2>&1 || code=$?
   remove_groups "$group"
+  tar -C "$root/guest/transcripts" -c . | tar -C "$transcripts" -x
   sed 's/^/    /' "$root/guest/log" || true
   [[ -e $root/guest/passed ]] ||
     fail "$part in a booted system (systemd-nspawn ended with $code)"$'\n'"$(tail -n 30 "$work/$part.console")"

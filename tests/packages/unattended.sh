@@ -3,9 +3,11 @@
 
 # On a workstation without a network. It sets `prepared` to the folder with the tokens.
 prepare_cluster() {
+  local printed
   mkdir "$work/hosts/workstation"
-  check "the workstation prepares the cluster" \
-    unshare --net env -i --chdir="$work/hosts/workstation" PATH="$programs:/usr/bin" bash -e "$blocks/prepare"
+  printed=$(unshare --net env -i --chdir="$work/hosts/workstation" PATH="$programs:/usr/bin" bash -e "$blocks/prepare" 2>&1) ||
+    fail "the workstation cannot prepare the cluster: $printed"
+  keep_transcript "$transcripts" "$blocks/prepare" <<<"$printed"
   prepared=$(dirname "$work"/hosts/workstation/*/db1.token)
   rm "$prepared/root.key"
 }
@@ -26,6 +28,7 @@ join_on_all() { # WHETHER-CHANGED
       tell_hosts
       fail "the command on host $number: $(tail -n 60 "$work"/hosts/joined?)"
     fi
+    keep_transcript "$transcripts" "$blocks/join-prepared" <"$work/hosts/joined$number"
   done
   say "ok: the command succeeds on three hosts at once, and changed is $1"
 }

@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2154 # new_host.sh sets host and host_pid
+# shellcheck shell=sh disable=SC2154 # new_host.sh sets host and host_pid, and mod.rs sets transcripts
 # The hosts and terminals in which the manual's blocks run. The programs are the real ones; only cargo has a stand-in.
 # own_network.rs begins a shell with this in a folder that holds the programs.
 top=$PWD
@@ -44,6 +44,7 @@ failed() { # BLOCK HOW
 
 play() { # BLOCK
   terminal "$1" timeout --foreground "$timeout" || failed "$1" "ended with $?"
+  keep_transcript "$transcripts" "$top/$1" < "$top/$1.log"
 }
 
 # A block that ends with a server in the foreground. The reader goes on once it serves, in a new terminal.

@@ -1,4 +1,4 @@
-//! Checks the manual: its commands run as written, its links resolve, and the error messages that
+//! Checks the manual: its commands run and print what it shows, its links resolve, and the error messages that
 //! it quotes exist in the source.
 
 mod mentions;
@@ -7,8 +7,10 @@ mod tutorial;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::{fs, thread};
+use std::process::Command;
+use std::{env, fs, thread};
 
+use crate::support::command::text;
 use crate::support::own_network;
 use crate::support::server::Kind;
 
@@ -22,11 +24,22 @@ struct Block {
     text: String,
 }
 
+fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            found.extend(files(&path, extension));
+        } else if path.extension().is_some_and(|actual| actual == extension) {
+            found.push(path);
+        }
+    }
+    found
+}
+
 /// README and every page under `docs`.
 pub(crate) fn pages() -> Vec<(PathBuf, String)> {
-    let docs = fs::read_dir(Path::new(SOURCE).join("docs")).unwrap();
-    let mut pages: Vec<PathBuf> = docs.map(|entry| entry.unwrap().path()).collect();
-    pages.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
+    let mut pages = files(&Path::new(SOURCE).join("docs"), "md");
     pages.extend(
         ["README.md", "SECURITY.md", "packaging/README.md"]
             .map(|name| Path::new(SOURCE).join(name)),
@@ -134,9 +147,14 @@ fn a_server_in_the_foreground_is_recognised() {
 }
 
 /// The shell script that runs a page's commands on its hosts, if it has any for this test.
-fn script(page: &str) -> Option<String> {
-    let mut script =
-        concat!(include_str!("../support/new_host.sh"), include_str!("host.sh")).to_owned();
+fn script(name: &str, page: &str, transcripts: &Path) -> Option<String> {
+    let mut script = concat!(
+        include_str!("../support/new_host.sh"),
+        include_str!("../../manual/transcript.sh"),
+        include_str!("host.sh")
+    )
+    .to_owned();
+    let _ = writeln!(script, "transcripts='{}'; mkdir {name}", transcripts.display());
     let mut has_host = false;
     for (number, Block { info, text }) in blocks(page).into_iter().enumerate() {
         match info.as_str() {
@@ -148,19 +166,21 @@ fn script(page: &str) -> Option<String> {
                 let _ = writeln!(script, "new_host host{number}");
             }
             // tests/packages and .ci/run run these blocks.
-            "sh host" | "sh db1" | "sh db2" | "sh db3" | "sh packages" | "ini packages"
-            | "sh ci" => continue,
+            "sh host" | "sh db1" | "sh db2" | "sh db3" | "sh ci" => continue,
+            named if named.split(' ').nth(1) == Some("packages") => continue,
             // These need a Kubernetes cluster; tests/kubernetes plays their tasks.
             "sh kubernetes" => continue,
             // These blocks are not shell commands.
-            "json" | "yaml" | "toml" | "rust" | "text" => continue,
+            "json" | "yaml" | "toml" | "rust" | "text" | "text layout" => continue,
             other => panic!("who runs `{other}`?"),
         }
         assert_eq!(blocking_command(&text), None, "the block would not end");
         let serves = commands(&text).last().is_some_and(|last| serves_in_foreground(last));
         let play = if serves { "play_server" } else { "play" };
-        let _ =
-            writeln!(script, "cat > block{number} <<'BLOCK'\n{text}BLOCK\n{play} block{number}");
+        let _ = writeln!(
+            script,
+            "cat > {name}/{number} <<'BLOCK'\n{text}BLOCK\n{play} {name}/{number}"
+        );
     }
     has_host.then_some(script)
 }
@@ -168,17 +188,30 @@ fn script(page: &str) -> Option<String> {
 #[test]
 fn every_command_runs_as_it_stands() {
     let programs = ["etcd", "etcdctl", "etcdutl"].map(|name| (name, Kind::Ours.program(name)));
-    let pages: Vec<_> = pages()
-        .into_iter()
-        .filter_map(|(path, page)| Some((path.display().to_string(), script(&page)?)))
-        .collect();
-    assert!(pages.len() >= 5, "{}", pages.len());
-    thread::scope(|scope| {
-        for (path, script) in &pages {
+    let temporary = tempfile::tempdir().unwrap();
+    let kept = env::var_os("ETCD_TRANSCRIPTS_DIR").map(PathBuf::from);
+    let transcripts = kept.as_deref().unwrap_or(temporary.path()).join("processes");
+    assert!(!transcripts.exists(), "{} is of an earlier run", transcripts.display());
+    let mut scripts = Vec::new();
+    for (path, page) in pages() {
+        let name = path.strip_prefix(SOURCE).unwrap().display().to_string().replace('/', "-");
+        scripts.extend(script(&name, &page, &transcripts).map(|script| (name, script)));
+    }
+    assert!(scripts.len() >= 5, "{}", scripts.len());
+    let has_run = thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for (name, script) in &scripts {
             let run = || own_network::run(script, &programs);
-            thread::Builder::new().name(path.clone()).spawn_scoped(scope, run).unwrap();
+            threads
+                .push(thread::Builder::new().name(name.clone()).spawn_scoped(scope, run).unwrap());
         }
+        threads.into_iter().all(|thread| thread.join().unwrap().is_some())
     });
+    if has_run {
+        let mut compare = Command::new(Path::new(SOURCE).join("tests/manual/outputs"));
+        let compared = compare.arg("processes").arg(&transcripts).output().unwrap();
+        assert!(compared.status.success(), "{}", text(&compared.stderr));
+    }
 }
 
 /// The anchor that GitHub generates for a heading.
@@ -221,14 +254,7 @@ fn every_link_leads_somewhere() {
 
 /// Appends all Rust files below `dir` to `text`.
 pub(crate) fn sources(dir: &Path, text: &mut String) {
-    for entry in fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            sources(&path, text);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            text.push_str(&fs::read_to_string(path).unwrap());
-        }
-    }
+    text.extend(files(dir, "rs").into_iter().map(|path| fs::read_to_string(path).unwrap()));
 }
 
 #[test]

@@ -1,0 +1,43 @@
+"""The comparison of outputs must notice a wrong manual."""
+
+import runpy
+import unittest
+from pathlib import Path
+
+OUTPUTS = runpy.run_path(str(Path(__file__).with_name("outputs")))
+difference, samples = OUTPUTS["difference"], OUTPUTS["samples"]
+
+
+class Comparison(unittest.TestCase):
+    def test_values_that_vary_between_runs_may_differ(self):
+        for shown, printed in [
+            ("took = 2.1ms, 20 kB", "took = 1.5s,   1.2 MB"),
+            ("expires 2027-01-02T03:04:05Z", "expires 2028-11-12T13:14:15.5Z"),
+            ("8e9e05c52164694d, db1\n91bc3c398fb3c146, db2", "a8266ecf031671f, db2\nfd422379fda50e48, db1"),
+            ("term ...\n...\ndone", "term 7\nwaiting\ndone"),
+        ]:
+            self.assertIsNone(difference(shown, printed), shown)
+
+    def test_words_counts_and_order_must_match(self):
+        for shown, printed in [
+            ("3 members", "2 members"),
+            ("healthy", "unhealthy"),
+            ("key\nvalue", "value\nkey"),
+            ("OK\nOK", "OK"),
+            ("https://a\nhttps://a", "https://a"),
+            ("...", "anything"),
+        ]:
+            self.assertIsNotNone(difference(shown, printed), shown)
+
+    def test_repeated_commands_have_their_own_outputs(self):
+        page = "```sh\n# note\nget\n```\n```text\nold\n```\n```sh\n# note\nget\n```\nThen:\n```text\nnew\n```\n"
+        self.assertEqual([(s.repetition, s.shown) for s in samples("a.md", page)], [(0, "old\n"), (1, "new\n")])
+
+    def test_an_output_that_no_test_can_compare_is_an_error(self):
+        for before in ["", "```sh ci\nget\n```\n", "```sh\nget\n```\n## Next\n"]:
+            with self.assertRaises(SystemExit):
+                list(samples("a.md", before + "```text\nOK\n```\n"))
+
+
+if __name__ == "__main__":
+    unittest.main()
