@@ -58,6 +58,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --quick            everything once, short, small and by mutual TLS: that it runs, not how fast
   --markdown FILE    rewrite the sections of this page that the run measures, and their plots; the
                      full tables go to standard output
+  --missed FILE      with --markdown, list the missed targets of those sections in this page
   --results FILE     append each result to this file as soon as it is known
   --replay FILE      measure nothing, and report the results in this file";
 
@@ -160,6 +161,7 @@ pub(crate) struct Options {
     pub(crate) results: Option<PathBuf>,
     pub(crate) replay: Option<PathBuf>,
     pub(crate) markdown: Option<PathBuf>,
+    pub(crate) missed: Option<PathBuf>,
     pub(crate) scale: Scale,
     /// The options that change what is measured, for the command line in the report.
     pub(crate) given: Vec<String>,
@@ -190,6 +192,7 @@ impl Options {
             results: None,
             replay: None,
             markdown: None,
+            missed: None,
             scale: Scale {
                 keys: vec![1_000_000, 5_000_000],
                 clients: vec![3_000, 10_000],
@@ -236,6 +239,7 @@ impl Options {
                 "--fleet" => options.fleet = Some(absolute(&value()?)?),
                 "--perf" => options.perf = Some(absolute(&value()?)?),
                 "--markdown" => options.markdown = Some(absolute(&value()?)?),
+                "--missed" => options.missed = Some(absolute(&value()?)?),
                 "--results" => options.results = Some(absolute(&value()?)?),
                 "--replay" => options.replay = Some(absolute(&value()?)?),
                 "--call-graph" => options.call_graph = value()?,
@@ -252,6 +256,9 @@ impl Options {
                     options.given.extend(given.map(quoted));
                 }
             }
+        }
+        if options.missed.is_some() && options.markdown.is_none() {
+            return Err("--missed needs --markdown".to_owned());
         }
         options.sets = sets.unwrap_or(options.sets);
         let dir = std::env::var("ETCD_REFERENCE_DIR").unwrap_or_default();

@@ -1,8 +1,7 @@
-//! The tables of [`stages`](crate::workloads::stages): which threads would saturate first on a
+//! The conclusion of [`stages`](crate::workloads::stages): which threads would saturate first on a
 //! machine with enough cores.
 
 use crate::figures::{Figure, Row};
-use crate::report::page::head;
 use crate::workloads::big::grouped;
 
 /// The async runtime's threads. They alone grow in number with the cores.
@@ -23,8 +22,8 @@ impl Kind<'_> {
     }
 }
 
-/// A table and its conclusion for each load.
-pub(crate) fn tables(rows: &[&Row]) -> String {
+/// A paragraph for each load.
+pub(crate) fn bottlenecks(rows: &[&Row]) -> String {
     let mut loads: Vec<(&str, Vec<Kind>)> = Vec::new();
     for row in rows {
         let Some((name, load)) = row.subject.name.rsplit_once(": ") else { continue };
@@ -34,33 +33,22 @@ pub(crate) fn tables(rows: &[&Row]) -> String {
             None => loads.push((load, vec![kind])),
         }
     }
-    loads.into_iter().map(|(load, kinds)| table(load, kinds)).collect()
+    loads.into_iter().map(|(load, kinds)| bottleneck(load, kinds)).collect()
 }
 
-fn table(load: &str, mut kinds: Vec<Kind>) -> String {
+fn bottleneck(load: &str, mut kinds: Vec<Kind>) -> String {
     kinds.sort_by(|one, other| one.limit().total_cmp(&other.limit()));
-    let columns = ["threads", "CPU, µs/put", "estimated limit, puts/s"];
-    let mut text = head(load, &columns.map(str::to_owned));
-    for kind @ Kind { name, threads, cpu } in &kinds {
-        let cpu = Figure::Cpu.show(*cpu);
-        let limit = rounded(kind.limit());
-        text += &if *name == POOL {
-            format!("| {name} | one for each core | {cpu} | {limit} for each core |\n")
-        } else {
-            format!("| {name} | {threads} | {cpu} | {limit} |\n")
-        };
-    }
-    let Some(fixed) = kinds.iter().find(|kind| kind.name != POOL) else { return text };
+    let Some(fixed) = kinds.iter().find(|kind| kind.name != POOL) else { return String::new() };
     let name = fixed.name;
     let limit = rounded(fixed.limit());
-    text + &match kinds.first().filter(|first| first.name == POOL) {
+    match kinds.first().filter(|first| first.name == POOL) {
         Some(pool) => format!(
-            "\nEstimate: {POOL} saturates first, at {} puts/s or more, unless its work spreads over \
-             {:.1} cores. Then {name} does, at {limit}.\n",
+            "\nFor {load}: the `{POOL}` threads allow about {} puts/s per core.\nAbove {:.0} cores, \
+             `{name}` becomes the bottleneck, at {limit} puts/s.\n",
             rounded(pool.limit()),
             fixed.limit() / pool.limit()
         ),
-        None => format!("\nEstimate: {name} saturates first, at {limit} puts/s.\n"),
+        None => format!("\nFor {load}: `{name}` is the bottleneck, at {limit} puts/s.\n"),
     }
 }
 

@@ -50,11 +50,11 @@ pub(crate) fn finish(results: &Results, options: &Options) -> Result<(), Error> 
         println!("{} {} |", cells(verdict), if verdict.kept { "kept" } else { "**missed**" });
     }
     let Some(file) = &options.markdown else { return Ok(()) };
-    let mut text = std::fs::read_to_string(file).unwrap_or_else(|_| "# Figures\n".to_owned());
+    let mut text = std::fs::read_to_string(file).unwrap_or_else(|_| "# Benchmarks\n".to_owned());
     let wire = results.rows.first().map_or("", |row| row.subject.wire.as_str());
     let rows: Vec<&Row> = results.rows.iter().filter(|row| row.subject.wire == wire).collect();
-    let Run { options, release, machine } = &results.run;
-    let run = format!("\nVersion {release} on {machine}.\n<!-- {options} -->\n");
+    let Run { options: given, release, machine } = &results.run;
+    let run = format!("\nVersion {release} on {machine}.\n<!-- {given} -->\n");
     for (set, heading, tables) in page::SECTIONS {
         let own: Vec<&Row> = rows.iter().copied().filter(|row| row.subject.set == set).collect();
         if own.is_empty() {
@@ -64,7 +64,11 @@ pub(crate) fn finish(results: &Results, options: &Options) -> Result<(), Error> 
         if set == Set::Other {
             section += &plots(&rows, wire, file)?;
         }
-        text = with_section(&text, heading, &(section + &missed(set, &verdicts)));
+        text = with_section(&text, heading, &section);
+        if let Some(list) = &options.missed {
+            let old = std::fs::read_to_string(list).unwrap_or_default();
+            std::fs::write(list, with_section(&old, heading, &missed(set, &verdicts)))?;
+        }
     }
     std::fs::write(file, text)?;
     println!("written: {}", file.display());
@@ -91,12 +95,12 @@ fn cells(verdict: &Verdict) -> String {
     format!("| {} | {} | {} |", verdict.what, verdict.wanted, verdict.measured)
 }
 
-/// The table of the targets of `set` that are missed, if there are any.
+/// The table of the targets of `set` that are missed.
 fn missed(set: Set, verdicts: &[Verdict]) -> String {
     let missed = verdicts.iter().filter(|verdict| verdict.set == set && !verdict.kept);
     let lines: String = missed.map(|verdict| cells(verdict) + "\n").collect();
     if lines.is_empty() {
-        return lines;
+        return "\nNo measured target is missed.\n".to_owned();
     }
     format!("\n| missed | wanted | measured |\n|---|--:|--:|\n{lines}")
 }

@@ -17,20 +17,20 @@ type Table = (&'static str, &'static [Line]);
 pub(crate) const SECTIONS: [(Set, &str, &[Table]); 11] = [
     (Set::Ordinary, "Ordinary load", ORDINARY),
     (Set::Steady, "Bytes written", WRITTEN),
-    (Set::Production, "Production", PRODUCTION),
-    (Set::Aged, "Aged stores", AGED),
+    (Set::Production, "Three members and large values", PRODUCTION),
+    (Set::Aged, "Reads after a restart", AGED),
     (Set::Fleet, "A service registry through a rolling restart", FLEET),
     (Set::Stages, "With more cores", &[]),
     (Set::Small, "Small requests", SMALL),
     (Set::Heavy, "Heavy requests", HEAVY),
     (Set::Large, "A large store", SNAPSHOT),
-    (Set::Moving, "Moving in", MOVING),
+    (Set::Moving, "Migration", MOVING),
     (Set::Other, "Other loads", OTHER),
 ];
 
 const ORDINARY: &[Table] = &[
     (
-        "the life of three members",
+        "three members",
         &[
             (LIFE, Figure::Rate, "puts/s"),
             (LIFE, Figure::Cpu, "server CPU, µs/put"),
@@ -71,32 +71,24 @@ const PRODUCTION: &[Table] = &[
         "three members on loopback",
         &[
             ("three members: put 256 B, 100 in", Figure::Rate, "puts/s, 100 in flight"),
-            ("three members: put 256 B, 100 in", Figure::P99, "their p99, µs"),
-            ("three members: put 256 B, 100 in", Figure::Cpu, "their server CPU, µs/put"),
+            ("three members: put 256 B, 100 in", Figure::P99, "p99 latency, µs"),
+            ("three members: put 256 B, 100 in", Figure::Cpu, "server CPU, µs/put"),
             ("three members: put 256 B, 1 in", Figure::Rate, "puts/s, 1 in flight"),
-            ("three members: put 256 B, 1 in", Figure::Cpu, "their server CPU, µs/put"),
+            ("three members: put 256 B, 1 in", Figure::Cpu, "server CPU, µs/put"),
             ("three members: linearizable get", Figure::Rate, "gets/s, 100 in flight"),
         ],
     ),
     (
-        "the same with the release build",
+        "three members, release build",
         &[
             (
                 "release build: three members: put 256 B, 100 in",
                 Figure::Rate,
                 "puts/s, 100 in flight",
             ),
-            (
-                "release build: three members: put 256 B, 100 in",
-                Figure::Cpu,
-                "their server CPU, µs/put",
-            ),
+            ("release build: three members: put 256 B, 100 in", Figure::Cpu, "server CPU, µs/put"),
             ("release build: three members: put 256 B, 1 in", Figure::Rate, "puts/s, 1 in flight"),
-            (
-                "release build: three members: put 256 B, 1 in",
-                Figure::Cpu,
-                "their server CPU, µs/put",
-            ),
+            ("release build: three members: put 256 B, 1 in", Figure::Cpu, "server CPU, µs/put"),
         ],
     ),
     (
@@ -130,19 +122,19 @@ const fn values(size: &'static str) -> [Line; 6] {
         (size, Figure::Cpu, "server CPU, µs/put"),
         (size, Figure::ServerBusy, "cores that the server uses"),
         (size, Figure::ClientBusy, "cores that the client uses"),
-        (size, Figure::DiskSpeed, "the disk can write, MB/s"),
-        (size, Figure::OfDiskSpeed, "the values' share of that"),
+        (size, Figure::DiskSpeed, "disk bandwidth, MB/s"),
+        (size, Figure::OfDiskSpeed, "share of that bandwidth used by values"),
     ]
 }
 
 const AGED: &[Table] = &[
-    ("keys of 1 KiB", &aged("aged plain: first", "aged plain: lists", "aged plain: gets")),
+    ("default settings", &aged("aged plain: first", "aged plain: lists", "aged plain: gets")),
     (
-        "the same, ours encrypted",
+        "with our encryption at rest",
         &aged("aged encrypted: first", "aged encrypted: lists", "aged encrypted: gets"),
     ),
     (
-        "ten times as many",
+        "ten times as many keys",
         &aged("aged tenfold: first", "aged tenfold: lists", "aged tenfold: gets"),
     ),
 ];
@@ -150,13 +142,13 @@ const AGED: &[Table] = &[
 const fn aged(first: &'static str, lists: &'static str, gets: &'static str) -> [Line; 8] {
     [
         (first, Figure::Rate, "first lists, keys/s"),
-        (first, Figure::Cpu, "their server CPU, µs/key"),
+        (first, Figure::Cpu, "server CPU, µs/key"),
         (lists, Figure::Rate, "later lists, keys/s"),
-        (lists, Figure::Cpu, "their server CPU, µs/key"),
-        (lists, Figure::Resident, "their resident memory, MB"),
+        (lists, Figure::Cpu, "server CPU, µs/key"),
+        (lists, Figure::Resident, "resident memory, MB"),
         (gets, Figure::Rate, "gets/s"),
-        (gets, Figure::Cpu, "their server CPU, µs/get"),
-        (gets, Figure::Resident, "their resident memory, MB"),
+        (gets, Figure::Cpu, "server CPU, µs/get"),
+        (gets, Figure::Resident, "resident memory, MB"),
     ]
 }
 
@@ -184,7 +176,7 @@ const SMALL: &[Table] = &[
         &[
             ("release build: put 256 B, 1 in", Figure::Rate, "puts/s, 1 in flight"),
             ("release build: put 256 B, 100 in", Figure::Rate, "puts/s, 100 in flight"),
-            ("release build: put 256 B, 100 in", Figure::Cpu, "their server CPU, µs/put"),
+            ("release build: put 256 B, 100 in", Figure::Cpu, "server CPU, µs/put"),
         ],
     ),
     ("operations/s, 100 in flight", &[("floor: put", Figure::Rate, "put")]),
@@ -236,7 +228,7 @@ const FLEET: &[Table] = &[(
 const REGISTRY: &str = "registry of 3,000 clients";
 
 const MOVING: &[Table] = &[(
-    "the reference restarts, ours converts",
+    "restart or migration",
     &[
         ("move of three", Figure::Gap, "three members in turn: pause of writes, ms"),
         ("move of one", Figure::Duration, "one member: time, s"),
@@ -259,7 +251,7 @@ const OTHER: &[Table] = &[
         "memory and pauses",
         &[
             ("500,000 keys", Figure::Resident, "500,000 keys: resident, MB"),
-            ("500,000 keys", Figure::DefragGap, "their defragmentation: pause, ms"),
+            ("500,000 keys", Figure::DefragGap, "500,000 keys: defragmentation: pause, ms"),
             ("three members: failover", Figure::Failover, "leader killed: pause, ms"),
         ],
     ),
@@ -272,7 +264,7 @@ const STEPS: [Figure; 4] = [Figure::Duration, Figure::CpuTime, Figure::Peak, Fig
 pub(crate) fn tables(set: Set, tables: &[Table], rows: &[&Row]) -> String {
     let steps = match set {
         Set::Large => steps(rows),
-        Set::Stages => estimate::tables(rows),
+        Set::Stages => estimate::bottlenecks(rows),
         _ => String::new(),
     };
     tables.iter().filter_map(|table| by_program(rows, table)).fold(steps, |all, one| all + &one)
@@ -316,7 +308,7 @@ fn steps(rows: &[&Row]) -> String {
     text
 }
 
-pub(crate) fn head(corner: &str, columns: &[String]) -> String {
+fn head(corner: &str, columns: &[String]) -> String {
     format!("\n| {corner} | {} |\n|---|{}\n", columns.join(" | "), "--:|".repeat(columns.len()))
 }
 
