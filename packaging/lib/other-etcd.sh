@@ -101,7 +101,7 @@ has_our_store() {
 refuse_exchange() { # REASON
   refuse "$1" <<'TEXT'
 The package cannot move this etcd, with or without REPLACE_GO_ETCD. Put the etcd from the tarball in the place of the
-other program, restart it, and install the package again. First read docs/migrate/from-etcd.md, "Exchange the program yourself".
+other program, restart it, and install the package again. First read docs/migrate/from-etcd.md, "Replace the binary yourself".
 TEXT
 }
 
@@ -116,7 +116,7 @@ find_other_etcd() { # [yes, if another package of etcd is installed]
   if [ -e /usr/bin/etcd ] && ! is_program /usr/bin/etcd; then
     refuse "it would overwrite /usr/bin/etcd, which is a script or cannot be read" <<'TEXT'
 Move the flags and variables of that script into the unit, put the program that it runs in its place, restart the
-service, and install the package again. docs/migrate/from-etcd.md, "Exchange the program yourself", says more.
+service, and install the package again. docs/migrate/from-etcd.md, "Replace the binary yourself", says more.
 TEXT
   elif [ -n "$runs" ]; then
     found="etcd.service runs $runs, which is no release of this program"

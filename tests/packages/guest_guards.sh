@@ -2,7 +2,7 @@
 # shellcheck shell=bash disable=SC2154 # guest_go_etcd.sh sets the variables
 
 drop_ins=/etc/systemd/system/etcd.service.d
-exchange='Exchange the program yourself'
+exchange='Replace the binary yourself'
 
 by_rpm() { rpm --upgrade --replacepkgs --nodeps --nosignature --nodigest /srv/etcd/etcd-*.rpm; }
 by_dpkg() { dpkg --install /srv/etcd/etcd_*.deb; }

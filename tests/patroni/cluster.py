@@ -70,7 +70,7 @@ class Cluster:
             shutil.copytree(self.first.pki / "nodes" / host.name, host.pki)
 
     def move_in(self):
-        """docs/migrate/from-etcd.md: With a pause of seconds."""
+        """docs/migrate/alternatives.md: Follow a running cluster."""
         self.make_certificates()
         old = f"{self.endpoints} {go_etcd.CLIENT_FLAGS} {ROOT}"
         followers = [
@@ -169,7 +169,7 @@ class Cluster:
         self.require_marker("saved")
 
     def move_back(self):
-        """docs/migrate/from-etcd.md: Go back."""
+        """docs/reference/migration.md: Other ways to go back."""
         self.etcdctl(f"{ROOT} put marker last")
         self.etcdctl(f"{ROOT} freeze")
         self.save("last.db")

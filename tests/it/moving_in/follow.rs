@@ -18,9 +18,9 @@ use crate::support::server::{ALONE, Kind, Server};
 use crate::support::session::{Session, opening, put_request};
 use crate::support::wait::{comes_true, eventually_for};
 
-/// Takes a command from docs/migrate/from-etcd.md, and substitutes the test's addresses and paths.
+/// Takes a command from docs/migrate/alternatives.md, and substitutes the test's addresses and paths.
 pub(super) fn documented(command: &str, exchanged: &[(&str, &str)]) -> Command {
-    let page = include_str!("../../../docs/migrate/from-etcd.md");
+    let page = include_str!("../../../docs/migrate/alternatives.md");
     let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("sh packages\n"));
     let block = blocks.find(|block| block.trim_start().starts_with(command)).unwrap();
     let text = exchanged.iter().fold(block.to_owned(), |text, (from, to)| {
