@@ -1,4 +1,4 @@
-//! Chooses the next step of a start. `docs/internals/architecture.md` has the same rules as a table.
+//! Chooses the next step of a start. `docs/internals/lifecycle.md` has the same rules as tables.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 

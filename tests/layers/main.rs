@@ -64,14 +64,13 @@ fn no_file_breaks_a_rule() {
 #[test]
 fn every_crate_is_small_and_in_the_diagram() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = fs::read_to_string(root.join("docs/internals/architecture.md")).unwrap();
-    let diagram = page.split("```").nth(1).unwrap();
+    let diagram = fs::read_to_string(root.join("docs/internals/crates.svg")).unwrap();
     let dirs = fs::read_dir(root.join("src")).unwrap().map(|entry| entry.unwrap().path());
     let crates: Vec<PathBuf> = dirs.filter(|dir| dir.join("Cargo.toml").exists()).collect();
     assert!(crates.len() > 10, "{crates:?}");
     for dir in crates {
         let name = dir.file_name().unwrap().to_str().unwrap();
-        assert!(words(diagram, name).next().is_some(), "the diagram lacks {name}");
+        assert!(diagram.contains(&format!(">{name}<")), "the diagram lacks {name}");
         let mut files = Vec::new();
         rust_files(&dir, &mut files).unwrap();
         let lines = files.iter().map(|file| fs::read_to_string(file).unwrap().lines().count());
