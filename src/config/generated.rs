@@ -28,7 +28,7 @@ fn manual() -> String {
             settings::all().filter(|one| one.no_effect.is_some() && one.is_gate() == is_gate);
         listed.map(|one| format!("`{dashes}{}`", one.name)).collect::<Vec<_>>().join(", ")
     });
-    let intro = "\n### Without effect\n\nAccepted with a warning:";
+    let intro = "\n### Without effect\n\nThese flags have no effect, and only cause a warning:";
     format!("{text}{intro} {flags}; and the feature gates {gates}.\n\n")
 }
 

@@ -124,10 +124,10 @@ settings! {
             => |text| AuditOutput::parse(&text);
         /// What to do while the audit log cannot be written: drop (and count) lines, or refuse requests.
         pub mode: AuditMode = Text("audit-log-mode", "drop") => |text| AuditMode::parse(&text);
-        /// YAML file with rules that choose what the audit log records, read again at SIGHUP.
-        /// Without one, everything is recorded.
+        /// YAML file with rules that select which requests the audit log records; reloaded on
+        /// SIGHUP. By default, all requests are recorded.
         pub policy_file: Option<PathBuf> = Text("audit-log-policy-file", "");
-        /// Rotation of the audit log's file, with the keys of --log-rotation-config-json.
+        /// Rotation of the audit log file, in the same format as --log-rotation-config-json.
         pub rotation_config_json: String = Text(
             "audit-log-rotation-config-json",
             r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#

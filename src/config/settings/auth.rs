@@ -26,7 +26,7 @@ settings! {
         /// Type of the authentication tokens: simple, or jwt with its options, such as
         /// jwt,sign-method=ES256,priv-key=FILE,pub-key=FILE,ttl=5m. Changed key files are reloaded.
         pub token: Token = Text("auth-token", "simple") => |text| token(&text);
-        /// Seconds after its last use at which a simple token expires.
+        /// Number of seconds after which an unused simple token expires.
         pub ttl: Duration = Uint("auth-token-ttl", "300") as TTL => |seconds| Ok(ttl(seconds));
         /// Cost of the bcrypt algorithm that hashes passwords, 4 to 31; each step doubles the work.
         pub bcrypt_cost: u32 = Uint("bcrypt-cost", "10") as BCRYPT_COST => |n| Ok(cost(n).0);

@@ -21,12 +21,12 @@ pub enum ClusterState {
 settings! {
     /// How a cluster is bootstrapped and reconfigured.
     pub struct Cluster in Clustering {
-        /// Initial cluster configuration, name=url,name=url; follows from --name when only that is
-        /// given. Ignored once the member has data.
+        /// Initial members of the cluster, as name=url,name=url. If you set only --name, the
+        /// default uses that name. Ignored once the member has data.
         pub initial_cluster: String =
             Text("initial-cluster", "default=http://localhost:2380") as INITIAL_CLUSTER;
-        /// Use new to bootstrap a cluster, or existing to join one to which this member has been added.
-        /// Ignored once the member has data.
+        /// Use new to bootstrap a cluster, or existing to join a cluster to which this member has
+        /// been added. Ignored once the member has data.
         pub initial_cluster_state: ClusterState = Text("initial-cluster-state", "new")
             .one_of(&["new", "existing"])
             => |state| Ok(match state.as_str() {
@@ -38,18 +38,21 @@ settings! {
         /// Run an additional election phase (pre-vote), so that a returning member does not disrupt
         /// the leader.
         pub pre_vote: bool = Bool("pre-vote", "true");
-        /// Elect a new leader before the election timeout when a quorum finds its connections to
-        /// the leader closed and refused. Turn it off if a proxy between the members may restart.
+        /// Start an election without waiting for the election timeout if a quorum of members find
+        /// that the leader has closed their connections and refuses new connections. Disable this
+        /// if members connect through a proxy that may restart.
         pub early_election: bool = Bool("early-election", "true");
-        /// Force a new one-member cluster from this member's data. Use it when the quorum is lost for good.
+        /// Force a new one-member cluster from this member's data. Use this only when the quorum is
+        /// permanently lost.
         pub force_new: bool = Bool("force-new-cluster", "false");
-        /// At start, rejoin the cluster if this member has lost its data, was removed or
-        /// has new peer URLs; wait for the other members if need be.
+        /// At startup, rejoin the cluster automatically if this member has lost its data, was
+        /// removed or has new peer URLs. The member waits until the other members are available.
         pub auto_rejoin: bool = Bool("auto-rejoin", "false");
-        /// Set a damaged store aside and rejoin the cluster, once a healthy quorum runs without this
-        /// member. --auto-rejoin includes this.
+        /// If this member's data is corrupted, move the data aside and rejoin the cluster, once the
+        /// other members have a healthy quorum. Implied by --auto-rejoin.
         pub rejoin_on_damage: bool = Bool("rejoin-on-damage", "false");
-        /// Stay a learner that is never promoted, as a copy of the cluster in a second site.
+        /// Run as a standby: a learner that is never promoted and keeps a copy of the data at a
+        /// second site.
         pub standby: bool = Bool("standby", "false");
         /// Reject membership changes that would cause quorum loss.
         pub strict_reconfig_check: bool = Bool("strict-reconfig-check", "true");

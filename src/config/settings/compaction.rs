@@ -35,8 +35,9 @@ settings! {
     pub(crate) struct RetentionFlags in Other {
         /// How the retention is measured: periodic (by time) or revision (by number of revisions).
         mode: String = Text("auto-compaction-mode", "periodic");
-        /// History that automatic compaction keeps: a duration such as 30m, a number of hours, or
-        /// of revisions. 0 keeps all of it, so the data grows with every write.
+        /// How much history automatic compaction keeps: a duration such as 30m or a number of hours
+        /// in periodic mode, or a number of revisions in revision mode. 0 keeps all history, so the
+        /// data grows with every write.
         retention: String = Text("auto-compaction-retention", "0");
     }
 }
@@ -73,18 +74,20 @@ impl RetentionFlags {
 settings! {
     /// Automatic compaction, and the pace of all compactions.
     pub struct AutoCompaction in Other {
-        /// Compact the oldest history when the space quota is nearly used, so that history never
-        /// stops writes, and disarm the alarm NOSPACE when there is room. Also set by a file of this
-        /// name in --pki-dir.
+        /// Compact the oldest history when the space quota is nearly full, so that old revisions
+        /// never block writes, and disarm the NOSPACE alarm once space is free. A file named
+        /// compact-near-quota in --pki-dir also enables this.
         pub near_quota: bool = Bool("compact-near-quota", "false") as NEAR_QUOTA;
         /// Turn --compact-near-quota on, unless that is set, in a cluster that release 0.8.0 or a
         /// later one has bootstrapped or restored.
         pub near_quota_if_new: bool = Bool("compact-near-quota-if-new", "false").hidden();
-        /// Maximum revisions deleted in one batch of a compaction: 0 is 1000, negative no limit.
+        /// Maximum number of revisions deleted in one compaction batch. 0 means 1000; a negative
+        /// value means no limit.
         pub batch_limit: usize = Int("compaction-batch-limit", "0")
             .aliases(&["experimental-compaction-batch-limit"])
             => |limit| Ok(usize::try_from(limit).unwrap_or(usize::MAX));
-        /// Pause between the batches of a compaction; writes go first even without one.
+        /// Pause between compaction batches. Client writes take priority over compaction even
+        /// without a pause.
         pub sleep_interval: Duration = Time("compaction-sleep-interval", "0s")
             .aliases(&["experimental-compaction-sleep-interval"]);
     }
@@ -101,7 +104,8 @@ settings! {
         /// Check for data corruption before serving clients and peers.
         pub initial: bool = AlphaGate("InitialCorruptCheck", "false")
             .aliases(&["experimental-initial-corrupt-check"]);
-        /// Interval of corruption checks that read all data of all members; 0 is never.
+        /// Interval between corruption checks that read all data of all members; 0 disables the
+        /// checks.
         pub everything: Duration = Time("corrupt-check-time", "0s")
             .aliases(&["experimental-corrupt-check-time"]);
         /// Compare the members' running hashes of applied entries, and their stored records after

@@ -78,7 +78,7 @@ settings! {
         suffix: String = Text("discovery-srv-name", "");
         /// Discovery token of the cluster to bootstrap.
         token: String = Text("discovery-token", "").file_keys(&["discovery-config.token"]) as TOKEN;
-        /// Endpoints of the etcd that is the discovery service.
+        /// Endpoints of the etcd cluster that acts as the discovery service.
         endpoints: Vec<String> = List("discovery-endpoints", "")
             .file_keys(&["discovery-config.client.endpoints"]) as ENDPOINTS;
         /// Timeout for dialing the discovery service.
@@ -163,8 +163,8 @@ settings! {
         /// unset, a server with --discovery-token exits.
         pub falls_back: bool = Text("discovery-fallback", "proxy").one_of(&["proxy", "exit"])
             as FALLBACK => |fallback| Ok(fallback == "proxy");
-        /// Run as a proxy, not a member, of the cluster that --initial-cluster or discovery names;
-        /// readonly refuses writes.
+        /// Run as a proxy instead of a member. The proxy finds the cluster through
+        /// --initial-cluster or discovery; readonly rejects writes.
         pub mode: ProxyMode = Text("proxy", "off").one_of(&["off", "readonly", "on"])
             => |mode| Ok(match mode.as_str() {
                 "on" => ProxyMode::On,

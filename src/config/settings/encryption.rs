@@ -15,11 +15,12 @@ settings! {
         /// of a Kubernetes KMS v2 plugin.
         pub key: Option<KeySource> = Text("encryption-key", "") as KEY
             => |text: String| KeySource::parse_current(&text);
-        /// Earlier master keys, written like --encryption-key, which only decrypt. Without
-        /// --encryption-key the data is rewritten in plaintext.
+        /// Previous master keys, used only to decrypt, in the same format as --encryption-key. If
+        /// --encryption-key is not set, etcd rewrites the data in plaintext.
         pub old_keys: Vec<KeySource> = List("encryption-old-keys", "")
             => |texts: Vec<String>| KeySource::parse_old(&texts);
-        /// How long the start waits for a key service to be ready, and for each of its responses.
+        /// How long etcd waits at startup for the KMS plugin to be ready, and for each response
+        /// from the plugin.
         pub kms_timeout: Duration = PositiveTime("encryption-kms-timeout", "30s");
     }
 }

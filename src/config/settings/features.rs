@@ -32,13 +32,14 @@ settings! {
         /// Keep the replicated TTL across restarts; needs LeaseCheckpoint.
         pub lease_checkpoint_persist: bool = AlphaGate("LeaseCheckpointPersist", "false")
             .aliases(&["experimental-enable-lease-checkpoint-persist"])
-            .no_effect("lease checkpoints always survive a restart here")
+            .no_effect("lease checkpoints always survive a restart in etcd in Rust")
             as LEASE_CHECKPOINT_PERSIST;
         /// Dial other members from the first IP address in --initial-advertise-peer-urls that is
         /// neither loopback nor unspecified.
         pub set_member_local_addr: bool = AlphaGate("SetMemberLocalAddr", "false");
-        /// Admit LeaseRevoke requests while applying lags so far that other requests get "too many
-        /// requests". Unlike in etcd, only an explicit false refuses them.
+        /// Accept LeaseRevoke requests even when an overloaded member rejects other requests with
+        /// "too many requests". Unlike in the Go etcd, this behaviour is on unless you explicitly
+        /// set the gate to false.
         pub priority_request: bool = AlphaGate("PriorityRequest", "false")
             as PRIORITY_REQUEST;
     }

@@ -31,8 +31,8 @@ settings! {
         debug: bool = Bool("debug", "false");
         /// etcd 3.3's name for --log-outputs.
         log_output: Vec<String> = List("log-output", "");
-        /// etcd 3.3's levels, such as etcdserver=WARNING,security=DEBUG; the most verbose one
-        /// becomes --log-level.
+        /// etcd 3.3's per-package log levels, such as etcdserver=WARNING,security=DEBUG. The most
+        /// verbose level is used as --log-level.
         package_levels: Vec<String> = List("log-package-levels", "");
     }
 }

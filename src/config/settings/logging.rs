@@ -62,7 +62,7 @@ settings! {
         /// Log level: debug, info, warn, error, panic or fatal.
         pub level: LogLevel = Text("log-level", "info") as LEVEL
             => |level| LogLevel::parse(&level);
-        /// Log format: json, or console for people.
+        /// Log format: json, or console for human-readable lines.
         pub format: LogFormat = Text("log-format", "json") as FORMAT => |name| match name.as_str() {
             "json" | "" => Ok(LogFormat::Json),
             "console" => Ok(LogFormat::Console),
@@ -71,7 +71,7 @@ settings! {
         /// Log outputs: default (standard error), stderr, stdout, systemd/journal, or paths of
         /// files.
         pub outputs: Vec<String> = List("log-outputs", "default") as OUTPUTS;
-        /// Enable log rotation of the one file in --log-outputs.
+        /// Rotate the log file. --log-outputs must name exactly one file.
         pub enable_rotation: bool = Bool("enable-log-rotation", "false") as ENABLE_ROTATION;
         /// Log rotation: maxsize in MB, maxage in days, maxbackups in files.
         pub rotation_config_json: String = Text(

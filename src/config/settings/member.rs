@@ -29,23 +29,24 @@ settings! {
     pub struct Member in Member {
         /// Human-readable name of this member, as in --initial-cluster.
         pub name: String = Text("name", "default") as NAME;
-        /// Data directory, accessible to its owner only; empty means NAME.etcd in the working
-        /// directory.
+        /// Path to the data directory, which only its owner should be able to access. Defaults to
+        /// NAME.etcd in the working directory.
         pub data_dir: PathBuf = Text("data-dir", "") as DATA_DIR;
-        /// Directory for a new store if --data-dir is empty; the container image sets it. While it
-        /// is empty, a store in its parent or in NAME.etcd is used instead.
+        /// Data directory to use if --data-dir is not set; the container image sets this flag. If
+        /// the directory is empty, etcd prefers existing data in the parent directory or in
+        /// NAME.etcd.
         pub default_data_dir: Option<PathBuf> = Text("default-data-dir", "") as DEFAULT_DATA_DIR;
-        /// Dedicated directory of the write-ahead log (WAL). Every write waits for the WAL, so
-        /// it is best kept on a disk of its own.
+        /// Dedicated directory for the write-ahead log (WAL). Every write waits for the WAL, so a
+        /// separate disk is best.
         pub wal_dir: Option<PathBuf> = Text("wal-dir", "") as WAL_DIR;
-        /// Interval at which the member reads its store slowly in the background, in order to find
-        /// damage; 0 is never.
+        /// Interval between background checks of the member's files for corruption; 0 disables the
+        /// checks.
         pub scrub_interval: Duration = Time("scrub-interval", "24h0m0s");
-        /// Convert a data directory of the Go etcd at start, and keep its files; if false, refuse
-        /// such a directory.
+        /// At startup, convert a data directory that the Go etcd wrote, and keep the original
+        /// files. If false, refuse to start on such a directory.
         pub convert_data_dir: bool = Bool("convert-data-dir", "true");
-        /// File outside the data directory in which the member records its cluster. With it, a
-        /// machine that has been a member never starts with an empty store by itself.
+        /// File outside the data directory that records which cluster this member belongs to. If
+        /// the data directory is lost, this file stops etcd from bootstrapping an empty cluster.
         pub member_file: Option<PathBuf> = Text("member-file", "") as MEMBER_FILE;
         /// URLs to listen on for clients: http, https, unix or unixs, with an IP address or
         /// localhost; 0.0.0.0 is every interface. Needs --advertise-client-urls as well.
@@ -57,7 +58,7 @@ settings! {
         /// URLs to listen on for other members (peers).
         pub listen_peer_urls: Vec<Url> =
             Urls("listen-peer-urls", "http://localhost:2380") as LISTEN_PEER_URLS;
-        /// More URLs to listen on, for /metrics and the health endpoints.
+        /// Additional URLs that serve /metrics and the health endpoints.
         pub listen_metrics_urls: Vec<Url> = Urls("listen-metrics-urls", "") as LISTEN_METRICS_URLS;
         /// Client URLs of this member to advertise to clients and members; host names are allowed.
         pub advertise_client_urls: Vec<Url> = Urls("advertise-client-urls", "http://localhost:2379")
@@ -66,11 +67,11 @@ settings! {
         pub initial_advertise_peer_urls: Vec<Url> =
             Urls("initial-advertise-peer-urls", "http://localhost:2380")
             .under(Topic::Clustering) as ADVERTISE_PEER_URLS;
-        /// Space quota in bytes; above it an alarm is raised and only reads and deletes are
-        /// accepted. 0 is 2 GiB, negative is no limit.
+        /// Space quota in bytes. Above the quota, etcd raises an alarm and accepts only reads and
+        /// deletes. 0 means 2 GiB; a negative value disables the quota.
         pub quota_backend_bytes: i64 = Int("quota-backend-bytes", "0");
-        /// Memory that sizes all caches and the budgets for clients, such as 512MiB. If empty, it is
-        /// the limit of the cgroup, or else the memory of the machine.
+        /// Amount of memory from which etcd derives the sizes of its caches and client buffers,
+        /// such as 512MiB. Defaults to the cgroup's memory limit, or else to the machine's memory.
         pub memory_limit: Option<u64> = Text("memory-limit", "")
             => |text: String| memory::parse_setting(&text);
         /// Maximum number of operations in one transaction.
@@ -80,15 +81,15 @@ settings! {
         /// Maximum number of concurrent streams on one client connection; 0 is no limit.
         pub max_concurrent_streams: u32 = Uint32("max-concurrent-streams", "4294967295")
             => |max| Ok(if max == 0 { u32::MAX } else { max });
-        /// Minimum interval between pings of a gRPC client. Faster clients are disconnected; over
-        /// TLS only on a port that serves no HTTP.
+        /// Minimum interval between a gRPC client's pings. Clients that ping more often are
+        /// disconnected. With TLS, the limit applies only to ports that serve gRPC alone.
         pub grpc_keepalive_min_time: Duration = Time("grpc-keepalive-min-time", "5s")
             => |nanos| Ok(if nanos > 0 { duration(nanos) } else { GRPC_MIN_PING_INTERVAL });
-        /// Interval between the server's pings to an idle client; 0 resets it and the timeout to
-        /// their defaults.
+        /// Interval between the server's pings to an idle client. 0 selects the defaults for both
+        /// this flag and --grpc-keepalive-timeout.
         pub grpc_keepalive_interval: Duration = Time("grpc-keepalive-interval", "2h0m0s");
-        /// Timeout for a client's response to a ping, after which it is disconnected; 0 resets it
-        /// and the interval to their defaults.
+        /// Time to wait for the response to a ping before disconnecting the client. 0 selects the
+        /// defaults for both this flag and --grpc-keepalive-interval.
         pub grpc_keepalive_timeout: Duration = Time("grpc-keepalive-timeout", "20s");
         /// Set SO_REUSEPORT on listeners, which allows a port that is already in use.
         pub socket_reuse_port: bool = Bool("socket-reuse-port", "false")
@@ -96,7 +97,8 @@ settings! {
         /// Set SO_REUSEADDR on listeners, which allows an address in TIME_WAIT.
         pub socket_reuse_address: bool = Bool("socket-reuse-address", "false")
             .file_keys(&["socket-options.reuse-address", "SocketOpts.ReuseAddress"]);
-        /// Number of committed entries that triggers a snapshot. 64 MiB of entries also trigger one.
+        /// Number of committed entries that triggers a snapshot. etcd also takes a snapshot after
+        /// 64 MiB of entries.
         pub snapshot_count: u64 = Uint("snapshot-count", "100000");
         /// Log entries kept after a snapshot for slow followers to catch up, at most 32 MiB of
         /// them.
@@ -116,11 +118,11 @@ settings! {
         pub emulated_version: Level = Text("emulated-version", "3.7")
             .one_of(&["3.5", "3.7"]).under(Topic::Other)
             => |minor| Ok(Level::parse(&minor).unwrap_or_default());
-        /// Serve API version 2, for old clients and for discovery. If unset, a member that was
-        /// converted from etcd 3.3 serves it.
+        /// Serve the v2 API, for old clients and for discovery. Enabled by default on a member that
+        /// was converted from etcd 3.3.
         pub enable_v2: bool = Bool("enable-v2", "false").under(Topic::Other) as ENABLE_V2;
-        /// The prefix below which the Go etcd has kept the keys of API version 2; the conversion of
-        /// its data directory copies them from there.
+        /// Prefix under which the Go etcd stored v2 keys. Used only to import the v2 keys when the
+        /// Go etcd's data directory is converted.
         pub v2_prefix: String = Text("experimental-enable-v2v3", "").under(Topic::Other);
         /// Enable the gRPC gateway, which serves JSON under /v3/.
         pub enable_grpc_gateway: bool = Bool("enable-grpc-gateway", "true").under(Topic::Other);
@@ -143,10 +145,10 @@ settings! {
             });
         /// Serve profiles under /debug/pprof/ to every client that may connect.
         pub enable_pprof: bool = Bool("enable-pprof", "false").under(Topic::Logging);
-        /// Log a warning if applying a request takes longer.
+        /// Log a warning if applying a request takes longer than this.
         pub warning_apply_duration: Duration = PositiveTime("warning-apply-duration", "100ms")
             .aliases(&["experimental-warning-apply-duration"]).under(Topic::Logging);
-        /// Log a warning if a unary request takes longer.
+        /// Log a warning if a unary request takes longer than this.
         pub warning_unary_request_duration: Duration =
             PositiveTime("warning-unary-request-duration", "300ms")
             .aliases(&["experimental-warning-unary-request-duration"])

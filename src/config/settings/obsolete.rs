@@ -4,17 +4,16 @@
 use crate::schema::Setting;
 use crate::value::{Kind, Stage};
 
-pub(super) const V2_IN_V3: &str =
-    "the keys of API version 2 are always kept among those of version 3";
-const OWN_SPACE: &str = "the store here manages its own space and files";
-const PINGS: &str = "pings detect a dead peer connection here";
+pub(super) const V2_IN_V3: &str = "v2 keys are always stored in the v3 keyspace";
+const OWN_SPACE: &str = "the storage engine manages its own space and files";
+const PINGS: &str = "dead peer connections are detected by pings";
 const NO_PROXY_TIMEOUTS: &str =
     "a proxy fails over to another member at once, and only the client sets a request's timeout";
 const UINT: Kind = Kind::Uint(64);
 
 pub(super) const SETTINGS: &[Setting] = &[
     Setting::new("initial-election-tick-advance", Kind::Bool, "true")
-        .no_effect("a single member leads at once"),
+        .no_effect("the only member of a cluster becomes leader immediately"),
     Setting::new("max-snapshots", UINT, "5").no_effect(OWN_SPACE),
     Setting::new("max-wals", UINT, "5").no_effect(OWN_SPACE),
     Setting::new("backend-bbolt-freelist-type", Kind::Text, "")
@@ -29,20 +28,20 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::new("proxy-read-timeout", UINT, "0").no_effect(NO_PROXY_TIMEOUTS),
     Setting::new("downgrade-check-time", Kind::Duration, "5s")
         .aliases(&["experimental-downgrade-check-time"])
-        .no_effect("a downgrade takes effect at once here"),
+        .no_effect("a downgrade takes effect immediately"),
     Setting::new("bootstrap-defrag-threshold-megabytes", UINT, "0")
         .aliases(&["experimental-bootstrap-defrag-threshold-megabytes"])
-        .no_effect("Skipping defragmentation, as the store here gives space back by itself"),
+        .no_effect("Skipping defragmentation, as the storage engine reclaims space automatically"),
     Setting::new("StopGRPCServiceOnDefrag", Kind::Gate(Stage::Alpha), "false")
         .aliases(&["experimental-stop-grpc-service-on-defrag"])
-        .no_effect("defragmentation never blocks here"),
+        .no_effect("defragmentation never blocks requests"),
     Setting::new("TxnModeWriteWithSharedBuffer", Kind::Gate(Stage::Beta), "true")
         .aliases(&["experimental-txn-mode-write-with-shared-buffer"])
-        .no_effect("reads never copy a buffer here"),
+        .no_effect("reads never copy a transaction buffer"),
     Setting::new("FastLeaseKeepAlive", Kind::Gate(Stage::Beta), "true")
-        .no_effect("renewals never wait for the log here"),
+        .no_effect("lease renewals never wait for the Raft log"),
     Setting::new("NonBlockingDefrag", Kind::Gate(Stage::Beta), "true")
-        .no_effect("defragmentation never blocks here"),
+        .no_effect("defragmentation never blocks requests"),
     removed("cluster-active-size"),
     removed("cluster-remove-delay"),
     removed("cluster-sync-interval"),
@@ -62,8 +61,7 @@ pub(super) const SETTINGS: &[Setting] = &[
 
 /// A flag that etcd itself accepts and ignores.
 const fn removed(name: &'static str) -> Setting {
-    Setting::new(name, Kind::Removed, "")
-        .no_effect("etcd removed it long ago and it means nothing any more")
+    Setting::new(name, Kind::Removed, "").no_effect("the Go etcd removed this setting long ago")
 }
 
 /// Keys in the configuration files of etcd 3.3 that guard access, each with its replacement.

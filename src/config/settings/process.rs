@@ -14,12 +14,12 @@ settings! {
         config_file: String = Text("config-file", "").file_keys(&[]) as CONFIG_FILE;
         /// Print the version and exit.
         version: bool = Bool("version", "false").file_keys(&[]) as VERSION;
-        /// Feature gates as Name=true,Other=false. AllAlpha and AllBeta stand for every gate of
-        /// their stage.
+        /// Feature gates as Name=true,Other=false. AllAlpha sets all alpha gates, and AllBeta sets
+        /// all beta gates.
         feature_gates: String = Text("feature-gates", "") as FEATURE_GATES;
-        /// Directory made by `etcd cert`. Settings that are not given follow from it: client and
-        /// peer certificates, certificate authentication, and https on localhost. As a flag or
-        /// variable it also selects the etcd.conf.yml beside the directory, if there is one.
+        /// Certificate directory created by `etcd cert`. Provides defaults for the client and peer
+        /// certificates, certificate authentication, and https URLs on localhost. If you set this
+        /// as a flag or variable, etcd also reads any etcd.conf.yml next to the directory.
         pub(super) pki_dir: Option<PathBuf> = Text("pki-dir", "").under(Topic::Security) as PKI_DIR;
         /// The stage of the removal of API version 2.
         v2_deprecation: String = Text("v2-deprecation", "not-yet")

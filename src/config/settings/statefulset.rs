@@ -10,24 +10,28 @@ use etcd_base::types::duration;
 settings! {
     /// How a pod of a StatefulSet finds its cluster and gets its certificates.
     pub struct StatefulSet in Clustering {
-        /// This member's Kubernetes StatefulSet; --name is its pod. The member then bootstraps,
-        /// joins, rejoins and leaves its cluster by itself, and needs no --initial-cluster.
+        /// Name of the Kubernetes StatefulSet that runs this member; --name must be the pod's name.
+        /// The member then bootstraps, joins, rejoins and leaves the cluster automatically, without
+        /// --initial-cluster.
         pub name: String = Text("statefulset", "");
         /// Directory with the token, the CA certificate and the namespace for the Kubernetes API.
         pub service_account_dir: PathBuf = Text(
             "statefulset-service-account-dir",
             "/var/run/secrets/kubernetes.io/serviceaccount"
         );
-        /// The Secret whose CAs issue and renew the pod's certificates, in the files that the TLS
-        /// settings name. The first pod of a new cluster fills an empty Secret.
+        /// Secret with the CAs that sign the pod's certificates. The pod writes and renews the
+        /// certificates at the paths in the TLS settings. If the Secret is empty, the first pod of
+        /// a new cluster creates the CAs.
         pub ca_secret: String = Text("statefulset-ca-secret", "");
-        /// Secrets in which the pods keep a client certificate, user=secret,user=secret.
+        /// Secrets in which the pods store and renew client certificates, as
+        /// user=secret,user=secret.
         pub client_secrets: Vec<(String, String)> = List("statefulset-client-secrets", "")
             => |pairs| pairs.iter().map(|pair| client_secret(pair)).collect();
-        /// The ConfigMap with users and roles. The pod applies them and enables authentication before it
-        /// serves clients, and again when they change.
+        /// ConfigMap that declares users and roles. The pod applies the ConfigMap and enables
+        /// authentication before serving clients, and also applies later changes.
         pub auth_config_map: String = Text("statefulset-auth-config-map", "");
-        /// Secrets without which Kubernetes starts no pod; etcdctl doctor reports one that is missing.
+        /// Secrets that the pods mount and cannot start without; etcdctl doctor reports any missing
+        /// Secret.
         pub mounted_secrets: Vec<String> = List("statefulset-mounted-secrets", "");
         /// Host names and addresses for the server certificate, besides those of
         /// --advertise-client-urls and localhost.
