@@ -22,7 +22,7 @@ pub enum CheckError {
     TooManyOps,
     #[error("a branch of the transaction writes a key twice")]
     DuplicateKey,
-    #[error("the sort order or target is not a known one")]
+    #[error("the sort order or target is unknown")]
     InvalidSortOption,
 }
 

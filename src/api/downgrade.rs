@@ -14,7 +14,7 @@ pub enum DowngradeError {
     Target,
     #[error("a downgrade is under way")]
     UnderWay,
-    #[error("the action is not a known one")]
+    #[error("the downgrade action is unknown")]
     Action,
 }
 

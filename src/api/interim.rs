@@ -15,8 +15,8 @@ use etcd_cluster::startup::{GO_LOG_PATH, GoLogEnd, Identity, PREPARED_PATH, Prep
 use etcd_consensus::recipient;
 use etcd_lifecycle::Starting;
 
-const CONVERTING: &str =
-    "this member converts its data directory, or waits for the others to do so\n";
+const CONVERTING: &str = "this member is converting its data directory, or is waiting for the other members to convert \
+     theirs\n";
 const STARTING: &str = "this member is starting\n";
 
 pub fn converting() -> Router {
@@ -29,7 +29,7 @@ pub fn empty() -> Router {
 }
 
 pub fn waiting() -> Router {
-    only_live("this pod waits for its cluster; its log has the reason\n")
+    only_live("this pod is waiting for its cluster; see the pod's log for the reason\n")
 }
 
 pub fn starting() -> Router {

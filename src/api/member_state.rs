@@ -36,7 +36,10 @@ impl Backend {
 
     /// What the health checks say of a damaged store. They need no login, so they name no file.
     pub(super) fn damage(&self) -> Option<&'static str> {
-        self.reader.damage().found().map(|_| "a file of the store is damaged; the log names it")
+        self.reader
+            .damage()
+            .found()
+            .map(|_| "a file of the store is damaged; see the member's log for the file name")
     }
 
     pub(super) fn lacks_disk_space(&self) -> bool {
@@ -69,7 +72,10 @@ impl Backend {
 
     /// Waits up to the request timeout until a Raft entry commits.
     pub(super) async fn commit(&self) -> Result<(), String> {
-        self.node.check_commit().await.map_err(|_| String::from("no write commits in time"))
+        self.node
+            .check_commit()
+            .await
+            .map_err(|_| String::from("timed out waiting for a write to commit"))
     }
 
     /// The Raft status for `/debug/vars`, under etcd's field names.

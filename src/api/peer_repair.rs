@@ -27,8 +27,9 @@ use etcd_net::transport::Identity;
 use etcd_proto::etcdserverpb::Member;
 
 const UNVERIFIED: &str = "authentication is enabled, and the peer port verifies no certificates, \
-    so a machine can only replace a silent voter at its listed peer URLs; make this change with \
-    `etcdctl member`, or give the members --peer-trusted-ca-file";
+                          so a machine can only replace an unreachable voter at that voter's \
+                          listed peer URLs; make this change with `etcdctl member`, or give the \
+                          members --peer-trusted-ca-file";
 
 pub(super) fn router(backend: &Arc<Backend>) -> Router {
     Router::new()
@@ -110,7 +111,7 @@ async fn take_step(
     let attempt = async {
         let history = backend.node.lineage().history.id();
         if (request.cluster, request.history) != (backend.cluster.0, history) {
-            return Err(refusal("this member has another cluster ID or history", false));
+            return Err(refusal("this member has a different cluster ID or lineage", false));
         }
         if !is_verified {
             check_unverified(backend, &change).await?;
@@ -191,7 +192,7 @@ async fn make(backend: &Backend, change: Change) -> Result<u64, Refusal> {
     }
     match backend.node.changes().change(change.clone()).await {
         Ok(id) => {
-            tracing::info!(?change, "remote-peer-id" = %id, "changed the members for a machine that rejoins");
+            tracing::info!(?change, "remote-peer-id" = %id, "changed the cluster membership so that a machine can rejoin");
             Ok(id.0)
         }
         Err(error) => {

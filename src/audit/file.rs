@@ -45,7 +45,7 @@ pub(super) fn open(path: &Path, rotation: &str) -> io::Result<(Box<dyn Output>, 
 fn lock(file: &File) -> io::Result<()> {
     match file.try_lock() {
         Err(TryLockError::WouldBlock) => {
-            Err(io::Error::other("another process writes to it; give each its own file"))
+            Err(io::Error::other("another process writes to it; give each process its own file"))
         }
         // Some file systems have no locks.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
@@ -86,7 +86,7 @@ fn end_of(path: &Path) -> io::Result<End> {
                 found.tail.torn_bytes += tail.torn_bytes - u64::from(is_torn);
             }
         }
-        Err(error) => tracing::warn!(%error, "the audit log begins a new chain"),
+        Err(error) => tracing::warn!(%error, "starting a new hash chain in the audit log"),
     }
     Ok(found)
 }

@@ -202,8 +202,8 @@ impl Verifier {
             }
             Some(_) if member != self.member => {
                 return Err(format!(
-                    "{} is of the member {member:?}, and does not follow the line of {:?} before it: \
-                     check the lines of each member alone",
+                    "{} was written by the member {member:?}, and does not follow the line of \
+                     {:?} before it: check the lines of each member separately",
                     position(),
                     self.member
                 ));
@@ -228,8 +228,9 @@ impl Verifier {
         }
         if self.is_unexplained {
             return Err(format!(
-                "the anchor is {}, but proves nothing about the lines before its chain began at seq 1: \
-                 give the last hash of the chain before as an anchor too, or check each chain alone",
+                "the anchor is {}, but proves nothing about the lines before its chain began at \
+                 seq 1: give the last hash of the previous chain as an anchor too, or check each \
+                 chain separately",
                 position()
             ));
         }

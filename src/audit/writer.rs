@@ -176,7 +176,7 @@ impl Writer {
             }
         }
         self.queue.recover();
-        tracing::info!("the audit log is written again");
+        tracing::info!("writing to the audit log has resumed");
         Ok(())
     }
 }

@@ -78,7 +78,10 @@ impl Contents {
         let Some(end) = self.hash_offset else { return Ok(Attachments::default()) };
         Attachments::read(&*self.file, self.bolt.bytes()..end).map_err(|error| BackupError::File {
             path: self.path.clone(),
-            why: format!("the attached trust and policy cannot be read: {error}"),
+            why: format!(
+                "the CA certificates and certificate policy attached to the snapshot cannot be \
+                 read: {error}"
+            ),
         })
     }
 

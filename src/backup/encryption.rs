@@ -16,8 +16,8 @@ use etcd_base::types::signatures::FIPS;
 const MAGIC: &[u8] = b"age-encryption.org/";
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 const POST_QUANTUM_PREFIX: &str = "age1pq1";
-const NOT_IN_FIPS: &str = "this is a FIPS build, and the algorithms of age are not approved: let \
-                           the storage encrypt backups";
+const NOT_IN_FIPS: &str = "this is a FIPS build, and age encryption is not FIPS-approved: use the \
+                           object store's own encryption for backups";
 
 type Recipient = dyn age::Recipient + Send + Sync;
 type Identity = dyn age::Identity + Send + Sync;
@@ -37,7 +37,11 @@ impl Recipients {
         let keys = texts.iter().map(|text| recipient(text)).collect::<Result<Vec<_>, _>>()?;
         let post_quantum = texts.iter().filter(|text| text.starts_with(POST_QUANTUM_PREFIX));
         if ![0, texts.len()].contains(&post_quantum.count()) {
-            return Err("either all keys are post-quantum (age1pq1...), or none".to_owned());
+            return Err(
+                "either all keys are post-quantum (age1pq1...), or none: the two kinds cannot be \
+                 mixed"
+                    .to_owned(),
+            );
         }
         Ok(Self { keys, text: texts.join(",") })
     }
@@ -119,7 +123,9 @@ impl<W: Write> Write for Encrypting<W> {
 pub enum DecryptError {
     #[error("{object} is encrypted: give the file with its private key as --identity")]
     NoIdentity { object: String },
-    #[error("{object} is encrypted to another key than those of --identity: give its private key")]
+    #[error(
+        "{object} is encrypted to a key that is not in --identity: give the matching private key"
+    )]
     WrongIdentity { object: String },
     #[error("{object} is damaged: {why}")]
     Damaged { object: String, why: String },

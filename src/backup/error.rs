@@ -66,14 +66,15 @@ pub enum BackupError {
     /// The Go etcd's WAL does not continue from its database.
     #[error(
         "{data_dir}: the database reflects entry {applied} and the log ends at {last}, or begins \
-         after that entry: the member was sent a snapshot; start its old server once more, stop \
-         it, and try again",
+         after that entry: the member was sent a snapshot; start the Go etcd once more, stop it, \
+         and try again",
         data_dir = data_dir.display()
     )]
     LogGap { data_dir: PathBuf, applied: u64, last: u64 },
     /// The old data holds something that this release cannot interpret.
     #[error(
-        "{what}, which is not known from etcd 3.3 to 3.7 and would be lost: use a newer release of this program"
+        "{what}, which is not known from etcd 3.3 to 3.7 and would be lost: use a newer release \
+         of etcd in Rust"
     )]
     Unknown { what: String },
     #[error("the new data directory refused a write: {0}")]
@@ -97,16 +98,17 @@ pub enum BackupError {
         last: u64,
     },
     #[error(
-        "the old cluster has keys of API version 2, and {count} keys of version 3 below /_etcd/v2/, where those would \
-         go: delete the latter there, or leave the former behind with --drop-v2"
+        "the old cluster has keys of API version 2, and {count} keys of version 3 below \
+         /_etcd/v2/, where the v2 keys would be stored: delete these v3 keys from the old \
+         cluster, or skip the v2 keys with --drop-v2"
     )]
     V2Conflict { count: u64 },
     #[error("{wanted} is not among the members of the cluster: {members}")]
     UnknownMember { wanted: String, members: String },
     /// A member of a multi-member cluster was imported without `--name`.
     #[error(
-        "the directory belongs to a cluster of several members: {members}; stop all of them, and on each \
-         machine take the directory of its own member, and import it there with --name NAME"
+        "the directory belongs to a cluster of several members: {members}; stop all of them, then \
+         import each member's own directory on its own machine with --name NAME"
     )]
     NameRequired { members: String },
     /// Whether the Go etcd has accepted a request in its WAL depends on its release.
@@ -125,8 +127,8 @@ pub enum BackupError {
     #[error("cannot read the snapshot of the cluster: {0}")]
     Download(#[from] DownloadError),
     #[error(
-        "the old cluster is older than etcd 3.5 and does not report when users change: stop it, and take over the data \
-         directory of a member with `etcdutl import`"
+        "the old cluster is older than etcd 3.5 and does not report when users change: stop it, \
+         and import the data directory of a member with `etcdutl import`"
     )]
     TooOld,
     #[error("interrupted: nothing was written")]

@@ -80,7 +80,7 @@ fn copy_to_empty(
         })?;
         new.share_key_of(&source, keys)?;
         if !copy_state(&source.state, &new.state())? {
-            why = "the state keeps changing".to_owned();
+            why = "the member's data kept changing during the copy".to_owned();
             continue;
         }
         copy_log(&source.wal, &new.wal())?;

@@ -38,7 +38,7 @@ pub fn for_connections(wanted: usize) -> usize {
         tracing::info!(
             connections,
             file_limit,
-            "the limit of open files bounds the number of connections"
+            "the open file limit restricts the number of connections"
         );
     }
     connections

@@ -41,7 +41,7 @@ pub(crate) fn publish(client: &Tls, peer: &Tls) {
     if !missing.is_empty() {
         let error =
             Command::new(program).arg0(name).args(arguments).envs(missing).env(ADDED, names).exec();
-        eprintln!("etcd: the TLS settings are not shown in the environment: {error}");
+        eprintln!("etcd: cannot export the TLS settings as environment variables: {error}");
     }
 }
 

@@ -128,7 +128,7 @@ fn entries(node: &Node) -> Result<&[Entry], YamlError> {
             return Err(at(*line, "a name is empty"));
         }
         if !seen.insert(key) {
-            return Err(at(*line, format!("{key:?} is there twice; keep one")));
+            return Err(at(*line, format!("{key:?} appears twice; remove the duplicate")));
         }
     }
     Ok(entries)

@@ -95,8 +95,8 @@ fn with_data(candidates: Vec<&Path>) -> Result<Vec<PathBuf>, String> {
                 if source.kind() == ErrorKind::PermissionDenied =>
             {
                 return Err(format!(
-                    "{} may hold data, and this user cannot read it: run as its owner, which for \
-                     root is the image whose tag ends in -root, or {REMEDY}",
+                    "{} may hold data, and this user cannot read it: run as the directory's owner \
+                     (for root, use the image whose tag ends in -root), or {REMEDY}",
                     candidate.display()
                 ));
             }

@@ -284,7 +284,7 @@ fn text_of(kind: Kind, node: &Node) -> Result<String, String> {
         (Content::List(items), Kind::List | Kind::Urls | Kind::Origins) => {
             let words = items.iter().map(|item| match &item.content {
                 Content::Scalar { text, .. } => Ok(text.as_str()),
-                _ => Err("expected a list of words".to_owned()),
+                _ => Err("expected a list of strings".to_owned()),
             });
             Ok(words.collect::<Result<Vec<_>, _>>()?.join(","))
         }

@@ -258,7 +258,7 @@ fn settings_without_effect_get_a_warning() {
         ("--proxy-failure-wait=7", "a proxy fails over to another member at once"),
         ("--peer-auto-tls", "scheme is HTTP while auto TLS is enabled"),
         ("--cert-file=/c", "scheme is HTTP while key and cert files are present"),
-        ("--client-cert-auth", "scheme is HTTP while client certificates are demanded"),
+        ("--client-cert-auth", "scheme is HTTP while client certificates are required"),
         ("--unsafe-no-fsync", "unsafe-no-fsync is set"),
         ("--max-request-bytes=104857600", "exceeded recommended request limit"),
     ] {

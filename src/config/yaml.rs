@@ -214,7 +214,7 @@ impl<'a> Reader<'a> {
             }
             let key = self.node(event, span, depth + 1)?;
             let Content::Scalar { text, plain } = key.content else {
-                return Err(YamlError::at(span, "a key must be a word"));
+                return Err(YamlError::at(span, "a key must be a string"));
             };
             let (event, span) = self.next()?;
             let value = self.node(event, span, depth + 1)?;
@@ -257,9 +257,10 @@ fn merge(value: Node) -> Result<Vec<(String, usize, Node)>, YamlError> {
             .map(merge)
             .collect::<Result<Vec<_>, _>>()
             .map(|maps| maps.concat()),
-        Content::Scalar { .. } => {
-            Err(YamlError { line: value.line, text: "<< takes a section or a list of them".into() })
-        }
+        Content::Scalar { .. } => Err(YamlError {
+            line: value.line,
+            text: "the YAML merge key << takes a section or a list of sections".into(),
+        }),
     }
 }
 

@@ -47,7 +47,7 @@ pub(super) struct Comparison {
 impl Comparison {
     pub(super) fn new(registry: &Registry) -> Self {
         let same = "Other members that the last comparison has found to hold the same data.";
-        let differing = "Other members that hold different data than this one.";
+        let differing = "Other members that hold different data than this member.";
         Self {
             dissent: watch::Sender::new(Dissent::None),
             same: registry.gauge("etcd_rs_peers_with_same_data", same),
@@ -189,9 +189,10 @@ impl Node {
                     "local-member-id" = %self.id,
                     "remote-peer-ids" = listed(&differing),
                     hidden,
-                    "this member and a peer hold different data; the one that differs from a majority \
-                     stops. If none does, start the missing members, or choose the right data: start \
-                     that member with --force-new-cluster, and run `etcd rejoin` on the others"
+                    "this member and a peer hold different data; the member that differs from a \
+                     majority stops. If neither member stops, start the missing members, or \
+                     choose the right data: start that member with --force-new-cluster, and run \
+                     `etcd rejoin` on the others"
                 );
             }),
         }
@@ -215,10 +216,11 @@ fn describe(verdict: &Outvoted) -> String {
     let index = verdict.finding.difference().unwrap_or_default();
     if let Finding::Forked(_) = verdict.finding {
         format!(
-            "the members {members} have applied other entries up to entry {index}, as when one of them was put back from a copy"
+            "the members {members} have applied different entries up to entry {index}, which can \
+             happen if a data directory was restored from a copy"
         )
     } else {
-        format!("the members {members} have other keys, leases or users at entry {index}")
+        format!("the members {members} have different keys, leases or users at entry {index}")
     }
 }
 
@@ -233,7 +235,7 @@ async fn read_baseline(reader: &Reader, stop: &Stop) {
     match read.and_then(|read| read.map_err(std::io::Error::other)) {
         Ok(true) => {
             let took = Instant::now() - began;
-            tracing::info!(index, ?took, "read the store to compare it with the other members");
+            tracing::info!(index, ?took, "hashed the store to compare it with the other members");
         }
         Ok(false) => {}
         Err(error) => tracing::error!(index, %error, "failed to read the store for a comparison"),

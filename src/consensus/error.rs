@@ -14,10 +14,10 @@ pub enum ProposeError {
     #[error("request of {size} bytes is larger than the {limit} bytes this member accepts")]
     TooLarge { size: usize, limit: usize },
     /// The apply backlog or the proposal queue is full; nothing was proposed.
-    #[error("too many requests wait to be applied; try again later")]
+    #[error("too many requests are waiting to be applied; try again later")]
     TooManyRequests,
     /// No leader was available before the request timed out; nothing was proposed.
-    #[error("no leader took the request in time")]
+    #[error("no leader accepted the request in time")]
     Deadline,
     /// The request was proposed and not applied in time; it may still be applied.
     #[error("the request was proposed but not applied in time")]
@@ -36,7 +36,7 @@ pub enum ProposeError {
     )]
     OutcomeUnknown,
     /// The request was bound to a leader's term, and that term is over; nothing was proposed.
-    #[error("the member no longer leads in the term the request was made for")]
+    #[error("the leader changed after the request was submitted")]
     LeaderChanged,
     #[error("the member is stopping")]
     Stopped,
@@ -57,12 +57,12 @@ pub enum ReadError {
 /// Why a leadership transfer failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MoveError {
-    #[error("this member does not lead")]
+    #[error("this member is not the leader")]
     NotLeader,
     /// The transferee is a learner or not a member.
     #[error("the target is not a voter of this cluster")]
     BadTarget,
-    #[error("the target did not take over in time")]
+    #[error("the target member did not become leader in time")]
     Timeout,
     #[error("the member is stopping")]
     Stopped,
@@ -77,7 +77,8 @@ pub enum ConsensusError {
     #[error(transparent)]
     History(#[from] StorageError),
     #[error(
-        "member {0} has lost data, as an earlier start found. If --data-dir is wrong, correct it. {advice}",
+        "member {0} has lost data, as detected at an earlier startup. If --data-dir is wrong, \
+         correct it. {advice}",
         advice = .0.replacement_advice()
     )]
     LostData(MemberId),
@@ -87,12 +88,13 @@ pub enum ConsensusError {
         advice = .0.replacement_advice()
     )]
     Unrecognised(MemberId, String),
-    #[error("member {0} {1}, as an earlier start found. {advice}", advice = .1.advice())]
+    #[error("member {0} {1}, as detected at an earlier startup. {advice}", advice = .1.advice())]
     Excluded(MemberId, Exclusion),
     #[error(
-        "`etcd recover` has replaced the history of member {0}, so it serves nothing. Its store is kept, \
-         and may hold writes that the recovered cluster lacks. `etcd rejoin` sets it aside; if \
-         `etcd recover` was interrupted on this machine, repeat that instead"
+        "`etcd recover` has replaced the cluster of member {0} with a new lineage, so the member \
+         no longer serves. The member's store is kept, and may hold writes that the recovered \
+         cluster lacks. Run `etcd rejoin` to set the store aside and join the recovered cluster; \
+         if `etcd recover` was interrupted on this machine, run it again instead"
     )]
     Replaced(MemberId),
     /// The Raft log could not be read, written or decoded.

@@ -41,7 +41,7 @@ impl Metrics {
     pub(crate) fn new(registry: &Registry) -> Self {
         Self {
             has_leader: registry.gauge("etcd_server_has_leader", "1 if a leader is known."),
-            is_leader: registry.gauge("etcd_server_is_leader", "1 if this member leads."),
+            is_leader: registry.gauge("etcd_server_is_leader", "1 if this member is the leader."),
             is_learner: registry.gauge("etcd_server_is_learner", "1 if this member is a learner."),
             leader_changes: registry
                 .counter("etcd_server_leader_changes_seen_total", "Changes of leader seen."),
@@ -78,7 +78,7 @@ impl Metrics {
                 "1 while a snapshot from the leader is applied.",
             ),
             pending: registry
-                .gauge("etcd_server_proposals_pending", "Proposals without an outcome yet."),
+                .gauge("etcd_server_proposals_pending", "Proposals that are still pending."),
             requests: Timed::new(registry.request_durations()),
         }
     }

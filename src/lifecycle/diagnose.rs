@@ -61,7 +61,9 @@ fn of_accepted_store(
 ) -> Result<Repair, Obstacle> {
     let own = facts.contents.store().and_then(|store| standing.get(store.identity.member));
     let Some(own) = own.filter(|_| standing.has_quorum) else {
-        return Ok(Repair::Unchecked("the other members have no quorum without it".into()));
+        return Ok(Repair::Unchecked(
+            "the other members have no quorum without this member".into(),
+        ));
     };
     let id = MemberId(own.id);
     match facts.moved_from(own) {
@@ -188,7 +190,7 @@ fn without_others(facts: &Facts, reasons: Option<String>) -> Result<Repair, Obst
     match (can_start, reasons, facts.remembered().filter(|file| file.others == 0)) {
         (true, None, Some(_)) => Ok(Repair::Nothing),
         (true, None, None) => Ok(Repair::Unchecked(
-            "no other member is known; --initial-cluster names them".to_owned(),
+            "no other member is known; list the members in --initial-cluster".to_owned(),
         )),
         (true, Some(reasons), _) => Ok(Repair::Unchecked(reasons)),
         (false, None, Some(file)) => Err(file.only_member().into()),

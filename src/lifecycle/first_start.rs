@@ -42,8 +42,8 @@ fn return_to_cluster(facts: &Facts, file: &Remembered, lists: &Lists) -> Step {
         return Step::Refuse(file.only_member().into());
     }
     let reason = match lists.reasons().filter(|_| lists.views.is_empty()) {
-        Some(reasons) => format!("no other member can be asked ({reasons})"),
-        None => "the cluster expects no new member at its peer URLs".to_owned(),
+        Some(reasons) => format!("no other member is reachable ({reasons})"),
+        None => "the cluster expects no new member at this machine's peer URLs".to_owned(),
     };
     let path = file.path.clone();
     let data_dir = file.data_dir.clone();

@@ -48,8 +48,9 @@ impl Exclusion {
     pub fn advice(self) -> &'static str {
         match self {
             Self::Differs => {
-                "Its store is kept, and may hold the only copy of some writes: `etcdutl snapshot \
-                 save` copies it. After that, `etcd rejoin` on its machine sets the store aside"
+                "The member's store is kept, and may hold the only copy of some writes: save the \
+                 store with `etcdutl snapshot save`. Then run `etcd rejoin` on the member's \
+                 machine to set the store aside"
             }
             Self::SecondProcess => {
                 "This data directory is a copy, and is kept. Leave it stopped, or start it with \

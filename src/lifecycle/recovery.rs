@@ -50,12 +50,13 @@ pub enum Objection {
     #[error("the cluster was already recovered, and {0} is a member of it")]
     Recovered(String),
     #[error(
-        "a quorum still serves, and {0} is part of that cluster; `etcdctl doctor` says what it needs"
+        "a quorum still serves, and {0} is part of that cluster; run `etcdctl doctor` to see what \
+         to repair"
     )]
     Serves(String),
     #[error(
-        "a majority of the voters is left, so they can have a quorum: start those that are stopped, \
-         and see `etcdctl doctor`"
+        "a majority of the voters is left, so they can have a quorum: start the stopped voters, \
+         and run `etcdctl doctor`"
     )]
     Majority,
     #[error(
@@ -71,7 +72,7 @@ pub enum Objection {
     Unrelated(String),
     #[error("the backup is of a cluster to which no key had been written yet")]
     Empty,
-    #[error("a member may still run, and refuses the call ({0})")]
+    #[error("a member may still be running, but rejected the request ({0})")]
     Refuses(String),
     #[error(
         "cannot check whether the local data is newer, because it was not read; if etcd runs on this \
@@ -79,7 +80,7 @@ pub enum Objection {
     )]
     Unread,
     #[error(
-        "this machine's store was refused or replaced by its cluster, which may have better data"
+        "this machine's store was refused or replaced by its cluster, which may have newer data"
     )]
     Excluded,
 }

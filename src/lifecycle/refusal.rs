@@ -23,11 +23,11 @@ pub enum Refusal {
     Join(#[from] JoinError),
     #[error(transparent)]
     MemberFile(#[from] MemberFileError),
-    #[error("the directory is the Go etcd's, and --convert-data-dir is false")]
+    #[error("the data directory was written by the Go etcd, and --convert-data-dir is false")]
     GoEtcd,
     #[error(
-        "the default data directory is empty, and data of a Go etcd lies near it: name the directory \
-         to use with --data-dir"
+        "the default data directory is empty, but a nearby directory holds data of a Go etcd: \
+         name the directory to use with --data-dir"
     )]
     HidesGoData,
     #[error(
@@ -36,8 +36,8 @@ pub enum Refusal {
     )]
     LogWithoutStore,
     #[error(
-        "`etcd cert recover` has given this machine the CAs of a lost cluster, and it lacks that \
-         cluster's data: restore a backup; to continue without the data on purpose, \
+        "`etcd cert recover` has given this machine the CAs of a lost cluster, but the machine \
+         lacks that cluster's data: restore a backup; to continue without the data on purpose, \
          delete {}", .0.display()
     )]
     AwaitsRecovery(PathBuf),
@@ -102,14 +102,15 @@ pub enum JoinError {
     #[error("incompatible with current running cluster: it works at version {0}")]
     Version(String),
     #[error(
-        "the member at {0} runs the Go etcd, whose peer protocol this program does not speak: \
-         join with the Go etcd, or first replace the program on the members that have the data"
+        "the member at {0} runs the Go etcd, whose peer protocol etcd in Rust does not speak: \
+         join with the Go etcd, or first replace the binary on the members that have the data"
     )]
     GoEtcd(String),
     /// `--initial-cluster` gives another member the name of this one.
     #[error(
-        "{cause}; --initial-cluster calls {url} {name:?} too, and this member is not advertised there: \
-         if another one is, give this one a name of its own, in --name and in --initial-cluster"
+        "{cause}; --initial-cluster also gives {url} the name {name:?}, but this member does not \
+         advertise that URL: if the URL belongs to another member, give this member a unique \
+         name, in --name and in --initial-cluster"
     )]
     SameName { cause: Box<JoinError>, name: String, url: String },
 }
@@ -129,16 +130,17 @@ pub enum MemberFileError {
     )]
     StoreElsewhere { path: PathBuf, configured: PathBuf, recorded: PathBuf },
     #[error(
-        "the data directory {} holds no usable store, and {} records this machine as the only member \
-         of a cluster, so nobody else has its data: mount the disk if it is missing, or restore a \
-         backup or an archive; to begin empty on purpose, delete {}",
+        "the data directory {} holds no usable store, and {} records this machine as the only \
+         member of a cluster, so nobody else has its data: mount the disk if it is missing, or \
+         restore a backup or an archive; to start with an empty store, delete {}",
         data_dir.display(), path.display(), path.display()
     )]
     OnlyMember { path: PathBuf, data_dir: PathBuf },
     #[error(
-        "the data directory {} is empty, {} records this machine as member {member:x} of a cluster, \
-         and {reason}: mount the disk if it is missing, or rejoin the cluster; if all members have \
-         lost their data, restore a backup, or delete {} to begin empty on purpose",
+        "the data directory {} is empty, {} records this machine as member {member:x} of a \
+         cluster, and {reason}: mount the disk if it is missing, or rejoin the cluster; if all \
+         members have lost their data, restore a backup, or delete {} to start with an empty \
+         store",
         data_dir.display(), path.display(), path.display()
     )]
     NotExpected { path: PathBuf, data_dir: PathBuf, member: u64, reason: String },
@@ -150,19 +152,19 @@ pub enum Obstacle {
     #[error(transparent)]
     MemberFile(#[from] MemberFileError),
     #[error(
-        "this machine has no usable store and knows no other member: name the present members in \
+        "this machine has no usable store and knows no other member: name the current members in \
          --initial-cluster"
     )]
     NoOthers,
     #[error(
-        "no other member can be asked ({reasons}): start them, and check --initial-cluster, the \
-         network and this machine's peer certificate"
+        "no other member is reachable ({reasons}): start the other members, and check \
+         --initial-cluster, the network and this machine's peer certificate"
     )]
     Unreachable { reasons: String },
     #[error(
-        "the other members have no quorum, so they cannot add this one again: start those that \
-         are down; if they are lost for good, run `etcd recover` on a surviving member, or start \
-         it once with --force-new-cluster"
+        "the other members have no quorum, so they cannot add this member again: start the \
+         members that are down; if they are lost for good, run `etcd recover` on a surviving \
+         member, or start it once with --force-new-cluster"
     )]
     NoQuorum,
     #[error(
@@ -177,25 +179,27 @@ pub enum Obstacle {
     )]
     OtherCluster { url: String, found: ClusterId, own: ClusterId },
     #[error(
-        "the members that respond, such as {url}, have another history than this machine and are \
-         not a majority of its cluster, so they may have been bootstrapped again by accident: \
-         start the other members; if that history is the right one, delete the member file and \
-         move the store away"
+        "the members that respond, such as {url}, have a different cluster lineage than this \
+         machine and are not a majority of its cluster, so they may have been bootstrapped again \
+         by accident: start the other members; if the responding members have the right data, \
+         delete the member file and move the store away"
     )]
     OtherHistory { url: String },
     #[error(
-        "{one} and {other} belong to different clusters or histories: name only members of the \
-         right one in --initial-cluster"
+        "{one} and {other} belong to different clusters or lineages: name only members of the \
+         right cluster in --initial-cluster"
     )]
     Ambiguous { one: String, other: String },
     #[error(
-        "this member has new peer URLs, and the other voters have no quorum without it: start those \
-         that are down, or, while this one runs, run `{command}`"
+        "this member has new peer URLs, and the other voters have no quorum without this \
+         member: start the \
+         voters that are down, or, while this member runs, run `{command}`"
     )]
     NeededForQuorum { command: String },
     #[error(
-        "this member is to become a standby, and the other voters have no quorum without it: add \
-         voters first, or start those that are down"
+        "this member is to become a standby, and the other voters have no quorum without this \
+         member: add \
+         voters first, or start the voters that are down"
     )]
     NeededAsVoter,
     #[error(
@@ -209,20 +213,21 @@ pub enum Obstacle {
     )]
     DamagedAlone,
     #[error(
-        "the other members that run and have no damage do not form a quorum: start those that \
-         are down; if several are damaged, replace one after the other"
+        "the other running, undamaged members do not form a quorum: start the members that are \
+         down; if several are damaged, replace them one at a time"
     )]
     NoHealthyQuorum,
     #[error("member {0} is still catching up, and only one member is replaced at a time")]
     OtherRejoins(MemberId),
     #[error(
-        "{kept} damaged stores are set aside here already, so the disk may be failing: replace it, \
-         or delete those stores from set-aside in the data directory"
+        "{kept} damaged stores are set aside here already, so the disk may be failing: replace \
+         the disk, or delete those stores from set-aside in the data directory"
     )]
     FailingDisk { kept: usize },
     #[error(
         "{kept} stores that differed from the cluster are set aside here already, so this machine \
-         may be faulty: check it, and replace the member by hand or delete those stores from set-aside"
+         may be faulty: check the machine, and replace the member by hand or delete those stores \
+         from set-aside"
     )]
     KeepsDiffering { kept: usize },
     #[error(

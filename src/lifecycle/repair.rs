@@ -96,7 +96,8 @@ impl fmt::Display for Repair {
             ),
             Self::Unchecked(reason) => write!(
                 out,
-                "This member has its store, but the cluster cannot be asked ({reason}), so its membership was not checked."
+                "This member has its store, but the cluster is unreachable ({reason}), so its \
+                 membership was not checked."
             ),
             Self::Move { id, peer_urls, .. } => write!(
                 out,
@@ -106,8 +107,8 @@ impl fmt::Display for Repair {
             ),
             Self::Promote { id, .. } => write!(
                 out,
-                "Member {id} is a learner that nobody promotes, so the leader will promote it once \
-                 it has caught up."
+                "Member {id} is a learner without automatic promotion; the leader will now \
+                 promote it once it has caught up."
             ),
             Self::Rejoin { cause, entry, .. } => write!(out, "{cause} {entry}."),
         }
@@ -121,9 +122,11 @@ impl fmt::Display for Cause {
             Self::LostData => "This member has lost data",
             Self::Differs => "This member differs from a majority of the cluster",
             Self::Damaged => "This member has a damaged file",
-            Self::Demoted => "This member votes and has the setting `standby`",
+            Self::Demoted => "This member is a voter but has the setting `standby`",
             Self::Removed => "This member was removed from the cluster",
-            Self::OtherHistory => "This member has another history than the cluster",
+            Self::OtherHistory => {
+                "This member has a different cluster lineage than the other members"
+            }
         };
         write!(out, "{wrong}, so its store will be set aside, and it will")
     }

@@ -169,8 +169,8 @@ impl fmt::Display for Step {
         let reason = match self {
             Self::Resume(_) | Self::OpenStore => "the data directory holds a store",
             Self::ForceNew => {
-                "a new cluster is to be forced, and this store is a copy or no majority serves \
-                 without it"
+                "--force-new-cluster is set, and this store is a copy or no majority serves \
+                 without this member"
             }
             Self::Bootstrap { .. } => {
                 "there is no data, this member is in the initial cluster, and no peer reports \
@@ -179,33 +179,44 @@ impl fmt::Display for Step {
             Self::Join { member, url, .. } => {
                 return write!(out, "there is no data, and {url} expects the member {member}");
             }
-            Self::Proxy => "the data directory is a proxy's, or is empty and --proxy is set",
+            Self::Proxy => "the data directory belongs to a proxy, or is empty and --proxy is set",
             Self::Refuse(refusal) => return refusal.fmt(out),
             Self::ReadInitialCluster => {
                 "there is no data, so the initial cluster configuration applies"
             }
-            Self::ListMembers => "the other members may know whether this one has served",
-            Self::MatchUrls(_) => "no listed member has the advertised peer URLs as written",
-            Self::SurveyStandings => "the other members may know this one with another store",
+            Self::ListMembers => "the other members may know whether this member has run before",
+            Self::MatchUrls(_) => {
+                "no listed member's peer URLs literally match the advertised peer URLs"
+            }
+            Self::SurveyStandings => {
+                "the other members may remember this member with a different data directory"
+            }
             Self::AwaitCall => {
-                "a new cluster is to be forced while a majority serves, which calls the original \
-                 member and no copy of it"
+                "--force-new-cluster is set while a majority is running; contact from the \
+                 majority shows that this process is the original member and not a copy"
             }
             Self::UndoConversion => "a conversion was interrupted",
-            Self::Convert { .. } => "the data directory is the Go etcd's",
+            Self::Convert { .. } => "the data directory was written by the Go etcd",
             Self::Repair(repair) => return repair.fmt(out),
-            Self::SetAside => "a quorum runs with the recorded history, and this store has another",
-            Self::TakeRestore(_) => "the ConfigMap requests a restore, which is written",
-            Self::Hold | Self::Stop => "the ConfigMap requests a recovery or records other data",
+            Self::SetAside => {
+                "a quorum runs with the cluster lineage that the ConfigMap records, and this \
+                 store has a different lineage"
+            }
+            Self::TakeRestore(_) => {
+                "the ConfigMap requests a restore, and the restored store is ready"
+            }
+            Self::Hold | Self::Stop => {
+                "the ConfigMap requests a recovery or records a different cluster lineage"
+            }
             Self::RecordEmpty | Self::RecordStore(_) | Self::RecordHistory => {
-                "the ConfigMap records no history"
+                "the ConfigMap records no cluster lineage"
             }
             Self::RecordRestored(_) => "the ConfigMap requests a restore that is complete",
             Self::RecordCopy(_) | Self::RefillCas | Self::CreateCas => {
                 "the Secret of the CAs is empty"
             }
-            Self::Serve => "the ConfigMap or all other members confirm the history",
-            Self::RefuseRecovery { .. } => "another pod has a newer log than this one",
+            Self::Serve => "the ConfigMap or all other members confirm the cluster lineage",
+            Self::RefuseRecovery { .. } => "another pod has a newer log than this pod",
             Self::Wait(Wait::PeerHasData(url)) => {
                 return write!(
                     out,
@@ -221,15 +232,18 @@ impl fmt::Display for Step {
                 };
                 return write!(
                     out,
-                    "member {} had another store before, which may have acknowledged writes, so it \
-                     waits for {awaited}. If --data-dir is wrong, correct it. If the quorum is lost \
-                     for good, start a member that has data once with --force-new-cluster. To begin \
-                     without data, stop all members, empty their data directories, and start them",
+                    "member {} had another store before and may have lost acknowledged writes, so \
+                     the member waits for {awaited}. If --data-dir is wrong, correct it. If the \
+                     quorum is lost for good, start a member that has data once with \
+                     --force-new-cluster. To begin without data, stop all members, empty their \
+                     data directories, and start them",
                     identity.member
                 );
             }
             Self::Wait(Wait::Rejoin(obstacle)) => return obstacle.fmt(out),
-            Self::Wait(Wait::Pod(_)) => "this pod cannot start without risking a second history",
+            Self::Wait(Wait::Pod(_)) => {
+                "this pod cannot start without risking a second, separate cluster"
+            }
         };
         out.write_str(reason)
     }

@@ -75,7 +75,7 @@ async fn monitor_endpoint(upstream: &Upstream, endpoint: String) -> String {
                     tracing::warn!(
                         endpoint,
                         other,
-                        "failing over from a member that cannot serve to one that can"
+                        "failing over from an unavailable member to a healthy member"
                     );
                     state.leave();
                     // Reconnect for the next probe: the old connection may be dead for good.

@@ -30,7 +30,7 @@ use etcd_proto::load::{ListRequest, UsageRequest};
 const MAX_ATTEMPTS: usize = 4;
 /// Enough bytes for the gRPC length prefix and the largest response header.
 const HEAD_BYTES: usize = 64;
-const NOT_CAUGHT_UP: &str = "no member has caught up with the writes through this proxy";
+const NOT_CAUGHT_UP: &str = "no member has caught up with the writes made through this proxy";
 
 /// An extension of a response: the length of its message with the gRPC prefix.
 #[derive(Clone, Copy)]

@@ -30,7 +30,7 @@ const MAX_STREAM_CHARGE: usize = 32 << 10;
 fn broken(error: &Status) -> Status {
     let reason = error.message();
     Status::unavailable(format!(
-        "the member of the cluster went away during its response: {reason}"
+        "the member of the cluster disconnected during its response: {reason}"
     ))
 }
 
@@ -83,7 +83,7 @@ pub(super) async fn read_unary(
             }
         }
     }
-    Err(broken(&Status::unknown("there is no end")))
+    Err(broken(&Status::unknown("the response is incomplete")))
 }
 
 /// Forwards the cluster's response chunk by chunk.
@@ -155,7 +155,7 @@ impl ForwardedBody {
                 }
             },
             Some(Err(error)) => self.end(trailers(&broken(&error))),
-            None => self.end(trailers(&broken(&Status::unknown("there is no end")))),
+            None => self.end(trailers(&broken(&Status::unknown("the response is incomplete")))),
         }
     }
 }

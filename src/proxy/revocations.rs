@@ -85,20 +85,21 @@ pub(super) fn log(towards_clients: Option<&Tls>, towards_members: Option<&Tls>) 
     match towards_clients.filter(|tls| tls.verifies_callers()).map(|tls| &tls.crl_file) {
         Some(Some(path)) if Layout::around(path).issuer().is_file() => tracing::info!(
             "client-crl-file" = %path.display(),
-            "refusing the clients that this file revokes, and updating it from the issuers"
+            "rejecting the clients in this revocation list, and updating the list from the \
+             certificate issuers"
         ),
         Some(Some(path)) => tracing::info!(
             "client-crl-file" = %path.display(),
-            "refusing the clients that this file revokes; there is no issuer.json beside it, so \
-             replace it after each revocation, unless a member does"
+            "rejecting the clients in this revocation list; there is no issuer.json beside the \
+             list, so replace the file after each revocation, unless a member updates the file"
         ),
         Some(None) => tracing::warn!(
             "this proxy has no revocation list, so it serves revoked clients; name a current copy of \
              the members' list with --client-crl-file"
         ),
         None if towards_members.is_some_and(|tls| tls.cert_file.is_some()) => tracing::warn!(
-            "this proxy demands no certificates, so it serves revoked clients and all others; give \
-             it --trusted-ca-file and --client-crl-file"
+            "this proxy requires no client certificates, so it serves revoked clients and all \
+             others; set --trusted-ca-file and --client-crl-file"
         ),
         None => {}
     }

@@ -44,7 +44,7 @@ pub(super) fn start(
     let stop = supervisor.stop_token(Stage::Maintenance);
     let config = config.clone();
     let remedy = LazyLock::new(move || {
-        let hint = Hints::of_this_process(&config).say("to get a new one", &Advice::Rejoin);
+        let hint = Hints::of_this_process(&config).say("to get a new certificate", &Advice::Rejoin);
         hint.map(|hint| format!("; {hint}")).unwrap_or_default()
     });
     supervisor.spawn("certificates", Stage::Maintenance, async move {
@@ -79,7 +79,7 @@ fn expired(credentials: &[Credentials], renewed: &[PathBuf], now: Duration) -> O
     let expiries = credentials.iter().flat_map(|held| held.live().expiries.to_vec());
     let mut expiries = expiries.filter(|one| one.not_after < now.as_secs().cast_signed());
     let file = expiries.find(|one| renewed.contains(&one.file))?.file;
-    Some(format!("{} HAS EXPIRED, so others refuse this member", file.display()))
+    Some(format!("{} HAS EXPIRED, so clients and peers reject this member", file.display()))
 }
 
 /// The number of expiry warnings already logged for each certificate, by file, name and expiry

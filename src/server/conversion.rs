@@ -62,7 +62,7 @@ pub(super) async fn run(
     reporter: &StatusReporter,
 ) -> Result<(), ServerError> {
     let dir = GoDataDir::find(&config.member.data_dir, config.member.wal_dir.as_deref())?;
-    let dir = dir.ok_or_else(|| refusal(config, "it has changed during the start"))?;
+    let dir = dir.ok_or_else(|| refusal(config, "the data directory changed during startup"))?;
     let (prepared, own) = watch::channel(None);
     let (posted, mut callers) = mpsc::channel(MAX_CALLERS);
     let listeners =
@@ -121,10 +121,10 @@ async fn build(
         revision = converted.revision,
         carried = %converted.carried,
         took = ?began.elapsed(),
-        "built a store from that of the Go etcd"
+        "built a store from the data of the Go etcd"
     );
     if !converted.dropped.is_empty() {
-        tracing::warn!(dropped = %converted.dropped, "left the users of API version 2 behind");
+        tracing::warn!(dropped = %converted.dropped, "the users of API version 2 were not imported");
     }
     Ok(converted)
 }
@@ -175,7 +175,7 @@ pub(super) async fn settle_v2(
 }
 
 fn v2_failure(error: impl Display) -> ServerError {
-    ServerError::Failed(format!("cannot carry over the keys of API version 2: {error}"))
+    ServerError::Failed(format!("cannot import the keys of API version 2: {error}"))
 }
 
 async fn report_progress(progress: &Progress, reporter: &StatusReporter) -> Infallible {
@@ -203,13 +203,13 @@ fn warn_of_missing(missing: &Missing, reporter: &StatusReporter) {
         "more-voters-needed" = count,
         "go-members" = go,
         "other-members" = missing.others.join("; "),
-        "waiting for a majority of the voters to run this program, since it does not speak the \
-         peer protocol of the Go etcd; replace the Go etcd on the next member, or start the Go \
-         etcd here again to go back"
+        "waiting for a majority of the voters to run etcd in Rust, which does not speak the peer \
+         protocol of the Go etcd; replace the Go etcd on the next member, or start the Go etcd \
+         here again to go back"
     );
     let go = if go.is_empty() { go } else { format!("; the Go etcd runs on {go}") };
     reporter
-        .set_phase(Phase::AmongGo(format!("{count} more of the voters must run this program{go}")));
+        .set_phase(Phase::AmongGo(format!("{count} more of the voters must run etcd in Rust{go}")));
 }
 
 fn log_result(kept: &Kept, is_frozen: bool) {
@@ -279,8 +279,8 @@ async fn report_go_peers(
             tracing::warn!(
                 "go-members" = go,
                 "this member has no quorum, because other members run the Go etcd, whose peer \
-                 protocol it does not speak; replace the program on those too, or go back here \
-                 with `etcdutl revert`"
+                 protocol this member does not speak; replace the binary on those members too, or \
+                 return this member to the Go etcd with `etcdutl revert`"
             );
         });
     }

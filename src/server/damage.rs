@@ -68,12 +68,14 @@ impl DamageWatch {
     fn keep_metrics(&self) -> impl Future<Output = ()> + use<> {
         let help = "1 while the store of this member is known to be damaged.";
         let is_damaged = self.registry.gauge("etcd_rs_store_damaged", help);
-        let help = "Damaged stores that repairs have set aside, until they are deleted.";
-        let kept = self.registry.gauge("etcd_rs_damaged_stores_set_aside", help);
         let help =
-            "Stores that differed from the cluster and were set aside, until they are deleted.";
+            "The number of damaged stores that repairs have set aside and that are still on disk.";
+        let kept = self.registry.gauge("etcd_rs_damaged_stores_set_aside", help);
+        let help = "The number of stores on disk that were set aside because they differed from the \
+             cluster.";
         let differing = self.registry.gauge("etcd_rs_differing_stores_set_aside", help);
-        let help = "Stores of another history that were set aside, until they are deleted.";
+        let help = "The number of stores on disk that were set aside because they have a different \
+             cluster lineage.";
         let foreign = self.registry.gauge("etcd_rs_foreign_stores_set_aside", help);
         let data_dir = self.config.member.data_dir.clone();
         let mut found = self.reader.damage().subscribe();
@@ -122,7 +124,8 @@ impl DamageWatch {
                 self.is_pod.then(|| members.filter_map(|url| Url::parse(&url).ok()).collect());
             match startup::next_repair(&self.config, self.credentials.as_ref(), pods).await {
                 Ok(repair) if repair.is_needed() => {
-                    let error = format!("{repair} It stops now, and its next start does that.");
+                    let error =
+                        format!("{repair} The member stops now, and is repaired when it restarts.");
                     self.supervisor.fail("damage", error);
                     return;
                 }

@@ -33,7 +33,8 @@ impl Embedded {
         }
         if loaded.config.hardening.memory_mlock {
             tracing::warn!(
-                "--memory-mlock changes nothing: an embedded member leaves its process alone"
+                "--memory-mlock changes nothing: an embedded member does not lock the memory of \
+                 the host process"
             );
         }
         memory::configure(loaded.config.member.memory_limit, Role::Member);

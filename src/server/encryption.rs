@@ -14,8 +14,10 @@ pub(super) fn apply(
 ) -> Result<(), ServerError> {
     data_dir.save_keyring()?;
     if data_dir.needs_key_change() {
-        reporter.set_phase(Phase::Working("rewriting the store for a change of encryption"));
-        tracing::info!("rewriting the store for a change of encryption");
+        reporter.set_phase(Phase::Working(
+            "rewriting the store because the encryption settings have changed",
+        ));
+        tracing::info!("rewriting the store because the encryption settings have changed");
         data_dir.change_key().map_err(|error| match error {
             KeyChangeError::Storage(error) => ServerError::from(error),
             KeyChangeError::Wal(error) => error.into(),

@@ -53,9 +53,9 @@ pub enum ServerError {
     MasterKey(#[from] encryption::KeyError),
     /// Other users can access a data directory, and `--allow-loose-modes` is false.
     #[error(
-        "the directory {directory} has mode {mode:04o}, so that other users of this machine can \
-         reach what is stored in it; expected 0700: {chmod}, or set \
-         --allow-loose-modes=true where the mode cannot be changed, as in some containers",
+        "the directory {directory} has mode {mode:04o}, so other users of this machine can access \
+         its contents; expected 0700: {chmod}, or set --allow-loose-modes=true where the mode \
+         cannot be changed, as in some containers",
         chmod = Account::of_server().chmod_instruction(directory)
     )]
     LooseMode {
@@ -77,8 +77,9 @@ pub enum ServerError {
     },
     /// The default data directory is empty, and the data of a Go etcd lies near it.
     #[error(
-        "{} holds the data of a Go etcd, which this etcd cannot read, and {} would be an empty store in its \
-         place: {}; to begin empty, name the directory yourself: --data-dir {}, or ETCD_DATA_DIR={}",
+        "{} holds the data of a Go etcd, which this etcd cannot read, and {} would be an empty \
+         store in its place: {}; to start with an empty store, name the directory yourself: \
+         --data-dir {}, or ETCD_DATA_DIR={}",
         old.display(), new.display(), KEEP_KEYS, new.display(), new.display()
     )]
     InPlaceOf {

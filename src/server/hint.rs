@@ -65,8 +65,9 @@ impl<'a> Hints<'a> {
     ) -> Option<String> {
         match obstacle {
             Obstacle::Unreachable { .. } if has_member_file => Some(
-                "members that wait like this one do not respond; if all have lost their data, restore \
-                 a backup on each, or delete the member files to begin empty on purpose"
+                "members that are also waiting to rejoin do not respond; if all members have lost \
+                 their data, restore a backup on each, or delete the member files to start an \
+                 empty cluster"
                     .to_owned(),
             ),
             Obstacle::NoHealthyQuorum | Obstacle::KeepsDiffering { .. } | Obstacle::NoRoom => {
@@ -83,9 +84,9 @@ impl<'a> Hints<'a> {
                 self.say("to restore a backup", &Advice::RecoverBackup)
             }
             Refusal::MemberFile(MemberFileError::NotExpected { .. }) => {
-                let recover = self.say("if none has any", &Advice::RecoverBackup)?;
+                let recover = self.say("if no member has any data", &Advice::RecoverBackup)?;
                 Some(format!(
-                    "if the other members are down, start them first, and then this one; \
+                    "if the other members are down, start them first, and then this member; \
                      otherwise, {}; {recover}",
                     self.rejoin()?
                 ))
@@ -105,14 +106,15 @@ impl<'a> Hints<'a> {
     fn for_system_error(&self, error: &ServerError) -> Option<String> {
         match system_error(error)? {
             ErrorKind::ReadOnlyFilesystem if self.installation.is_packaged() => Some(format!(
-                "the unit lets the service write only to its own directories; for another one, {}",
+                "the unit lets the service write only to its own directories; to allow another \
+                 directory, {}",
                 self.installation.how_to_allow_writes()?
             )),
             ErrorKind::AddrNotAvailable if self.installation.is_packaged() => {
                 self.say("if this machine's address has changed", &Advice::Rejoin)
             }
             ErrorKind::AddrNotAvailable => Some(
-                "if this machine's address has changed, put the new one into the member's URLs"
+                "if this machine's address has changed, put the new address into the member's URLs"
                     .to_owned(),
             ),
             _ => None,

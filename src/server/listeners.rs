@@ -198,7 +198,7 @@ fn self_signed(config: &Config, side: &str, tls: &Tls, urls: &[Url]) -> Result<T
         tracing::info!(
             certificate = %pair.certificate.display(),
             %reason,
-            "made a self-signed certificate"
+            "created a self-signed certificate"
         );
     }
     Ok(Tls { cert_file: Some(pair.certificate), key_file: Some(pair.key), ..tls.clone() })

@@ -35,8 +35,8 @@ fn check_key_files(config: &Config) -> Result<(), KeyError> {
         let KeySource::File(path) = source else { continue };
         if let Some(mode) = loose_mode(path) {
             let text = format!(
-                "the master key {source} has mode {mode:04o}, so that other users of this machine can \
-                 reach it: {}",
+                "the master key {source} has mode {mode:04o}, so other users of this machine can \
+                 access it: {}",
                 Account::of_server().chmod_instruction(path)
             );
             if !config.tls.loose_keys {
@@ -46,8 +46,8 @@ fn check_key_files(config: &Config) -> Result<(), KeyError> {
         }
         if is_within(path, &config.member.data_dir) {
             tracing::warn!(
-                "the master key {source} is inside the data directory, so that every copy of the \
-                 directory can be decrypted: move it elsewhere"
+                "the master key {source} is inside the data directory, so every copy of the \
+                 directory can be decrypted: move the key elsewhere"
             );
         }
     }
@@ -68,7 +68,7 @@ async fn wait_for(
         }
         if !is_reported {
             reporter.set_phase(Phase::Waiting("the key service is not ready"));
-            tracing::warn!(%error, ?timeout, "the start waits for the key service");
+            tracing::warn!(%error, ?timeout, "waiting for the key service before starting");
             is_reported = true;
         }
         sleep(POLL_INTERVAL).await;

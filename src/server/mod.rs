@@ -229,7 +229,9 @@ async fn stop_signal(signals: &mut Signals, log: &LogHandle) -> Signal {
         match signals.next().await {
             Signal::Reload => {
                 log.reopen();
-                tracing::info!("opened the log files again; nothing else to reload yet");
+                tracing::info!(
+                    "reopened the log files; etcd is still starting, so nothing else was reloaded"
+                );
             }
             signal => return signal,
         }

@@ -79,7 +79,7 @@ impl StoreOpener<'_> {
         if locked != contents.store().map(|store| store.identity) {
             let dir = member.data_dir.display();
             return Err(ServerError::Failed(format!(
-                "the data directory {dir} has changed during the start: start again"
+                "the data directory {dir} changed during startup: start etcd again"
             )));
         }
         Ok(data_dir)
@@ -95,7 +95,7 @@ impl StoreOpener<'_> {
             if space.refresh() < FreeSpace::Ample
                 && let Err(error) = wal::release_unused(&data_dir.wal())
             {
-                tracing::warn!(%error, "the start cannot use the space that the log has reserved");
+                tracing::warn!(%error, "cannot release the WAL's preallocated disk space for use during startup");
             }
             wait_for_space(&space, self.reporter).await;
             encryption::apply(&mut data_dir, self.reporter, self.registry)?;
@@ -144,7 +144,7 @@ impl StoreOpener<'_> {
             data_dir.mark_started(entry.identity.to_text().as_bytes())?;
         }
         if let Err(error) = location_mark::write(data_dir.root(), data_dir.root()) {
-            tracing::warn!(%error, "cannot write member/location; the next start tries again");
+            tracing::warn!(%error, "cannot write member/location; etcd will try again at the next startup");
         }
         Ok(Stores { data_dir, space, wal, recovered, machine, reader, compacts_near_quota })
     }

@@ -66,8 +66,8 @@ fn record_standby(config: &Config, node: Node, supervisor: &Supervisor) {
                 Ok(_) => break,
                 Err(ChangeError::NotLearner) => {
                     let hints = Hints::of_this_process(&config);
-                    let hint = hints.say("to make it a standby", &Advice::Rejoin);
-                    tracing::warn!(hint, "--standby is set, and this member votes");
+                    let hint = hints.say("to make this member a standby", &Advice::Rejoin);
+                    tracing::warn!(hint, "--standby is set, but this member is a voter");
                     break;
                 }
                 Err(error) => quiet.log(|hidden| {
@@ -87,9 +87,9 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
         if !members.is_empty() {
             tracing::warn!(
                 "local-member-id" = %node.id(),
-                "this member is not in the member list of its data directory; unless it has just joined or was \
-                 removed, member/ was moved here without its header: copy the file `format` that lay beside it to \
-                 member/format"
+                "this member is not in the member list of its data directory; unless it has just \
+                 joined or was removed, member/ was moved here without its header: copy the file \
+                 `format` from the original data directory to member/format"
             );
         }
         return;
@@ -97,7 +97,7 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
     if !updates_itself(config, node)
         && let Some(moved) = peer_url_mismatch(config, node.id(), &own.peer_urls).await
     {
-        let hint = Hints::of_this_process(config).say("to change the list", &Advice::Rejoin);
+        let hint = Hints::of_this_process(config).say("to change the member list", &Advice::Rejoin);
         tracing::warn!(
             "local-member-id" = %node.id(),
             "listed-peer-urls" = own.peer_urls.join(","),
@@ -105,7 +105,7 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
             "tell-the-cluster" = moved.command,
             hint,
             "the member list has other peer URLs than this member's settings, and other members \
-             use the list; if the new ones are right, change the list"
+             use the list; if the configured URLs are right, update the member list"
         );
     }
 }
@@ -114,7 +114,8 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
 pub(super) async fn show_if_moved(config: &Config, node: &Node, registry: &Registry) {
     let Some(own) = node.members().into_iter().find(|it| it.id == node.id()) else { return };
     let Some(moved) = peer_url_mismatch(config, own.id, &own.peer_urls).await else { return };
-    let help = "The listed and the configured peer URLs, if they differed at the start. Always 1.";
+    let help = "The peer URLs in the member list and in the settings, if they differed at startup. \
+         Always 1.";
     let urls = registry.gauge_vec("etcd_rs_moved_info", help, &["listed", "configured"]);
     urls.with_label_values(&[&own.peer_urls.join(","), &moved.to]).set(1);
 }

@@ -31,7 +31,7 @@ pub(super) fn is_proxy(config: &Config) -> bool {
     let is_proxy = Inquiry::new(config, None).is_ok_and(|it| decide(&it.facts) == Step::Proxy);
     if !is_proxy && config.proxying.mode != ProxyMode::Off {
         let dir = config.member.data_dir.display();
-        tracing::warn!("data-dir" = %dir, "--proxy changes nothing: the data directory is a member's");
+        tracing::warn!("data-dir" = %dir, "--proxy changes nothing: the data directory belongs to a member");
     }
     is_proxy
 }

@@ -213,7 +213,9 @@ impl Serving {
         let term = status.term;
         let revision = self.reader.revision();
         let role = match status.leader {
-            None => format!("{}; reads that may be old are served", leaderless(self.node.reach())),
+            None => {
+                format!("{}; only possibly stale reads are served", leaderless(self.node.reach()))
+            }
             Some(_) if status.is_leader => format!("{} as leader in term {term}", Phrase::Serving),
             Some(leader) => {
                 let role = match status.is_learner {

@@ -87,8 +87,9 @@ pub(super) fn go_etcd_data(config: &Config, contents: &Contents) {
     if contents.store().is_some() && go_etcd_data::has_log(root) {
         tracing::warn!(
             "data-dir" = %root.display(),
-            "the Go etcd has run on this directory without --wal-dir, and began an empty store in \
-             member/wal and member/snap; what clients wrote to it is not in this member's store"
+            "the Go etcd has run on this directory without --wal-dir, and created an empty store \
+             in member/wal and member/snap; what clients wrote to that store is not in this \
+             member's store"
         );
     }
     // A joining member receives all data from the cluster.
@@ -97,8 +98,8 @@ pub(super) fn go_etcd_data(config: &Config, contents: &Contents) {
         tracing::warn!(
             "data-dir" = %std::path::absolute(root).unwrap_or_else(|_| root.clone()).display(),
             found = %old.display(),
-            "beginning an empty store, as --data-dir names a new directory; the data of a Go etcd that was found near \
-             it is not read; {}",
+            "creating an empty store, as --data-dir names a new directory; the data of a Go etcd \
+             that was found nearby is not read; {}",
             go_etcd_data::KEEP_KEYS
         );
     }
@@ -120,8 +121,9 @@ pub(super) fn urls(identity: Identity, config: &Config) {
 }
 
 fn unverified_peer_ports(config: &Config) {
-    const TEXT: &str = "this peer port verifies nobody, so whoever reaches it can act as a member, \
-        even with authentication enabled; use https:// and --peer-trusted-ca-file";
+    const TEXT: &str = "this peer port does not verify certificates, so whoever reaches it can \
+                        act as a member, even with authentication enabled; use https:// and \
+                        --peer-trusted-ca-file";
     let is_verified = |url: &Url| url.scheme.is_tls() && config.peer_tls.verifies_callers();
     for url in config.member.listen_peer_urls.iter().filter(|url| !is_verified(url)) {
         if url.is_local() {

@@ -135,7 +135,7 @@ impl<'a> Steps<'a> {
             self.open_store().await?;
         }
         if !matches!(step, Step::Wait(_) | Step::Refuse(_) | Step::OpenStore) {
-            tracing::info!(step = step.name(), reason = %step, "decided how to continue the start");
+            tracing::info!(step = step.name(), reason = %step, "decided how to continue the startup");
         }
         self.remember_loss(&step)?;
         let Some(entry) = self.take(step).await? else { return Ok(None) };
@@ -364,7 +364,7 @@ impl<'a> Steps<'a> {
         let status = "waiting for the other members; the log has the reason";
         self.reporter.set_phase(Phase::Waiting(status));
         self.quiet.log(|hidden| {
-            tracing::warn!(reason = %step, hidden, "cannot begin a new store yet; trying again");
+            tracing::warn!(reason = %step, hidden, "cannot create a new store yet; trying again");
         });
         self.pause().await
     }
@@ -445,20 +445,25 @@ fn log_note(note: &Note, config: &Config) {
             tracing::warn!(%error, "cannot repair this member; starting with its existing store");
         }
         Note::OtherHistory => tracing::error!(
-            hint = Hints::of_this_process(config).say("to give up this history", &Advice::Rejoin),
-            "this member has another history than the other members, and only an operator can say \
-             which is right; to give up this one, rejoin or empty the data directory"
+            hint = Hints::of_this_process(config)
+                .say("to discard this member's data", &Advice::Rejoin),
+            "this member has a different cluster lineage than the other members, and you must \
+             decide whose data is right; to discard this member's data, rejoin or empty the data \
+             directory"
         ),
         Note::WithoutApi(error) => {
-            tracing::warn!(error, "this pod starts with its store, without the Kubernetes API");
+            tracing::warn!(
+                error,
+                "the Kubernetes API is unavailable, so this pod starts with its existing store"
+            );
         }
         Note::NotForced(serving) => {
             let serving: Vec<String> = serving.iter().map(ToString::to_string).collect();
             tracing::warn!(
                 "serving-members" = serving.join(","),
-                "ignoring --force-new-cluster, because a majority of the cluster runs without this \
-                 member and may have newer writes; remove the setting, or stop those members if \
-                 their data is to be given up"
+                "ignoring --force-new-cluster, because a majority of the cluster runs without \
+                 this member and may have newer writes; remove the setting, or stop those members \
+                 if you want to discard their data"
             );
         }
     }

@@ -21,13 +21,13 @@ pub enum StateError {
     #[error("{what} cannot be decoded ({why}); {REPAIR}")]
     Damaged { what: String, why: String },
     /// The stored state is inconsistent, which means that some written data is lost.
-    #[error("the state is not whole: {0}; {REPAIR}")]
+    #[error("the state database is incomplete: {0}; {REPAIR}")]
     Incomplete(String),
     /// The disk failed while an index checkpoint was written.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// A Raft index was skipped in the entries given to apply.
-    #[error("log entry {got} arrived to be applied where {expected} should follow")]
+    #[error("cannot apply log entry {got}: expected entry {expected}")]
     Gap { expected: u64, got: u64 },
 }
 
@@ -72,7 +72,7 @@ pub enum ReadError {
     /// The requested revision has not been written yet.
     #[error("required revision is a future revision")]
     FutureRevision,
-    #[error("sort order or target is not a known one")]
+    #[error("sort order or target is unknown")]
     InvalidSortOption,
     #[error("the response would take more than {0} bytes")]
     TooLarge(usize),

@@ -332,7 +332,7 @@ fn keyring_of(key: &Key) -> Keyring {
 }
 
 fn new_store_id(root: &Path) -> Result<u64, StorageError> {
-    let failed = StorageError::io("make a store ID for", root);
+    let failed = StorageError::io("create a store ID for", root);
     getrandom::u64().map_err(|error| failed(io::Error::other(error.to_string())))
 }
 

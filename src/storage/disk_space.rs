@@ -299,7 +299,7 @@ impl Space {
             free = self.free(),
             files,
             "by-quota" = self.is_by_quota(),
-            "the disk is full; the state waits for space"
+            "the disk is full; the state database waits for space"
         );
         while self.poll_disks() == FreeSpace::Full {
             thread::park_timeout(STEP);
@@ -307,7 +307,7 @@ impl Space {
         tracing::warn!(
             dir,
             free = self.free(),
-            "there is space on the disk again; the state is written"
+            "there is space on the disk again; writes to the state database have resumed"
         );
     }
 }

@@ -21,7 +21,8 @@ pub enum StorageError {
     #[error("{} is locked by another process: stop it, or choose another data directory", path.display())]
     Locked { path: PathBuf },
     #[error(
-        "{} holds a data directory of the Go etcd ({}){}: {}; to begin empty, name a new directory with --data-dir (ETCD_DATA_DIR), and with --wal-dir where that is set", dir.display(), found.display(), missing_log_note(empty_wal.as_deref()), KEEP_KEYS
+        "{} holds a data directory of the Go etcd ({}){}: {}; to start with an empty store, name \
+         a new directory with --data-dir (ETCD_DATA_DIR), and with --wal-dir where that is set", dir.display(), found.display(), missing_log_note(empty_wal.as_deref()), KEEP_KEYS
     )]
     Foreign {
         dir: PathBuf,
@@ -31,20 +32,25 @@ pub enum StorageError {
         empty_wal: Option<PathBuf>,
     },
     #[error(
-        "{} is on another file system than the data directory, so its files cannot be exchanged: make a new directory with `etcdutl import`", folder.display()
+        "{} is on another file system than the data directory, so its files cannot be replaced in \
+         place: create a new directory with `etcdutl import`", folder.display()
     )]
     OtherFileSystem { folder: PathBuf },
     #[error(
-        "{} shows that a conversion was interrupted, with another --wal-dir: start with the one that this file names, or without if it names none", marker.display()
+        "{} shows that a conversion was interrupted, with another --wal-dir: start with the \
+         --wal-dir that this file names, or without the flag if the file names no directory", marker.display()
     )]
     InterruptedExchange { marker: PathBuf },
     #[error(
-        "cannot convert the data directory of the Go etcd {}, which that program can still use: {source}",
+        "cannot convert the data directory of the Go etcd {}, which the Go etcd can still use: \
+         {source}",
         dir.display()
     )]
     Conversion { dir: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
     #[error(
-        "{} has contents but no format header {}: copy the file `format` that lay beside this folder to there, or make a new member of its data with `etcdutl snapshot restore`, or move the folder away", dir.display(), header.display()
+        "{} has contents but no format header {}: copy the file `format` from the original data \
+         directory to that path, or create a new member from the data with `etcdutl snapshot \
+         restore`, or move the directory away", dir.display(), header.display()
     )]
     Headless { dir: PathBuf, header: PathBuf },
     #[error("{}: this log belongs to another store: {}", wal.display(), foreign_log_advice(own.as_deref()))]
@@ -54,18 +60,23 @@ pub enum StorageError {
         own: Option<PathBuf>,
     },
     #[error(
-        "--wal-dir {} holds no log, and this member has one in {}: if it last ran without --wal-dir, move all files from there, or start without the flag; otherwise that is a stale copy, and the log is lost or its disk is not mounted", wal.display(), found.display()
+        "--wal-dir {} holds no log, and this member has one in {}: if the member last ran without \
+         --wal-dir, move all files from there to --wal-dir, or start without the flag; otherwise \
+         that is a stale copy, and the log is lost or its disk is not mounted", wal.display(), found.display()
     )]
     MisplacedLog { wal: PathBuf, found: PathBuf },
     #[error(
-        "{} holds no log, so the newest writes may be missing: make a snapshot with `etcdutl snapshot save FILE --data-dir {} --wal-dir DIRECTORY`, or with --skip-wal if the log is lost", wal.display(), member.display()
+        "{} holds no log, so the newest writes may be missing: save a snapshot with `etcdutl \
+         snapshot save FILE --data-dir {} --wal-dir DIRECTORY`, or with --skip-wal if the log is \
+         lost", wal.display(), member.display()
     )]
     NoLog { member: PathBuf, wal: PathBuf },
     #[error("--wal-dir {} cannot be used, as the member needs {}: choose another name", wal.display(), reserved.display())]
     ReservedName { wal: PathBuf, reserved: PathBuf },
     /// The work directory of an offline tool already exists.
     #[error(
-        "{} belongs to another run: wait until it finishes, or remove the folder if it was killed",
+        "{} belongs to another run of this command: wait until it finishes, or remove the \
+         directory if it was killed",
         path.display()
     )]
     Unfinished { path: PathBuf },
@@ -92,7 +103,8 @@ pub enum StorageError {
     MasterKey(#[from] KeyError),
     #[error("encryption at rest: {0}")]
     Cipher(#[from] CipherError),
-    #[error("{} is in the middle of a change of its encryption key: start its member once to finish that", dir.display())]
+    #[error("{} is in the middle of a change of its encryption key: start its member once to finish \
+         the change", dir.display())]
     UnfinishedKeyChange { dir: PathBuf },
     #[error(
         "{} has no room for the second copy of the state that a change of encryption needs, and \
@@ -116,7 +128,7 @@ pub enum StorageError {
         listed(files)
     )]
     LeftOver { files: Vec<PathBuf>, command: String },
-    #[error("{} is not part of the state database: move the folder away", path.display())]
+    #[error("{} is not part of the state database: move the directory away", path.display())]
     Stray { path: PathBuf },
     #[error(
         "cannot {what} {}: {source}; let this process's user write there, or name another directory \
@@ -202,12 +214,15 @@ fn missing_log_note(wal: Option<&Path>) -> String {
 fn foreign_log_advice(own: Option<&Path>) -> String {
     match own {
         Some(own) => format!(
-            "this member's log is in {}; move the other one away and all files from there to it, or start \
-             without --wal-dir",
+            "this member's log is in {}; move the other log out of --wal-dir and this member's \
+             log files into it, or start without --wal-dir",
             own.display()
         ),
-        None => "check --data-dir and --wal-dir; if its member was removed on purpose, move the log away, too"
-            .to_owned(),
+        None => {
+            "check --data-dir and --wal-dir; if the log's member was removed on purpose, move the \
+             log away, too"
+                .to_owned()
+        }
     }
 }
 
@@ -231,7 +246,7 @@ fn advice(source: &fjall::Error) -> String {
         );
         format!("; {cause}")
     } else if is_damage(source) {
-        format!("; a file of it is damaged or missing: {REPAIR}")
+        format!("; a database file is damaged or missing: {REPAIR}")
     } else {
         String::new()
     }

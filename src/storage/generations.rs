@@ -236,7 +236,7 @@ fn valid(current: &Path, must_exist: bool) -> Result<u64, StorageError> {
             Ok(1)
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            let why = "it is missing, and it says which state is valid".to_owned();
+            let why = "this file, which names the current state database, is missing".to_owned();
             Err(StorageError::Damaged { path: current.to_path_buf(), why })
         }
         Err(e) => Err(StorageError::io("read", current)(e)),

@@ -29,7 +29,7 @@ impl HistoryFile {
     pub fn read(&self) -> Result<Option<HistoryRecord>, StorageError> {
         match self.verified() {
             Err(StorageError::Damaged { .. }) => {
-                tracing::warn!(path = %self.0.display(), "ignored a damaged history file");
+                tracing::warn!(path = %self.0.display(), "ignored a damaged lineage file (member/history)");
                 Ok(None)
             }
             read => read,

@@ -12,7 +12,7 @@ recover_on() { # NUMBER BLOCK [TIME]
 }
 revision_at() { at "$1" get first --write-out=fields | sed -n 's/^"Revision" : //p'; }
 serves_nothing() { # NUMBER
-  eventually "host $1 names the command" has_logged "$1" 'has replaced the history'
+  eventually "host $1 names the command" has_logged "$1" 'has replaced the cluster'
   refused "it serves no old data" at "$1" --command-timeout=1s get first --consistency=s
 }
 switch_on() { # NUMBER...

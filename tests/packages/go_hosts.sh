@@ -111,7 +111,7 @@ move_three_hosts() {
     play_on "$number" "$blocks/preflight"
     play_on "$number" "$blocks/yum-replace"
     [[ $number == 1 ]] || continue
-    eventually "the first host waits" says 1 '*must run this program*'
+    eventually "the first host waits" says 1 '*must run etcd in Rust*'
     eventually "the watcher gets an event meanwhile" watcher_gets 2 meanwhile
     v2_nodes 2 >"$work/hosts/nodes"
   done

@@ -168,7 +168,9 @@ pub fn undecodable(error: &prost::DecodeError) -> Status {
 }
 
 pub fn one_message_too_many() -> Status {
-    Status::internal("this method takes one message, got another")
+    Status::internal(
+        "this method accepts a single request message, but the client sent a second message",
+    )
 }
 
 pub fn truncated() -> Status {

@@ -19,13 +19,13 @@ const DEFAULT: Duration = Duration::from_secs(30);
 /// The longest duration of a profile, whose samples stay in memory until it ends.
 const LONGEST: Duration = Duration::from_secs(300);
 
-const INDEX: &str = "<html>\n<head>\n<title>/debug/pprof/</title>\n</head>\n<body>\n\
-    /debug/pprof/<br>\n<ul>\n\
-    <li><a href=\"profile?seconds=30\">profile</a>: processor time, sampled</li>\n\
-    <li><a href=\"cmdline\">cmdline</a>: the command line</li>\n\
-    <li><a href=\"symbol\">symbol</a>: profiles carry their symbols, unless the program is stripped</li>\n\
-    </ul>\n<p>Profiles of a Go runtime (heap, goroutine, threadcreate, block, mutex, allocs, trace) \
-    do not exist here.</p>\n</body>\n</html>\n";
+const INDEX: &str = "<html>\n<head>\n<title>/debug/pprof/</title>\n</head>\n<body>\n/debug/pprof/<br>\n<ul>\n<li><a \
+                     href=\"profile?seconds=30\">profile</a>: processor time, \
+                     sampled</li>\n<li><a href=\"cmdline\">cmdline</a>: the command \
+                     line</li>\n<li><a href=\"symbol\">symbol</a>: profiles carry their symbols, \
+                     unless the binary is stripped</li>\n</ul>\n<p>Profiles of a Go runtime \
+                     (heap, goroutine, threadcreate, block, mutex, allocs, trace) do not exist \
+                     here.</p>\n</body>\n</html>\n";
 
 /// The routes of `--enable-pprof`.
 pub fn router() -> Router {

@@ -43,7 +43,7 @@ impl RateLimits {
     pub fn new(reader: Reader, registry: &Registry) -> Self {
         let exceeded = registry.counter_vec(
             "etcd_rs_limit_rate_exceeded_total",
-            "Requests and messages of streams that were over a rate limit, by the action taken.",
+            "Requests and stream messages that exceeded a rate limit, by the action taken.",
             &["kind", "name", "action"],
         );
         Self { reader, table: RwLock::default(), exceeded }

@@ -19,8 +19,8 @@ pub(super) fn check(rules: &[Rule]) -> Result<Vec<YamlError>, YamlError> {
             return Err(error(rule.line, text));
         } else if let Some(earlier) = hidden_by.filter(|_| rule.record || !is_general) {
             let text = format!(
-                "this rule, or an item of its lists, is never reached: the rule in line {} decides \
-                 first; move this one before it",
+                "this rule, or an item of its lists, is never reached: the rule in line {} \
+                 decides first; move this rule above that line",
                 earlier.line
             );
             if rule.record && !earlier.record {
@@ -28,8 +28,8 @@ pub(super) fn check(rules: &[Rule]) -> Result<Vec<YamlError>, YamlError> {
             }
             warnings.push(error(rule.line, &text));
         } else if !records(&rules[index..]) && !is_general {
-            let text =
-                "no later rule records what this one skips; move it before those that record";
+            let text = "no later rule records what this rule skips; move this rule above the rules with \
+                 `record: true`";
             warnings.push(error(rule.line, text));
         }
     }

@@ -202,8 +202,9 @@ impl Plan {
         check_v2(&v2)?;
         if !is_alone && source.is_changing_members() {
             return Err(BackupError::NotConvertible(
-                "the log has a change of members that may not be committed: start the Go etcd on this \
-                 directory once more, wait until it is healthy, stop it with SIGTERM, and try again"
+                "the log has a membership change that may not be committed: start the Go etcd on \
+                 this directory once more, wait until it is healthy, stop it with SIGTERM, and \
+                 try again"
                     .to_owned(),
             ));
         }
@@ -215,9 +216,9 @@ impl Plan {
         let v2_prefix = Some(settings.v2_prefix.clone()).filter(|it| is_served && !it.is_empty());
         if let Some(prefix) = v2_prefix.as_ref().filter(|_| v2.is_reverted) {
             return Err(BackupError::NotConvertible(format!(
-                "`etcdutl revert` has put the keys of API version 2 into the Go etcd's own v2 store, \
-                 and those below {prefix} would replace them: remove --experimental-enable-v2v3; \
-                 what is below {prefix} stays as keys of version 3"
+                "`etcdutl revert` has put the keys of API version 2 into the Go etcd's own v2 \
+                 store, and the keys below {prefix} would replace them: remove \
+                 --experimental-enable-v2v3; what is below {prefix} stays as keys of version 3"
             )));
         }
         Ok(Self { identity, is_sole, v2, v2_prefix, max_request_bytes: settings.max_request_bytes })

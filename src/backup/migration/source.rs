@@ -201,8 +201,8 @@ impl Source {
 /// A copy by the Go etcd's `backup` lacks its member, and may lack buckets, until its first start.
 fn of_backup(error: &BackupError) -> BackupError {
     BackupError::NotConvertible(format!(
-        "{error}; if `etcdctl backup` or `etcdutl backup` has made this directory, start the Go etcd \
-         on it once with --force-new-cluster, stop it, and try again; if its cluster still runs, \
-         remove this member there instead, and add it again with an empty data directory"
+        "{error}; if `etcdctl backup` or `etcdutl backup` created this directory, start the Go \
+         etcd on it once with --force-new-cluster, stop it, and try again; if its cluster still \
+         runs, remove this member there instead, and add it again with an empty data directory"
     ))
 }

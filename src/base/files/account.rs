@@ -79,8 +79,8 @@ impl Account {
         match self.chmod_command(path) {
             Some(command) => format!("run `{command}`"),
             None => format!(
-                "check where {} leads, because one user's link names another's file there, and \
-                 name the right file itself",
+                "check where {} leads, because a link owned by one user points to another user's \
+                 file, and give the real path of the file",
                 path.display()
             ),
         }

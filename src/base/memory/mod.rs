@@ -90,13 +90,13 @@ fn warning(setting: Option<u64>, used: Limit, available: Limit) -> Option<String
     let size = exact_byte_size(used.bytes);
     if setting.is_some_and(|bytes| bytes != used.bytes) {
         Some(format!(
-            "--memory-limit changes nothing: this process is already sized for {size}; give the \
-             limit to the first member that it starts"
+            "--memory-limit changes nothing: this process is already sized for {size}; set the \
+             limit on the first member that the process starts"
         ))
     } else if used.bytes < MIN_LIMIT {
         Some(format!(
-            "the memory limit is {size}, but caches and budgets are sized for at least {}, so load \
-             can exceed the limit; raise it",
+            "the memory limit is {size}, but caches and buffers are sized for at least {}, so \
+             load can exceed the limit; raise the limit",
             exact_byte_size(MIN_LIMIT)
         ))
     } else if used.source == Source::Setting && used.bytes > available.bytes {
@@ -113,10 +113,10 @@ fn warning(setting: Option<u64>, used: Limit, available: Limit) -> Option<String
 
 pub fn register_metrics(registry: &Registry) {
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-    let help = "The memory by which caches and budgets are sized.";
+    let help = "The memory limit from which the sizes of caches and buffers are derived.";
     let gauge = registry.gauge_vec("etcd_rs_memory_limit_bytes", help, &["source"]);
     gauge.with_label_values(&[limit().source.name()]).set(signed(limit().bytes));
-    let help = "The memory that each cache and budget may take.";
+    let help = "The maximum memory of each cache and buffer pool.";
     let gauge = registry.gauge_vec("etcd_rs_memory_share_bytes", help, &["share"]);
     for (name, bytes) in shares().list() {
         gauge.with_label_values(&[name]).set(signed(bytes));

@@ -260,7 +260,7 @@ impl Supervisor {
             let idle = count.wait_for(|n| *n == 0);
             if tokio::time::timeout(deadline_per_stage, idle).await.is_err() {
                 let names = tasks.abort();
-                tracing::warn!(?stage, tasks = ?names, "tasks overran their deadline to stop");
+                tracing::warn!(?stage, tasks = ?names, "background tasks did not stop before their deadline");
                 overrun.extend(names);
             }
         }

@@ -154,7 +154,7 @@ impl Registry {
     pub fn request_durations(&self) -> HistogramVec {
         self.histogram_vec(
             "etcd_server_request_duration_seconds",
-            "How long requests took until their response, in seconds.",
+            "Time from the arrival of a request to its response, in seconds.",
             buckets::disk(),
             &["type", "success"],
         )
@@ -167,8 +167,7 @@ impl Registry {
 
     /// Counts reads and applied batches slower than `--warning-apply-duration`.
     pub fn slow_applies(&self) -> IntCounter {
-        let help =
-            "Reads, and batches that were applied, that took longer than the warning threshold.";
+        let help = "Reads and applied batches that took longer than the warning threshold.";
         self.counter("etcd_server_slow_apply_total", help)
     }
 

@@ -103,7 +103,7 @@ impl TryFrom<String> for Lineage {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        Self::parse(&text).ok_or("expected a history and incarnations")
+        Self::parse(&text).ok_or("expected a lineage ID and member incarnations")
     }
 }
 

@@ -61,7 +61,9 @@ impl Attachments {
         let length = u64::from_be_bytes(length);
         let limit = room.min(MAX_JSON_BYTES);
         if length > limit {
-            return Err(io::Error::other(format!("their length {length} is above {limit} bytes")));
+            return Err(io::Error::other(format!(
+                "the snapshot's attachments have {length} bytes, above the limit of {limit} bytes"
+            )));
         }
         let mut json = vec![0; usize::try_from(length).map_err(io::Error::other)?];
         file.fill_at(&mut json, range.start + HEADER_BYTES)?;

@@ -62,7 +62,7 @@ pub async fn raise_no_space(reader: &Reader, proposer: &Proposer, member: Member
 pub(super) async fn end_no_space(reader: &Reader, proposer: &Proposer) {
     for raised in reader.alarms().list(AlarmType::Nospace) {
         let member = MemberId(raised.member_id);
-        tracing::info!(%member, "the space quota has room again; disarming the NOSPACE alarm");
+        tracing::info!(%member, "usage is below the space quota again; disarming the NOSPACE alarm");
         let request = AlarmRequest {
             action: AlarmAction::Deactivate as i32,
             member_id: raised.member_id,

@@ -44,7 +44,7 @@ impl CrlExchange {
         let CrlExchangeParts { node, credentials, supervisor, registry } = parts;
         let taken = registry.counter_vec(
             "etcd_rs_tls_passed_lists_total",
-            "The total number of revocation lists other members passed on, by result.",
+            "The total number of revocation lists received from other members, by result.",
             &["result"],
         );
         let poller = CrlPeers {

@@ -191,11 +191,13 @@ impl Metrics {
                 "Bytes free for the data directory, on the disk or in its file system quota, \
                  whichever is less.",
             ),
-            low: registry
-                .gauge("etcd_rs_disk_space_low", "1 while writes are refused for lack of disk space."),
+            low: registry.gauge(
+                "etcd_rs_disk_space_low",
+                "1 while writes are refused for lack of disk space.",
+            ),
             slow: registry.gauge(
                 "etcd_rs_disk_slow",
-                "1 while a sync of the log takes, or took lately, longer than the election timeout.",
+                "1 if a current or recent WAL sync took longer than the election timeout.",
             ),
             episodes: registry.counter(
                 "etcd_rs_disk_slow_total",
@@ -221,6 +223,6 @@ pub async fn transfer_to_sound_member(node: &Node, probe_timeout: Duration, reas
     let Some((_, target)) = join_all(probes).await.into_iter().flatten().max() else { return };
     tracing::warn!(transferee = %target, "{reason}; handing leadership over");
     if let Err(error) = node.move_leader(target).await {
-        tracing::warn!(transferee = %target, %error, "the target did not take over leadership");
+        tracing::warn!(transferee = %target, %error, "the leadership transfer failed: the target member did not become leader");
     }
 }

@@ -57,11 +57,11 @@ impl ScrubError {
 impl Scrubber {
     /// If an earlier process has found damage, returns only once that is confirmed or gone.
     pub async fn start(self, supervisor: &Supervisor, registry: &Registry) {
-        let help = "Complete reads of the store that have found no damage.";
+        let help = "Full background checks of the store that found no damage.";
         let passed = registry.counter("etcd_rs_scrubs_total", help);
         let stop = supervisor.stop_token(Stage::Maintenance);
         if self.reader.damage().is_recorded() {
-            tracing::warn!("this store was found damaged before, so all of it is checked now");
+            tracing::warn!("damage was found in this store earlier; checking the whole store now");
             self.scrub(false, &stop, &passed).await;
         }
         supervisor.spawn("scrub", Stage::Maintenance, async move {
@@ -151,11 +151,11 @@ fn conclude(result: &Result<(), ScrubError>, damage: &DamageRecord, was_damaged:
     match result {
         Ok(()) if was_damaged => {
             damage.clear();
-            tracing::info!("the whole store has been read, and the damage is gone");
+            tracing::info!("checked the whole store, and the damage is gone");
         }
-        Ok(()) => tracing::debug!("the whole store has been read, and no damage was found"),
+        Ok(()) => tracing::debug!("checked the whole store, and no damage was found"),
         Err(error) if error.is_damage() => damage.report(error),
-        Err(error) => tracing::warn!(%error, "failed to read the whole store"),
+        Err(error) => tracing::warn!(%error, "failed to check the whole store"),
     }
     result.is_ok()
 }

@@ -53,7 +53,7 @@ impl Renewal<'_> {
         match self.judge(files, wanted)? {
             Verdict::Keep { .. } if self.force || self.changes_key_type(files) => {}
             Verdict::Keep { .. } if is_completed => {
-                return Ok(replaced(step("an interrupted renewal was completed")));
+                return Ok(replaced(step("completed an interrupted certificate renewal")));
             }
             Verdict::Keep { until } => return Ok(Outcome::Kept { until }),
             Verdict::Replace(reason) => {
@@ -120,12 +120,13 @@ impl Renewal<'_> {
     /// What to do instead, if this signer does not replace a certificate for this reason.
     fn obstacle(&self, reason: &Reason) -> Option<&'static str> {
         match (self.signer, reason) {
-            (Signer::Local { .. }, Reason::Revoked) if !self.force => {
-                Some("--force makes another with a new key, for its rightful owner")
-            }
+            (Signer::Local { .. }, Reason::Revoked) if !self.force => Some(
+                "--force issues a new certificate with a new key; use it only for the \
+                     rightful owner",
+            ),
             (Signer::Remote { .. }, Reason::Revoked | Reason::OtherKey) => Some(
-                "run `etcd cert token create` on a machine that can issue, and then \
-                 `etcd join TOKEN --force` here, with the flags of the first join",
+                "run `etcd cert token create` on a machine that has the CA keys, and then `etcd \
+                 join TOKEN --force` here, with the flags of the first join",
             ),
             _ => None,
         }

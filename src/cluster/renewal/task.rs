@@ -88,7 +88,7 @@ pub fn complete_interrupted_renewals(config: &Config) {
             && let Err(error) = files.complete()
         {
             let file = files.certificate.display();
-            tracing::warn!(%error, certificate = %file, "cannot complete an interrupted renewal");
+            tracing::warn!(%error, certificate = %file, "cannot complete an interrupted certificate renewal");
         }
     }
 }
@@ -125,7 +125,7 @@ fn known(files: &Files) -> Option<IssuerAddress> {
     match IssuerAddress::read(&Layout::around(&files.certificate).issuer()) {
         Ok(known) => known,
         Err(error) => {
-            tracing::warn!(%error, "certificates here will not be renewed");
+            tracing::warn!(%error, "this machine's certificates will not be renewed");
             None
         }
     }
@@ -157,7 +157,7 @@ impl Renewer {
             match self.renew(&reason).await {
                 Ok(()) => {
                     count.with_label_values(&["success"]).inc();
-                    let reason = format!("the old one {reason}");
+                    let reason = format!("the old certificate {reason}");
                     tracing::info!(certificate = file, reason, "renewed by the issuer");
                     for held in credentials {
                         // Ignore the result: reloading TLS credentials logs its own errors.

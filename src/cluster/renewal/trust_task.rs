@@ -67,11 +67,13 @@ pub fn start_trust_updates(
         loaded_generation: None,
         generation_gauge: registry.gauge(
             "etcd_rs_tls_trust_generation",
-            "The generation of trusted CAs that this member has loaded, as its issuer counts them.",
+            "The generation number, assigned by the certificate issuer, of the trusted CAs that \
+             this member has loaded.",
         ),
         roots_gauge: registry.gauge(
             "etcd_rs_tls_trusted_roots",
-            "How many root CAs of its issuers this member trusts: two while they are replaced.",
+            "The number of the certificate issuers' root CAs that this member trusts; 2 during a \
+             CA rotation.",
         ),
         up_gauge: registry.gauge_vec(
             "etcd_rs_tls_issuer_up",
@@ -102,8 +104,8 @@ fn layout(config: &Config) -> Option<Layout> {
             tracing::warn!(
                 trusted = %used.map(|path| path.display().to_string()).unwrap_or_default(),
                 expected = %own.display(),
-                "this server's trusted CA file is not the one that its issuer maintains; update \
-                 it by hand when the CAs are replaced"
+                "this server's trusted CA file is not the file that the certificate issuer \
+                 maintains; update the file by hand when the CAs are replaced"
             );
             return None;
         }
@@ -136,7 +138,10 @@ impl Follower {
         match result.as_ref().map_err(ToString::to_string) {
             Ok(_) => self.error_log.reset(),
             Err(error) => self.error_log.log_text(&error, |_| {
-                tracing::error!(error, "cannot install the trusted CAs of the issuer");
+                tracing::error!(
+                    error,
+                    "cannot install the trusted CAs received from the certificate issuer"
+                );
             }),
         }
         if result.unwrap_or_default() { Duration::ZERO } else { POLL_INTERVAL }
@@ -161,7 +166,10 @@ impl Follower {
         let generation = poll.trust().map(|trust| trust.generation);
         let installed = self.updater.apply(poll, &self.credentials).await?;
         if installed {
-            tracing::info!(generation, "installed the trusted CAs of the issuer");
+            tracing::info!(
+                generation,
+                "installed the trusted CAs received from the certificate issuer"
+            );
         }
         Ok(installed)
     }
@@ -196,12 +204,15 @@ impl Follower {
             match (error, before.get(url).and_then(Option::as_ref)) {
                 (Some(_), None) if is_optional && !before.contains_key(url) => tracing::info!(
                     issuer = %url,
-                    "no issuer runs; `etcd cert renew` renews the certificates without one"
+                    "no certificate issuer is running; run `etcd cert renew` to renew the \
+                     certificates locally"
                 ),
                 (Some(error), None) => {
-                    tracing::warn!(issuer = %url, error, "an issuer is not reachable")
+                    tracing::warn!(issuer = %url, error, "a certificate issuer is not reachable")
                 }
-                (None, Some(_)) => tracing::info!(issuer = %url, "an issuer is reachable again"),
+                (None, Some(_)) => {
+                    tracing::info!(issuer = %url, "a certificate issuer is reachable again")
+                }
                 _ => {}
             }
         }

@@ -159,7 +159,7 @@ impl<'a> Inquiry<'a> {
             return None;
         }
         tracing::info!(
-            "calling the silent members again, which may expect this one under a new ID"
+            "retrying the unreachable members, which may expect this member under a new ID"
         );
         let join = |url: &Url, cluster: &ListedCluster| {
             let views = heard.iter().cloned().chain([(url.clone(), cluster.clone())]).collect();
@@ -182,7 +182,7 @@ impl<'a> Inquiry<'a> {
     async fn take_steps(&mut self, may_discover: bool) -> Result<Step, PlanError> {
         loop {
             let step = decide(&self.facts);
-            tracing::debug!(step = step.name(), reason = %step, "decided the next step");
+            tracing::debug!(step = step.name(), reason = %step, "chose the next startup step");
             match step {
                 Step::ReadInitialCluster if may_discover => self.read_initial_cluster().await?,
                 Step::ListMembers => self.list_members().await,

@@ -72,7 +72,7 @@ async fn check_program(
     let name = &config.member.name;
     if let Some(other) = cluster.members.iter().find(|it| it.name == *name && it.id != own.0) {
         let other = MemberId(other.id);
-        tracing::warn!(name, "remote-peer-id" = %other, "another member has the name of this one");
+        tracing::warn!(name, "remote-peer-id" = %other, "another member has the same name as this member");
     }
     match probe::versions(url, dialer).await {
         Ok(versions) if !is_supported(&versions.cluster) => {

@@ -215,7 +215,7 @@ impl Api {
     ) -> Result<(StatusCode, Vec<u8>), String> {
         if Instant::now() < *self.not_before.lock() {
             return Err(
-                "not sent, because the server has demanded a pause by Retry-After".to_owned()
+                "not sent, because the server has requested a pause with Retry-After".to_owned()
             );
         }
         let trusted_ca_file = Some(self.service_account_dir.join("ca.crt"));

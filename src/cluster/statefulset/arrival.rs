@@ -146,7 +146,8 @@ impl Pod {
     pub fn arrive(&mut self, facts: &PodFacts, contents: &Contents) {
         if facts.restore == RestoreProgress::Taken && !self.arrival.has_taken_restore {
             tracing::warn!(
-                "this restore has been carried out on this volume, and is not repeated; another needs a new ID"
+                "skipping a restore that has already run on this volume; to restore again, use a \
+                 new restore ID"
             );
         }
         let _absent = fs::remove_file(self.hold_file());
@@ -203,7 +204,7 @@ impl Pod {
     pub(super) fn hold(&self) -> bool {
         let created = fs::File::create(self.hold_file());
         if let Err(error) = &created {
-            tracing::warn!(%error, file = %self.hold_file().display(), "failed to create a marker");
+            tracing::warn!(%error, file = %self.hold_file().display(), "failed to create a marker file");
         }
         created.is_ok()
     }
@@ -217,7 +218,8 @@ impl Pod {
         tracing::warn!(
             "history-id" = contents.store().map(|store| store.lineage.history.to_string()),
             "set-aside" = %kept.display(),
-            "the cluster has continued with other data, so this pod has set its store aside"
+            "the cluster was restored or recovered from other data, so this pod has set its store \
+             aside"
         );
         Ok(())
     }

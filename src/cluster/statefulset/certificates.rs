@@ -152,7 +152,11 @@ impl Issuer {
         }
         if !new.is_empty() {
             self.pod.api.patch(&secret, &encode(&new)).await?;
-            tracing::info!(secret = name, user = leaf.name(), "updated the Secret of a client");
+            tracing::info!(
+                secret = name,
+                user = leaf.name(),
+                "updated the Secret of a client certificate"
+            );
         }
         Ok(())
     }

@@ -34,7 +34,12 @@ pub(super) fn start(pod: &Pod) {
                 result = result.and(secret.map(drop));
             }
             if let Err(error) = result {
-                quiet.log(|_| tracing::warn!(error, "a new pod might not start"));
+                quiet.log(|_| {
+                    tracing::warn!(
+                        error,
+                        "a Kubernetes object is unusable, so a new pod might not start"
+                    )
+                });
             }
             sleep(POLL_INTERVAL).await;
         }

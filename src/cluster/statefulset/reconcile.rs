@@ -14,7 +14,12 @@ impl Pod {
     pub async fn follow(&self, node: &Node) {
         let quiet = quiet_log();
         while let Err(error) = self.record_new_history(node).await {
-            quiet.log(|_| tracing::warn!(error, "cannot record the history yet; trying again"));
+            quiet.log(|_| {
+                tracing::warn!(
+                    error,
+                    "cannot record the cluster's lineage in the ConfigMap yet; trying again"
+                )
+            });
             sleep(RETRY).await;
         }
         let pod = self.clone();
@@ -24,7 +29,12 @@ impl Pod {
             let mut had_leader = true;
             loop {
                 if let Err(error) = pod.reconcile(&node).await {
-                    quiet.log(|_| tracing::warn!(error, "cannot follow the StatefulSet"));
+                    quiet.log(|_| {
+                        tracing::warn!(
+                            error,
+                            "cannot reconcile the cluster membership with the StatefulSet"
+                        )
+                    });
                 }
                 sleep(POLL_INTERVAL).await;
                 let has_leader = node.status().leader.is_some();
@@ -55,7 +65,7 @@ impl Pod {
                 return Ok(());
             }
             Err(format!(
-                "this member has the history {own}, and the ConfigMap {name} records {recorded}"
+                "this member has the lineage {own}, and the ConfigMap {name} records {recorded}"
             ))
         };
         tokio::select! {
@@ -97,13 +107,18 @@ impl Pod {
         let own = node.lineage().history;
         let is_superseded = record.history.is_some_and(|id| own.differs_from(History::Named(id)));
         while !is_superseded && let Err(error) = self.record_log_end(node).await {
-            quiet.log(|_| tracing::warn!(error, "cannot record the end of the log; trying again"));
+            quiet.log(|_| {
+                tracing::warn!(
+                    error,
+                    "cannot record the last position of the Raft log; trying again"
+                )
+            });
             sleep(RETRY).await;
         }
         let name = record::name(self);
         format!(
-            "the ConfigMap {name} requests a recovery or records other data, so this member \
-             restarts"
+            "the ConfigMap {name} requests a recovery or records a different cluster lineage, so \
+             this member restarts"
         )
     }
 
@@ -151,9 +166,9 @@ impl Pod {
         tracing::warn!(
             "log-term" = term,
             "log-index" = index,
-            "this pod has its data, and the cluster has no quorum. Start the pods that are \
-             down. If a majority of the volumes is lost, restore a backup, or continue with the \
-             data of the pod that has the highest log-term, then log-index; for this one, run {}",
+            "this pod has its data, and the cluster has no quorum. Start the pods that are down. \
+             If a majority of the volumes is lost, restore a backup, or continue with the data of \
+             the pod that has the highest log-term, then log-index; to choose this pod, run {}",
             record::recover_command(self, self.name())
         );
     }
@@ -162,7 +177,7 @@ impl Pod {
 fn log_too_few_replicas(needed: u32) {
     tracing::warn!(
         "the cluster has no quorum, and some of its members have no pod. Set replicas back to \
-         {needed}; to scale down, lower it while the cluster serves"
+         {needed}; to scale down, lower replicas while the cluster has a quorum"
     );
 }
 

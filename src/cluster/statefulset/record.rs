@@ -92,7 +92,8 @@ impl Record {
             Step::RecordRestored(id) => {
                 tracing::warn!(
                     restore = id.as_str(),
-                    "this restore is not repeated; another needs a new ID"
+                    "skipping a restore that has already run; to restore again, use a new restore \
+                     ID"
                 );
                 Changes::from([(RESTORED.to_owned(), Some(id.clone()))])
             }
@@ -189,15 +190,15 @@ impl Record {
         let own = pod.name();
         let ahead = pod.config.statefulset.pod(ahead);
         let reason = format!(
-            "{ahead} is ahead of {own}. Continue with its data by {}, or give up its last \
-             writes by {}",
+            "{ahead} is ahead of {own}. To recover from the newer data, run {}; to discard the \
+             newer writes, run {}",
             recover_command(pod, &ahead),
             patch_command(pod, &format!("{RECOVER_FROM}: {own}, {RECOVER_FORCE}: {own}"))
         );
         let changes = [(RECOVER_FROM, None), (RECOVER_REFUSED, Some(reason.clone()))];
         let changes = Changes::from(changes.map(|(key, value)| (key.to_owned(), value)));
         self.patch(pod, changes).await?;
-        tracing::error!(reason, "the request for a recovery was refused, and withdrawn");
+        tracing::error!(reason, "the recovery request was refused, and removed from the ConfigMap");
         Ok(())
     }
 
@@ -218,8 +219,7 @@ impl Record {
             tracing::error!(
                 "recover-from" = survivor,
                 pods = pods.join(","),
-                "the request for a recovery names no pod, and was withdrawn. Name one of the pods \
-                 by {}",
+                "the request for a recovery names no pod, and was withdrawn. To name a pod, run {}",
                 recover_command(pod, "POD")
             );
         }

@@ -13,27 +13,29 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
     match wait {
         PodWait::Cas(wait) => for_cas(pod, wait, &record),
         PodWait::RestoreMayRepeat(id) => for_restore(pod, id, &record),
-        PodWait::Unconfirmed => "it serves clients once the Kubernetes API or all other members \
-            confirm that the cluster has not continued with other data"
+        PodWait::Unconfirmed => "this pod will serve clients once the Kubernetes API or all other \
+                                 members confirm that the cluster was not restored or recovered \
+                                 from other data"
             .to_owned(),
         PodWait::Unrecorded { own: own @ History::Named(_), pods: others } => format!(
-            "the ConfigMap {} records no history, and {} may have later data than this pod: start \
-             them, or set replicas back. If this pod has missed no recovery and no restore, run {}",
+            "the ConfigMap {} records no cluster lineage, and {} may have newer data than this \
+             pod: start those pods, or set replicas back. If this pod has missed no recovery and \
+             no restore, run {}",
             record::name(pod),
             pods(pod, others.iter().copied()),
             record::record_command(pod, *own)
         ),
         PodWait::Unrecorded { .. } => {
-            "no history is recorded yet; see the logs of the pods that have data".to_owned()
+            "no cluster lineage is recorded yet; see the logs of the pods that have data".to_owned()
         }
         PodWait::Api(reason) | PodWait::RestoreUnusable(reason) => reason.clone(),
         PodWait::OtherSurvivor(name) => format!(
-            "the cluster is to continue with the data of the pod {name:?}; see its log, or \
-             withdraw the request by {withdraw}"
+            "a recovery from the data of the pod {name:?} is requested; see that pod's log, or \
+             withdraw the request with {withdraw}"
         ),
         PodWait::SurvivorIsEmpty => format!(
-            "the cluster is to continue with the data of this pod, which has no data: name \
-             another by {}, or withdraw the request by {withdraw}",
+            "a recovery from this pod is requested, but this pod has no data: name another pod \
+             with {}, or withdraw the request with {withdraw}",
             recover_command(pod, "POD")
         ),
         PodWait::RestoreElsewhere(id) => {
@@ -48,19 +50,20 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
             format!("a recovery begins once the member at {url} has stopped")
         }
         PodWait::NoQuorumOfRecorded { recorded, own } => format!(
-            "its store has the history {own}, and no quorum runs with the history {recorded} that \
-             the ConfigMap {} records: start its pods; if this one has the right data, run {go_on_here}",
+            "this pod's store has the lineage {own}, and no quorum runs with the lineage \
+             {recorded} that the ConfigMap {} records: start the other pods; if this pod has the \
+             right data, run {go_on_here}",
             record::name(pod)
         ),
         PodWait::EmptyCluster => format!(
-            "it has data, and the cluster that runs may have begun empty without it. To give up \
-             that cluster's data for this pod's, run {go_on_here}; to give up this pod's, \
-             delete the claim data-{} and this pod",
+            "this pod has data, but the running cluster may have been bootstrapped empty without \
+             this pod. To keep this pod's data and discard the cluster's, run {go_on_here}; to \
+             discard this pod's data, delete the PVC data-{} and this pod",
             pod.name()
         ),
         PodWait::Held => format!(
-            "the cluster may have continued with other data than this pod's: start the other \
-             pods; if this one has the right data, run {go_on_here}"
+            "the cluster may have been restored or recovered without this pod: start the other \
+             pods; if this pod has the right data, run {go_on_here}"
         ),
         PodWait::Surplus { replicas } => format!("the StatefulSet has only {replicas} replicas"),
         PodWait::Rejoin(obstacle) => explain(pod, obstacle, facts),
@@ -75,15 +78,16 @@ fn for_cas(pod: &Pod, wait: &CaWait, record: &ClusterRecord) -> String {
             format!("the Secret {secret} is empty; waiting for a pod that has the CAs")
         }
         CaWait::NewerCopy(others) => format!(
-            "the Secret {secret} is empty, and {} may have newer CAs than this pod: start them, or \
-             set replicas back. If the CAs were not changed while this pod was down, run {}",
+            "the Secret {secret} is empty, and {} may have newer CAs than this pod: start those \
+             pods, or set replicas back. If the CAs were not changed while this pod was down, run \
+             {}",
             pods(pod, others.iter().copied()),
             record::refill_command(pod)
         ),
         CaWait::Request => format!(
             "the Secret {secret} is empty, and this volume has no copy of the CAs. Start a pod \
-             that has them, or put them back. New CAs lock out every client until it has read \
-             its Secret again; request them by {}",
+             that has the CAs, or restore the Secret. New CAs lock out every client until it has \
+             read its Secret again; to create new CAs anyway, run {}",
             new_cas_command(pod)
         ),
     }
@@ -91,11 +95,12 @@ fn for_cas(pod: &Pod, wait: &CaWait, record: &ClusterRecord) -> String {
 
 fn for_restore(pod: &Pod, id: &str, record: &ClusterRecord) -> String {
     let others = pods(pod, record.unreported().chain(record.unmounted.iter().copied()));
-    let remedy = unreadable_claims(record)
-        .unwrap_or_else(|| format!("Start {others}, whose volumes would show that"));
+    let remedy = unreadable_claims(record).unwrap_or_else(|| {
+        format!("Start {others}, whose volumes record whether the restore has run")
+    });
     format!(
-        "the ConfigMap {} records no history, so the restore {id} may have been carried out before. \
-         {remedy}. To restore anyway, and give up all present data, run {}",
+        "the ConfigMap {} records no cluster lineage, so the restore {id} may have been carried \
+         out before. {remedy}. To restore anyway, and discard all current data, run {}",
         record::name(pod),
         record::force_restore_command(pod, id)
     )
@@ -103,8 +108,8 @@ fn for_restore(pod: &Pod, id: &str, record: &ClusterRecord) -> String {
 
 fn unreadable_claims(record: &ClusterRecord) -> Option<String> {
     Some(format!(
-        "The claims beyond the replicas may have data, and cannot be read ({}): upgrade the chart, or \
-         let the pod's Role get persistentvolumeclaims",
+        "The PVCs of scaled-down pods may have data, and cannot be read ({}): upgrade the chart, \
+         or let the pod's Role get persistentvolumeclaims",
         record.claims_error.as_ref()?
     ))
 }
@@ -119,20 +124,20 @@ fn not_yet_empty(pod: &Pod, record: &ClusterRecord) -> String {
         return "the first pod will bootstrap the cluster; see its log".to_owned();
     }
     format!(
-        "the first pod bootstraps the cluster once every pod has started and has found its \
-         volume empty; these have not: {unknown}"
+        "the first pod bootstraps the cluster once every pod has started and has found its volume \
+         empty; still waiting for: {unknown}"
     )
 }
 
 fn unmounted(pod: &Pod, record: &ClusterRecord) -> Option<String> {
     if let Some(advice) = unreadable_claims(record).filter(|_| record.history.is_none()) {
-        return Some(format!("it has no data and does not bootstrap a cluster. {advice}"));
+        return Some(format!("this pod has no data and does not bootstrap a cluster. {advice}"));
     }
     let needed = record.unmounted.last()? + 1;
     Some(format!(
-        "it has no data and does not bootstrap a cluster, since the claims of {} may have some. \
-         Set replicas back to their earlier number, at most {needed}. If those claims are only \
-         left over, restore a backup, or delete them",
+        "this pod has no data and does not bootstrap a cluster, since the PVCs of {} may have \
+         data. Set replicas back to their earlier number, at most {needed}. If those PVCs are \
+         leftovers, restore a backup, or delete the PVCs",
         pods(pod, record.unmounted.iter().copied())
     ))
 }
@@ -157,19 +162,19 @@ fn explain(pod: &Pod, obstacle: &Obstacle, facts: &Facts) -> String {
     }
     let remedy = match &survivors[..] {
         [only] => format!(
-            "continue with the data of {only}, the only pod that runs with any, by {}, or \
-             restore a backup",
+            "continue with the data of {only}, the only running pod that has data, by running {}, \
+             or restore a backup",
             recover_command(pod, only)
         ),
         [_, ..] => format!(
             "of {}, choose the pod that logs the highest log-term, then log-index, and continue \
-             with its data by {}, or restore a backup",
+             with its data by running {}, or restore a backup",
             survivors.join(" and "),
             recover_command(pod, "POD")
         ),
         [] => format!(
-            "no pod responds with data. Continue with the data of one that has any by {}, \
-             restore a backup, or bootstrap an empty cluster by {}",
+            "no pod responds with data. Continue with the data of a stopped pod by running {}, \
+             restore a backup, or bootstrap an empty cluster by running {}",
             recover_command(pod, "POD"),
             forget_command(pod)
         ),
@@ -179,8 +184,8 @@ fn explain(pod: &Pod, obstacle: &Obstacle, facts: &Facts) -> String {
         _ => String::new(),
     };
     format!(
-        "it has no data and does not bootstrap a cluster, since the cluster exists and has no \
-         quorum. Start the pods that are down. If a majority of the volumes is lost: \
+        "this pod has no data and does not bootstrap a cluster, since the cluster exists and has \
+         no quorum. Start the pods that are down. If a majority of the volumes is lost: \
          {remedy}{cause}"
     )
 }

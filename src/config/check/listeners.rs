@@ -55,7 +55,7 @@ fn plaintext_anywhere(stack: &Stack, config: &Config, found: &mut Diagnostics) {
             for url in urls.iter().filter(open) {
                 found.error(format!(
                     "--{flag} has {url} ({}), and {demand} allows no plaintext: write https://{}, \
-                     with certificates (`etcd init` makes them), or {remedy}",
+                     with certificates (`etcd init` creates them), or {remedy}",
                     stack.describe(flag),
                     url.authority
                 ));
@@ -184,7 +184,7 @@ fn plaintext(side: &str, url: &Url, tls: &Tls, found: &mut Diagnostics) {
     }
     if tls.client_cert_auth {
         found.warn(format!(
-            "scheme is HTTP while client certificates are demanded; ignoring that demand \
+            "scheme is HTTP while client certificates are required; ignoring that requirement \
              ({side} url {url})"
         ));
     }

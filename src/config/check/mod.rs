@@ -70,8 +70,8 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     }
     if !config.member.v2_prefix.is_empty() {
         found.warn(
-            "experimental-enable-v2v3 counts only when a data directory of the Go etcd is converted; \
-             from then on the keys of API version 2 are below /_etcd/v2/",
+            "experimental-enable-v2v3 applies only when a data directory of the Go etcd is \
+             converted; from then on the keys of API version 2 are below /_etcd/v2/",
         );
     }
     found.warnings.extend(auth::cost(Auth::BCRYPT_COST.get(stack)).1);
@@ -205,7 +205,9 @@ fn audit(config: &Config, found: &mut Diagnostics) {
     }
     let is_stdout = |output: &String| matches!(output.as_str(), "stdout" | "/dev/stdout");
     if audit.output == Some(AuditOutput::Stdout) && config.log.outputs.iter().any(is_stdout) {
-        found.error("stdout is among --log-outputs; leave it to the audit log, and log to stderr");
+        found.error(
+            "stdout is among --log-outputs; reserve stdout for the audit log, and log to stderr",
+        );
     }
     let Some(file) = audit.file() else {
         if audit.output.is_some()

@@ -37,8 +37,8 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     }
     if config.cluster.force_new {
         found.error(format!(
-            "--force-new-cluster would make a cluster of each pod; name one pod in the key \
-             recover-from of the ConfigMap {}-cluster instead",
+            "--force-new-cluster would turn each pod into a separate cluster; name one pod in the \
+             key recover-from of the ConfigMap {}-cluster instead",
             set.name
         ));
     }

@@ -32,7 +32,7 @@ impl Parser<'_> {
                 let applied = applied.join(" and ");
                 self.report_ignored(
                     *line,
-                    &format!("{reason} (it is a security setting, so it counts as {applied})"),
+                    &format!("{reason} (it is a security setting, so it is applied as {applied})"),
                 );
             }
         }
@@ -50,7 +50,9 @@ impl Parser<'_> {
             Some((line, _)) => {
                 self.report_error(
                     first,
-                    &format!("{reason}; line {line} enables security: move it there"),
+                    &format!(
+                        "{reason}; line {line} enables security: move the setting to that line"
+                    ),
                 );
             }
             None => self.report_ignored(first, reason),
@@ -94,7 +96,7 @@ impl Parser<'_> {
         }
         self.contents
             .entries
-            .extend(given.map_err(|error| format!("it stands for {path}: {error}"))?);
+            .extend(given.map_err(|error| format!("the key is read as {path}: {error}"))?);
         applied.push(path);
         Ok(())
     }

@@ -33,9 +33,11 @@ impl FileKey {
             files::open(path).and_then(|it| it.take(MAX_FILE_BYTES as u64).read_to_end(&mut text));
         read.map_err(|error| {
             let advice = match (error.kind(), source) {
-                (io::ErrorKind::PermissionDenied, _) => "make this process's user its owner",
+                (io::ErrorKind::PermissionDenied, _) => {
+                    "make this process's user the owner of the key file"
+                }
                 (_, KeySource::Credential(_)) => "check the name in the unit's LoadCredential=",
-                _ => "name an existing key; `etcdutl encryption keygen FILE` makes a new one",
+                _ => "name an existing key; `etcdutl encryption keygen FILE` creates a new key",
             };
             format!("cannot read the master key ({error}): {advice}")
         })?;

@@ -134,7 +134,7 @@ impl KeyService {
                 }
                 if let (None, Err(status)) = (&last, &result) {
                     let error = self.failure(method, status);
-                    tracing::warn!(%error, method, "trying the key service again");
+                    tracing::warn!(%error, method, "retrying the request to the KMS plugin");
                 }
                 last = Some(result);
                 // The jitter separates members that were throttled together.

@@ -55,7 +55,7 @@ pub struct LessorParts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LessorError {
     /// Only the leader knows lease deadlines, and it is unknown or unreachable.
-    #[error("this member does not lead and keeps no lease deadlines")]
+    #[error("this member is not the leader, so it does not track lease expiry")]
     NotLeader,
     #[error("leadership was not confirmed: {0}")]
     Unconfirmed(#[from] ReadError),
@@ -132,8 +132,10 @@ impl Lessor {
             renewed: registry.counter("etcd_debugging_lease_renewed_total", "Renewals of leases."),
             expired: registry
                 .counter("etcd_debugging_server_lease_expired_total", "Expired leases."),
-            expired_keys: registry
-                .counter("etcd_debugging_store_expires_total", "Keys of expired leases."),
+            expired_keys: registry.counter(
+                "etcd_debugging_store_expires_total",
+                "Keys deleted because their leases expired.",
+            ),
         };
         let inner = Arc::new(inner);
         inner.catch_up();
@@ -264,8 +266,7 @@ impl Inner {
         if !lost.is_zero() {
             tracing::warn!(
                 paused = ?lost,
-                "this member did not run for a while; leases are extended by the length of the \
-                 pause"
+                "this member was paused; leases are extended by the length of the pause"
             );
         }
         result

@@ -58,7 +58,7 @@ pub enum ChangeError {
     /// Only a voter can be replaced.
     #[error("the member has no vote")]
     NotVoter,
-    #[error("this member does not lead")]
+    #[error("this member is not the leader")]
     NotLeader,
     /// The membership change was not committed in time; it may still take effect.
     #[error("the change was not decided in time")]

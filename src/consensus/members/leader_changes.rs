@@ -325,7 +325,7 @@ fn to_change_error(error: &ClientWriteError<TypeConfig>) -> ChangeError {
             ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
         ) => ChangeError::Unhealthy,
         ClientWriteError::LogEntryDiscarded(_) => ChangeError::Timeout,
-        error => refused("a change of members", error),
+        error => refused("a membership change", error),
     }
 }
 

@@ -61,7 +61,8 @@ pub(super) struct Responder {
 
 impl Findings {
     pub(super) fn new(process: u64, trail: SharedTrail, registry: &Registry) -> Self {
-        let help = "Calls that were refused because another process runs under the caller's ID.";
+        let help =
+            "Peer requests rejected because another process runs with the sender's member ID.";
         Self(Arc::new(Inner {
             process,
             trail,
@@ -136,8 +137,8 @@ impl Findings {
                 "remote-peer-id" = %from,
                 "remote-addr" = address,
                 hidden,
-                "refused a second process under the ID of a member, since another one responds for \
-                 that member; stop the process that runs on a copy of its data directory"
+                "refused a second process with the ID of a running member; stop the process that \
+                 runs on a copy of the member's data directory"
             );
         });
         Err(match route {
@@ -181,8 +182,8 @@ impl Findings {
                 "remote-peer-id" = %leader,
                 index,
                 hidden,
-                "refused a leader that lacks entries which this member has applied; a member was \
-                 probably put back from a copy"
+                "refused a leader that lacks entries which this member has applied; a member's \
+                 data directory was probably restored from a copy"
             );
         });
         Status::failed_precondition(DIFFERS)

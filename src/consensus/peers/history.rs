@@ -91,7 +91,8 @@ impl HistoryGuard {
         trail.load(&parts.machine, is_exact).map_err(ConsensusError::Log)?;
         let findings = Findings::new(random()?, trail, &parts.registry);
         findings.leave_content_to_checks(parts.settings.leaves_content_to_checks);
-        let help = "Calls of peers that were refused for another history or for lost data.";
+        let help = "Peer requests rejected because the sender has a different cluster lineage or has \
+             lost data.";
         Ok(Self(Opaque::new(Inner {
             member: parts.identity.member,
             file: parts.history.clone(),
@@ -236,8 +237,8 @@ impl HistoryGuard {
         }
         let advice = self.0.member.replacement_advice();
         self.lose(format!(
-            "member {member} has lost data: member {witness} knows it with another store. If \
-             --data-dir is wrong, correct it. {advice}"
+            "member {member} has lost data: member {witness} remembers it with a different data \
+             directory. If --data-dir is wrong, correct it. {advice}"
         ));
     }
 
@@ -359,10 +360,10 @@ impl HistoryGuard {
             self.0.quiet.log(|_| {
                 tracing::error!(
                     "remote-peer-id" = %by,
-                    "`etcd recover` or --force-new-cluster on a peer has removed this member, whose \
-                     store may have writes that the peer lacks; keep this data directory, or save it with \
-                     `etcdutl snapshot save`, until you know that they are not needed, even if \
-                     the log says that it must be removed"
+                    "`etcd recover` or --force-new-cluster on a peer has removed this member, \
+                     whose store may have writes that the peer lacks; keep this data directory, \
+                     or save it with `etcdutl snapshot save`, until you know that those writes \
+                     are not needed, even if the log says that the directory must be removed"
                 );
             });
         }
@@ -382,9 +383,11 @@ impl HistoryGuard {
                 "remote-peer-id" = %peer,
                 reason,
                 hidden,
-                "a peer has another history: one of the two was bootstrapped, restored, converted or forced anew \
-                 without the other, and they refuse each other; find out which has the right data, \
-                 and run `etcd rejoin` on the other one, or add it again with an empty data directory"
+                "a peer has another history (a different cluster lineage), so the peer and this \
+                 member reject each other: one of the two was bootstrapped, restored, converted \
+                 or started with --force-new-cluster separately; find out which member has the \
+                 right data, and run `etcd rejoin` on the other member, or add that member again \
+                 with an empty data directory"
             );
         });
     }
@@ -440,7 +443,7 @@ fn record_at_start(
 fn log_if_named(before: History, record: &HistoryRecord) {
     if let Some(id) = record.lineage.history.id().filter(|id| before.id() != Some(*id)) {
         let origin = record.origin.as_ref().map(ToString::to_string);
-        tracing::info!("history-id" = %id, origin, "set the history of this member");
+        tracing::info!("history-id" = %id, origin, "recorded the cluster lineage of this member");
     }
 }
 

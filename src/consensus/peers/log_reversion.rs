@@ -58,8 +58,8 @@ pub(super) fn is_reverted(response: &AppendResult<TypeConfig>, acknowledged: u64
 /// The error message for a member that has lost data, including the remedy.
 pub(super) fn describe(member: MemberId, acknowledged: u64) -> String {
     format!(
-        "member {member} has lost data: it had acknowledged the log up to entry {acknowledged}, and no longer has \
-         it. {}",
+        "member {member} has lost data: it had acknowledged the log up to entry {acknowledged}, \
+         and no longer has those entries. {}",
         member.replacement_advice()
     )
 }

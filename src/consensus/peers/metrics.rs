@@ -51,7 +51,7 @@ impl PeerMetrics {
             ),
             received_failures: counter(
                 "etcd_network_peer_received_failures_total",
-                "Messages of members that could not be read.",
+                "Messages from peers that could not be read.",
                 "From",
             ),
             round_trip: registry.histogram_vec(

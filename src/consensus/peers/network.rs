@@ -183,7 +183,7 @@ impl PeerClient {
     }
 
     pub(super) fn unknown(&self) -> Failed {
-        self.unreachable("it is no longer a member, or its addresses are not known yet")
+        self.unreachable("the peer is no longer a member, or its addresses are not known yet")
     }
 
     pub(super) fn unreachable(&self, reason: impl std::fmt::Display) -> Failed {

@@ -72,7 +72,9 @@ impl PeerClient {
         self.network.prepare_connection(to).await;
         let comparer = self.network.comparer();
         let compared = comparer.compare(to, Depth::Keys).await;
-        compared.ok_or_else(|| self.unreachable("it does not respond to a comparison"))?;
+        compared.ok_or_else(|| {
+            self.unreachable("the peer does not respond to the data consistency check")
+        })?;
         self.check_target()?;
         let began = Instant::now();
         let sending = self.network.links.metrics().sending.begin(to);
@@ -116,7 +118,7 @@ impl PeerClient {
         let head = SnapshotHead { vote: Some(wire::from_vote(&vote)), transfer: transfer.number };
         chunks.send(message(snapshot_piece::Part::Head(head))).await.map_err(|_| gone())?;
         let opened = timeout(CHUNK_TIMEOUT, self.open(channel.clone(), requests)).await;
-        let silent = |_| Err(self.unreachable("it requested no snapshot chunk in time"));
+        let silent = |_| Err(self.unreachable("the peer did not request a snapshot chunk in time"));
         let (mut responses, from) = opened.unwrap_or_else(silent)?;
         transfer.attempts.wanted(from);
         // A receiver that keeps starting over, as one whose disk is too small, must not delay
@@ -138,7 +140,7 @@ impl PeerClient {
                     _ => Err(gone()),
                 }
             }
-            () = stalled(fed) => Err(self.unreachable("it stopped accepting snapshot chunks")),
+            () = stalled(fed) => Err(self.unreachable("the peer stopped accepting snapshot chunks")),
         }
     }
 

@@ -402,7 +402,7 @@ impl Raft for PeerService {
         let from = self.admit(&request)?;
         let caller = request.extensions().get().cloned();
         let change = Change::read(request.into_inner())
-            .ok_or_else(|| Status::invalid_argument("a change of members that names none"))?;
+            .ok_or_else(|| Status::invalid_argument("the membership change request is empty"))?;
         let mut entry = change.audit_entry("ChangeMembers", caller);
         entry.text("from_member", &from.to_string());
         let pending = self.audit.clone().map(|log| Pending::new(log, entry));
@@ -437,7 +437,7 @@ fn readable(
     }
     wire::to_append(message)
         .inspect_err(|error| {
-            tracing::warn!(%error, "dropped a stream of another member");
+            tracing::warn!(%error, "dropped a stream from another member");
             metrics.receive_failed(from);
         })
         .ok()

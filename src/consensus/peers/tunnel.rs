@@ -215,6 +215,6 @@ async fn serve(tunnel: Tunnel, services: Routes) {
         .initial_connection_window_size(CONNECTION_WINDOW);
     let served = server.serve_connection(TokioIo::new(tunnel), TowerToHyperService::new(services));
     if let Err(error) = served.await {
-        tracing::debug!(%error, "a tunnel between members ended");
+        tracing::debug!(%error, "a tunneled peer connection was closed");
     }
 }

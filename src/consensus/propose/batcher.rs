@@ -145,7 +145,7 @@ impl Batcher {
             let callback = self.callback(term, proposal.clone(), slot);
             let write = self.raft.write(proposal).responder(callback).with_leader(term);
             if let Err(error) = write.await {
-                tracing::error!(error = %error, "consensus core is gone");
+                tracing::error!(error = %error, "the Raft task has stopped");
                 self.shared.stop();
             }
         } else {
@@ -178,7 +178,7 @@ impl Batcher {
                 });
             }
             Err(error) => {
-                tracing::debug!(error = %error, "proposal was not taken; it waits for a leader");
+                tracing::debug!(error = %error, "the proposal was not accepted; waiting for a leader");
                 give_back(&slot.shared, &proposal);
                 spawn_until_stop(&supervisor, "propose-retry", slot.refused());
             }

@@ -53,7 +53,7 @@ fn read_response(
                 code = ?status.code(),
                 error = status.message(),
                 %proposal,
-                "whether the leader has taken a batch is not known"
+                "cannot tell whether the leader accepted a forwarded batch of proposals"
             );
             Forwarded::MayBe
         }

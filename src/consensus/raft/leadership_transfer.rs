@@ -53,7 +53,7 @@ pub(crate) async fn hand_over(core: &Core, shared: &Shared, links: &Links) -> bo
             () = drops_out(shared, links, target) => continue,
         };
         if let Err(error) = &result {
-            tracing::warn!(transferee = %target, %error, "the target did not take over leadership");
+            tracing::warn!(transferee = %target, %error, "the leadership transfer failed: the target member did not become leader");
         }
         return result.is_ok();
     }

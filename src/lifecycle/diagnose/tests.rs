@@ -88,7 +88,7 @@ fn a_store_is_kept_if_its_own_history_accepts_it() {
     check(&intact, &[standing(2, THEIRS), standing(3, OURS)], "accepted");
     check(&machine(Some("unnamed")), &[standing(2, "7 2=b")], "accepted");
     let alone = Standing { has_quorum: false, ..standing(3, OURS) };
-    check(&intact, &[standing(2, THEIRS), alone], "cannot be asked");
+    check(&intact, &[standing(2, THEIRS), alone], "is unreachable");
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn what_would_endanger_the_quorum_or_data_is_refused() {
     check(&empty, &[Standing { has_quorum: false, ..cluster.clone() }], "--force-new-cluster");
     check(&empty, &[Standing { cluster: 5, ..cluster.clone() }], "belongs to cluster 5");
     check(&empty, &[cluster.clone(), standing(1, OURS)], "still responds");
-    check(&new_machine(), &[cluster, standing(3, THEIRS)], "different clusters or histories");
+    check(&new_machine(), &[cluster, standing(3, THEIRS)], "different clusters or lineages");
     check(&new_machine(), &[], "knows no other member");
     let mut alone = empty;
     alone.member_file.as_mut().unwrap().as_mut().unwrap().others = 0;

@@ -96,8 +96,8 @@ impl Registered {
             }
             self.left = None;
         }
-        let why =
-            "the member in use cannot serve; a write that was sent to it may still be applied";
+        let why = "the connected member cannot serve requests; a write that was sent to it may still be \
+             applied";
         Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)))
     }
 }

@@ -34,7 +34,7 @@ pub enum TlsError {
     LooseMode { key: PathBuf, mode: u32 },
     /// The certificate has expired or is not valid yet. Only a reload fails on this; a start merely
     /// warns, as etcd does.
-    #[error("the certificate in {path} is not valid now: {detail}; the one in use is kept")]
+    #[error("the certificate in {path} is not valid now: {detail}; the certificate in use is kept")]
     NotValidNow { path: PathBuf, detail: String },
     #[error("min version ({min}) is greater than max version ({max})")]
     Versions { min: &'static str, max: &'static str },
@@ -61,7 +61,8 @@ pub enum BindError {
     /// A socket inherited from systemd matches no configured listen URL.
     #[error(
         "socket {number} ({name:?}) at {address} of the service manager matches no listen URL: \
-         give it the address of one, or FileDescriptorName=client or peer and the port of one"
+         give the socket the address of a listen URL, or the URL's port and \
+         FileDescriptorName=client or peer"
     )]
     Unclaimed { number: usize, name: String, address: String },
     #[error("listen {network} {address}: bind: {}", of_bind(source))]
@@ -84,7 +85,7 @@ pub enum BindError {
 fn of_bind(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
-            "address already in use; stop the process that has it, or choose another port"
+            "address already in use; stop the process that uses the port, or choose another port"
                 .to_owned()
         }
         _ => error.to_string(),

@@ -235,7 +235,10 @@ fn explain(error: &io::Error) -> String {
     if let Some(dates) = validity_error(error) {
         return match reason(error) {
             "expired" => {
-                format!("{dates}; issue the client a new one, or reload it if it has one already")
+                format!(
+                    "{dates}; issue the client a new certificate, or reload the client if its \
+                     certificate was already renewed"
+                )
             }
             _ => format!("{dates}; compare the clocks of both machines"),
         };
@@ -307,7 +310,7 @@ fn distrusted(
     let CertificateInfo { dns_names, ip_addresses, .. } = &ours;
     let names =
         format!("this server's certificate is valid for {dns_names:?} and {ip_addresses:?}");
-    let advice = "give it our CA (--cacert)";
+    let advice = "give the client this server's CA certificate (--cacert)";
     let why = match alert {
         AlertDescription::UnknownCA => {
             format!("the client does not trust this server: {advice}")
@@ -318,8 +321,8 @@ fn distrusted(
                 .to_owned()
         }
         AlertDescription::AccessDenied => format!(
-            "another member refuses this one's common name {:?}, or {names}: compare both with its \
-             --peer-cert-allowed-cn and --peer-cert-allowed-hostname",
+            "another member refuses this member's common name {:?}, or {names}: compare both with \
+             its --peer-cert-allowed-cn and --peer-cert-allowed-hostname",
             ours.common_name
         ),
         _ if !sni.is_empty() && !ours.has_dns_name(sni) => format!(

@@ -76,7 +76,7 @@ impl Metrics {
             ),
             overdue: registry.gauge_vec(
                 "etcd_rs_tls_certificate_overdue_timestamp_seconds",
-                "When a certificate or CA in use should have been replaced, Unix seconds.",
+                "When a certificate or CA in use is overdue for renewal, in Unix seconds.",
                 &["file", "kind"],
             ),
             not_after: registry.gauge_vec(
@@ -94,7 +94,8 @@ impl Metrics {
             clients: ClientExpiries::new(registry),
             plaintext: registry.gauge_vec(
                 "etcd_rs_network_plaintext_listeners",
-                "The number of listeners other machines reach without encryption, by listener.",
+                "The number of listeners that other machines reach without encryption, by \
+                 listener.",
                 &["listener"],
             ),
         }

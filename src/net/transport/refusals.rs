@@ -37,19 +37,19 @@ reasons! {
     /// Why a request was refused.
     Refusal {
         Alarms "alarms" "disarm alarms that no longer apply",
-        Http2 "http2" "let the client send smaller headers, and obey --max-concurrent-streams",
+        Http2 "http2" "configure the client to send smaller headers, and obey --max-concurrent-streams",
         JsonRequests "json_requests" "raise --max-concurrent-streams",
-        Logins "logins" "let clients reuse their tokens or log in by certificate",
-        Memory "memory" "let the client send less at once, or use more connections and members",
+        Logins "logins" "configure clients to reuse their tokens or log in by certificate",
+        Memory "memory" "configure the client to send less at once, or use more connections and members",
         Overload "overload" "find the busiest client with etcdctl top, and check the disk",
         PrefixQuota "prefix_quota" "delete keys, or raise the quota with etcdctl limit set",
         RateLimit "rate_limit" "slow the client down, or raise its limit with etcdctl limit set",
         RequestSize "request_size" "send smaller requests, or raise --max-request-bytes",
-        ResponseSize "response_size" "read in pages, and let watchers accept fragments",
-        SlowReader "slow_reader" "check the client and its network, or read in pages",
+        ResponseSize "response_size" "paginate reads, and enable fragmentation on watches",
+        SlowReader "slow_reader" "check the client and its network, or paginate reads",
         SlowRequest "slow_request" "check the client and its network",
         Space "space" "free disk space, compact or raise --quota-backend-bytes; disarm the alarm",
-        Tools "tools" "run fewer of etcdctl top, du and ls at a time",
+        Tools "tools" "run fewer etcdctl top, du and ls commands at a time",
         TxnOps "txn_ops" "split the transaction, or raise --max-txn-ops",
         Users "users" "delete unused users, roles and permissions",
     }
@@ -60,12 +60,12 @@ reasons! {
     Closure {
         Connections "connections" "raise the limit of open files (LimitNOFILE), or add members",
         Handshake "handshake" "unless this is a port probe, check the client's CPU and network",
-        Idle "idle" "let the client close idle connections sooner",
+        Idle "idle" "configure the client to close idle connections sooner",
         Keepalive "keepalive" "check the client and its network, or raise --grpc-keepalive-timeout",
-        Pings "pings" "let the client ping less often, or lower --grpc-keepalive-min-time",
+        Pings "pings" "configure the client to ping less often, or lower --grpc-keepalive-min-time",
         Protocol "protocol" "check the client's HTTP library and the size of its headers",
-        RapidReset "rapid_reset" "let the client cancel fewer calls right after it starts them",
-        SlowReader "slow_reader" "check the client and its network, or read in pages",
+        RapidReset "rapid_reset" "change the client so that it cancels fewer requests right after sending them",
+        SlowReader "slow_reader" "check the client and its network, or paginate reads",
     }
 }
 

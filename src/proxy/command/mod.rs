@@ -294,7 +294,8 @@ fn require_no_common_name(path: &str) -> Result<(), String> {
     let found = CertificateInfo::from_pem(path, &text).map_err(|error| error.to_string())?;
     match found.first() {
         Some(leaf) if !leaf.common_name.is_empty() => Err(format!(
-            "cert has non empty Common Name ({}): like etcd's proxy, this one refuses {path}; use a certificate without one",
+            "cert has non empty Common Name ({}): like the Go etcd's proxy, this proxy refuses \
+             {path}; use a certificate without a Common Name",
             leaf.common_name
         )),
         _ => Ok(()),

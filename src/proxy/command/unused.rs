@@ -24,15 +24,15 @@ pub(super) fn warnings(
         let variables = [format!("ETCD_{name}"), format!("ETCD_GRPC_PROXY_{name}")];
         warnings.extend(variables.iter().filter(|variable| is_set(variable)).map(|variable| {
             format!(
-                "{variable} changes nothing: the proxy reads no variables; give --{}",
+                "{variable} changes nothing: the proxy reads no environment variables; give --{}",
                 flag.name
             )
         }));
     }
     if !parsed.arguments.is_empty() {
         warnings.push(
-            "words that are not flags change nothing: write --FLAG=false for a switch, and join a \
-             list with commas"
+            "arguments that are not flags change nothing: write --FLAG=false for a switch, and \
+             join a list with commas"
                 .to_owned(),
         );
     }
@@ -65,7 +65,7 @@ fn towards_clients(values: &Values, settings: &Settings) -> Vec<Condition> {
         (has_certificate, "--cert-file names the certificate", vec![flags::AUTO_TLS.spec]),
         (
             has_certificate || !values.get(&flags::AUTO_TLS),
-            "it is only for the certificate of --auto-tls",
+            "the flag applies only to the certificate of --auto-tls",
             vec![flags::DATA_DIR.spec, flags::SELF_SIGNED_CERT_VALIDITY.spec],
         ),
         (

@@ -34,7 +34,10 @@ impl Leasing {
         loop {
             let mut lease = 0;
             if let Some(Err(status)) = stop.until(self.session(&mut lease)).await {
-                tracing::warn!(error = status.message(), "the proxy owns no keys for now");
+                tracing::warn!(
+                    error = status.message(),
+                    "the proxy's leasing cache is temporarily disabled"
+                );
             }
             self.owned_keys.lock().clear();
             let mut client = self.upstream.client().once().lease();

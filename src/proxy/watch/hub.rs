@@ -90,7 +90,7 @@ impl Hub {
             total_bytes: Arc::default(),
             watchers: registry.gauge(
                 "etcd_grpc_proxy_watchers_coalescing_total",
-                "Watchers of clients that share a watch at the cluster.",
+                "Client watchers that share one upstream watch.",
             ),
             events: registry.counter(
                 "etcd_grpc_proxy_events_coalescing_total",

@@ -155,7 +155,7 @@ impl UpstreamStream {
                 }
                 continue;
             }
-            tracing::debug!(%status, "the stream of watches at the cluster broke");
+            tracing::debug!(%status, "the proxy's watch stream to the cluster broke");
             if stop.sleep(backoff.next_pause()).await {
                 return;
             }

@@ -92,7 +92,7 @@ async fn reconcile(
         *applied = None;
         apply(&declared, unreadable, backend).await?;
         for warning in &declared.file.warnings {
-            tracing::warn!(warning = warning.text, "a declared role may be mistyped");
+            tracing::warn!(warning = warning.text, "a role in the auth ConfigMap may be mistyped");
         }
         *applied = Some(declared);
     }
@@ -125,7 +125,7 @@ async fn apply(
 }
 
 fn log_change(change: &str, backend: &Backend) {
-    tracing::info!(change, "applied a declared change of users and roles");
+    tracing::info!(change, "applied a change of users and roles from the auth ConfigMap");
     if let Some(log) = &backend.audit {
         let mut entry = Entry::new(Kind::Admin, "server", "AuthApply", None);
         entry.text("change", change);

@@ -43,7 +43,7 @@ pub(super) fn restrict(config: &Config) -> Result<String, String> {
     }
     let status = rules.restrict_self().map_err(text)?;
     let how = match status.ruleset {
-        RulesetStatus::NotEnforced => return Err("the kernel does not enforce it".to_owned()),
+        RulesetStatus::NotEnforced => return Err("the kernel does not enforce Landlock".to_owned()),
         RulesetStatus::PartiallyEnforced => "in part, as far as this kernel supports it: ",
         RulesetStatus::FullyEnforced => "",
     };

@@ -142,7 +142,7 @@ fn close(directory: &Path, mode: u32) -> bool {
         tracing::info!(
             dir = %directory.display(),
             permission = format!("{mode:o}"),
-            "closed the directory to other users: mode 700"
+            "changed the directory to mode 700, so that other users cannot access it"
         );
     }
     closed

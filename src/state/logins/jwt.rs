@@ -78,7 +78,7 @@ impl JwtKeys {
         let keys = Keys::load(&options, loose)?;
         let reloads = registry.counter_vec(
             "etcd_rs_auth_key_reloads_total",
-            "The total number of reloads of the keys of signed tokens, by result.",
+            "The total number of reloads of the JWT keys, by result.",
             &["result"],
         );
         for result in ["success", "failure"] {
@@ -171,7 +171,7 @@ impl JwtKeys {
                 state.error = None;
                 self.report_key_mode();
                 self.reloads.with_label_values(&["success"]).inc();
-                tracing::info!(method = self.options.method, "keys of signed tokens reloaded");
+                tracing::info!(method = self.options.method, "JWT keys reloaded");
                 Ok(())
             }
             Err(error) => {
@@ -180,7 +180,7 @@ impl JwtKeys {
                 if state.error.as_ref() != Some(&text) {
                     tracing::error!(
                         error = %text,
-                        "cannot reload the keys of signed tokens; those in use are kept"
+                        "cannot reload the JWT keys; the current keys stay in use"
                     );
                     state.error = Some(text);
                 }

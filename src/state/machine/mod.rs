@@ -332,7 +332,7 @@ impl Machine {
         }
         self.engine.persist()?;
         if let Err(error) = self.engine.flush() {
-            tracing::warn!(%error, "memtables are not flushed; the next start replays them");
+            tracing::warn!(%error, "memtables were not flushed; etcd will replay their writes at the next startup");
         }
         Ok(())
     }

@@ -45,18 +45,22 @@ impl DiskMetrics {
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
                 "Bytes of live records, which the space quota counts.",
             ),
-            allocated: gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes the state takes on disk."),
+            allocated: gauge(
+                "etcd_mvcc_db_total_size_in_bytes",
+                "Size of the state database on disk, in bytes.",
+            ),
             snapshot_sync: histogram(
                 "etcd_snap_fsync_duration_seconds",
                 "How long syncing the state for a snapshot of the log took, in seconds.",
             ),
             snapshot_save: histogram(
                 "etcd_debugging_snap_save_total_duration_seconds",
-                "How long snapshots of the log took, in seconds: as long as their syncs.",
+                "How long Raft snapshots took, in seconds; equal to the duration of their disk \
+                 syncs.",
             ),
             image: registry.histogram(
                 "etcd_disk_backend_snapshot_duration_seconds",
-                "How long snapshots of the state were held, to be sent to others, in seconds.",
+                "How long database snapshots were held open for sending, in seconds.",
                 buckets::snapshot(),
             ),
             received_sync: histogram(

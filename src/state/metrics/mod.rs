@@ -205,7 +205,7 @@ impl Compaction {
         Self {
             index_step: registry.histogram(
                 "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
-                "How long steps of compactions through the index took, in milliseconds.",
+                "How long each step of an index compaction took, in milliseconds.",
                 buckets::compaction_pause_ms(0.5, 14),
             ),
             total: registry.histogram(
@@ -215,7 +215,8 @@ impl Compaction {
             ),
             last: registry.gauge(
                 "etcd_debugging_mvcc_db_compaction_last",
-                "When the newest compaction ended, Unix seconds; 0 before the first since the start.",
+                "When the last compaction ended, in Unix seconds; 0 if no compaction has run \
+                 since startup.",
             ),
         }
     }

@@ -37,7 +37,7 @@ pub struct Ranges([IntCounter; 2]);
 impl Ranges {
     /// Registers the range counter under both names. Registering again returns the same counters.
     pub fn new(registry: &Registry) -> Self {
-        let help = "Ranges read from this member, those that other requests need included.";
+        let help = "Range reads on this member, including reads that are part of other requests.";
         let names = ["etcd_mvcc_range_total", "etcd_debugging_mvcc_range_total"];
         Self(names.map(|name| registry.counter(name, help)))
     }

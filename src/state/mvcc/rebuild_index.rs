@@ -37,7 +37,7 @@ pub(crate) struct Origin {
 pub(crate) fn read_checkpoint(path: &Path, cipher: Option<&Cipher>) -> Option<(Index, Chain)> {
     checkpoint::load_chain(path, cipher).unwrap_or_else(|error| {
         if matches!(error, CheckpointError::Format { .. }) {
-            tracing::info!(%error, "index checkpoint is of another release, reading all records instead");
+            tracing::info!(%error, "index checkpoint was written by another release, reading all records instead");
         } else {
             tracing::warn!(%error, "index checkpoint is not used, reading all records instead");
         }
@@ -115,7 +115,8 @@ impl ContinuityCheck {
     fn follow(&mut self, revision: i64) -> Result<(), StateError> {
         if revision > self.end {
             return Err(StateError::Incomplete(format!(
-                "there is a record of revision {revision}, but the newest applied entry led to {}",
+                "there is a record of revision {revision}, but the newest applied entry produced \
+                 revision {}",
                 self.end
             )));
         }

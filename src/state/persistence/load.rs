@@ -212,7 +212,7 @@ pub(crate) fn alarms(view: &View) -> Result<Alarms, StateError> {
     for pair in view.scan(Space::Alarms, Bound::Unbounded, Bound::Unbounded) {
         let (key, _) = pair?;
         if !alarms.restore(&key) {
-            return Err(damaged("an alarm", &key, "the key has another length"));
+            return Err(damaged("an alarm", &key, "the key has the wrong length"));
         }
     }
     Ok(alarms)
@@ -223,7 +223,11 @@ pub(crate) fn members(view: &View) -> Result<Members, StateError> {
     for pair in view.scan(Space::Members, Bound::Unbounded, Bound::Unbounded) {
         let (key, value) = pair?;
         if !members.restore(&key, &value) {
-            return Err(damaged("a member", &key, "neither attributes nor a version"));
+            return Err(damaged(
+                "a member",
+                &key,
+                "the record holds neither member attributes nor a cluster version",
+            ));
         }
     }
     Ok(members)

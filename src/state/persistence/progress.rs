@@ -140,7 +140,7 @@ impl V2Trim {
 pub(crate) fn freed(view: &View) -> Result<u64, StateError> {
     let Some(bytes) = view.get(Space::Meta, FREED)? else { return Ok(0) };
     let number = <[u8; 8]>::try_from(&*bytes).map(u64::from_be_bytes);
-    number.map_err(|_| damaged("what compactions have freed", &bytes))
+    number.map_err(|_| damaged("the amount of space freed by compactions", &bytes))
 }
 
 pub(crate) fn store_freed(freed: u64, batch: &mut Batch) {

@@ -209,7 +209,7 @@ impl Inner {
                 return Ok(false);
             }
             chunk.push(space, &key, &value).ok_or_else(|| StateError::Damaged {
-                what: format!("a pair stored under {key:02x?}"),
+                what: format!("a key-value pair stored under {key:02x?}"),
                 why: format!("{} bytes are too many", key.len() + value.len()),
             })?;
             next.after = Some(key);

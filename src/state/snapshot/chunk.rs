@@ -176,7 +176,7 @@ impl Chunk {
 }
 
 fn totals(body: &[u8]) -> Result<Totals, ChunkError> {
-    let wrong = ChunkError::Malformed("its totals have another length");
+    let wrong = ChunkError::Malformed("its totals have the wrong length");
     let (chunks, rest) = body.split_first_chunk::<8>().ok_or(wrong)?;
     let (pairs, rest) = rest.split_first_chunk::<8>().ok_or(wrong)?;
     let sum: [u8; 8] = rest.try_into().map_err(|_| wrong)?;
@@ -198,7 +198,7 @@ pub(crate) struct Pairs {
 
 impl Pairs {
     fn pair(&mut self) -> Result<(Space, Bytes, Bytes), ChunkError> {
-        let cut = ChunkError::Malformed("a pair is cut off");
+        let cut = ChunkError::Malformed("a key-value pair is truncated");
         let (&[space, k0, k1, v0, v1, v2, v3], rest) =
             self.rest.split_first_chunk::<PAIR_HEADER_BYTES>().ok_or(cut)?;
         let space = Space::from_slot(space).ok_or(ChunkError::Malformed("an unknown space"))?;

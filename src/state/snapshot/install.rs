@@ -23,7 +23,7 @@ impl Machine {
             tracing::info!(
                 applied_index = ours,
                 received_index = theirs,
-                "a received state is not ahead of this member's and is dropped"
+                "dropped a received snapshot that is not newer than this member's data"
             );
             return Ok(());
         }
@@ -54,7 +54,7 @@ impl Machine {
             revision = self.log_state.progress.revision,
             applied_index = theirs,
             applied_before = ours,
-            "took over the state of another member"
+            "installed a snapshot from another member"
         );
         Ok(())
     }

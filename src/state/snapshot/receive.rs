@@ -30,30 +30,32 @@ pub struct SnapshotInbox {
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
     /// A chunk is corrupt or malformed. It was not stored and may be sent again.
-    #[error("chunk {wanted} of the state was expected, what came is damaged: {cause}")]
+    #[error("snapshot chunk {wanted} arrived damaged: {cause}")]
     Damaged { wanted: u64, cause: ChunkError },
     /// The chunk belongs to another snapshot and was not stored.
-    #[error("a chunk of image {got:016x} came while image {expected:016x} is received")]
+    #[error(
+        "received a chunk of snapshot {got:016x} during the transfer of snapshot {expected:016x}"
+    )]
     OtherImage { expected: u64, got: u64 },
     /// The snapshot chunk's number is higher than the next expected one, so it was not stored.
-    #[error("chunk {got} of the state came where chunk {wanted} should follow")]
+    #[error("received snapshot chunk {got}, expected chunk {wanted}")]
     Gap { wanted: u64, got: u64 },
-    #[error("chunk {number} of the state holds keys that are not in order")]
+    #[error("chunk {number} of the snapshot holds keys that are not in order")]
     Unordered { number: u64 },
-    #[error("chunk {got} of the state came, although the state has {chunks} chunks")]
+    #[error("received snapshot chunk {got}, but the snapshot has only {chunks} chunks")]
     PastEnd { chunks: u64, got: u64 },
-    #[error("the state is not complete: chunk {wanted} has not come")]
+    #[error("the snapshot is incomplete: chunk {wanted} has not arrived")]
     Unfinished { wanted: u64 },
     /// Every snapshot chunk was valid, but the totals differ from those in the final chunk.
-    #[error("the state has {got} {what}, expected {expected}")]
+    #[error("the snapshot has {got} {what}, expected {expected}")]
     Totals { what: &'static str, expected: u64, got: u64 },
     /// The disk has no room for the snapshot's database beside the running one.
-    #[error("no space to receive a state: {free} bytes are free")]
+    #[error("no space to receive a snapshot: {free} bytes are free")]
     NoSpace { free: u64 },
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The received snapshot does not load as a consistent state machine.
-    #[error("the state that was received cannot be used: {0}")]
+    #[error("the received snapshot cannot be used: {0}")]
     State(#[from] StateError),
 }
 

@@ -50,7 +50,8 @@ impl ReceivedIndex {
         let end = Progress::load(&view)?.unwrap_or_default().revision;
         if newest > end {
             return Err(StateError::Incomplete(format!(
-                "there is a record of revision {newest}, but the newest applied entry led to {end}"
+                "there is a record of revision {newest}, but the newest applied entry produced \
+                 revision {end}"
             )));
         }
         self.advance(end.saturating_add(1));

@@ -19,12 +19,12 @@ pub enum PageError {
     /// The page type is unknown, or not allowed at this position in the tree.
     #[error("invalid type")]
     Kind,
-    #[error("it says that it is page {got}")]
+    #[error("the page header has the page ID {got}")]
     Id { got: u64 },
     /// The overflow count exceeds the file or the page's content.
-    #[error("{got} more pages cannot belong to it")]
+    #[error("the overflow page count {got} is invalid")]
     Overflow { got: u32 },
-    #[error("element {number} lies outside of it")]
+    #[error("element {number} lies outside the page")]
     Element { number: u16 },
     /// The page has no elements, which only the root of an empty bucket may.
     #[error("it is empty")]

@@ -147,8 +147,9 @@ fn hand_over(layout: &Layout) -> io::Result<()> {
         handover.give_dir(dir).map_err(|error| {
             let chown = owner.chown_command(&dirs).unwrap_or_default();
             io::Error::other(format!(
-                "root works here as the user with ID {}, and did not give that user its files in \
-                 {}: {error}. Move away what that user must not read, and run `{chown}`",
+                "this command ran as root on behalf of the user with ID {}, but could not make \
+                 that user the owner of the files in {}: {error}. Move away what that user must \
+                 not read, and run `{chown}`",
                 owner.uid,
                 dir.display()
             ))
@@ -161,7 +162,10 @@ fn hand_over(layout: &Layout) -> io::Result<()> {
     if handover.has_given() {
         let root = root.display();
         let uid = owner.uid;
-        let note = format!("gave root's files of the store to the owner of {root}, user {uid}\n");
+        let note = format!(
+            "changed the ownership of root's files in the store to the owner of {root}, user \
+             {uid}\n"
+        );
         journal_stream::print(Severity::Warn, &note);
     }
     Ok(())

@@ -114,7 +114,8 @@ pub fn inherit_defaults_3_3(root: &Path, cluster_has: bool) -> bool {
     }
     let is_inherited = cluster_has || had_defaults_3_3(root);
     if is_inherited && let Err(error) = format::write_atomically(&defaults_3_3(root), b"") {
-        tracing::warn!(%error, "cannot record the defaults of etcd 3.3; the next start tries again");
+        tracing::warn!(%error, "cannot record that this member uses the defaults of etcd 3.3; etcd will try again at \
+             the next startup");
     }
     is_inherited
 }

@@ -67,7 +67,7 @@ impl Cut {
         warn!(
             journal = %self.path.display(),
             offset = self.offset,
-            "cut off an unfinished batch; it is replayed from the Raft log"
+            "discarded an unfinished batch; it is replayed from the Raft log"
         );
         Ok(())
     }
@@ -120,14 +120,14 @@ fn unfinished_among(
     for (_, path) in journals {
         let end = read(&path, last)?;
         if let Some(why) = end.problem {
-            let why = format!("a batch at byte {} is not whole: {why}", end.offset);
+            let why = format!("a batch at byte {} is incomplete: {why}", end.offset);
             return Err(StorageError::Damaged { path, why });
         }
         last = end.last;
     }
     let end = read(&newest, last)?;
     let cut = |why| {
-        tracing::debug!(journal = %newest.display(), offset = end.offset, why, "a batch is not whole");
+        tracing::debug!(journal = %newest.display(), offset = end.offset, why, "a batch is incomplete");
         Cut { path: newest.clone(), offset: end.offset, seqno: end.seqno }
     };
     Ok(end.problem.map(cut))
@@ -145,7 +145,7 @@ pub(crate) fn repair(dir: &Path) -> Result<Option<Cut>, StorageError> {
 /// below those in its tables.
 fn missing(dir: &Path) -> Result<Option<Cut>, StorageError> {
     if dir.join(MARKER).exists() {
-        let why = "it holds a state database, and no journal of it".to_owned();
+        let why = "the directory holds a state database without its journal".to_owned();
         return Err(StorageError::Damaged { path: dir.to_path_buf(), why });
     }
     Ok(None)
@@ -245,7 +245,7 @@ impl Journal {
             end.seqno = seqno.max(end.last.map(|last| last.saturating_add(1)));
             end.problem = match broken {
                 Broken::Io(error) => return Err(error),
-                Broken::Short => Some("the journal ends within it"),
+                Broken::Short => Some("the journal ends within the batch"),
                 Broken::Wrong(why) => Some(why),
             };
             return Ok(end);
@@ -260,10 +260,14 @@ impl Journal {
             Err(broken) => return Err(broken),
         };
         if tag == 0 {
-            return if self.only_zeros()? { Ok(false) } else { wrong("it begins with zeros") };
+            return if self.only_zeros()? {
+                Ok(false)
+            } else {
+                wrong("the batch begins with zeros")
+            };
         }
         if tag != START {
-            return wrong("it has no beginning");
+            return wrong("the batch has no start marker");
         }
         let items = u32::from_le_bytes(self.bytes()?);
         *seqno = Some(u64::from_le_bytes(self.bytes()?));
@@ -275,7 +279,7 @@ impl Journal {
         let expected = u64::from_le_bytes(self.bytes()?);
         let trailer: [u8; 4] = self.bytes()?;
         if tag != END || trailer != TRAILER {
-            return wrong("it has no end");
+            return wrong("the batch has no end marker");
         }
         if expected == sum.digest() { Ok(true) } else { wrong("its checksum does not match") }
     }

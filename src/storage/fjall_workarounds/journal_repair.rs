@@ -58,7 +58,7 @@ fn read_cut(dir: &Path) -> Result<Option<Cut>, StorageError> {
     match fs::read_to_string(&note) {
         Ok(text) => Cut::read(dir, &text).map(Some).ok_or_else(|| StorageError::Damaged {
             path: note,
-            why: format!("{text:?} does not say what was cut off a journal"),
+            why: format!("{text:?} is not a valid record of a journal truncation"),
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(StorageError::io("read", &note)(error)),
@@ -140,7 +140,7 @@ mod tests {
             Ok(_) => panic!("it opens"),
         };
         let first = refusal();
-        assert!(first.contains("is not whole, although batch"), "{first}");
+        assert!(first.contains("is incomplete, although batch"), "{first}");
         assert_eq!(refusal(), first);
     }
 

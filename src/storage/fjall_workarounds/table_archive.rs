@@ -50,10 +50,10 @@ fn list(path: &Path) -> io::Result<Result<Vec<u8>, &'static str>> {
     let mut trailer = [0; TRAILER as usize];
     file.read_exact_at(&mut trailer, end)?;
     let Some(Trailer { sum, position, length }) = Trailer::read(&trailer) else {
-        return Ok(Err("it does not end as a table does"));
+        return Ok(Err("the table file has no valid trailer"));
     };
     if length > MAX_LIST_BYTES || position.checked_add(length) != Some(end) {
-        return Ok(Err("its list of sections is not where its end says"));
+        return Ok(Err("the list of sections is not at the offset that the trailer gives"));
     }
     let mut list = vec![0; usize::try_from(length).unwrap_or_default()];
     file.read_exact_at(&mut list, position)?;

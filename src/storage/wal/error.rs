@@ -16,10 +16,11 @@ pub enum WalError {
     )]
     Damaged { segment: PathBuf, offset: u64, why: String },
     #[error(
-        "log folder {} lacks segment {id:016x}.wal ({why}); if the member was started with another --wal-dir, give that one; otherwise, {REPAIR}", dir.display()
+        "WAL directory {} lacks segment {id:016x}.wal ({why}); if the member was started with \
+         another --wal-dir, give that directory; otherwise, {REPAIR}", dir.display()
     )]
     Missing { dir: PathBuf, id: u64, why: String },
-    #[error("log folder {} holds {}, which this etcd did not write: choose another folder", dir.display(), found.display())]
+    #[error("WAL directory {} holds {}, which this etcd did not write: choose another directory", dir.display(), found.display())]
     Foreign { dir: PathBuf, found: PathBuf },
     #[error(
         "log segment {} is not encrypted with the key that member/format names: take both from \

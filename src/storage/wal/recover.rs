@@ -202,7 +202,10 @@ fn inspect(disk: &dyn Disk, path: PathBuf, id: u64) -> Result<Found, WalError> {
     let header = Header::decode(&block);
     match &header {
         Ok(header) if header.id != id => {
-            return damaged(0, format!("it is segment {:016x} by its first block", header.id));
+            return damaged(
+                0,
+                format!("its first block identifies it as segment {:016x}", header.id),
+            );
         }
         Ok(header) if header.size != size => {
             let why = format!("it is {size} bytes long, it was created with {}", header.size);
@@ -276,7 +279,7 @@ fn check_closed(dir: &Path, replay: &Replay, end: &End, next: &Header) -> Result
     let segment = dir.join(segment_name(next.id.saturating_sub(1)));
     let fault = end.fault.clone().unwrap_or_else(|| "zeros where a frame should be".to_owned());
     let why = format!(
-        "{fault}; frames up to number {} must be there, {} is the last good one",
+        "{fault}; frames up to number {} are required, but the last valid frame is {}",
         next.first_seq.saturating_sub(1),
         replay.seq.saturating_sub(1)
     );

@@ -77,7 +77,7 @@ impl Replay {
         match head.kind {
             Kind::Entry => {
                 extent.append(head.index).map_err(|expected| {
-                    let why = format!("entry {} where {expected} should follow", head.index);
+                    let why = format!("found entry {}, expected entry {expected}", head.index);
                     damaged(segment, offset, why)
                 })?;
                 let location = Location::new(offset, head.size()).ok_or_else(|| {
@@ -121,12 +121,12 @@ fn check(
         return Ok(Err(None));
     }
     let Some(head) = Head::decode(bytes) else {
-        return Ok(Err(Some("the head of a frame does not match its checksum".to_owned())));
+        return Ok(Err(Some("the header of a frame does not match its checksum".to_owned())));
     };
     let fault = if !head.belongs_to(segment.id) {
         Some("the frame belongs to a different segment".to_owned())
     } else if head.seq != seq {
-        Some(format!("frame number {} where {seq} should follow", head.seq))
+        Some(format!("found frame number {}, expected {seq}", head.seq))
     } else if head.size() > segment.size - offset {
         Some(format!("the frame of {} bytes does not fit the segment", head.size()))
     } else {

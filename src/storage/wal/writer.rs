@@ -190,7 +190,7 @@ impl Writer {
                         let location = self.put(Kind::Entry, pos, &payload)?;
                         self.marks.extent.append(index).map_err(|expected| {
                             io::Error::other(format!(
-                                "entry {index} queued where {expected} follows"
+                                "entry {index} was queued, expected entry {expected}"
                             ))
                         })?;
                         self.changes.push(Change::Entry(index, location));

@@ -78,7 +78,7 @@ async fn a_member_that_is_sent_the_whole_state_knows_the_users() {
     assert_eq!(users(&root).await, ["alice", "late", "root"]);
     assert_eq!(get(&root, "b").await.as_deref(), Some("399"));
     assert_eq!(refusal(try_get(&stranger(there), "b").await).1, "etcdserver: user name is empty");
-    let is_sent = |line: &String| line.contains("took over the state of another member");
+    let is_sent = |line: &String| line.contains("installed a snapshot from another member");
     let output = || cluster.members[follower].output();
     comes_true("the line about the snapshot", async || output().into_iter().find(is_sent)).await;
 }

@@ -171,7 +171,7 @@ async fn keys_are_taken_up_live_and_bad_files_are_not() {
         // The server must notice the change without a SIGHUP.
         damage();
         server.process.wait_line(reason, |line| {
-            (line.contains("those in use are kept") && line.contains(reason)).then_some(())
+            (line.contains("the current keys stay in use") && line.contains(reason)).then_some(())
         });
         assert_eq!(get(&alice, "a").await.as_deref(), Some("1"), "the old keys verify");
         let again = login(&server.url(), "alice", "pw").await;

@@ -193,7 +193,7 @@ fn invalid_client_certificates_are_refused_with_the_reason() {
         // The log names both the client's CA and the trusted one.
         (Some(stranger.path("clients/admin")), &[unknown, &foreign, &trusted]),
         (Some(expired), &["expired"]),
-        (Some(serving), &["made for a server"]),
+        (Some(serving), &["issued for a server"]),
         // A peer certificate is not accepted as a client certificate: it has another CA.
         (Some(certs.path("peer")), &[unknown]),
     ] {

@@ -97,7 +97,9 @@ fn a_first_run_is_clean_and_its_cas_are_then_guarded() {
     let renew = printed.lines().find(|line| line.starts_with("  etcd cert renew")).unwrap();
     assert!(certs.home.ok(renew).contains("Nothing is due"));
     let mut member = enrol::start(certs.home.dir());
-    member.wait_line("the first poll", |line| line.contains("no issuer runs").then_some(()));
+    member.wait_line("the first poll", |line| {
+        line.contains("no certificate issuer is running").then_some(())
+    });
     eventually("the member file", || fs::read(certs.path("member.json")).ok());
     member.kill();
     assert!(!member.has_logged("not reachable"), "{:?}", member.output());

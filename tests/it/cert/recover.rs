@@ -107,14 +107,14 @@ fn a_backup_replaces_a_cluster_only_by_force_and_the_former_members_serve_nothin
     assert_eq!((first.revision(), first.settings()), (seen + BUMP, settings));
     assert!(first.as_admin(&format!("get k --rev={seen}")).stderr.contains("compacted"));
     for former in [&mut second, &mut third] {
-        former.exits_with("has replaced the history");
+        former.exits_with("has replaced the cluster");
     }
     assert_refused(&second.etcd(&format!("{forced} --yes")), "already recovered");
     // They remember it when the recovered member is away.
     first.stop_member();
     for former in [&mut second, &mut third] {
         former.start();
-        former.exits_with("has replaced the history");
+        former.exits_with("has replaced the cluster");
     }
     first.start();
     first.wait_for_value("k", "1");
@@ -147,9 +147,9 @@ fn a_forced_member_stops_for_a_recovery_elsewhere_even_if_the_setting_is_forgott
     forced.start();
     forced.ensure_put("k", "forced");
     second.start();
-    forced.exits_with("has replaced the history");
+    forced.exits_with("has replaced the cluster");
     forced.start();
-    assert!(!forced.exits_with("has replaced the history").contains("ready to serve"));
+    assert!(!forced.exits_with("has replaced the cluster").contains("ready to serve"));
 
     fs::write(forced.file("etcd.conf.yml"), settings).unwrap();
     second.wait_for_value("k", "1");
@@ -258,7 +258,7 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
     first.start();
     second.start();
     for former in [&mut first, &mut second] {
-        assert!(!former.exits_with("has replaced the history").contains("ready to serve"));
+        assert!(!former.exits_with("has replaced the cluster").contains("ready to serve"));
     }
     first.rejoin();
     second.rejoin();

@@ -85,7 +85,7 @@ fn a_member_moves_and_gets_new_certificates_with_its_data_and_settings() {
     add_setting(&second);
     second.at = (address::reserve(), address::reserve());
     third.power_off();
-    assert_refused(&second.enter("rejoin", ""), "no quorum without it");
+    assert_refused(&second.enter("rejoin", ""), "no quorum without this member");
     third.start();
     third.ensure_put("k", "1");
     second.power_off();

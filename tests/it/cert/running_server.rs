@@ -225,7 +225,7 @@ async fn expiry_refuses_new_connections_and_keeps_open_ones() {
         Err(_) => false,
     };
     assert!(!comes().await);
-    wait_log(&mut server, "issue the client a new one");
+    wait_log(&mut server, "issue the client a new certificate");
     wait_log(&mut server, r#"has one already; the client is \"admin\", serial "#);
     clock.set(Duration::ZERO);
     assert!(comes().await);

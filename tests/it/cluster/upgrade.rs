@@ -107,7 +107,10 @@ async fn snapshots_go_to_an_earlier_release_and_back() {
         let added = cluster.add(sender, false).await;
         cluster.members[added.node].by = program;
         cluster.restart(added.node).await;
-        let has_one = |line: &String| line.contains("took over the state of another member");
+        // The first wording is that of releases before 0.20.0.
+        let texts =
+            ["took over the state of another member", "installed a snapshot from another member"];
+        let has_one = |line: &String| texts.iter().any(|text| line.contains(text));
         let is_installed = || cluster.members[added.node].output().iter().any(has_one);
         comes_true("a snapshot", async || is_installed().then_some(())).await;
         cluster.kill(added.node);

@@ -79,7 +79,7 @@ async fn member_add_warns_about_a_duplicate_name() {
     cluster.launch_with(index, &[&own, &format!("--initial-cluster={both}"), joining]);
     assert_eq!(cluster.members[index].wait_end().code(), Some(1));
     let output = cluster.members[index].output().join("\n");
-    assert!(output.contains("give this one a name of its own"), "{output}");
+    assert!(output.contains("give this member a unique name"), "{output}");
 
     cluster.launch_with(index, &[&own, &format!("--initial-cluster={initial_cluster}"), joining]);
     cluster.wait_ready(index).await;

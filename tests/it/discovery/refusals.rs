@@ -76,7 +76,7 @@ fn a_conflicting_registration_is_removed_by_the_printed_command() {
     waiting(&mut process);
     process.kill();
     let mut anew = Starting::new(&Kind::Ours, "etcd1", &flags);
-    run(&command(&refused(&mut anew), "remove the other: "));
+    run(&command(&refused(&mut anew), "remove that registration: "));
     waiting(&mut anew.start());
 }
 

@@ -292,7 +292,7 @@ pub(super) async fn outcome(
             assert!(advice.iter().any(|words| line.contains(words)), "no advice: {line}");
             let named = |path: &Path| {
                 let name = path.strip_prefix(subject.home()).unwrap().to_str().unwrap();
-                line.contains(name) || path.ends_with("wal") && line.contains("log folder")
+                line.contains(name) || path.ends_with("wal") && line.contains("WAL directory")
             };
             let state = subject.data().join("member/state/1");
             let by_name = named(path) || path.parent().is_some_and(&named);
@@ -351,7 +351,7 @@ fn a_folder_that_does_not_belong_to_the_state_is_named() {
     let Start::Ended(status, lines) = subject.start(&SMALL) else { panic!("it serves") };
     let said = lines.join("\n");
     assert_eq!(status.code(), Some(1), "{said}");
-    let words = "keyspaces/lost+found is not part of the state database: move the folder away";
+    let words = "keyspaces/lost+found is not part of the state database: move the directory away";
     assert!(said.contains(words), "{said}");
     fs::remove_dir(stray).unwrap();
     subject.start(&SMALL).serving("a start without it");

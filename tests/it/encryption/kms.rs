@@ -128,7 +128,8 @@ fn a_member_waits_for_its_key_service_and_follows_its_rotation() {
     let plugin = Plugin::new();
     let mut process =
         Process::start(&mut home.daemon_with(&format!("{KEY} --encryption-kms-timeout=5m")));
-    process.wait_line("the wait", |line| line.contains("waits for the key service").then_some(()));
+    process
+        .wait_line("the wait", |line| line.contains("waiting for the key service").then_some(()));
     let serving = plugin.serve(&home.path("kms.sock"));
     drop(home.serving(process).with_secrets());
     assert!(!home.exposes("data"));

@@ -68,7 +68,8 @@ fn a_wrong_identity_is_no_damage_and_damage_restores_nothing() {
         assert!(!home.path("x").exists() && !home.path("x.part").exists());
     }
     for command in ["snapshot status", "hashkv", "snapshot restore --data-dir=new"] {
-        for (flag, expected) in [("", "s.age is encrypted: "), ("--identity=wrong", "another key")]
+        for (flag, expected) in
+            [("", "s.age is encrypted: "), ("--identity=wrong", "not in --identity")]
         {
             let error = home.error(&format!("etcdutl {command} s.age {flag}"));
             assert!(error.contains(expected), "{command}: {error}");

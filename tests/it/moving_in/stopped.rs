@@ -73,7 +73,7 @@ fn a_cluster_is_imported_from_the_directory_of_one_member() {
     let from = cluster.members[1].home().join("old").display().to_string();
     let line = ["import", "--from", &from, "--data-dir=data"];
     let refused = etcdutl(cluster.members[1].home(), &line);
-    assert!(err(&refused).contains("import it there with --name NAME"), "{}", err(&refused));
+    assert!(err(&refused).contains("on its own machine with --name NAME"), "{}", err(&refused));
     for member in &cluster.members {
         let name = format!("--name={}", member.name);
         let imported = etcdutl(member.home(), &[&line[..], &[&name]].concat());

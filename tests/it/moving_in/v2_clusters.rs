@@ -95,7 +95,7 @@ async fn uncommitted_v2_writes_give_the_go_etcd_the_same_nodes_and_index() {
         fs::rename(before, data).unwrap();
         Log::open(&old.cluster.members[0]).extend(frames);
 
-        assert_says(&revert(&old, 0).1, "the next leader commits or drops");
+        assert_says(&revert(&old, 0).1, "the next leader will commit or drop");
         assert_says(&revert(&old, 1).1, "API version 2 is reverted");
         old.start_go().await;
         old.all().for_each(|member| assert_eq!(nodes(&old.address(member)), expected));
@@ -123,7 +123,7 @@ async fn another_member_takes_over_from_one_that_dies_while_it_writes_them_under
     launch_by(&mut old.cluster, 1, &["env", "FAIL_POINT=v2-nodes:2"]);
     wait_log(&mut old.cluster.members[1], &["fail point v2-nodes reached"]);
     old.cluster.members[1].wait_end();
-    assert_says(&revert(&old, 1).1, "has not served with this program yet");
+    assert_says(&revert(&old, 1).1, "has not served with etcd in Rust yet");
     for member in [2, 1] {
         old.cluster.restart(member).await;
     }

@@ -50,7 +50,7 @@ fn an_empty_store_is_not_begun_beside_a_full_one_unless_it_is_named() {
         // Follow the error's advice, and name the new directory explicitly.
         let mut named = Process::start(&mut service(home.path(), &[("ETCD_DATA_DIR", &new)]));
         named.wait_line("the other store", |line| {
-            (line.contains("beginning an empty store") && line.contains(&store)).then_some(())
+            (line.contains("creating an empty store") && line.contains(&store)).then_some(())
         });
         named.wait_line("service", |line| line.contains("serving client traffic").then_some(()));
         named.kill();

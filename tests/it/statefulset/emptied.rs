@@ -19,7 +19,7 @@ async fn a_majority_that_has_missed_a_recovery_does_not_fill_an_emptied_record()
     set.kill([1]);
     set.api.empty(RECORD);
     set.create([0, 2]);
-    set.logs(0, &["and etcd-1 may have later data"]).await;
+    set.logs(0, &["and etcd-1 may have newer data"]).await;
     set.keep_waiting([0, 2]).await;
     set.create([1]);
     set.voters(3).await;

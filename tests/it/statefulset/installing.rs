@@ -14,7 +14,7 @@ async fn pods_found_one_cluster_with_mutual_tls_once_all_are_known_to_be_empty()
         until(key, async || set.api.get(RECORD, key)).await;
     }
     for ordinal in [0, 1] {
-        set.logs(ordinal, &["these have not: etcd-2"]).await;
+        set.logs(ordinal, &["still waiting for: etcd-2"]).await;
         assert_eq!(set.probe(ordinal, "/readyz").await, None);
     }
     // The last volume might have data, and its CAs.

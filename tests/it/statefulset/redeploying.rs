@@ -67,7 +67,7 @@ async fn with_too_few_replicas_nothing_is_founded_and_data_never_yields_to_an_em
 
     set.api.empty(RECORD);
     set.lose_volumes([0]);
-    set.logs(0, &["claims of etcd-1, etcd-2", "Set replicas back", "at most 3"]).await;
+    set.logs(0, &["PVCs of etcd-1, etcd-2", "Set replicas back", "at most 3"]).await;
     set.keep_waiting([0]).await;
 
     // The volumes are bound again only after a cluster has begun empty.
@@ -75,7 +75,7 @@ async fn with_too_few_replicas_nothing_is_founded_and_data_never_yields_to_an_em
     set.voters(1).await;
     set.scale(3).await;
     for ordinal in [1, 2] {
-        set.logs(ordinal, &["have begun empty", "recover-from"]).await;
+        set.logs(ordinal, &["have been bootstrapped empty", "recover-from"]).await;
     }
     set.api.patch(RECORD, &[("recover-from", Some("etcd-2"))]);
     set.voters(3).await;

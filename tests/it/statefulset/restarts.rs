@@ -89,7 +89,7 @@ async fn members_serve_and_start_while_the_api_is_down() {
     // There is no DNS here, so pod 2 finds its peers only when the API is back.
     set.kubelet.crash(2);
     set.write(0, "after").await;
-    set.logs(2, &["without the Kubernetes API"]).await;
+    set.logs(2, &["the Kubernetes API is unavailable, so"]).await;
     set.api.state().is_down = false;
     assert_eq!(set.voters(3).await, ids);
     set.hold(3, &["before", "after"]).await;

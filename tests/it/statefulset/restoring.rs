@@ -127,7 +127,7 @@ async fn pods_with_old_stores_serve_nothing_of_their_own_after_a_recovery() {
     set.api.state().pruned.push(RECORD);
     set.create([0, 2]);
     for ordinal in [0, 2] {
-        set.logs(ordinal, &["without the Kubernetes API"]).await;
+        set.logs(ordinal, &["the Kubernetes API is unavailable, so"]).await;
         set.polls(ordinal, 5).await;
         set.keep_waiting([ordinal]).await;
     }

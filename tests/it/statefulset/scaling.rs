@@ -60,5 +60,5 @@ async fn a_surplus_pod_that_waits_for_its_removal_lets_no_needed_voter_stop() {
     set.kubelet.terminate(2);
     set.logs(2, &["keeps serving until it can stop safely", "is not removed yet"]).await;
     set.kubelet.terminate(1);
-    set.logs(1, &["keeps serving until it can stop safely", "no quorum without it"]).await;
+    set.logs(1, &["keeps serving until it can stop safely", "no quorum without this member"]).await;
 }

@@ -67,7 +67,7 @@ fn the_status_says_why_a_start_failed() {
     ]);
     let mut process = Process::start(&mut command);
     let lines = manager.wait_for("STATUS=failed to start: ");
-    assert!(status(&lines).ends_with("put the new one into the member's URLs"), "{lines:?}");
+    assert!(status(&lines).ends_with("put the new address into the member's URLs"), "{lines:?}");
     assert_eq!(process.wait_end().code(), Some(1));
 }
 

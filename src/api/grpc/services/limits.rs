@@ -40,13 +40,13 @@ fn warning(backend: &Backend, subject: &Kind) -> Option<&'static str> {
     let auth = backend.reader.auth();
     match subject {
         Kind::Prefix(_) if !backend.compacts_automatically && backend.near_quota.is_none() => Some(
-            "a quota does not count old revisions, and this member keeps all of them: a client that \
-             overwrites keys within its quota can fill the store and raise NOSPACE for everyone. Set \
-             --auto-compaction-retention on every member, unless a client such as kube-apiserver \
-             compacts regularly",
+            "a prefix quota does not count old revisions, and this member keeps all of them: a \
+             client that overwrites keys within its quota can fill the store and raise NOSPACE \
+             for everyone. Set --auto-compaction-retention on every member, unless a client such \
+             as kube-apiserver compacts regularly",
         ),
         Kind::User(_) if !auth.is_enabled() => {
-            Some("the limit of a user has no effect until `etcdctl auth enable`")
+            Some("a user's rate limit has no effect until `etcdctl auth enable`")
         }
         Kind::User(name) if auth.user(name).is_none() => {
             Some("there is no such user, so the limit has no effect yet; see `etcdctl user list`")

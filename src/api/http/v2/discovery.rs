@@ -275,11 +275,11 @@ async fn member(
     let [name] = names else {
         return Err(refusal(
             StatusCode::FORBIDDEN,
-            "only entries of members can be changed: /TOKEN/ID",
+            "only member entries, at /TOKEN/ID, can be changed",
         ));
     };
     if is_hidden(name) || !matches!(*request.method(), Method::PUT | Method::DELETE) {
-        return Err(refusal(StatusCode::FORBIDDEN, "entries of members can be PUT and DELETEd"));
+        return Err(refusal(StatusCode::FORBIDDEN, "member entries accept only PUT and DELETE"));
     }
     if let Some(response) = spend(&service.rate_limit, &request, ENTRY) {
         return Err(response);

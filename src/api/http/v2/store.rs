@@ -129,7 +129,7 @@ impl Store {
         if request.revision < self.backend.reader.v2_trimmed() {
             return Err(V2Error::new(
                 Code::EventsCleared,
-                "the revision was trimmed while it was read",
+                "the revision was removed from the v2 event history during the read",
             ));
         }
         Ok(read)

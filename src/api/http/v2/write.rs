@@ -121,7 +121,7 @@ async fn with_lease(
 }
 
 fn contested(path: &Path) -> V2Error {
-    V2Error::new(Code::RaftInternal, format!("others keep changing {path}"))
+    V2Error::new(Code::RaftInternal, format!("other clients keep changing {path}"))
 }
 
 fn quiet(mut outcome: Outcome, form: &Form) -> Outcome {

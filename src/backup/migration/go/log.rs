@@ -164,7 +164,7 @@ impl GoLog {
                 let data = record.data.unwrap_or_default();
                 if record.kind == CRC {
                     if crc != 0 && record.crc != crc {
-                        return Err(damaged("it does not continue the segment before it"));
+                        return Err(damaged("the segment does not follow the previous segment"));
                     }
                     crc = record.crc;
                     continue;

@@ -153,7 +153,7 @@ impl GoMembers {
                 Ok(Some(MemberChange::Updated))
             }
             (ADD | ADD_LEARNER | UPDATE, _) => Ok(None),
-            (other, _) => Err(format!("unknown change of members {other}")),
+            (other, _) => Err(format!("unknown membership change type {other}")),
         }
     }
 

@@ -54,7 +54,7 @@ impl Comparison {
             return Ok((replay, true));
         }
         if is_stable || self.has_settled(expected, Instant::now()) {
-            let why = format!("the hash up to there is {got}, expected {expected}");
+            let why = format!("the hash up to that revision is {got}, expected {expected}");
             return Err(FollowError::Differs { revision, why });
         }
         tokio::time::sleep(MISMATCH_INTERVAL).await;

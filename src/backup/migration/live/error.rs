@@ -27,7 +27,9 @@ pub enum FollowError {
     #[error("--v2-hidden names {path:?}, which the old cluster does not have")]
     V2HiddenNotFound { path: String },
     /// Writing or reading the spool file of watch events failed.
-    #[error("cannot keep changes of the old cluster on the disk of the new data directory: {0}")]
+    #[error(
+        "cannot buffer the changes from the old cluster on the disk of the new data directory: {0}"
+    )]
     Spool(io::Error),
     #[error(
         "the old cluster has the alarm CORRUPT: find out which member is damaged, and replace it first"
@@ -35,13 +37,17 @@ pub enum FollowError {
     Corrupt,
     /// The old cluster compacted revisions that the watch had not delivered yet.
     #[error(
-        "the old cluster has compacted revision {compacted}, and changes were read up to {read}: begin again"
+        "the old cluster has compacted revision {compacted}, and changes were read up to {read}: \
+         start the migration again"
     )]
     Overtaken { compacted: i64, read: i64 },
     #[error(
-        "revision {expected} is missing, the next one is {got}: the member that sent it lags behind the others; begin again"
+        "revision {expected} is missing, the next one is {got}: the member that sent it lags \
+         behind the others; start the migration again"
     )]
     Gap { expected: i64, got: i64 },
-    #[error("revision {revision} is not the same here as in the old cluster: {why}")]
+    #[error(
+        "revision {revision} differs between the new data directory and the old cluster: {why}"
+    )]
     Differs { revision: i64, why: String },
 }

@@ -76,7 +76,9 @@ impl Announcement {
             Err(FollowError::Backup(BackupError::Rpc { status, .. }))
                 if status.code() == Code::DataLoss => {}
             Err(error @ FollowError::Backup(BackupError::Rpc { .. })) => {
-                (retry.warn)(&format!("{error}; `etcdctl freeze` cannot check this follower"));
+                (retry.warn)(&format!(
+                    "{error}; `etcdctl freeze` cannot check this follow process"
+                ));
             }
             result => return result,
         }

@@ -111,7 +111,7 @@ impl<'a> V2Reader<'a> {
             error => error,
         });
         let Some(mut api) = found? else {
-            let gone = unavailable("/v2/keys", "no member serves it any more");
+            let gone = unavailable("/v2/keys", "no member serves the v2 API any more");
             return if self.was_served { Err(gone) } else { Ok(None) };
         };
         self.was_served = true;

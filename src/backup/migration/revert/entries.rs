@@ -47,7 +47,7 @@ pub(super) fn apply(
 ) -> Result<Vec<Bytes>, RevertError> {
     let requests = match &entry.payload {
         Payload::Blank => Vec::new(),
-        Payload::Membership { .. } => return Err(RevertError::Unsettled("a change of members")),
+        Payload::Membership { .. } => return Err(RevertError::Unsettled("a membership change")),
         Payload::Batch(batch) => batch.requests.clone(),
     };
     let mut revision = copy.reader.revision();

@@ -11,8 +11,8 @@ use etcd_consensus::ConsensusError;
 use etcd_state::StateError;
 use etcd_storage::StorageError;
 
-const REPLACE: &str = "if the others already run the Go etcd, remove this member there and add it \
-     again with an empty data directory";
+const REPLACE: &str = "if the other members already run the Go etcd, remove this member there and \
+                       add it again with an empty data directory";
 
 #[derive(Debug, thiserror::Error)]
 pub enum RevertError {
@@ -31,12 +31,13 @@ pub enum RevertError {
     Unsettled(&'static str),
     #[error(
         "member {0} was removed from its cluster or has not joined it yet, and nothing was \
-         changed: revert the other members, and add this one to them with an empty data directory"
+         changed: revert the other members, and add this member to their cluster with an empty \
+         data directory"
     )]
     NotListed(MemberId),
     #[error(
-        "the member has not served with this program yet, and nothing was changed: start it with \
-         a majority of the others, and stop it once it serves; {REPLACE}"
+        "the member has not served with etcd in Rust yet, and nothing was changed: start it with \
+         a majority of the other members, and stop it once it serves; {REPLACE}"
     )]
     NeverServed,
     #[error(

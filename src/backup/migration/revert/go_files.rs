@@ -93,7 +93,9 @@ impl GoWal {
         last: Position,
     ) -> Result<(), RevertError> {
         if last.index < self.last.index.saturating_add(requests.len() as u64) {
-            return Err(RevertError::Unsettled("a batch that the Go etcd's log has no room for"));
+            return Err(RevertError::Unsettled(
+                "a batch of requests that does not fit into the Go etcd's log",
+            ));
         }
         let requests = requests.into_iter().chain(iter::repeat(entries::filler()));
         for (index, data) in (self.last.index + 1..=last.index).zip(requests) {

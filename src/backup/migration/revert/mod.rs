@@ -109,7 +109,10 @@ fn write(
         byte_size(bytes)
     )];
     report.extend((uncommitted > 0).then(|| {
-        format!("requests in its log that the next leader commits or drops: {uncommitted}")
+        format!(
+            "uncommitted requests in the log, which the next leader will commit or drop: \
+             {uncommitted}"
+        )
     }));
     report.extend(
         store
@@ -130,7 +133,7 @@ fn check_members(
     reader: &Reader,
 ) -> Result<(), RevertError> {
     if !configuration.outgoing.is_empty() {
-        return Err(RevertError::Unsettled("a change of members"));
+        return Err(RevertError::Unsettled("a membership change"));
     }
     if !configuration.members.iter().any(|listed| listed.id == member) {
         return Err(RevertError::NotListed(member));
@@ -178,8 +181,8 @@ fn warnings(reader: &Reader, configuration: &Configuration, v2: &V2Content) -> V
     let warnings = [
         v2.is_used.then(|| {
             format!(
-                "API version 2 is reverted ({}): etcd 3.4 and 3.5 serve it with --enable-v2, and \
-                 none with --experimental-enable-v2v3; for etcd 3.6 or later, start this program \
+                "API version 2 is reverted ({}): etcd 3.4 and 3.5 serve it with --enable-v2, but \
+                 not with --experimental-enable-v2v3; for etcd 3.6 or later, start etcd in Rust \
                  again, and revert with --drop-v2",
                 v2.counts()
             )
@@ -187,16 +190,16 @@ fn warnings(reader: &Reader, configuration: &Configuration, v2: &V2Content) -> V
         (nodes > 0 && !v2.is_used).then(|| {
             format!(
                 "keys and directories of API version 2 are not reverted ({nodes}): the Go etcd \
-                 has them as keys of version 3 below /_etcd/v2/; for it to serve them, start this \
-                 program again, and revert every member with --keep-v2"
+                 has them as keys of version 3 below /_etcd/v2/; to serve them through the v2 \
+                 API, start etcd in Rust again, and revert every member with --keep-v2"
             )
         }),
-        (limits > 0).then(|| format!("limits are not reverted ({limits}): the Go etcd has none")),
+        (limits > 0).then(|| format!("limits are not reverted ({limits}): the Go etcd has no rate limits or prefix quotas")),
         (learners > 1).then(|| {
             format!("etcd 3.6 and later need --max-learners={learners} to start on this directory")
         }),
         is_frozen.then(|| {
-            "the cluster is frozen: it takes writes after `etcdctl alarm disarm`".to_owned()
+            "the cluster is frozen: run `etcdctl alarm disarm` to allow writes".to_owned()
         }),
     ];
     warnings.into_iter().flatten().collect()

@@ -161,10 +161,7 @@ impl V2Pending {
                     sleep(PAUSE).await;
                 }
                 Duty::Write if writer.write(&self, claimed, &numbering).await? => {
-                    tracing::info!(
-                        nodes = self.nodes.len(),
-                        "carried over the keys of API version 2"
-                    );
+                    tracing::info!(nodes = self.nodes.len(), "imported the keys of API version 2");
                 }
                 Duty::Write | Duty::Wait => sleep(PAUSE).await,
             }
@@ -192,8 +189,9 @@ fn warn_of_silent(names: &[String]) {
     tracing::warn!(
         "unreachable-members" = names.join(", "),
         "this member has keys of API version 2 that the cluster may have deleted, and serves no \
-         client until that is known; start the unreachable members. If they are gone and the cluster \
-         has the right keys, delete member/v2-pending here and restart before you remove them"
+         client until the other members confirm the keys; start the unreachable members. If they \
+         are gone and the cluster has the right keys, delete member/v2-pending here and restart \
+         before you remove those members"
     );
 }
 

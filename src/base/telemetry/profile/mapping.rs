@@ -24,7 +24,7 @@ impl Mapping {
             .lines()
             .filter_map(Self::parse)
             .find(|mapping| mapping.addresses.contains(&code))
-            .ok_or_else(|| io::Error::other(format!("{MAPS} does not list the program")))
+            .ok_or_else(|| io::Error::other(format!("{MAPS} does not list the binary")))
     }
 
     /// A line of proc_pid_maps(5): addresses, permissions, offset, device, inode and path.

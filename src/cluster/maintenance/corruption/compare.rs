@@ -161,7 +161,7 @@ impl HashPeers {
         let second = self.applied_hashes(0).await;
         let what = Compared::Revisions(index);
         let mut round = Round { what, held: Vec::new(), skipped: Vec::new() };
-        let moving = || "its applied index differs, or is still changing".to_owned();
+        let moving = || "the peer's applied index differs, or is still changing".to_owned();
         let rests = self.reader.applied_hash().applied == index;
         round.enter(self.node.id(), rests.then_some(revision.cast_unsigned()).ok_or_else(moving));
         for (member, response) in first {
@@ -215,7 +215,7 @@ impl HashPeers {
             let called = channel.map(|channel| timeout(limit, call(ChecksClient::new(channel))));
             async move {
                 let Some(called) = called else {
-                    return (id, Err("its addresses are not known yet".to_owned()));
+                    return (id, Err("the peer's addresses are not known yet".to_owned()));
                 };
                 let response = match called.await {
                     Ok(response) => {
@@ -245,12 +245,16 @@ fn comparable(ours: &AppliedHash, response: &AppliedHashAnswer) -> Result<u64, S
     if response.unknown || response.index != ours.applied {
         let wanted = ours.applied;
         let has = response.index;
-        return Err(format!("it is at entry {has} and does not know its hash at entry {wanted}"));
+        return Err(format!(
+            "the peer is at entry {has} and does not know its hash at entry {wanted}"
+        ));
     }
     if response.since != ours.since {
         let theirs = response.since;
         let ours = ours.since;
-        return Err(format!("its hash begins after entry {theirs}, this member's after {ours}"));
+        return Err(format!(
+            "the peer's hash begins after entry {theirs}, this member's after {ours}"
+        ));
     }
     Ok(response.hash)
 }
@@ -258,17 +262,19 @@ fn comparable(ours: &AppliedHash, response: &AppliedHashAnswer) -> Result<u64, S
 fn comparable_keys(ours: &Hash, response: &KvHashAnswer) -> Result<u64, String> {
     if response.unknown {
         let revision = ours.revision;
-        return Err(format!("it has not reached revision {revision}, or has compacted it"));
+        return Err(format!("the peer has not reached revision {revision}, or has compacted it"));
     }
     if response.compacted != ours.compacted {
         let theirs = response.compacted;
         let ours = ours.compacted;
-        return Err(format!("it is compacted at revision {theirs}, this member at {ours}"));
+        return Err(format!("the peer is compacted at revision {theirs}, this member at {ours}"));
     }
     if response.v2_trimmed != ours.v2_trimmed {
         let theirs = response.v2_trimmed;
         let ours = ours.v2_trimmed;
-        return Err(format!("its v2 history begins at revision {theirs}, this member's at {ours}"));
+        return Err(format!(
+            "the peer's v2 history begins at revision {theirs}, this member's at {ours}"
+        ));
     }
     Ok(u64::from(response.hash))
 }

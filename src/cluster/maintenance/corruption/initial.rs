@@ -56,7 +56,7 @@ impl Standing {
             }
             _ => {
                 "no quorum agrees on the data: start more members, or compare them with `etcdctl \
-                 endpoint hashkv --cluster` and replace those that are wrong"
+                 endpoint hashkv --cluster` and replace the members that have wrong data"
             }
         }
     }

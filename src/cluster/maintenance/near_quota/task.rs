@@ -45,7 +45,7 @@ impl Task {
         let NearQuotaParts { node, reader, hub, max_request_bytes, registry, .. } = parts;
         let compactions = registry.counter(
             "etcd_rs_quota_compactions_total",
-            "The total number of compactions that this member has made to stay within the quota.",
+            "The total number of compactions that this member has run to stay within the quota.",
         );
         Self {
             node,
@@ -142,8 +142,8 @@ impl Task {
             tracing::warn!(
                 revision,
                 "sent-revision" = sent,
-                "the space quota has forced a compaction past a watcher of all keys; if that is the \
-                 archive's agent, the archive may have a gap"
+                "the space quota has forced a compaction past a watcher of all keys; if the \
+                 watcher is the archive agent, the archive may have a gap"
             );
         }
     }

@@ -38,8 +38,8 @@ pub(super) async fn check_reachable(
     if local {
         tracing::warn!(
             "advertise-peer-urls" = own_text(),
-            "only members on this machine will reach this one; \
-             members on others need --initial-advertise-peer-urls with an address of this machine"
+            "only members on this machine will reach this member; for members on other machines, \
+             set --initial-advertise-peer-urls to an address of this machine"
         );
     }
     Ok(())

@@ -31,22 +31,22 @@ pub enum DiscoveryError {
         members: String,
     },
     #[error(
-        "discovery: found duplicate id: these peer URLs are registered as {value}; give each member its own, or remove \
-         the other: {removal}"
+        "discovery: found duplicate id: these peer URLs are registered as {value}; give each \
+         member its own peer URLs, or remove that registration: {removal}"
     )]
     DuplicateId { value: String, removal: String },
     #[error(
         "discovery: found duplicate name: {value} is already registered; give each member a \
-         --name of its own, or remove the other: {removal}"
+         --name of its own, or remove that registration: {removal}"
     )]
     DuplicateName { value: String, removal: String },
     #[error(
         "discovery: found duplicate URL: {value} is already registered; give each member \
-         --initial-advertise-peer-urls of its own, or remove the other: {removal}"
+         --initial-advertise-peer-urls of its own, or remove that registration: {removal}"
     )]
     DuplicateUrl { value: String, removal: String },
     #[error(
-        "discovery: {own} is reachable only from this machine, and {other} is on another one; \
+        "discovery: {own} is reachable only from this machine, and {other} is on another machine; \
          set --initial-advertise-peer-urls to an address that the other members reach"
     )]
     Unreachable { own: String, other: String },
@@ -58,7 +58,8 @@ pub enum DiscoveryError {
     OtherUnreachable { other: String, removal: String },
     /// This member's registration was deleted while it waited for the others.
     #[error(
-        "discovery: {0}, this member, was removed from the list of members; start it again to register anew"
+        "discovery: {0}, this member, was removed from the list of members; start it again to \
+         register again"
     )]
     Removed(String),
     /// The discovery URL or endpoint is invalid, or is not a discovery service.
@@ -72,8 +73,9 @@ pub enum DiscoveryError {
     NotInRecords(String),
     /// The SRV records list this member only with the other URL scheme.
     #[error(
-        "the SRV records have this member as {0}, which is not how --initial-advertise-peer-urls has it: records of \
-         _etcd-server-ssl are for https, those of _etcd-server for http"
+        "the SRV records have this member as {0}, which differs from \
+         --initial-advertise-peer-urls: records of _etcd-server-ssl are for https, those of \
+         _etcd-server for http"
     )]
     OtherScheme(String),
     #[error("{0}")]

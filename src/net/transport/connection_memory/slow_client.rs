@@ -17,7 +17,8 @@ const MIN_PROGRESS: usize = 640 << 10;
 const EVICTION: Duration = Duration::from_secs(1);
 
 /// The limit, as the log states it.
-pub(in crate::transport) const SLOW_READER: &str = "the client read less than 64 KiB/s for 10 s while other calls waited for its responses' memory";
+pub(in crate::transport) const SLOW_READER: &str = "the client read less than 64 KiB/s for 10 s while other calls waited for the memory that its \
+     responses occupy";
 
 impl Allowance {
     pub(super) fn release_sent(&self, bytes: usize) {

@@ -63,7 +63,7 @@ impl fmt::Display for DnsError {
             Self::Refused => "server misbehaving",
             Self::LameReferral => "lame referral",
             Self::Malformed => "cannot unmarshal DNS message",
-            Self::Unrelated => "the response is to another query",
+            Self::Unrelated => "the DNS response does not match the query",
             Self::Timeout => "i/o timeout",
             Self::Io(text) => text,
         })

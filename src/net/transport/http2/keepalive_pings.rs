@@ -56,8 +56,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PingPolicy<S> {
         self.from_client.read(bytes, |frame| counter.client_sent(frame));
         if counter.strikes > MAX_STRIKES && self.goaway.is_none() {
             let interval = counter.interval;
-            Closure::Pings
-                .report(&format_args!("pings less than {interval:?} apart, or with no call"));
+            Closure::Pings.report(&format_args!(
+                "pings less than {interval:?} apart, or without an active request"
+            ));
             self.goaway = Some(goaway_frame(counter.newest));
         }
     }

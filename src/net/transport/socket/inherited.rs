@@ -148,7 +148,7 @@ impl Open {
 }
 
 fn open(passed: &mut ListenFd, number: usize) -> std::io::Result<Open> {
-    let gone = || std::io::Error::other("it was taken already");
+    let gone = || std::io::Error::other("the socket is already in use by another listener");
     // A descriptor that is not a TCP listener stays in `passed`, to be tried as a Unix socket.
     if let Ok(Some(listener)) = passed.take_tcp_listener(number) {
         listener.set_nonblocking(true)?;

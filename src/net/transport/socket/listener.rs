@@ -155,7 +155,7 @@ fn taken(url: &Url, open: Open) -> Result<Bound, BindError> {
             Socket::Unix { listener, _file: None }
         }
     };
-    tracing::info!(address = %url, "took over a socket of the service manager");
+    tracing::info!(address = %url, "using a socket passed by the service manager");
     Ok(Bound { url, plain, tls, socket })
 }
 

@@ -268,8 +268,8 @@ impl Credentials {
         if !forgotten.is_empty() {
             tracing::warn!(
                 serials = forgotten.join(","),
-                "a newer revocation list no longer names these certificates: if it was made from a backup, \
-                 revoke them again"
+                "a newer revocation list no longer names these certificates: if the list was \
+                 created from a backup, revoke them again"
             );
         }
         self.inner.live.send_replace(live);

@@ -62,11 +62,11 @@ pub enum ListRefused {
     TooLarge(usize),
     #[error("not a certificate revocation list: {0}")]
     Malformed(String),
-    #[error("it carries no number or no identifier of its CA's key")]
+    #[error("the revocation list has no CRL number or no authority key identifier")]
     Unnumbered,
     #[error("its CA (key id {0}) is not among those trusted here, or did not sign it")]
     Untrusted(String),
-    #[error("it is no newer than the one that is here")]
+    #[error("the revocation list is no newer than the installed list")]
     Older,
     /// No file is configured to store received CRLs for the port (client or peer) in question.
     #[error("this member has no file in which to store received revocation lists for that port")]

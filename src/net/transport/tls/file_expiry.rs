@@ -67,13 +67,14 @@ impl Expiry {
         let left = self.not_after - now;
         if kind == LISTS {
             let late =
-                format!("revocation list {file}: a newer one was due {} ago", format_span(-left));
+                format!("revocation list {file}: a newer list was due {} ago", format_span(-left));
             return (left < 0).then_some(late);
         }
         if left < 0 {
             let ago = format_span(-left);
             return Some(format!(
-                "{kind} {file} ({name}): it expired {ago} ago; others refuse it: renew it"
+                "{kind} {file} ({name}): it expired {ago} ago; clients and peers reject it: renew \
+                 it"
             ));
         }
         if now < self.not_before {

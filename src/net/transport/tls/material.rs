@@ -83,7 +83,7 @@ impl Material {
         let expiries = ends.chain(file_expiry::of_lists(tls, next_update)).collect();
         let trusted_names = match &tls.trusted_ca_file {
             Some(path) => system_roots::names(path)?,
-            None => "those of the system".to_owned(),
+            None => "the system's CAs".to_owned(),
         };
         let mut material = Self {
             pair,
@@ -271,7 +271,7 @@ impl Material {
                 self.warnings.push(format!("certificate {path}: {text}"));
             }
             if !info.serves {
-                let text = "its purposes do not include serverAuth; clients refuse it";
+                let text = "its extended key usage does not include serverAuth; clients refuse it";
                 self.warnings.push(format!("certificate {path}: {text}"));
             }
         }

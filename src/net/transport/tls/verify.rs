@@ -195,7 +195,7 @@ impl ClientCertVerifier for ClientVerifier {
         }
         let verified = verified?;
         if is_server {
-            refuse("the certificate was made for a server");
+            refuse("the certificate was issued for a server");
             return Err(Error::InvalidCertificate(CertificateError::InvalidPurpose));
         }
         let presented: Vec<_> = std::iter::once(leaf).chain(intermediates).collect();

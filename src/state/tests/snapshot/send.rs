@@ -173,13 +173,13 @@ fn bad_snapshot_chunks_are_reported_and_not_stored() {
     let sent = chunks(&store.machine.image().unwrap());
     let mut receiver = receiver(&member);
     let early = receiver.take(sent[1].clone()).unwrap_err();
-    assert_eq!(early.to_string(), "chunk 1 of the state came where chunk 0 should follow");
+    assert_eq!(early.to_string(), "received snapshot chunk 1, expected chunk 0");
     assert_eq!(receiver.take(sent[0].clone()).unwrap(), ChunkOutcome::Stored);
     assert_eq!(receiver.take(sent[0].clone()).unwrap(), ChunkOutcome::Known);
     let mut flipped = sent[1].to_vec();
     flipped[5000] ^= 1;
     let damaged = receiver.take(flipped.into()).unwrap_err().to_string();
-    assert!(damaged.contains("chunk 1 of the state was expected"), "{damaged}");
+    assert!(damaged.contains("snapshot chunk 1 arrived damaged"), "{damaged}");
     assert!(damaged.contains("its checksum is"), "{damaged}");
     let cut = receiver.take(sent[1].slice(..10)).unwrap_err().to_string();
     assert!(cut.contains("it is 10 bytes long, expected at least 22"), "{cut}");
@@ -214,11 +214,11 @@ fn chunk_of(image: &u64, number: u64, pairs: &[(&[u8], &[u8])]) -> Bytes {
 fn a_snapshot_with_wrong_totals_or_key_order_is_refused() {
     let member = Store::member();
     let early = receiver(&member).finish().map(drop).unwrap_err();
-    assert_eq!(early.to_string(), "the state is not complete: chunk 0 has not come");
+    assert_eq!(early.to_string(), "the snapshot is incomplete: chunk 0 has not arrived");
     let right = Totals { chunks: 2, pairs: 1, sum: chunk::chain(0, b"") };
     for (totals, what) in [
-        (Totals { chunks: 3, ..right }, "the state has 2 chunks, expected 3"),
-        (Totals { pairs: 7, ..right }, "the state has 1 pairs, expected 7"),
+        (Totals { chunks: 3, ..right }, "the snapshot has 2 chunks, expected 3"),
+        (Totals { pairs: 7, ..right }, "the snapshot has 1 pairs, expected 7"),
         (right, "as its checksum, expected"),
     ] {
         let sent = vec![chunk_of(&1, 0, &[(b"k", b"v")]), chunk::end(1, 1, totals)];

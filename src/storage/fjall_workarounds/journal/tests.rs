@@ -132,7 +132,7 @@ fn a_database_without_a_journal_is_damaged() {
     let (path, _) = journal(dir.path());
     fs::remove_file(path).unwrap();
     let error = repair(dir.path()).unwrap_err().to_string();
-    assert!(error.contains("no journal of it"), "{error}");
+    assert!(error.contains("without its journal"), "{error}");
 }
 
 #[test]

@@ -118,7 +118,7 @@ async fn start_with_lost_data(cluster: &mut Cluster, workload: &Workload, keeps_
         // A new leader takes a copy for a member that lags.
         assert!(keeps_copy && cluster.term().await > term, "m{victim} serves with lost data");
     } else {
-        fails_with(member.process.as_mut().unwrap(), "`etcd rejoin` on its machine replaces");
+        fails_with(member.process.as_mut().unwrap(), "`etcd rejoin` on its machine to replace");
     }
     kill_and_replace(cluster, victim, ids[victim]).await;
 }

@@ -70,7 +70,7 @@ async fn endure_lost_data(keeps_copy: bool) {
                 let status = cluster.members[victim].wait_end();
                 let output = cluster.members[victim].output().join("\n");
                 assert!(
-                    !status.success() && output.contains("`etcd rejoin` on its machine replaces"),
+                    !status.success() && output.contains("`etcd rejoin` on its machine to replace"),
                     "{status}: {output}"
                 );
                 replace_in_place(cluster, victim, ids[victim]).await;

@@ -62,7 +62,7 @@ fn keeps_only(cluster: &Cluster, data: &Path) -> bool {
 }
 
 async fn the_keeper_stops_and_the_others_go_on(cluster: &mut Cluster) {
-    is_outvoted(cluster, KEEPER, "have applied other entries");
+    is_outvoted(cluster, KEEPER, "have applied different entries");
     assert!(keeps_only(cluster, &cluster.members[KEEPER].data()));
     for member in [1, 2] {
         write(cluster, member, "after").await;
@@ -76,7 +76,7 @@ async fn a_member_whose_last_writes_the_others_have_forgotten_stops_and_keeps_th
     cluster.launch(KEEPER);
     the_keeper_stops_and_the_others_go_on(&mut cluster).await;
     // Only damage is repaired without being asked for.
-    exits_with(&mut cluster, KEEPER, &["--rejoin-on-damage"], "as an earlier start found");
+    exits_with(&mut cluster, KEEPER, &["--rejoin-on-damage"], "as detected at an earlier startup");
 
     cluster.launch_with(KEEPER, &["--auto-rejoin"]);
     logs(&cluster, KEEPER, "This member differs from a majority of the cluster");
@@ -199,7 +199,7 @@ async fn a_clone_is_refused(plan: Plan, flags: &[&str]) {
         &mut cluster,
         clone,
         flags,
-        "runs in another process too, as an earlier start found",
+        "runs in another process too, as detected at an earlier startup",
     );
     cluster.restart(original).await;
     assert_eq!(cluster.id(original).await, id);

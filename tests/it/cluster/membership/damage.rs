@@ -246,7 +246,7 @@ async fn scrubs_beside_compactions_defragmentations_and_a_snapshot_find_nothing(
         let before = scrubs().unwrap();
         eventually("a whole scrub", || scrubs().filter(|count| *count > before + 1.0));
         has_not_logged(&cluster, member, FOUND);
-        has_not_logged(&cluster, member, "failed to read the whole store");
+        has_not_logged(&cluster, member, "failed to check the whole store");
         assert_eq!(get(&cluster.client(member), &key(0)).await, Some(value(5).repeat(4)));
     }
 }

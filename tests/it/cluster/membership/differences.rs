@@ -15,9 +15,9 @@ use crate::support::cluster::{Cluster, Plan};
 use crate::support::wait::{comes_true, eventually};
 use crate::support::{http, session};
 
-const OTHER_CONTENT: &str = "have other keys, leases or users";
+const OTHER_CONTENT: &str = "have different keys, leases or users";
 const RARE_CHECK: &str = "--corrupt-check-time=1h";
-const BASELINE: &str = "read the store to compare it";
+const BASELINE: &str = "hashed the store to compare it";
 
 /// A snapshot after these `etcdctl` commands, and the cluster in whose folder it lies.
 async fn snapshot(plan: &Plan, commands: &[&str]) -> (PathBuf, Cluster) {

@@ -13,7 +13,7 @@ use crate::support::session;
 #[track_caller]
 fn has_no_verdict(cluster: &Cluster, member: usize) {
     has_not_logged(cluster, member, "has lost data");
-    has_not_logged(cluster, member, "another history");
+    has_not_logged(cluster, member, "different cluster lineage");
 }
 
 /// Waits until each running member has applied the changes of members, since a new one may fetch

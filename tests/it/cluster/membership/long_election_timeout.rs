@@ -91,6 +91,6 @@ async fn leaders_that_stop_in_turn_pass_over_a_member_that_has_just_stopped() {
         assert!(cluster.has_key(leader, "k").await);
         in_time("the stop", async { cluster.stop(leader) }).await;
         logs(&cluster, leader, "leadership transfer finished");
-        has_not_logged(&cluster, leader, "did not take over");
+        has_not_logged(&cluster, leader, "did not become leader");
     }
 }

@@ -37,7 +37,7 @@ async fn a_sole_member_keeps_its_store_under_another_name_and_never_begins_empty
     cluster.stop(0);
 
     std::fs::remove_dir_all(home.join("moved")).unwrap();
-    exits_with(&mut cluster, 0, &[], "to begin empty on purpose, delete member.json");
+    exits_with(&mut cluster, 0, &[], "to start with an empty store, delete member.json");
     assert!(!data.join("member").exists(), "a restore needs an empty directory");
     std::fs::write(home.join("member.json"), "{").unwrap();
     exits_with(&mut cluster, 0, &[], "cannot be read");
@@ -70,8 +70,8 @@ async fn first_member_moves_grows_and_is_wiped(plan: Plan, moves: bool) {
     let id = cluster.id(0).await;
     (0..3).for_each(|member| cluster.kill(member));
     cluster.members[0].wipe();
-    exits_with(&mut cluster, 0, &[], "no other member can be asked");
-    exits_with(&mut cluster, 0, &[], "start them first, and then this one");
+    exits_with(&mut cluster, 0, &[], "no other member is reachable");
+    exits_with(&mut cluster, 0, &[], "start them first, and then this member");
     (1..3).for_each(|member| cluster.launch(member));
     cluster.wait_ready(1).await;
     exits_with(&mut cluster, 0, &[], "etcd rejoin --");

@@ -40,7 +40,7 @@ fn audited(cluster: &Cluster, wanted: [&str; 3]) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_users_a_stranger_only_replaces_a_silent_voter_at_its_url() {
     let mut cluster = Cluster::start(Plan::of(3).flags(&FLAGS)).await;
-    logs(&cluster, 0, "this peer port verifies nobody");
+    logs(&cluster, 0, "this peer port does not verify certificates");
     let leader = cluster.leader().await;
     let lost = (leader + 1) % 3;
     let id = cluster.id(lost).await;

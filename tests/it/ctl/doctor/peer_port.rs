@@ -20,6 +20,9 @@ fn log_and_doctor_name_a_peer_port_without_a_ca() {
         let report = Operator::new(&server.url(), &[]).loses(&[]);
         let found = finding(&report, "peers-unverified", "default demands no certificate");
         assert_eq!(found.is_some(), is_named, "{report}");
-        assert_eq!(server.process.output().concat().contains("verifies nobody"), is_named);
+        assert_eq!(
+            server.process.output().concat().contains("does not verify certificates"),
+            is_named
+        );
     }
 }

@@ -43,7 +43,7 @@ async fn a_first_site_that_was_only_cut_off_stops_when_it_reaches_the_standby_ag
             cluster.members[member].has_ended().then_some(())
         })
         .await;
-        assert_has(&cluster.members[member].output().join("\n"), "has replaced the history");
+        assert_has(&cluster.members[member].output().join("\n"), "has replaced the cluster");
     }
     let mut client = cluster.retrying_client(0).with_timeout(Duration::from_secs(2));
     let written = client

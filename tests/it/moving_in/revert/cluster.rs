@@ -159,7 +159,7 @@ async fn uncommitted_requests_have_the_same_effect_in_the_go_etcd() {
         batches().into_iter().for_each(|batch| log.append(batch));
         drop((log, other_log));
         revert(&cluster.members[other], &[]);
-        assert_says(&revert(&cluster.members[longest], &[]), "the next leader commits or drops");
+        assert_says(&revert(&cluster.members[longest], &[]), "the next leader will commit or drop");
 
         (0..2).for_each(|member| launch_go(&mut cluster, member, &release));
         let as_root = |member: usize, line: &str| {

@@ -255,7 +255,7 @@ async fn a_running_member_a_missing_log_and_a_change_of_members_are_refused() {
             Log::open(&cluster.members[0]).commit_all();
         }
         let before = paths(cluster.members[0].home());
-        assert_says(&refusal(&cluster, &[]), "stopped during a change of members");
+        assert_says(&refusal(&cluster, &[]), "stopped during a membership change");
         assert_eq!(paths(cluster.members[0].home()), before);
     }
 }

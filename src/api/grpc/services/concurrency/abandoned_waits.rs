@@ -156,7 +156,7 @@ async fn clean_up(proposer: &Proposer, wait: AbandonedWait) {
         if error == ProposeError::Stopped {
             return;
         }
-        tracing::debug!(%error, "cannot delete the key of a caller that went away; trying again");
+        tracing::debug!(%error, "cannot delete the lock or election key of a disconnected client; trying again");
         sleep(RETRY_INTERVAL).await;
     }
 }

@@ -71,7 +71,7 @@ fn load_with(
     }
     match build(path, sources) {
         Err(error) if chain.increments > 0 => {
-            tracing::warn!(%error, "increments of the index checkpoint are not used");
+            tracing::warn!(%error, "ignoring the incremental updates of the index checkpoint");
             load_with(path, cipher, 0)
         }
         merged => Ok(Some((merged?, chain))),
@@ -83,7 +83,7 @@ fn load_with(
 fn next_increment(path: &Path, chain: Chain, cipher: Option<&Cipher>) -> Option<Source> {
     let opened = Source::open(&increment_path(path, chain.increments + 1), INCREMENT, cipher);
     let warn = |error: &CheckpointError| {
-        tracing::warn!(%error, "an increment of the index checkpoint is not used");
+        tracing::warn!(%error, "ignoring an incremental update of the index checkpoint");
     };
     let next = opened.inspect_err(warn).ok()??;
     (next.header.floor == chain.stamp.revision).then_some(next)
@@ -227,7 +227,7 @@ impl Source {
         self.fill(&mut header)?;
         let (body, crc) = header.split_at(HEADER - CRC);
         if body[..magic.len()] != magic {
-            return Err(self.damaged("it does not begin as an index checkpoint"));
+            return Err(self.damaged("the file does not start with an index checkpoint header"));
         }
         if crc32c::crc32c(body).to_le_bytes() != crc {
             return Err(self.damaged("the checksum of its header does not match"));
@@ -267,7 +267,7 @@ impl Source {
         self.offset = self.next;
         if self.offset >= self.length {
             if self.found != self.header.totals {
-                return Err(self.damaged("the sums in its header are not those of its keys"));
+                return Err(self.damaged("the totals in the header do not match the keys"));
             }
             return Ok(false);
         }
