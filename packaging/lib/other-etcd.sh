@@ -55,7 +55,7 @@ read_processes() {
   runs='' process='' runs_ours='' unknown=''
   [ -d /run/systemd/system ] || return 0
   namespace=$(readlink /proc/self/ns/pid) || [ -e /proc/self/cgroup ] ||
-    refuse "it cannot tell what etcd.service runs" <<'TEXT'
+    refuse "the package cannot tell what etcd.service runs" <<'TEXT'
 Mount /proc, and install the package again.
 TEXT
   groups=$(grep -lsE '/etcd\.service(/|$)' /proc/[0-9]*/cgroup) || :
@@ -100,8 +100,8 @@ has_our_store() {
 
 refuse_exchange() { # REASON
   refuse "$1" <<'TEXT'
-The package cannot move this etcd, with or without REPLACE_GO_ETCD. Put the etcd from the tarball in the place of the
-other program, restart it, and install the package again. First read docs/migrate/from-etcd.md, "Replace the binary yourself".
+The package cannot migrate this etcd, with or without REPLACE_GO_ETCD. Copy the etcd binary from the tarball over the
+old binary, restart etcd, and install the package again. First read docs/migrate/from-etcd.md, "Replace the binary yourself".
 TEXT
 }
 
@@ -114,8 +114,8 @@ find_other_etcd() { # [yes, if another package of etcd is installed]
   read_unit
   read_processes
   if [ -e /usr/bin/etcd ] && ! is_program /usr/bin/etcd; then
-    refuse "it would overwrite /usr/bin/etcd, which is a script or cannot be read" <<'TEXT'
-Move the flags and variables of that script into the unit, put the program that it runs in its place, restart the
+    refuse "the package would overwrite /usr/bin/etcd, which is a script or cannot be read" <<'TEXT'
+Move the flags and variables of that script into the unit, replace the script with the binary that it runs, restart the
 service, and install the package again. docs/migrate/from-etcd.md, "Replace the binary yourself", says more.
 TEXT
   elif [ -n "$runs" ]; then

@@ -3,7 +3,7 @@
 Name:           etcd
 Version:        %{package_version}
 Release:        %{package_release}
-Summary:        Key-value store that a cluster keeps through the loss of members
+Summary:        Distributed, fault-tolerant key-value store
 License:        Apache-2.0
 Group:          System Environment/Daemons
 Packager:       The etcd maintainers
@@ -14,9 +14,9 @@ Requires(preun): systemd
 Requires(postun): systemd
 
 %description
-The daemon etcd keeps small amounts of data that must not get lost on one
-machine or on several that agree by Raft, and serves them by etcd's v3 API,
-with mutual TLS. etcdctl speaks to it, etcdutl works on its files. Existing
+The etcd server stores small amounts of critical data on one machine, or
+replicates the data with Raft, and serves etcd's v3 API
+with mutual TLS. etcdctl is the client; etcdutl works on data files. Existing
 clients and scripts for etcd 3.5 to 3.7 work unchanged.
 
 %prep
@@ -81,7 +81,7 @@ unpack_program() {
     rpm2cpio "$file" 2>/dev/null | cpio --quiet -i --to-stdout ./usr/bin/etcd >"$program" 2>/dev/null
     [ "$(sha256sum <"$program")" = "%(sha256sum <%{tree}/usr/bin/etcd)" ] && chmod 700 "$program" && return
   done
-  echo "etcd: cannot unpack the new program in order to check this machine; that needs rpm2cpio and cpio: yum install cpio"
+  echo "etcd: cannot unpack the new binary in order to check this machine; that needs rpm2cpio and cpio: yum install cpio"
   return 1
 }
 passes_preflight() (
@@ -120,12 +120,12 @@ case $other:${REPLACE_GO_ETCD:-} in
 :* | *:unchecked | remains:yes | remains:later) ;;
 member:yes)
   passes_preflight >&2 || refuse "$found, and \`etcd preflight\` has not passed" <<'TEXT'
-Resolve what it refuses: see docs/migrate/from-etcd.md. REPLACE_GO_ETCD=unchecked skips the check.
+Fix the problems that the check reports: see docs/migrate/from-etcd.md. REPLACE_GO_ETCD=unchecked skips the check.
 TEXT
   ;;
 member:*)
   refuse "$found" <<TEXT
-This package is another program, and a cluster runs only one of the two. To move to it, with the same settings and data:
+This package is etcd in Rust, which cannot share a cluster with the Go etcd. To migrate with the same settings and data:
   REPLACE_GO_ETCD=yes yum $verb etcd
 First read docs/migrate/from-etcd.md, "Replace the distribution's package".
 To keep the other etcd and update everything else: yum update --exclude=etcd
@@ -182,8 +182,8 @@ if old=$(cat /run/etcd-package/replaced 2>/dev/null); then
   done </run/etcd-package/directories || exit 1
 elif [ -n "$own_unit" ]; then
   cat >&2 <<'TEXT'
-etcd: NOT STARTED, because /run/etcd-package is missing, which says whether this package has replaced another etcd.
-Check the owners of /var/lib/etcd, /var/log/etcd and /etc/etcd/pki. If it has replaced one, then run:
+etcd: NOT STARTED, because /run/etcd-package is missing. That file records whether this package has replaced another etcd.
+Check the owners of /var/lib/etcd, /var/log/etcd and /etc/etcd/pki. If the package replaced another etcd, run:
   /usr/lib/etcd/replace-go-etcd
 TEXT
   exit 1
@@ -203,7 +203,7 @@ if [ -d /run/systemd/system ]; then
 fi
 for database in /var/lib/etcd/member/snap/db /var/lib/etcd/*/member/snap/db; do
   [ ! -f "$database" ] ||
-    echo "etcd: found data of the Go etcd in ${database%%/member/*}; a start with its settings converts it"
+    echo "etcd: found data of the Go etcd in ${database%%/member/*}; etcd converts the data when you start it with the same settings"
 done
 
 %preun

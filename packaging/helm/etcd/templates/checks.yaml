@@ -1,11 +1,11 @@
 {{- /* Refuses values that are valid one by one, but not together. */ -}}
 {{- $name := include "etcd.name" . }}
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$" $name) }}
-{{- fail (printf "%s cannot begin the names of Services and Jobs: set fullnameOverride to at most 40 letters, digits and hyphens, with a letter first" $name) }}
+{{- fail (printf "%s is not a valid prefix for the names of Services and Jobs: set fullnameOverride to at most 40 letters, digits and hyphens, with a letter first" $name) }}
 {{- end }}
 {{- /* The subcharts of a parent share .Release. */}}
 {{- if hasKey .Release (print "etcd/" $name) }}
-{{- fail (printf "two aliases of this chart would both be named %s: set nameOverride or fullnameOverride for the new one" $name) }}
+{{- fail (printf "two aliases of this chart would both be named %s: set nameOverride or fullnameOverride for the new alias" $name) }}
 {{- end }}
 {{- $_ := set .Release (print "etcd/" $name) true }}
 {{- range keys .Values.podLabels (.Values.commonLabels | default dict) }}
@@ -21,7 +21,7 @@
 {{- end }}
 {{- with .Values.service }}
 {{- if and (eq (.type | default "ClusterIP") "ClusterIP") (or .nodePorts .externalTrafficPolicy .loadBalancerClass .loadBalancerSourceRanges) }}
-{{- fail "node ports and load balancers need another service.type than ClusterIP" }}
+{{- fail "node ports and load balancers need a service.type other than ClusterIP" }}
 {{- end }}
 {{- end }}
 {{- $clientAuth := include "etcd.clientAuth" . }}
@@ -32,7 +32,7 @@
 {{- end }}
 {{- range $use, $isUsed := dict "server" true "peer" (not .peers) "client" $clientAuth }}
 {{- if ne (empty (get $.Values.tls.secrets $use)) (not (and $isUsed (eq $.Values.tls.source "secrets"))) }}
-{{- fail "tls.source=secrets and tls.secrets.server, .peer and .client need each other: set all or none, but no .peer with tls.peers, and no .client without tls.clientAuth" }}
+{{- fail "tls.source=secrets and tls.secrets.server, .peer and .client need each other: set all or none; omit .peer if tls.peers is set, and omit .client if tls.clientAuth is false" }}
 {{- end }}
 {{- end }}
 {{- if and .peers (has .source (list "builtin" "certManager")) }}
@@ -53,12 +53,12 @@
 {{- end }}
 
 {{- if and .Values.auth.enabled (regexMatch "_0[.]([0-9]|1[0-8])[.]" .Values.image.tag) }}
-{{- fail "image.tag is of a release before 0.19.0, whose members cannot apply auth.enabled: unset it, or use the chart of that release" }}
+{{- fail "image.tag names a release before 0.19.0, whose members cannot apply auth.enabled: unset image.tag, or use the chart of that release" }}
 {{- end }}
 
 {{- with .Values.auth }}
 {{- if and (not .enabled) (or .users .roles .existingSecret) }}
-{{- fail "auth.users, auth.roles and auth.existingSecret restrict nobody without authentication: set auth.enabled=true" }}
+{{- fail "auth.users, auth.roles and auth.existingSecret have no effect without authentication: set auth.enabled=true" }}
 {{- end }}
 {{- if and (not .existingSecret) (or .existingSecretPasswordKey (and .enabled (not $clientAuth))) }}
 {{- fail "auth.existingSecretPasswordKey, and auth.enabled without client certificates, need root's password: set auth.existingSecret" }}
@@ -94,10 +94,10 @@
 
 {{- with .Values.archive }}
 {{- if and .claim .s3 }}
-{{- fail "there is one archive: set archive.claim or archive.s3, not both" }}
+{{- fail "the chart supports only one archive: set archive.claim or archive.s3, not both" }}
 {{- end }}
 {{- if and (not (or .claim .s3)) (or .settings .secret .serviceAccountName (and $.Values.restore.id (not $.Values.restore.existingClaim))) }}
-{{- fail "restore.id and the values below archive need an archive: set archive.claim or archive.s3" }}
+{{- fail "restore.id and the archive.* values need an archive: set archive.claim or archive.s3" }}
 {{- end }}
 {{- range $variable, $_ := .settings }}
 {{- if regexMatch "^ETCDCTL_(ARCHIVE|ENDPOINTS|CACERT|CERT|KEY|LISTEN_METRICS|SCRATCH_DIR)$" $variable }}
@@ -108,7 +108,7 @@
 
 {{- with .Values.restore }}
 {{- if and (or .existingClaim .snapshotFilename) (or (not (and .id .existingClaim .snapshotFilename)) .toRevision .toTime .timeline) }}
-{{- fail "a snapshot needs restore.id, .existingClaim and .snapshotFilename, and none of .toRevision, .toTime and .timeline" }}
+{{- fail "restoring a snapshot needs restore.id, .existingClaim and .snapshotFilename, and none of .toRevision, .toTime and .timeline" }}
 {{- end }}
 {{- if and .toRevision .toTime }}
 {{- fail "set restore.toRevision or restore.toTime, not both" }}
@@ -119,5 +119,5 @@
 {{- end }}
 
 {{- if and .Values.monitoring.alerts (not .Values.monitoring.serviceMonitor) }}
-{{- fail "monitoring.alerts needs the labels that the chart's scrape gives: set monitoring.serviceMonitor=true" }}
+{{- fail "monitoring.alerts needs the labels that the chart's ServiceMonitor adds: set monitoring.serviceMonitor=true" }}
 {{- end }}

@@ -9,7 +9,7 @@
 {{- if and $members (not $before) }}
 {{- $env := toJson (first $members.spec.template.spec.containers).env }}
 {{- if not (contains "ETCD_STATEFULSET" $env) }}
-{{- fail (printf "the StatefulSet %s is another chart's, and cannot be upgraded: choose another name, or follow docs/migrate/from-bitnami.md" $name) }}
+{{- fail (printf "the StatefulSet %s belongs to another chart, and cannot be upgraded: choose another name, or follow docs/migrate/from-bitnami.md" $name) }}
 {{- end }}
 {{- $source := "none" }}
 {{- range list (list "ETCD_CERT_FILE" "secrets") (list "https://localhost:" "certManager") (list "_CA_SECRET" "builtin") }}
@@ -32,7 +32,7 @@
 {{- range $claim := list (printf "data-%s-1" $name) (printf "data-%s-2" $name) }}
 {{- $labels := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim | dig "metadata" "labels" dict }}
 {{- if or (hasKey $labels "app.kubernetes.io/instance") (eq (get $labels "app.kubernetes.io/component") "etcd") }}
-{{- fail (printf "the PVC %s is of Bitnami's chart: set layout=bitnami and as many replicas as it had, as docs/migrate/from-bitnami.md says; only if this chart has served that data before, remove the labels app.kubernetes.io/instance and app.kubernetes.io/component from the PVCs" $claim) }}
+{{- fail (printf "the PVC %s was created by Bitnami's chart: set layout=bitnami and the same number of replicas as before, as docs/migrate/from-bitnami.md says; only if this chart has served that data before, remove the labels app.kubernetes.io/instance and app.kubernetes.io/component from the PVCs" $claim) }}
 {{- end }}
 {{- end }}
 {{- end -}}

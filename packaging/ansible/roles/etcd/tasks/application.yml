@@ -21,7 +21,7 @@
         - name: Check that a member can issue
           ansible.builtin.assert:
             that: _etcd_issuers | length > 0
-            fail_msg: No host of the group {{ etcd_group }} serves and can issue. Run `etcdctl doctor` on a member.
+            fail_msg: No host of the group {{ etcd_group }} runs a serving member and has the CA keys. Run `etcdctl doctor` on a member.
             quiet: true
 
         - name: Admit the application

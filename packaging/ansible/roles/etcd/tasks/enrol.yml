@@ -17,8 +17,8 @@
       ansible.builtin.assert:
         that: etcd_prepared_dir | length > 0 and _etcd_token_file is truthy
         fail_msg: >-
-          No host of the group {{ etcd_group }} serves and can issue, and etcd_prepared_dir has no {{ etcd_name }}.token.
-          If the cluster exists, run `etcdctl doctor` on a member. For a new one, run `etcd prepare`.
+          No host of the group {{ etcd_group }} runs a serving member and has the CA keys, and etcd_prepared_dir has no {{ etcd_name }}.token.
+          If the cluster exists, run `etcdctl doctor` on a member. For a new cluster, run `etcd prepare`.
         quiet: true
 
     - name: Join with the prepared token
