@@ -156,7 +156,7 @@ class Cluster:
         self.first.run(f"{OUR_ETCDCTL} --endpoints {self.first.client_url} {ROOT} snapshot save {WORK / name}")
 
     def restore(self):
-        """docs/operate/backup.md: Restore. The members are stopped."""
+        """docs/reference/snapshots.md: Restore a cluster. The members are stopped."""
         for host in self.hosts:
             host.run(
                 f"etcdutl snapshot restore {WORK}/backup.db --data-dir /var/lib/etcd/restored {self.identity(host)} "

@@ -13,7 +13,7 @@ from network import Network
 from support import Failure, require, run
 from writer import Writer
 
-MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs/operate/backup.md"
+MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs/reference/snapshots.md"
 MEMBERS = {"db1": "10.0.0.5", "db2": "10.0.0.6", "db3": "10.0.0.7"}
 APPLICATION = "10.0.0.10"
 

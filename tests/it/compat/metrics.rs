@@ -31,7 +31,7 @@ const ABSENT: &[(&str, &str)] = &[
 ];
 
 /// Every metric that the reference lacks must be documented here.
-const MANUAL: &str = include_str!("../../../docs/operate/monitoring.md");
+const MANUAL: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// The name prefixes of the series whose values must equal etcd's.
 const EQUAL: &[&str] = &[
@@ -285,7 +285,7 @@ fn differences(theirs: &str, ours: &str) -> Vec<String> {
     for name in got.keys().filter(|name| !known.contains_key(*name)) {
         if !MANUAL.contains(&format!("`{name}`")) {
             errors.push(format!(
-                "{name} is not in the reference, and not in docs/operate/monitoring.md"
+                "{name} is not in the reference, and not in docs/reference/metrics.md"
             ));
         }
     }

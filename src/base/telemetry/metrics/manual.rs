@@ -1,4 +1,4 @@
-//! Tests that docs/operate/monitoring.md and the code name the same metrics.
+//! Tests that docs/reference/metrics.md and the code name the same metrics.
 
 use std::fs;
 use std::path::Path;
@@ -34,7 +34,7 @@ fn the_manual_lists_every_metric_and_no_other() {
     let declared = names(&code, '"');
     let explained = names(&manual, '`');
     for name in declared.iter().filter(|name| name.starts_with(OWN) && **name != OWN) {
-        assert!(explained.contains(name), "{name} needs a row in docs/operate/monitoring.md");
+        assert!(explained.contains(name), "{name} needs a row in docs/reference/metrics.md");
     }
     // The variables of the Ansible role look like metrics.
     let role = texts(&root.join("packaging/ansible"), "yml").replace([':', ',', '\n'], " ");

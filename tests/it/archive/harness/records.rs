@@ -1,4 +1,5 @@
-//! Reads change objects as docs/operate/archive.md describes them, to see what no metric shows.
+//! Reads change objects as docs/internals/archive-format.md describes them, to see what no
+//! metric shows.
 
 use std::collections::BTreeSet;
 use std::fs;
