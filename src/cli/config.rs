@@ -3,7 +3,7 @@
 
 pub(crate) mod change;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
@@ -25,14 +25,14 @@ Usage:
 
   etcd config show [flags]
     Show the settings a server with these flags would start with, and where each comes from.
-    Without flags and ETCD_* variables, those of etcd.service if it is installed.
+    Without flags and ETCD_* variables, show the settings of etcd.service if it is installed.
 
   etcd config check FILE
     List every error of a configuration file, and every variable that weakens its TLS or selects an empty data directory.
 
   etcd config set NAME=VALUE... [--config-file FILE]
   etcd config unset NAME... [--config-file FILE]
-    Change settings in the file that the member takes them from.
+    Change settings in the file from which the member reads them.
 ";
 
 /// Runs `etcd config set` or `etcd config unset`. `None` if `args` name another subcommand.
@@ -51,10 +51,17 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
     let word = args.first().map(|word| word.to_string_lossy().into_owned());
     match (word.as_deref(), &args[args.len().min(1)..]) {
         (Some("show"), flags) => show(&Launch::new(flags, env)).unwrap_or_else(|exit| exit),
+        (Some("check"), words) if words.iter().any(|word| is_help_flag(word)) => {
+            end(0, USAGE.into(), String::new())
+        }
         (Some("check"), [file]) => check(&file.to_string_lossy(), &Launch::new(&[], env)),
         (Some("help" | "-h" | "-help" | "--help"), []) => end(0, USAGE.into(), String::new()),
         _ => end(2, String::new(), USAGE.into()),
     }
+}
+
+fn is_help_flag(word: &OsStr) -> bool {
+    matches!(word.to_str(), Some("-h" | "-help" | "--help"))
 }
 
 fn end(code: i32, stdout: String, stderr: String) -> Exit {
@@ -74,7 +81,7 @@ fn show(current: &Launch) -> Result<Exit, Exit> {
         let unit = service.iter().flatten().filter_map(Installation::unit);
         loaded.notes.extend(unit.map(|unit| {
             let unit = unit.service.unit.display();
-            format!("the settings of {unit} are left out, because {setting} is given")
+            format!("the settings of {unit} are not shown, because {setting} is given")
         }));
         return Ok(table(&loaded));
     }
@@ -139,7 +146,7 @@ fn check(path: &str, current: &Launch) -> Exit {
         .chain(warnings.iter().map(|line| format!("warning: {line}\n")))
         .collect();
     match errors.len() {
-        0 => end(0, format!("{path}: a server would start with this\n"), stderr),
+        0 => end(0, format!("{path}: a server would start with this file\n"), stderr),
         1 => end(1, format!("{path}: 1 fault\n"), stderr),
         many => end(1, format!("{path}: {many} faults\n"), stderr),
     }
@@ -249,6 +256,14 @@ mod tests {
         assert!(suites.stderr.contains("did you mean TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256?"));
         assert_eq!((suites.code, suites.stderr.lines().count()), (1, 2), "{}", suites.stderr);
         assert_eq!((tls.code, run(&["check", "/nope.yml"]).code), (1, 1));
+    }
+
+    #[test]
+    fn check_does_not_take_the_help_flag_for_a_file() {
+        for args in [["check", "--help"].as_slice(), &["check", "-h"], &["check", "a", "--help"]] {
+            let exit = run(args);
+            assert_eq!((exit.code, exit.stdout.as_str()), (0, USAGE), "{args:?}");
+        }
     }
 
     #[test]

@@ -47,7 +47,7 @@ fn config_show_has_the_settings_of_the_service_with_their_origins() {
     // With a variable of its own, the command describes that configuration instead of the
     // service's.
     let own = host.etcd(&["config", "show"], &[("ETCD_NAME", "own")]);
-    own.assert(0, &["etcd.service are left out, because ETCD_NAME is given"]);
+    own.assert(0, &["etcd.service are not shown, because ETCD_NAME is given"]);
     assert_eq!((own.value("name"), own.value("require-tls")), ("own".into(), "false".into()));
 }
 
