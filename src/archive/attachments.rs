@@ -44,7 +44,7 @@ pub async fn newest(
     let object = name.path();
     let damaged = |why: String| ArchiveError::Damaged { object: object.clone(), why };
     let sealed = store.get(&object).await?;
-    let sealed = sealed.ok_or_else(|| damaged("it was deleted just now".to_owned()))?;
+    let sealed = sealed.ok_or_else(|| damaged("the object was deleted just now".to_owned()))?;
     let json = unseal(&object, &sealed, identities)?;
     Ok(Newest {
         attachments: serde_json::from_slice(&json).map_err(|error| damaged(error.to_string()))?,
@@ -60,8 +60,8 @@ fn warning(name: &AttachmentsName, heartbeat: &Heartbeat) -> Option<String> {
         heartbeat.attachments > name.sequence || heartbeat.time.since(compared) > MAX_LAG;
     is_behind.then(|| {
         format!(
-            "the trust and the policy are those of {}, but the archive continues until {}: \
-             revocations from between these times may be missing",
+            "the archived CA certificates and cluster settings date from {}, but the archive \
+             continues until {}: revocations from between these times may be missing",
             display(compared),
             display(heartbeat.time)
         )

@@ -19,7 +19,7 @@ pub(super) fn decode(
     if segment.timeline != timeline.to_string()
         || found != (name.folder.run, name.sequence, name.after, name.last)
     {
-        return Err("it was written under another name".to_owned());
+        return Err("the object was written under another name".to_owned());
     }
     let mut reached = name.after;
     for record in &segment.records {
@@ -40,7 +40,7 @@ pub(super) fn decode(
         reached = number;
     }
     if reached != name.last {
-        return Err(format!("it ends at revision {reached}"));
+        return Err(format!("the segment ends at revision {reached}"));
     }
     Ok(segment.records)
 }

@@ -16,8 +16,8 @@ pub enum ArchiveError {
     #[error("cannot use the archive {location:?}: {why}")]
     Location { location: String, why: String },
     #[error(
-        "{location} is not an archive, since it has no object `format`: check --archive, or start \
-         one with `etcdctl archive run`"
+        "{location} is not an archive, since it has no object `format`: check --archive, or \
+         create an archive with `etcdctl archive run`"
     )]
     NotAnArchive { location: String },
     #[error(
@@ -36,15 +36,16 @@ pub enum ArchiveError {
     #[error("cannot {what}: {source}")]
     Io { what: &'static str, source: io::Error },
     #[error(
-        "the cluster refuses the agent, which needs the role root (see --user, --cert and --cacert): {0}"
+        "the cluster rejects the archive agent, which needs the role root (see --user, --cert \
+         and --cacert): {0}"
     )]
     Refused(String),
     /// The agent's keys or its cluster are not those in the archive's settings.
     #[error("{0}")]
     Mismatch(String),
     #[error(
-        "the agent {agent:?} keeps this archive for another cluster ({why}), so this cluster is not \
-         backed up: give each cluster an archive of its own"
+        "the agent {agent:?} already uses this archive for another cluster ({why}), so this \
+         cluster is not backed up: give each cluster an archive of its own"
     )]
     OtherCluster { agent: String, why: String },
     #[error("the agent gives up: {0}")]
@@ -89,7 +90,7 @@ impl ArchiveError {
             }
             BackupError::TooOld => Self::TooOld,
             BackupError::Download(DownloadError::Write(source)) => {
-                Self::Io { what: "hold a snapshot in --scratch-dir", source }
+                Self::Io { what: "store a snapshot in --scratch-dir", source }
             }
             error => Self::Backup(error),
         }

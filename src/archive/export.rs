@@ -50,7 +50,9 @@ fn attachments(job: &Job) -> Attachments {
     let found = job.wait(newest(&job.source.store, &job.source.identities, None));
     let found = found.unwrap_or_else(|error| Newest {
         attachments: Attachments::default(),
-        warning: Some(format!("the file gets neither the trust nor the policy: {error}")),
+        warning: Some(format!(
+            "the exported file will lack the CA certificates and cluster settings: {error}"
+        )),
     });
     if let Some(warning) = found.warning {
         job.report(Step::Warning(warning));

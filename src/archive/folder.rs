@@ -91,7 +91,7 @@ impl Listing {
         let mut parts = parts.unwrap_or_default();
         match parts.last() {
             None => note("its index is invalid"),
-            Some((_, last)) if last.end > bytes => note("it is cut off"),
+            Some((_, last)) if last.end > bytes => note("the object is truncated"),
             Some(_) => {}
         }
         parts.retain(|(_, range)| range.end <= bytes);

@@ -113,7 +113,9 @@ pub(super) fn find<'a>(
     let (revision, time, warning) = match target {
         Target::Newest => {
             let warning = chain.gap.map(|gap| {
-                format!("{gap}, as in a copy that was made while the agent was writing")
+                format!(
+                    "{gap}, which can happen if the archive was copied while the agent was writing"
+                )
             });
             (chain.end.revision, chain.end.time, warning)
         }
@@ -202,8 +204,9 @@ fn revision_at(
 
 fn behind(time: Time, next: i64, seen: Time) -> String {
     format!(
-        "the agent was catching up: revision {next} was made at an unknown time before {}; it and later ones are \
-         left out, although they may be older than {}; --to-revision is exact",
+        "the agent was catching up: revision {next} was written at an unknown time before {}; \
+         that revision and later revisions are left out, although they may be older than {}; use \
+         --to-revision for an exact result",
         display(seen),
         display(time)
     )

@@ -277,7 +277,8 @@ pub struct End {
 }
 
 /// The obstacle of an agent that has just begun, and has not read the archive yet.
-pub const UNCHECKED: &str = "no snapshot is known yet that leads to the present";
+pub const UNCHECKED: &str =
+    "no snapshot is available yet from which the latest changes can be restored";
 
 /// What the active agent writes every few seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -179,7 +179,7 @@ impl<'a> Replay<'a> {
         } else if self.at.main == self.base.revision {
             self.base_records = None;
         } else {
-            return Err(damaged(format!("it is a snapshot of revision {}", self.at.main)));
+            return Err(damaged(format!("the object is a snapshot of revision {}", self.at.main)));
         }
         Ok(record)
     }
@@ -194,12 +194,15 @@ impl<'a> Replay<'a> {
                 self.known = reached;
             }
             Err(error @ ArchiveError::Damaged { .. }) if is_complete => {
-                let lost = "leases and users may have changed before the next revision";
+                let lost =
+                    "the last changes to leases and users before the next revision may be missing";
                 self.job.report(Step::Warning(format!("{error}; {lost}")));
                 return Ok(false);
             }
             Err(error @ ArchiveError::Damaged { .. }) => {
-                let text = format!("{error}; --to-revision {reached} is the last one before it");
+                let text = format!(
+                    "{error}; --to-revision {reached} is the last revision before the damage"
+                );
                 return Err(ArchiveError::Unrestorable(text));
             }
             Err(error) => return Err(error),

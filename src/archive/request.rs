@@ -14,7 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// failure from before it.
 const HEARTBEATS: u64 = 3;
 /// The beginning of the failure that an agent reports when it cannot delete a request.
-const UNDELETED: &str = "the snapshot is saved, but the store does not delete the request";
+const UNDELETED: &str =
+    "the snapshot is saved, but the snapshot request could not be deleted from the archive";
 
 /// Where a request is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -105,7 +106,7 @@ pub async fn snapshot(
         if count != last.0 {
             last = (count, Instant::now());
         } else if last.1.elapsed() >= timeout {
-            return Err(failure(&format!("the agent {agent:?} was silent for {timeout:?}")));
+            return Err(failure(&format!("the agent {agent:?} did not respond for {timeout:?}")));
         }
         if let Some(served) = snapshot_failure.strip_prefix(UNDELETED) {
             if served.contains(&id) {
@@ -121,7 +122,7 @@ pub async fn snapshot(
     let mut after = snapshots(store).await?.into_iter();
     after
         .rfind(|snapshot| !before.contains(snapshot))
-        .ok_or_else(|| failure("the request was deleted from the archive"))
+        .ok_or_else(|| failure("the snapshot request was deleted from the archive"))
 }
 
 async fn running(store: &Store) -> Result<Heartbeat, ArchiveError> {
@@ -129,9 +130,10 @@ async fn running(store: &Store) -> Result<Heartbeat, ArchiveError> {
         None => Err(failure(
             "no agent is running; start `etcdctl archive run`, or save a file with `etcdctl snapshot save`",
         )),
-        Some(heartbeat) if heartbeat.is_of_format_1() => {
-            Err(failure(&format!("the agent {:?} is too old for it; upgrade it", heartbeat.agent)))
-        }
+        Some(heartbeat) if heartbeat.is_of_format_1() => Err(failure(&format!(
+            "the agent {:?} is too old to take snapshots on request; upgrade the agent",
+            heartbeat.agent
+        ))),
         Some(heartbeat) => Ok(heartbeat),
     }
 }

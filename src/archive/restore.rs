@@ -103,8 +103,9 @@ pub(super) fn fill(
     let (timeline, mut point) = find(job, &catalog, target)?;
     job.report(Step::Found(point.clone()));
     let count = catalog.timelines.len();
-    let others = (job.source.timeline.is_none() && count > 1)
-        .then(|| format!("this is one of {count} timelines: see `etcdctl archive list`"));
+    let others = (job.source.timeline.is_none() && count > 1).then(|| {
+        format!("the selected timeline is one of {count} timelines: see `etcdctl archive list`")
+    });
     let warnings = point.warning.iter().chain(&catalog.damage).chain(&others);
     warnings.for_each(|warning| job.report(Step::Warning(warning.clone())));
 
@@ -146,7 +147,7 @@ pub(super) fn temporary_member(
     scratch_file(&job.source.scratch)?;
     let name = format!("etcd-archive-{:016x}", fastrand::u64(..));
     let keys = ephemeral().map_err(|error| ArchiveError::Io {
-        what: "make a key for temporary files",
+        what: "create a key for temporary files",
         source: std::io::Error::other(error.to_string()),
     })?;
     let member =

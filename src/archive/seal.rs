@@ -45,7 +45,7 @@ pub(super) fn unseal(
         .read_to_end(&mut plain)
         .map_err(|error| DecryptError::damaged(name, &error))?;
     if plain.len() as u64 > limit {
-        let why = format!("its {stored} bytes expand to more than {} MiB", limit >> 20);
+        let why = format!("the object's {stored} bytes expand to more than {} MiB", limit >> 20);
         return Err(ArchiveError::Damaged { object: name.to_owned(), why });
     }
     Ok(plain)

@@ -23,7 +23,7 @@ impl Catalog {
             ))),
             1 => Ok(named),
             _ => Err(refusal(format!(
-                "several timelines begin with {prefix:?}: give --timeline more of the name:{}",
+                "several timelines begin with {prefix:?}: pass a longer prefix to --timeline:{}",
                 describe(&named)
             ))),
         }
@@ -42,8 +42,8 @@ impl Catalog {
         match (target, newest, found.as_slice()) {
             (Target::Newest, Some(newest), _) if self.has_rival(newest, &named) => {
                 Err(refusal(format!(
-                    "the cluster has left an earlier history, as after a restore or a loss of its data, so the \
-                     newest revision may not be the wanted one: choose with --timeline:{}",
+                    "the cluster was restored or lost its data, so the newest timeline may not \
+                     hold the data that you want: choose with --timeline:{}",
                     describe(&named)
                 )))
             }
@@ -93,15 +93,15 @@ impl Timeline {
         };
         match spans.iter().rfind(is_before) {
             Some(Span { gap: Some(gap), to, .. }) => refusal(format!(
-                "{} cannot be restored because of a gap in timeline {id}: {gap}; --to-revision {} is the last one \
-                 before it; restorable are:{}",
+                "{} cannot be restored because of a gap in timeline {id}: {gap}; --to-revision \
+                 {} is the last revision before the gap; you can restore:{}",
                 name(target),
                 to.revision,
                 describe(&[self])
             )),
             _ if spans.is_empty() => refusal(format!(
-                "timeline {id} has no snapshot: wait for the agent's first one, or choose another timeline of \
-                 `etcdctl archive list` with --timeline"
+                "timeline {id} has no snapshot: wait for the agent's first snapshot, or choose \
+                 another timeline of `etcdctl archive list` with --timeline"
             )),
             _ => outside(&[self], target),
         }
@@ -139,8 +139,8 @@ impl Span {
 fn outside(timelines: &[&Timeline], target: Target) -> ArchiveError {
     let spans = timelines.iter().flat_map(|it| it.spans().into_iter().map(|span| (it.id, span)));
     let nearest = match spans.min_by_key(|(_, span)| span.distance(target)) {
-        Some((id, span)) => format!("the nearest span has {span} in timeline {id}"),
-        None => "it has no snapshot yet".to_owned(),
+        Some((id, span)) => format!("the nearest restorable range has {span} in timeline {id}"),
+        None => "the archive has no snapshot yet".to_owned(),
     };
     refusal(format!("{} is not in the archive: {nearest}", name(target)))
 }

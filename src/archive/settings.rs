@@ -58,7 +58,8 @@ impl Settings {
         store.get_json(SETTINGS).await.map_err(|error| match error {
             ArchiveError::Damaged { object, why } => {
                 let why = format!(
-                    "{why}; `etcdctl archive configure` with any setting's flag rewrites it"
+                    "{why}; to rewrite the archive's settings, run `etcdctl archive configure` \
+                     with any setting"
                 );
                 ArchiveError::Damaged { object, why }
             }
@@ -139,12 +140,14 @@ impl Settings {
         }
         Err(ArchiveError::Mismatch(if given.is_empty() {
             "the archive is encrypted, and this agent has no --encrypt-to (ETCDCTL_ENCRYPT_TO in \
-             /etc/etcd/archive.conf): give it the archive's public keys, or end encryption with `etcdctl archive configure --no-encryption`"
+             /etc/etcd/archive.conf): give the agent the archive's public keys, or turn \
+             encryption off with `etcdctl archive configure --no-encryption`"
                 .to_owned()
         } else {
             format!(
-                "--encrypt-to lacks a key of the archive, or has one that was replaced: give this agent the \
-                 archive's {} public keys, or change those with `etcdctl archive configure --encrypt-to`",
+                "--encrypt-to lacks a key of the archive, or has a key that was replaced: give \
+                 this agent the archive's {} public keys, or change the keys with `etcdctl \
+                 archive configure --encrypt-to`",
                 self.keys.len()
             )
         }))
@@ -163,9 +166,9 @@ impl Settings {
         match self.cluster.filter(|ours| *ours != header.cluster_id && !is_restored) {
             None => Ok(()),
             Some(ours) => Err(ArchiveError::Mismatch(format!(
-                "the archive belongs to cluster {ours:x}, and the endpoints lead to cluster {other:x}: give each \
-                 cluster an archive of its own; if this one replaces the other, run `etcdctl archive configure \
-                 --cluster-id {other:x}`",
+                "the archive belongs to cluster {ours:x}, and the endpoints lead to cluster \
+                 {other:x}: give each cluster an archive of its own; if the new cluster replaces \
+                 the old cluster, run `etcdctl archive configure --cluster-id {other:x}`",
                 other = header.cluster_id
             ))),
         }

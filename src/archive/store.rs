@@ -69,7 +69,7 @@ impl Store {
     ) -> Result<Self, ArchiveError> {
         let backend = match location.split_once("://") {
             _ if location.is_empty() || location.contains(char::is_control) => {
-                Err("it is empty or has a control character".to_owned())
+                Err("the location is empty or has a control character".to_owned())
             }
             Some(("s3", rest)) => s3::Bucket::open(rest, variables).map(Backend::Bucket),
             Some(_) => {

@@ -178,7 +178,9 @@ impl Verifier<'_> {
         let name = format!("timeline {id}, snapshot of revision {base}");
         let listed = self.job.wait(catalog::snapshots(&self.job.source.store, id))?;
         if listed.iter().all(|it| it.name.time > chain.base.time) && !listed.is_empty() {
-            self.job.report(Step::Warning(format!("{name}: it was pruned meanwhile")));
+            self.job.report(Step::Warning(format!(
+                "{name}: pruned while the verification was running"
+            )));
             return Ok(());
         }
         match error {

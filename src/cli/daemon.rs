@@ -91,12 +91,12 @@ static COMMANDS: &[&Command] = &[
         flags: grpc_proxy_flags::FLAGS,
         ..command("grpc-proxy start", "Starts the gRPC proxy")
     },
-    &command("help", "Lists the commands, or explains one"),
+    &command("help", "Lists the commands, or shows the help of a command"),
     &Command { hidden: true, ..command("label-pods", "Labels the pods of an earlier Helm chart") },
     &Command {
         flags: preflight::FLAGS,
         takes_server_flags: true,
-        ..command("preflight", "Checks whether this program can replace a Go etcd")
+        ..command("preflight", "Checks whether this binary can replace a Go etcd")
     },
     &command("reload", "Makes a server reread its certificates and reopen its logs"),
 ];

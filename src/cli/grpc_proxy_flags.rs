@@ -7,10 +7,11 @@ use etcd_base::args::{HELP, flags};
 
 flags! { pub FLAGS + [HELP];
     ADVERTISE_CLIENT_URL: String = "advertise-client-url",
-        "address of this proxy in the member list that clients get", default("127.0.0.1:23790");
+        "address of this proxy, as shown to clients in the member list", default("127.0.0.1:23790");
     AUTO_TLS: bool = "auto-tls", "serve TLS with a generated, self-signed certificate";
     CACERT: String = "cacert", "CA bundle that verifies the certificates of the members";
-    CERT: String = "cert", "client certificate for the members; it must not have a common name";
+    CERT: String = "cert",
+        "client certificate for connections to the members; it must not have a common name";
     CERT_FILE: String = "cert-file", "server certificate for clients";
     CLIENT_CRL_FILE: String = "client-crl-file", "revocation list for client certificates";
     DATA_DIR: String = "data-dir",
@@ -30,7 +31,7 @@ flags! { pub FLAGS + [HELP];
     ENABLE_GRPC_LOGGING: bool = "experimental-enable-grpc-logging",
         "log each call, its request and its outcome";
     LEASING_PREFIX: String = "experimental-leasing-prefix",
-        "prefix of the keys that mark which keys this proxy owns and serves itself";
+        "key prefix for leasing metadata, which lets this proxy serve reads from its cache";
     SERIALIZABLE_ORDERING: bool = "experimental-serializable-ordering",
         "never serve a serializable read with an older revision than before";
     GRPC_KEEPALIVE_INTERVAL: Duration = "grpc-keepalive-interval",
@@ -46,19 +47,22 @@ flags! { pub FLAGS + [HELP];
     KEY_FILE: String = "key-file", "private key of --cert-file";
     LISTEN_ADDR: String = "listen-addr", "address to listen on for clients", default("127.0.0.1:23790");
     LISTEN_CIPHER_SUITES: Vec<String> = "listen-cipher-suites",
-        "TLS 1.2 cipher suites for clients; all secure ones if empty";
+        "TLS 1.2 cipher suites for clients; all secure suites if empty";
     MAX_CONCURRENT_STREAMS: u64 = "max-concurrent-streams",
         "maximum number of concurrent calls on one connection", default("4294967295"), placeholder("uint32");
-    MAX_RECV_BYTES: i64 = "max-recv-bytes", "largest response of a member", default("2147483647");
-    MAX_SEND_BYTES: i64 = "max-send-bytes", "largest request of a client", default("1572864");
+    MAX_RECV_BYTES: i64 = "max-recv-bytes",
+        "maximum size of a response from a member", default("2147483647");
+    MAX_SEND_BYTES: i64 = "max-send-bytes",
+        "maximum size of a request from a client", default("1572864");
     MEMORY_LIMIT: String = "memory-limit",
-        "memory that sizes caches and budgets, such as 512MiB; the cgroup's or the machine's if empty";
+        "memory limit from which cache sizes are derived, such as 512MiB; default: the cgroup \
+         limit or total RAM";
     METRICS_ADDR: String = "metrics-addr", "URL of another listener for /metrics and /health";
-    NAMESPACE: String = "namespace", "prefix put before all keys of clients";
+    NAMESPACE: String = "namespace", "prefix added to every key that clients use";
     PERMIT_WITHOUT_STREAM: bool = "permit-without-stream",
-        "ping members also while no call is in progress";
+        "ping members even when no call is in progress";
     RESOLVER_PREFIX: String = "resolver-prefix",
-        "prefix under which proxies register; the same for all that serve one cluster";
+        "prefix under which proxies register; use the same prefix for all proxies of one cluster";
     RESOLVER_TTL: i64 = "resolver-ttl", "seconds a proxy stays registered after it has died";
     SELF_SIGNED_CERT_VALIDITY: u64 = "self-signed-cert-validity",
         "years for which the certificate of --auto-tls is valid", default("1");

@@ -8,10 +8,12 @@ use serde_json::{Value, json};
 use etcd_base::args::{Flag, Values};
 
 pub const DRY_RUN: Flag<bool> = Flag::new("dry-run", "Only show what would happen.");
-pub const YES: Flag<bool> =
-    Flag::new("yes", "Never prompt. A loss is refused unless a flag has accepted it.");
+pub const YES: Flag<bool> = Flag::new(
+    "yes",
+    "Never prompt. The command fails if it would cause a loss that no flag has accepted.",
+);
 pub const ACCEPT_LOSS: Flag<Vec<String>> =
-    Flag::new("accept-loss", "Continue even if the command causes these losses.")
+    Flag::new("accept-loss", "Continue even if the command causes these kinds of loss.")
         .placeholder("quorum,data,…");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -35,7 +35,9 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
         Ok(status) => check_reloads(&status),
         // With `hidepid` a server is invisible even to its own user, but systemd vouches for it.
         Err(_) if is_main => Ok(()),
-        Err(error) => Err(format!("it does not exist, or this user cannot see it ({error})")),
+        Err(error) => {
+            Err(format!("the process does not exist, or this user cannot see it ({error})"))
+        }
     };
     match checked.and_then(|()| kill_process(pid, Signal::HUP).map_err(|error| error.to_string())) {
         Ok(()) => exit(0, String::new()),
@@ -53,15 +55,17 @@ fn check_reloads(status: &str) -> Result<(), String> {
     let name = field("Name:");
     let is_own_name = fs::read_to_string("/proc/self/comm").is_ok_and(|own| own.trim() == name);
     if name != "etcd" && !is_own_name {
-        return Err(format!("it is {name:?}, not etcd; give the PID of a server or an issuer"));
+        return Err(format!(
+            "the process is {name:?}, not etcd; give the PID of a server or an issuer"
+        ));
     }
     let caught = u64::from_str_radix(field("SigCgt:"), 16).unwrap_or_default();
     let catches = |signal: Signal| caught & (1 << (signal.as_raw() - 1)) != 0;
     // Go's runtime catches nearly every signal, SIGURG among them, and exits on SIGHUP.
     if !catches(Signal::HUP) || catches(Signal::URG) {
         return Err(
-            "SIGHUP could terminate it, because it is still starting, is a Go etcd, or is \
-                    neither a server nor an issuer"
+            "SIGHUP could terminate the process, because it is still starting, is a Go etcd, or \
+                    is neither a server nor an issuer"
                 .to_owned(),
         );
     }

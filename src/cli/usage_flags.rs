@@ -8,11 +8,12 @@ use etcd_proto::load::UsageRequest;
 use etcd_state::usage::{MAX_DEPTH, MAX_LIMIT, MAX_SEPARATOR_BYTES};
 
 /// The default reaches Kubernetes' deepest resource types, `/registry/GROUP/TYPE/`.
-pub const DEPTH: Flag<u64> = Flag::new("depth", "levels below the prefix").default("4");
+pub const DEPTH: Flag<u64> =
+    Flag::new("depth", "number of key levels to show below the prefix").default("4");
 pub const LIMIT: Flag<u64> =
     Flag::new("limit", "maximum entries below each prefix, and in each list of keys").default("10");
 pub const SEPARATOR: Flag<String> =
-    Flag::new("separator", "text that ends a level in a key").default("/");
+    Flag::new("separator", "separator between the levels of a key").default("/");
 
 pub fn request(values: &Values, prefix: Bytes) -> Result<UsageRequest, Failure> {
     Ok(UsageRequest {

@@ -10,7 +10,7 @@ flags! { pub(crate) GLOBAL;
     CACERT: String = "cacert", "verify certificates of servers with this CA bundle";
     CERT: String = "cert", "TLS certificate of this client";
     COMMAND_TIMEOUT: Duration = "command-timeout",
-        "timeout of short commands, without dialing", default("5s");
+        "timeout of short commands, excluding the dial timeout", default("5s");
     DEBUG: bool = "debug", "print the settings in effect";
     DIAL_TIMEOUT: Duration = "dial-timeout", "timeout for dialing a server", default("2s");
     DISCOVERY_SRV: String = "discovery-srv",
@@ -34,7 +34,7 @@ flags! { pub(crate) GLOBAL;
     KEY: String = "key", "private key of --cert";
     MAX_RECV_BYTES: i64 = "max-recv-bytes", "maximum bytes of a response; 0 is 2 GiB";
     MAX_REQUEST_BYTES: i64 = "max-request-bytes", "maximum bytes of a request; 0 is 2 MiB";
-    PASSWORD: String = "password", "password of --user, which then holds the name only";
+    PASSWORD: String = "password", "password of --user; if set, --user is only the user name";
     USER: String = "user", "username[:password]; prompts for a password that is left out";
     WRITE_OUT: String = "write-out",
         "output format: fields, json, protobuf, simple or table", default("simple"), short('w');

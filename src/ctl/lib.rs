@@ -59,9 +59,10 @@ const OLD_COMMANDS: [&str; 11] = [
     "updatedir",
 ];
 
-const OLD_API: &str = "hint: that is a command of API version 2, which needs ETCDCTL_API=2. In version 3 they are: \
-     set, mk, update: `put`, rm: `del`, mkdir, setdir: nothing, \
-     cluster-health: `endpoint health --cluster`, exec-watch: `watch KEY -- COMMAND`, backup: `snapshot save`";
+const OLD_API: &str = "hint: that is a command of API version 2, which needs ETCDCTL_API=2. The \
+     equivalents in version 3 are: set, mk, update: `put`, rm: `del`, mkdir, setdir: nothing, \
+     cluster-health: `endpoint health --cluster`, exec-watch: `watch KEY -- COMMAND`, backup: \
+     `snapshot save`";
 
 /// Runs `etcdctl` with these arguments, without the program's name, and returns the exit code.
 pub fn run(

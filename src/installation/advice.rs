@@ -224,7 +224,7 @@ impl Advice {
             Self::Start => "start the member with its usual command".to_owned(),
             Self::Restart => "start the member again with its usual command".to_owned(),
             Self::Stop => "stop the member".to_owned(),
-            Self::KeepOff => "stop the member, and keep it from starting again".to_owned(),
+            Self::KeepOff => "stop the member, and prevent it from starting again".to_owned(),
             Self::ReadLog => "read the member's log".to_owned(),
             Self::ReadPkiLog => "read the log of etcd-pki.service".to_owned(),
             Self::Set { name, value } => format!("restart the member with --{name}={value}"),
@@ -236,25 +236,29 @@ impl Advice {
                 format!("remove the member {member}, and have its certificates revoked")
             }
             Self::RejoinWithToken => {
-                "run `etcd rejoin TOKEN`, with --pki-dir unless it has the package".to_owned()
+                "run `etcd rejoin TOKEN`, with --pki-dir unless etcd was installed from the \
+                 package"
+                    .to_owned()
             }
             Self::Join => "run `etcd join TOKEN`".to_owned(),
             Self::SaveStore { .. } => "save the member's data directory".to_owned(),
-            Self::OwnFiles => "give the member's files to the user that runs it".to_owned(),
+            Self::OwnFiles => {
+                "change the owner of the member's files to the user that runs etcd".to_owned()
+            }
             Self::ProtectKey { path } => {
                 format!("let only the member's user read {}", path.display())
             }
-            Self::SyncClock => "turn on the synchronization of its clock".to_owned(),
+            Self::SyncClock => "turn on clock synchronization".to_owned(),
             Self::MakeCertificates => "make certificates".to_owned(),
             Self::CreateToken { member, can_issue, .. } => {
                 format!("run `{}` with its --pki-dir", token_task(member, *can_issue).without_dir())
             }
-            Self::StartIssuer { .. } => "start the issuer of the certificates".to_owned(),
+            Self::StartIssuer { .. } => "start the certificate issuer".to_owned(),
             Self::RenewCertificates if on.certificates() == Certificates::Unknown => {
-                "replace the file, with `etcd cert renew` if `etcd cert` made it".to_owned()
+                "replace the file, with `etcd cert renew` if `etcd cert` created it".to_owned()
             }
             Self::RenewCertificates | Self::RenewApplications => {
-                "get a new certificate from the CA that made it".to_owned()
+                "get a new certificate from the CA that issued the old certificate".to_owned()
             }
             Self::RotateCas { step } => {
                 format!("run `{}` with its --pki-dir", CertTask::RotateCas(*step).without_dir())
@@ -262,7 +266,7 @@ impl Advice {
             Self::ScheduleRenewal => "run `etcd cert renew` every day".to_owned(),
             Self::MakeBackup => "save a snapshot with etcdctl".to_owned(),
             Self::EnableBackups => "run `etcdctl snapshot backup` every day".to_owned(),
-            Self::EncryptBackups => "give the backups a key with --encrypt-to".to_owned(),
+            Self::EncryptBackups => "encrypt the backups with --encrypt-to".to_owned(),
             Self::EncryptArchive => "give `etcdctl archive run` a key with --encrypt-to".to_owned(),
             Self::StartArchive => "keep `etcdctl archive run` running".to_owned(),
             Self::ReadBackupLog => "read the log of the backups".to_owned(),
@@ -275,7 +279,7 @@ impl Installation {
     /// How to let the package's unit write to another directory, which takes an editor.
     pub fn how_to_allow_writes(&self) -> Option<String> {
         Some(format!(
-            "give it to the user {}, run `systemctl edit {}`, and add [Service] \
+            "change the directory's owner to {}, run `systemctl edit {}`, and add [Service] \
              ReadWriteDirectories=DIRECTORY",
             self.user.as_ref()?,
             self.unit_name()?

@@ -91,8 +91,9 @@ impl Changes<'_> {
                 }
                 End::SpoolFull => {
                     monitor.warn(
-                        "the spool is full: recording waits until the archive accepts uploads, \
-                         and a compaction meanwhile leaves a gap",
+                        "the upload spool is full: the agent pauses until the archive accepts \
+                         uploads; if the cluster compacts during the pause, the archive will \
+                         have a gap",
                     );
                     uploads.drained().await;
                 }

@@ -24,7 +24,7 @@ const TERM_JUMP: u64 = 1_000_000;
 /// Why a timeline cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Divergence {
-    #[error("this is another cluster, {0:x}")]
+    #[error("the endpoints lead to another cluster, {0:x}")]
     OtherCluster(u64),
     #[error(
         "the cluster was restored or has lost its data: its Raft term went from {from} to {to}"
@@ -32,19 +32,23 @@ pub(super) enum Divergence {
     Term { from: u64, to: u64 },
     #[error("the cluster was restored or has lost its data: it is at revision {0}")]
     Behind(i64),
-    #[error("a compaction at revision {0} has overtaken the archive, which leaves a gap")]
+    #[error(
+        "a compaction at revision {0} removed changes that were not archived yet, which leaves a \
+         gap"
+    )]
     Overtaken(i64),
     #[error("the cluster did not send revision {0}, which leaves a gap")]
     Missing(i64),
     #[error(
-        "the revisions up to {0} are not the archived ones: the cluster was restored, or --encrypt-to has changed"
+        "the revisions up to {0} differ from the archived revisions: the cluster was restored, \
+         or --encrypt-to has changed"
     )]
     Differs(i64),
     #[error("--encrypt-to has changed")]
     Recipients,
-    #[error("it has no change by which to recognise the cluster's history")]
+    #[error("the timeline contains no change that proves it belongs to this cluster")]
     Unproven,
-    #[error("its times are {0} s ahead of this machine's clock")]
+    #[error("the timeline's timestamps are {0} s ahead of this machine's clock")]
     AheadOfClock(u64),
 }
 

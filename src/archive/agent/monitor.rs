@@ -149,7 +149,7 @@ impl Monitor {
         let gauge = |name, help| registry.gauge(name, help);
         let failures = registry.counter_vec(
             "etcd_rs_archive_failures_total",
-            "Failed attempts of the archive agent, which it repeats.",
+            "Failed operations of the archive agent. The agent retries each operation.",
             &["operation"],
         );
         for label in Operation::LABELS {
@@ -161,7 +161,8 @@ impl Monitor {
             active: gauge("etcd_rs_archive_active", "1 if this agent writes the archive, else 0."),
             timelines: registry.counter(
                 "etcd_rs_archive_timelines_started_total",
-                "Timelines that this agent began because the last one could not be continued.",
+                "Timelines that this agent started because the previous timeline could not be \
+                 continued.",
             ),
             received: gauge(
                 "etcd_rs_archive_received_revision",
@@ -221,7 +222,7 @@ impl Monitor {
         match (state.failure(Operation::Heartbeat).or(state.problem()), state.lag()) {
             (Some(obstacle), _) => Err(obstacle.to_owned()),
             (None, lag) if lag > max_lag => {
-                Err(format!("the last {} cannot be restored", display_length(lag)))
+                Err(format!("changes from the last {} cannot be restored", display_length(lag)))
             }
             _ => Ok(()),
         }

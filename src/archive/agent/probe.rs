@@ -65,7 +65,7 @@ impl Probe {
                     Ok(None)
                 }
                 Err(status) => {
-                    let what = "get the trust and the policy";
+                    let what = "get the CA certificates and cluster settings";
                     Err(BackupError::Rpc { what, status: Box::new(status) })
                 }
             }

@@ -225,8 +225,9 @@ impl Snapshots<'_> {
         })
         .await?;
         if !timeline.accepts(&header, sent) || revision < timeline.start {
-            let status =
-                Box::new(Status::aborted("it belongs to a different history than the archive"));
+            let status = Box::new(Status::aborted(
+                "the snapshot belongs to a different cluster lineage than the archive",
+            ));
             return Err(BackupError::Rpc { what: "use the snapshot", status }.into());
         }
         // If the cluster was restored during the download, the timeline ends here and the snapshot
@@ -275,7 +276,8 @@ impl Snapshots<'_> {
             while last.lock().elapsed() < STALL_TIMEOUT {
                 sleep(FIRST_PAUSE).await;
             }
-            let status = Box::new(Status::deadline_exceeded("the member sends nothing"));
+            let status =
+                Box::new(Status::deadline_exceeded("the member stopped sending the snapshot"));
             BackupError::Rpc { what: "get a snapshot", status }
         };
         tokio::select! {

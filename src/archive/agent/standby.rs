@@ -76,7 +76,7 @@ impl<'a> Standby<'a> {
         {
             Some(format!("it is at revision {}, not {}", active.seen, header.revision))
         } else if self.has_other_history(active).await {
-            Some("it has the same ID, but another history".to_owned())
+            Some("it has the same ID, but a different lineage".to_owned())
         } else {
             None
         };

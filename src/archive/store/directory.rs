@@ -126,8 +126,8 @@ impl Directory {
                 return Ok(());
             };
             Err(format!(
-                "the disk is full except for a reserve of {reserve}: make room, or keep less \
-                 with `etcdctl archive configure --keep-for`"
+                "the disk is full except for a reserve of {reserve}: free some space, or shorten \
+                 the retention with `etcdctl archive configure --keep-for`"
             )
             .into())
         })

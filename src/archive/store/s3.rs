@@ -139,7 +139,9 @@ fn check_credentials(variables: &Variables<'_>) -> Result<&'static str, String> 
                 && variables.get(**name).is_some_and(|it| std::fs::metadata(it).is_err())
         };
         names.iter().find(is_no_file).map_or(Ok(""), |name| {
-            Err(format!("{name} names no file that can be read: give the path of the token's file"))
+            Err(format!(
+                "{name} does not point to a readable file: give the path of the token's file"
+            ))
         })
     } else if has(&"AWS_SESSION_TOKEN") {
         Err(format!("AWS_SESSION_TOKEN is set without its keys: {SET_CREDENTIALS}"))
@@ -176,7 +178,7 @@ fn configure(variables: &Variables<'_>) -> Result<AmazonS3Builder, String> {
         }
         // object_store panics on values that are invalid in a header or a URL.
         if value.contains(char::is_control) || name.ends_with("_REGION") && !is_region(value) {
-            return Err(format!("{name} has a character that is not allowed there"));
+            return Err(format!("{name} contains a character that is not allowed"));
         }
         builder = builder.with_config(key, *value);
     }
@@ -212,7 +214,7 @@ fn client_options(variables: &Variables<'_>, is_plain: bool) -> Result<ClientOpt
         let bundle =
             Certificate::from_pem_bundle(&pem).map_err(|error| invalid(describe(&error)))?;
         if bundle.is_empty() {
-            return Err(invalid("it holds no PEM certificate".to_owned()));
+            return Err(invalid("the file holds no PEM certificate".to_owned()));
         }
         options = options.with_no_system_certificates(true);
         options = bundle.into_iter().fold(options, ClientOptions::with_root_certificate);

@@ -273,7 +273,7 @@ fn a_bad_location_or_variable_is_named() {
     let no_keys = "AWS_ACCESS_KEY_ID=|AWS_SECRET_ACCESS_KEY=|AWS_EC2_METADATA_DISABLED=true";
     for (location, changes, expected) in [
         ("", "", "empty"),
-        ("a\x1bb", "", "\"a\\u{1b}b\": it is empty or has a control character"),
+        ("a\x1bb", "", "\"a\\u{1b}b\": the location is empty or has a control character"),
         ("/dev/null", "", "not a directory"),
         ("gs://bucket", "", "give a directory or s3://"),
         ("s3:/bucket", "", "write s3://"),
@@ -281,8 +281,8 @@ fn a_bad_location_or_variable_is_named() {
         ("s3://bucket/a/../b", "", ".."),
         ("s3://bucket", "AWS_ENDPOINT_URL=127.0.0.1:1", "AWS_ENDPOINT_URL must be a URL"),
         ("s3://bucket", "AWS_ENDPOINT_URL_S3=http://127.0.0.1:99999", "AWS_ENDPOINT_URL_S3 must"),
-        ("s3://bucket", "AWS_REGION=eu west", "AWS_REGION has a character"),
-        ("s3://bucket", "AWS_ACCESS_KEY_ID=a\nb", "AWS_ACCESS_KEY_ID has a character"),
+        ("s3://bucket", "AWS_REGION=eu west", "AWS_REGION contains a character"),
+        ("s3://bucket", "AWS_ACCESS_KEY_ID=a\nb", "AWS_ACCESS_KEY_ID contains a character"),
         ("s3://bucket", "AWS_SECRET_ACCESS_KEY=", "without AWS_SECRET_ACCESS_KEY"),
         ("s3://bucket", "AWS_CA_BUNDLE=/dev/null", "no PEM certificate"),
         ("s3://bucket", no_keys, "there are no credentials"),

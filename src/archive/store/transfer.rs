@@ -70,7 +70,7 @@ impl Store {
         let reading = async move {
             let read = futures::stream::iter(sources).map(|(source, bytes)| async move {
                 let found = self.get(source).await?.filter(|found| found.len() as u64 == *bytes);
-                let why = "it has changed during a merge".to_owned();
+                let why = "the object changed while segments were being merged".to_owned();
                 found.ok_or_else(|| ArchiveError::Damaged { object: source.clone(), why })
             });
             let mut read = read.buffered(CONCURRENT_READS);
@@ -225,7 +225,7 @@ async fn pick(mut chunks: Chunks, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, C
     let mut parts = vec![Vec::new(); ranges.len()];
     let mut at = 0;
     while ranges.iter().any(|range| range.end > at) {
-        let chunk = chunks.try_next().await?.ok_or("it is cut off")?;
+        let chunk = chunks.try_next().await?.ok_or("the object is truncated")?;
         let position = |offset: u64| offset.saturating_sub(at).min(chunk.len() as u64) as usize;
         for (part, range) in parts.iter_mut().zip(ranges) {
             part.extend_from_slice(&chunk[position(range.start)..position(range.end)]);

@@ -34,20 +34,19 @@ pub(crate) const TTL: Flag<String> =
     Flag::new("ttl", "Validity, such as 12h, 1d12h, 2w or 10y.").placeholder("90d");
 pub(crate) const KEY_TYPE: Flag<String> = Flag::new(
     "key-type",
-    "Type of new keys, which renewals keep. Default: that of the old key, or else ecdsa.\n    \
+    "Type of new keys, which renewals keep. Default: the type of the old key, or else ecdsa.\n    \
      curl on CentOS 7 needs rsa.",
 )
 .placeholder("ecdsa|rsa");
 pub(crate) const CACERT: Flag<String> =
-    Flag::new("cacert", "Trusted CA bundle; ca.crt of the directory if not given.")
-        .placeholder("FILE");
+    Flag::new("cacert", "Trusted CA bundle; ca.crt in --pki-dir if not given.").placeholder("FILE");
 pub(crate) const TIMEOUT: Flag<String> =
     Flag::new("timeout", "Timeout for connecting, and again for the handshake.").placeholder("5s");
 pub(crate) const ADDRESS: Flag<String> =
-    Flag::new("address", "The address or host name at which other machines reach this one.")
+    Flag::new("address", "The address or host name at which other machines reach this machine.")
         .placeholder("HOST");
 pub(crate) const NOW: Flag<bool> =
-    Flag::new("now", "Enable and start etcd.service, and wait until the member votes.");
+    Flag::new("now", "Enable and start etcd.service, and wait until the member is a voter.");
 pub(crate) const ENDPOINTS: Flag<Vec<String>> =
     Flag::new("endpoints", "Client URLs of the cluster.")
         .default("https://127.0.0.1:2379")
@@ -251,7 +250,7 @@ impl Args {
 
     pub(crate) fn key_type(&self) -> Result<Option<KeyType>, CommandError> {
         let unknown =
-            |name| CommandError::Usage(format!("--key-type is ecdsa or rsa, not {name:?}"));
+            |name| CommandError::Usage(format!("--key-type must be ecdsa or rsa, not {name:?}"));
         self.get(&KEY_TYPE)
             .map(|name| KeyType::parse(name).ok_or_else(|| unknown(name)))
             .transpose()

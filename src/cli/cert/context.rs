@@ -69,7 +69,9 @@ pub(crate) fn address(args: &Args) -> Result<Option<&str>, CommandError> {
     let is_name =
         host.chars().all(|letter| letter.is_ascii_alphanumeric() || "-.".contains(letter));
     let problem = match host.parse::<IpAddr>() {
-        Ok(address) if address.is_unspecified() => "is not an address that others can reach",
+        Ok(address) if address.is_unspecified() => {
+            "is not an address that other machines can reach"
+        }
         Ok(_) if is_foreign(&Url::https(host, 0)) => {
             "is not an address of this machine; `ip address` lists them"
         }
@@ -135,8 +137,8 @@ pub(crate) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
 pub(crate) fn root_key_advice(layout: &Layout) -> Option<String> {
     let key = layout.root_key();
     let text = format!(
-        "move {} to a safe location off this machine; it is needed only by a recovery, \
-         and at its present path to replace the CAs: {}",
+        "move {} to a safe location off this machine; you need the key only for a recovery, or \
+         back at this path to replace the CAs: {}",
         key.display(),
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );

@@ -125,8 +125,8 @@ pub(super) fn explain(error: &io::Error, url: &Url) -> (String, String) {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => (
             format!("{address} refuses connections: nothing listens there"),
-            "start the server, and compare the address with its --listen-client-urls: a server that \
-             listens on 127.0.0.1 is not reached from other machines"
+            "start the server, and compare the address with its --listen-client-urls: a server \
+             that listens on 127.0.0.1 is unreachable from other machines"
                 .to_owned(),
         ),
         io::ErrorKind::TimedOut => (

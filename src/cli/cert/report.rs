@@ -27,7 +27,7 @@ impl Output {
         match value {
             None | Some("text" | "simple") => Ok(Self::Text),
             Some("json") => Ok(Self::Json),
-            Some(other) => Err(format!("--output is text or json, not {other:?}")),
+            Some(other) => Err(format!("--output must be text or json, not {other:?}")),
         }
     }
 

@@ -40,7 +40,7 @@ pub const fn script(tool: &'static Tool, shell: Shell) -> Command {
         }
         Shell::Pwsh => (
             "completion powershell",
-            "Not offered: this tool is for Linux",
+            "Not supported: this tool runs only on Linux",
             |command, parsed, _| print(command.tool, Shell::Pwsh, parsed),
         ),
     };

@@ -88,7 +88,8 @@ pub fn apply(
             values.set(&flag, &text).map_err(|why| Failure::bad_args(format!("{name}: {why}")))?;
         } else if flag.check(&text).as_deref() != Ok(flag.default) {
             return Err(Failure::bad_args(format!(
-                "{name}: only the command line can give --{}; give it there, or unset the variable",
+                "{name}: --{} is accepted only on the command line; pass the flag, or unset the \
+                 variable",
                 flag.name
             )));
         }

@@ -91,7 +91,7 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
     let after = installation.read_again().map_err(CommandError::Failed)?;
     report.set("needs_restart", needs_restart(&after).into());
     if edits.is_empty() {
-        report.say("No file of the member has that setting.");
+        report.say("None of the member's configuration files contains that setting.");
     }
     report
         .next(&[format!("to apply the settings, {}", Advice::Restart.instruction(&installation))]);
@@ -192,8 +192,8 @@ fn verify(
         }
     }
     if after.launch.unknown_settings().len() > unknown_before {
-        let why = "nothing was changed, because the setting has another key in a YAML file; edit \
-                   the file by hand";
+        let why = "nothing was changed, because the setting has a different name in a YAML file; \
+                   edit the file by hand";
         return Err(CommandError::Failed(why.to_owned()));
     }
     Ok(())
@@ -206,7 +206,7 @@ fn check_keeps_data(store: &Path, after: &Installation) -> Result<(), CommandErr
         return Ok(());
     }
     Err(CommandError::Failed(format!(
-        "nothing was changed, because the member's data is in {}, and {} holds none; stop the \
+        "nothing was changed, because the member's data is in {}, and {} holds no data; stop the \
          member and move its data first",
         store.display(),
         new.display()

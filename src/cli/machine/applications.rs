@@ -29,7 +29,8 @@ use etcd_pki::certs::{
 
 pub(crate) const APPLICATIONS_DIR: Flag<String> = Flag::new(
     "applications-dir",
-    "Where applications are registered. Default: /etc/etcd/applications.",
+    "Directory that lists the applications whose certificates are renewed. Default: \
+     /etc/etcd/applications.",
 )
 .placeholder("DIR");
 
@@ -72,7 +73,8 @@ impl Registration {
             || layout.has_ca()
             || layout.pair(Purpose::Peer, "").certificate.exists();
         if args.get(&PKI_DIR).is_none() || is_members {
-            let hint = "an application needs a directory of its own; name a new one with --pki-dir";
+            let hint = "an application needs a directory of its own; specify a new directory with \
+                 --pki-dir";
             return Err(CommandError::Usage(hint.to_owned()));
         }
         let given = context::owner(args.get(&OWNER))?;
@@ -98,8 +100,8 @@ impl Registration {
         run(registration.as_owner("/bin/sh").args(["-c", r#"test -w "$0""#]).arg(dir)).map_err(
             |_| {
                 CommandError::Failed(format!(
-                    "the user with ID {uid} cannot write to {}; let that user or its primary group \
-                 enter the directories above, or choose another --pki-dir",
+                    "the user with ID {uid} cannot write to {}; give that user or its primary \
+                 group access to the parent directories, or choose another --pki-dir",
                     dir.display()
                 ))
             },
@@ -185,7 +187,11 @@ impl Registration {
             .args(force.then_some("--force"))
             .args(issuers.iter().map(|url| format!("--issuer={url}")));
         run(command.stdout(Stdio::null())).map_err(|why| {
-            format!("the renewal in {} has failed ({why}); if the application is gone, delete this file", self.application.pki_dir.display())
+            format!(
+                "the renewal in {} has failed ({why}); if the application no longer exists, \
+                 delete this file",
+                self.application.pki_dir.display()
+            )
         })
     }
 
@@ -215,7 +221,12 @@ impl Registration {
         }
         let script = &self.application.on_renew;
         run(Command::new("/bin/sh").args(["-c", script]).stdout(std::io::stderr())).map_err(
-            |why| format!("the command {script:?} has failed ({why}); the next run repeats it"),
+            |why| {
+                format!(
+                    "the command {script:?} has failed ({why}); the next renewal run tries the \
+                 command again"
+                )
+            },
         )?;
         self.note_loaded(&digest).map(|()| true).map_err(|error| error.to_string())
     }
@@ -253,7 +264,8 @@ fn claim(dir: &Path, owner: Option<Owner>) -> Result<Owner, CommandError> {
     }
     if resolved.path().read_dir().map_err(to_error)?.next().is_some() {
         return Err(CommandError::Failed(format!(
-            "{} has files, and belongs to another user than --owner; name its owner, or a new directory with --pki-dir",
+            "{} is not empty, and belongs to another user than --owner; set --owner to the \
+             directory's owner, or specify a new directory with --pki-dir",
             dir.display()
         )));
     }

@@ -30,15 +30,17 @@ pub(super) fn member(given: Installation, context: &Context) -> Result<Installat
         }
         if is_same_store || !(has_data || is_set("data-dir")) {
             return Err(CommandError::Usage(format!(
-                "the server's flags replace all settings of etcd.service, and lead to {data_dir}. \
-                 For that service, leave the flags out; for another member, give its own --data-dir"
+                "the server's flags replace all settings of etcd.service, but select the \
+                 service's data directory {data_dir}. To act on etcd.service, leave the flags \
+                 out; for another member, give its own --data-dir"
             )));
         }
     }
     if has_data && given.launch.file().is_none() && !is_set("initial-advertise-peer-urls") {
         return Err(CommandError::Usage(format!(
-            "{data_dir} holds a store, whose member would get the default peer URL; give all flags \
-             of that member, including --initial-advertise-peer-urls"
+            "{data_dir} holds a member's data, and these flags would give that member the \
+             default peer URL; give all flags of that member, including \
+             --initial-advertise-peer-urls"
         )));
     }
     Ok(given)

@@ -98,9 +98,9 @@ impl<'a> Enrolment<'a> {
                 if token.prepared.is_some() =>
             {
                 return Err(CommandError::Failed(format!(
-                    "the first machine has not admitted this one in time ({reason}). For a new \
-                     cluster, repeat the command on all machines together, with the issuer's port \
-                     open. If the cluster has existed before, {}",
+                    "the first machine has not admitted this machine in time ({reason}). For a \
+                     new cluster, repeat the command on all machines together, with the issuer's \
+                     port open. If the cluster has existed before, {}",
                     how_to_rejoin(&token.name, layout)
                 )));
             }
@@ -188,8 +188,8 @@ impl<'a> Enrolment<'a> {
         let owner = self.owner;
         let issuer = self.issuers()?.to_text();
         let mut files = vec![
-            (layout.root(), &trust.root, "root certificate: what clients trust"),
-            (layout.issuer(), &issuer, "where certificates are renewed"),
+            (layout.root(), &trust.root, "root CA certificate, which clients trust"),
+            (layout.issuer(), &issuer, "the URLs of the issuers that renew certificates"),
         ];
         if self.token.role == Role::Member {
             files.extend([
@@ -291,9 +291,9 @@ pub(crate) fn other_root(layout: &Layout, harm: Option<&str>) -> CommandError {
     CommandError::Failed(match harm {
         Some(harm) => format!("the token is from another CA than {root}, and {harm}"),
         None => format!(
-            "{root} is from another CA, or from before the CAs were replaced. A service that was \
-             started here before has made a CA and a store of its own: --force replaces the CA, and \
-             sets another cluster's store aside. --pki-dir names another directory"
+            "{root} is from another CA, or from before the CAs were replaced. If etcd.service \
+             has run here before, it created its own CA and data. --force replaces the CA, and \
+             moves another cluster's data aside. To keep both, choose another --pki-dir"
         ),
     })
 }

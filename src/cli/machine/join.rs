@@ -25,24 +25,28 @@ use etcd_pki::issuer::{Role, Token};
 
 flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
     TOKEN_FILE: String = "token-file",
-        "Read the token from this file, which hides it from `ps`. The token `-` is standard input.", placeholder("FILE");
+        "Read the token from this file, so that `ps` does not show it. To read standard input, \
+         pass `-` as TOKEN.", placeholder("FILE");
     CLIENT_URL: String = "client-url",
         "Client URLs of the member. Default: this machine's address, port 2379.", placeholder("URL,…");
     PEER_URL: String = "peer-url",
         "Peer URLs of the member. Default: this machine's address, port 2380.", placeholder("URL,…");
     CONFIG_OUT: String = "config-out", "The same as --config-file.", placeholder("FILE");
     ENCRYPTION_KEY: String = "encryption-key",
-        "The member's master key, which it needs if the cluster encrypts its data.", placeholder("FILE");
+        "Master key for encryption at rest. Required if the cluster encrypts its data.",
+        placeholder("FILE");
     DATA_DIR: String = "data-dir", "Where the member keeps its data.", placeholder("DIR");
     TIMEOUT: String = "timeout",
-        "How long to wait for each step: the issuer, the admission and the promotion.", placeholder("5m");
+        "Timeout for each step: reaching the issuer, being added to the cluster, and being \
+         promoted.", placeholder("5m");
     FORCE: bool = "force",
-        "Make new keys, and leave the present CA or cluster; its CA keys and data are set aside.";
+        "Create new keys, and leave the current CA or cluster. The old CA keys and data are \
+         moved aside.";
 }
 
 const IF_NEEDED: Flag<bool> = Flag::new(
     "if-needed",
-    "Use no token if this machine has joined already. The token may then be left out.",
+    "Skip the join if this machine has already joined. The token is then optional.",
 );
 
 /// Those of `etcd rejoin`, those for applications, and `--if-needed`.
@@ -56,20 +60,22 @@ const ALL_FLAGS: &[Spec] = &{
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Makes private keys, which never leave this machine, and has the issuer sign certificates for them.
-Nothing is sent until the issuer has been verified against the token. A member is then added to the
-cluster as a learner, which is promoted once it has caught up; the command waits if another member is
-just joining, and writes the configuration to start with. Other settings in that file stay. An
-interrupted join can be repeated with the same token. Repeating a finished one changes nothing, even
-after the token has expired. With --timeout the command also waits for an issuer that is down.
+Creates private keys, which never leave this machine, and has the certificate issuer sign
+certificates for them. Nothing is sent until the issuer has been verified against the token. A
+member is then added to the cluster as a learner, which is promoted once it has caught up. The
+command waits if another member is joining. It writes the member's configuration file, and keeps
+other settings in that file. An interrupted join can be repeated with the same token. Repeating a
+finished join changes nothing, even after the token has expired. With --timeout the command also
+waits for an issuer that is down.
 
-With the tokens of `etcd prepare`, all machines run the command together. The first one bootstraps the
-cluster once every other one waits for it without data.
+With the tokens from `etcd prepare`, all machines run the command together. The first machine
+bootstraps the cluster once all other machines are waiting and have no data.
 
-With a new token, a member keeps its data, and gets new certificates or the right to issue. No
-member can join while another is down; `etcd rejoin TOKEN` takes the place of a dead one. A voter of
-another cluster must first leave that. A machine that has run alone needs --force, and if its store has
-keys, that loss must be accepted. --dry-run does not call the issuer, and so spends no token.
+With a new token, an existing member keeps its data, and gets new certificates or the CA keys. No
+member can join while another is down; `etcd rejoin TOKEN` replaces a dead member. A voter of
+another cluster must first leave that cluster. A machine that has run as a single-member cluster
+needs --force, and if it holds keys, you must accept their loss. --dry-run does not call the
+issuer, so the token stays unused.
 
 A client that is not root gets its certificate in ~/.config/etcdctl/pki, where etcdctl finds and renews it.",
     example: "join etcd1.… --now
@@ -85,14 +91,16 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         if args.on(&IF_NEEDED) {
             return without_token(args, context);
         }
-        let hint = "give the token: etcd join TOKEN; `etcd cert token create` makes one";
+        let hint = "give the token: etcd join TOKEN; `etcd cert token create` creates one";
         return Err(CommandError::Usage(hint.to_owned()));
     };
 
     match token.role {
         Role::Member if applications::FLAGS.iter().any(|flag| args.is_given(flag)) => {
             Err(CommandError::Usage(
-                "the token is for a member; an application needs one with --role client".to_owned(),
+                "the token is for a member; an application needs a token created with --role \
+                 client"
+                    .to_owned(),
             ))
         }
         Role::Member => Member::plan(Some(token), args, context)?.join(args.on(&IF_NEEDED)),
@@ -122,7 +130,7 @@ fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError>
         },
     };
     let create = CertTask::CreateClientToken.without_dir();
-    Err(CommandError::NeedsToken(format!("{problem}; give a token, which `{create}` makes")))
+    Err(CommandError::NeedsToken(format!("{problem}; give a token, which `{create}` creates")))
 }
 
 /// The token of the command line, of standard input, or of a file.
@@ -144,7 +152,8 @@ pub(super) fn token(args: &Args) -> Result<Option<Token>, CommandError> {
     check_name(&token.name)?;
     if token.prepared.is_some() && args.arguments().iter().any(|word| word != "-") {
         return Err(CommandError::Usage(
-            "other users can read a command line, so give a token of `etcd prepare` with --token-file"
+            "other users can read a command line, so give a token from `etcd prepare` with \
+             --token-file"
                 .to_owned(),
         ));
     }
@@ -226,7 +235,7 @@ fn keep_client(
     let is_outdated = Registration::is_outdated(&login.name, layout, args)?;
     let mut plan = Plan::default();
     if is_outdated {
-        plan.change(format!("register {:?} for renewal", login.name));
+        plan.change(format!("register {:?} for automatic certificate renewal", login.name));
     }
     if let Some(mut preview) = args.guard(&plan)? {
         preview.enrolled(&login.name, Role::Client);
@@ -253,9 +262,9 @@ fn complete_client(
     let timer = service.and_then(|it| Advice::ScheduleRenewal.command(&it));
     let renewal = match (registration, timer.filter(|_| context::is_default_dir(layout))) {
         (Some(registration), _) => registration.complete(&mut steps, &mut report)?,
-        (None, Some(command)) => Some(format!("have it renewed: {command}")),
+        (None, Some(command)) => Some(format!("to renew the certificate automatically: {command}")),
         (None, None) => Some(format!(
-            "no timer renews it, as one would with --owner; run daily: {}",
+            "without --owner, no timer renews the certificate; run daily: {}",
             CertTask::Renew.command(layout.dir())
         )),
     };
@@ -263,7 +272,8 @@ fn complete_client(
     report.enrolled(&login.name, Role::Client);
     if context::home_layout(args, context).is_some() {
         report.next(&[
-            "use it; etcdctl finds and renews the certificate:\netcdctl get foo".to_owned()
+            "try the connection; etcdctl finds and renews the certificate:\netcdctl get foo"
+                .to_owned(),
         ]);
     } else {
         let usage = how_to_use(layout, &login.name, &login.endpoints);
@@ -278,7 +288,7 @@ pub(super) fn member_of_others(layout: &Layout) -> Option<String> {
     let is_needed = file.members.len() > 1 && layout.pair(Purpose::Peer, "").key.exists();
     is_needed.then(|| {
         format!(
-            "the member {} and its backups need the present CA. Give the client another --pki-dir.",
+            "the member {} and its backups need the current CA. Give the client another --pki-dir.",
             file.name
         )
     })
@@ -298,5 +308,8 @@ fn reached(token: &Token, advertised: Vec<String>) -> Vec<String> {
 
 fn how_to_use(layout: &Layout, name: &str, endpoints: &[String]) -> String {
     let files = layout.pair(Purpose::Client, name);
-    format!("use it:\n{} get foo", context::etcdctl(&endpoints.join(","), &layout.root(), &files))
+    format!(
+        "try the connection:\n{} get foo",
+        context::etcdctl(&endpoints.join(","), &layout.root(), &files)
+    )
 }

@@ -100,7 +100,10 @@ pub(super) fn certificate_problem(
             return Ok(Some(format!("{} {reason}", files.certificate.display())));
         }
         if !layout.read_leaf_key(&files.key)?.is_some_and(|key| key.satisfies(key_type)) {
-            return Ok(Some(format!("{} has another type than --key-type", files.key.display())));
+            return Ok(Some(format!(
+                "{} has a different key type than --key-type requests",
+                files.key.display()
+            )));
         }
     }
     Ok(None)
@@ -114,7 +117,7 @@ pub(super) fn kept(files: &Files) -> Step {
 pub(super) fn how_to_rejoin(name: &str, layout: &Layout) -> String {
     let create = CertTask::CreateMemberToken { name, can_issue: true, standby: false };
     format!(
-        "run {} on a member that can issue, and here `{}`",
+        "run {} on a member that has the CA keys, and then run `{}` on this machine",
         create.elsewhere(layout.dir()),
         CertTask::Rejoin { force: false }.command(layout.dir())
     )

@@ -16,7 +16,7 @@ pub(crate) const CONFIG_FILE: Flag<String> = Flag::new(
 
 pub(crate) const ENDPOINTS: Flag<Vec<String>> = Flag::new(
     "endpoints",
-    "Client URLs of the cluster. Default: those that this machine's member knows.",
+    "Client URLs of the cluster. Default: the URLs known to the local member.",
 )
 .placeholder("URL,…");
 
@@ -36,8 +36,9 @@ pub(crate) fn machine(args: &Args, context: &Context) -> Result<Machine, Command
 
 pub(super) fn not_our_certificates(path: &str) -> CommandError {
     CommandError::Failed(format!(
-        "{path} has no certificates of `etcd cert`; --pki-dir names their directory. With another \
-         CA, revoke certificates there, and remove a member with `etcdctl member remove ID`"
+        "{path} has no certificates created by `etcd cert`; specify their directory with \
+         --pki-dir. If you use your own CA, revoke certificates with that CA, and remove a \
+         member with `etcdctl member remove ID`"
     ))
 }
 

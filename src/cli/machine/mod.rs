@@ -334,8 +334,8 @@ impl Machine {
     pub(crate) fn check_now(&self, now: bool) -> Result<(), CommandError> {
         if now && !self.is_managed() {
             return Err(CommandError::Usage(format!(
-                "--now starts etcd.service, and no such service runs under systemd with the certificates in {} \
-                 and the settings in {}; leave the flag out",
+                "--now starts etcd.service, and no such service runs under systemd with the \
+                 certificates in {} and the settings in {}; leave --now out",
                 self.layout.dir().display(),
                 self.file.display()
             )));

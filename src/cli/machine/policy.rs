@@ -54,7 +54,7 @@ impl Adoption {
 
     fn keep(&mut self, item: Item, own: &str, value: &str) {
         self.warnings.push(format!(
-            "this machine's own setting stays: {} is {own} here, and {value} in the cluster",
+            "keeping this machine's own setting: {} is {own} here, and {value} in the cluster",
             item.name()
         ));
     }
@@ -63,8 +63,8 @@ impl Adoption {
         let name = item.name();
         match item {
             Item::AuditRules => self.warnings.push(format!(
-                "the cluster's audit log has rules, so this member records more than the others; \
-                 copy their file here, and set {name}"
+                "the cluster's audit log has filter rules, so this member records more than the \
+                 others; copy the rules file here, and set {name}"
             )),
             Item::AuditOutput => self.take_audit_output(value, machine),
             Item::Retention if value.parse::<i64>().is_ok() => {
@@ -94,8 +94,8 @@ impl Adoption {
         };
         if !is_file {
             self.warnings.push(format!(
-                "the cluster's audit log goes to {kind}, which is missing or taken here, so this \
-                 machine uses {file}"
+                "the cluster's audit log goes to {kind}, which is missing or already in use \
+                 here, so this machine uses {file}"
             ));
         }
         self.settings.push((name, file));
@@ -106,7 +106,8 @@ impl Adoption {
         let Some(file) = files.environment_files.pop() else { return Ok(()) };
         if policy.is_encrypted().is_some() && policy.get(Item::BackupRecipients).is_none() {
             self.warnings.push(format!(
-                "the settings of the cluster's backups are not known; if it has any, put them into {}",
+                "the settings of the cluster's backups are not known; if the other members have \
+                 backup settings, copy them into {}",
                 file.display()
             ));
         }

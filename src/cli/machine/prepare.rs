@@ -26,22 +26,28 @@ flags! { FLAGS + [DRY_RUN, WRITE_OUT, OUTPUT];
     OUT: String = "out", "The directory for the root key and the tokens.", placeholder("DIR");
     TTL: String = "ttl", "How long the tokens are valid.", placeholder("24h");
     ISSUER_PORT: String = "issuer-port",
-        "The port of the machines' issuers, if you start them with another --listen.", placeholder("2382");
+        "Port of the certificate issuers, if you start them with a non-default --listen.",
+        placeholder("2382");
 }
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Runs on any computer, without root and without a network. It writes the root's key, which no server
+Runs on any computer, without root and without a network. It writes the root key, which no server
 needs, the root certificate, and NAME.token for each member. Every machine then runs
 `etcd join --token-file NAME.token --now`, in any order or all at once.
 
-The first member's token holds the keys of the issuing CAs, so keep it out of user data. Each other
-token works once, from its member's address, until it expires. Repeating the command changes nothing.",
+The first member's token holds the keys of the issuing CAs, so keep it out of cloud-init user
+data. Every other token works once, from its member's address, until it expires. Repeating the
+command changes nothing.",
     example: "prepare db1=10.0.0.5 db2=10.0.0.6 db3=10.0.0.7 --out cluster",
     flags: FLAGS,
     inherited: &[],
     run: Some(|_, parsed, env| perform_as("etcd prepare", run, parsed, env)),
-    ..command("prepare", "NAME=ADDRESS... --out DIR [flags]", "Makes the root key and the tokens for an unattended set-up")
+    ..command(
+        "prepare",
+        "NAME=ADDRESS... --out DIR [flags]",
+        "Creates the root key and join tokens for an unattended setup",
+    )
 };
 
 const DEFAULT_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -98,7 +104,9 @@ fn parse_member(word: &str) -> Result<(String, String), CommandError> {
     check_name(name).map_err(|error| invalid(&error.to_string()))?;
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-.".contains(letter);
     if !name.chars().all(|letter| is_plain(letter) || letter == '_') || is_reserved(name) {
-        return Err(invalid("a name has letters, digits, dots, dashes and underscores"));
+        return Err(invalid(
+            "a member name may contain only letters, digits, dots, dashes and underscores",
+        ));
     }
     let host = host.to_ascii_lowercase();
     let is_host_name = host.len() <= 253
@@ -110,7 +118,8 @@ fn parse_member(word: &str) -> Result<(String, String), CommandError> {
             Ok((name.to_owned(), host))
         }
         _ => Err(invalid(
-            "give the address or host name at which other machines reach it, without scheme and port",
+            "give the address or host name at which other machines reach the member, without \
+             scheme and port",
         )),
     }
 }
@@ -161,7 +170,7 @@ impl Manifest {
         let members = earlier.members.iter().map(|(name, address)| format!("{name}={address}"));
         Err(CommandError::Failed(format!(
             "{} was prepared for {} with the issuer port {}. For another cluster, name a new \
-             directory with --out. To add a machine to this one, run `{}` on a member",
+             directory with --out. To add a machine to the existing cluster, run `{}` on a member",
             dir.display(),
             members.collect::<Vec<_>>().join(" "),
             earlier.issuer_port,
@@ -196,11 +205,15 @@ impl Manifest {
     fn files(&self, dir: &Path, action: Action) -> Vec<Step> {
         let step = |path, what: &str| Step { path, action, what: what.to_owned() };
         let mut steps = vec![
-            step(dir.join(ROOT_KEY), "the root's key: keep it safe, and off the servers"),
-            step(dir.join(ROOT), "root certificate: what clients trust"),
+            step(dir.join(ROOT_KEY), "root CA key: keep it safe, and off the servers"),
+            step(dir.join(ROOT), "root CA certificate, which clients trust"),
         ];
         for (index, (name, address)) in self.members.iter().enumerate() {
-            let remark = if index == 0 { "; it holds CA keys: never in user data" } else { "" };
+            let remark = if index == 0 {
+                "; contains CA keys: never put it in cloud-init user data"
+            } else {
+                ""
+            };
             steps.push(step(token_file(dir, name), &format!("for {address}{remark}")));
         }
         steps.push(step(dir.join(MANIFEST), "the members, and when their tokens expire"));

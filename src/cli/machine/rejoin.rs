@@ -11,25 +11,25 @@ use etcd_pki::issuer::Role;
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Finds out why this machine's member is out of its cluster, and repairs that. If the member is
+Finds out why the local member cannot take part in its cluster, and repairs the member. If the member is
 etcd.service, the command starts it and waits until it votes, with or without --now. Otherwise --now is
 refused, and you start the member yourself.
 
-  lost or refused data   the member is added again, as a learner that is promoted once it has caught up
-  a damaged file         its store is set aside, and it is added again
-  data that differs      the same
-  after `etcd recover`   the same
-  it has run alone       the same; if its own store has keys, that loss must be accepted
+  lost or rejected data  the member is added again, as a learner that is promoted once it has caught up
+  a damaged file         the data is moved aside, and the member is added again
+  diverged data          as for a damaged file
+  after `etcd recover`   as for a damaged file
+  ran as its own cluster as for a damaged file; if the member holds keys, you must accept their loss
   a new address          its settings, its certificates and the member list get the address
   expired certificates   they are renewed, and the member keeps its data
-  a new machine          it takes the place of the dead member that the token names
+  a new machine          the machine replaces the dead member that the token names
 
-It takes the member's settings from the server's flags, from --config-file or from etcd.service, and
-works with any CA and without TLS.
+The command reads the member's settings from the server's flags, from --config-file or from
+etcd.service, and works with any CA and without TLS.
 
 New certificates need a token (`etcd cert token create`), unless this machine has the CA keys. No
 store is deleted. The command refuses if the old member still responds, or if the others have no quorum.
-With a token, a member that begins a new store takes over the cluster's settings for encryption,
+With a token, a member that starts with empty data adopts the cluster's settings for encryption,
 audit, backups, quota and compaction.",
     example: "rejoin
 rejoin --address 10.0.0.9

@@ -259,8 +259,8 @@ fn listening(url: &Url, side: Side) -> Vec<Url> {
 pub(crate) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
     match read(path)? {
         Some(text) if !force && !text.starts_with(MARK) => Err(CommandError::Failed(format!(
-            "{} already exists; --force sets name, addresses and certificates in it and keeps \
-             the rest, --config-out names another",
+            "{} already exists; --force updates the name, addresses and certificates in that \
+             file and keeps other settings; --config-out writes a different file",
             path.display()
         ))),
         _ => Ok(()),

@@ -52,7 +52,7 @@ pub(super) fn check(
     // A Go etcd that fails on our store leaves an empty database in it.
     if let Ok(Contents::Member(_)) = inspect(&directory, member.wal_dir.as_deref()) {
         return report.refused(format!(
-            "{} {}: start this program on it, or go back with `etcdutl revert`",
+            "{} {}: start this binary on the directory, or go back with `etcdutl revert`",
             directory.display(),
             Phrase::OwnStore
         ));
@@ -61,7 +61,8 @@ pub(super) fn check(
         Ok(file) => file.len(),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return report.refused(format!(
-                "{} {}, so a start would convert nothing: give the flags of that server, or --pid",
+                "{} {}, so etcd would convert nothing at startup: give the flags of the Go etcd, \
+                 or --pid",
                 directory.display(),
                 Phrase::NoGoData
             ));
@@ -120,8 +121,10 @@ pub(super) fn check(
         Ok(None) => running::check_files(config, &mut findings, report),
         Err(error) => {
             report.refused(error);
-            return report
-                .unchecked("the rest of the data, space and time: run this again afterwards");
+            return report.unchecked(
+                "the remaining data, disk space and conversion time: fix the problem, and \
+                     run this command again",
+            );
         }
     }
     // What the conversion finds wrong with the files says more, and has ended the check.
@@ -131,18 +134,20 @@ pub(super) fn check(
     cost(&findings, report);
     differences(loaded, &findings, report);
     if findings.members != Some(1) {
-        report.unchecked("the other members: run this on each machine");
+        report.unchecked("the other members: run this command on each machine");
         report.unchecked(
-            "whether all members hold the same keys and users; after the move, one that differs \
-             stops until `etcd rejoin`",
+            "whether all members hold the same keys and users; after the migration, a member \
+             that differs stops until you run `etcd rejoin`",
         );
     }
-    report.unchecked("whether the server's user may read its keys and write to its directories");
+    report
+        .unchecked("whether the server's user may read its key files and write to its directories");
 }
 
 fn lacks_room(temporary: &Path, bytes: u64, report: &mut Report) {
     report.unchecked(format!(
-        "the conversion of the database, which needs {} in {}: set TMPDIR to a directory with room",
+        "the conversion of the database, which needs {} in {}: set TMPDIR to a directory with \
+         enough free space",
         byte_size(bytes),
         temporary.display()
     ));
@@ -171,7 +176,10 @@ fn findings_of(inspection: &Inspection, file_bytes: u64) -> Findings {
 fn cost(findings: &Findings, report: &mut Report) {
     let needed = byte_size(findings.needed_bytes);
     let free = byte_size(findings.free_bytes);
-    report.fact("Space", format!("{needed} beside the old files, which stay; {free} free"));
+    report.fact(
+        "Space",
+        format!("{needed} in addition to the old files, which are kept; {free} free"),
+    );
     let seconds = findings.data_bytes.div_ceil(BYTES_PER_SECOND).max(1);
     let speed = byte_size(BYTES_PER_SECOND);
     report.fact("Time", format!("about {seconds} s (an estimate, at {speed} a second)"));
@@ -180,8 +188,8 @@ fn cost(findings: &Findings, report: &mut Report) {
 fn differences(loaded: &Loaded, findings: &Findings, report: &mut Report) {
     if findings.members.is_some_and(|members| members > 1) {
         report.differs(
-            "members of the two programs do not work together: this one is not ready until a \
-             majority runs this program, and writes pause once",
+            "Go and Rust members do not work together: this member is not ready until a majority \
+             runs this binary, and writes pause once",
         );
     }
     if findings.auth_enabled != Some(false) {
@@ -220,8 +228,8 @@ fn old_clients(loaded: &Loaded, v2: V2Summary, report: &mut Report) {
             format!("API version 2 has data ({counts}), and is served only with --enable-v2")
         });
         report.differs(
-            "clients of API version 3 see the keys of version 2 below /_etcd/v2/, and a lease for \
-             each TTL",
+            "clients of API version 3 see the keys of version 2 under /_etcd/v2/, and a lease \
+             for each TTL",
         );
     }
     if !dropped.is_empty() {
@@ -234,15 +242,15 @@ fn old_clients(loaded: &Loaded, v2: V2Summary, report: &mut Report) {
         "etcdctl uses API version 3 by default: set ETCDCTL_API=2 for scripts that use `get`, `set`, \
          `mk`, `ls`, `watch`, `cluster-health`, `member` or --ca-file as in etcd 3.3",
     );
-    report.differs("the log has other lines, in JSON unless --log-format=console is set");
+    report.differs("log messages differ, and are in JSON unless --log-format=console is set");
     let tls = &config.client_tls;
     let is_tls = member.listen_client_urls.iter().any(|url| url.scheme.is_tls());
     let has_ca_file =
         loaded.provenance.iter().any(|it| it.name == "ca-file" && !it.value.is_empty());
     if is_tls && tls.trusted_ca_file.is_some() && !tls.client_cert_auth && !has_ca_file {
         report.differs(
-            "clients without a certificate are refused, which etcd 3.3 served unless it had --ca-file \
-             or --client-cert-auth: if there are such clients, remove --trusted-ca-file",
+            "clients without a certificate are refused; etcd 3.3 served them unless it had \
+             --ca-file or --client-cert-auth: if there are such clients, remove --trusted-ca-file",
         );
     }
 }

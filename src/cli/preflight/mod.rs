@@ -31,7 +31,7 @@ Usage:
   etcd preflight [flags of the server]
   etcd preflight --pid PID
 
-Checks whether this program can replace a Go etcd. It reports what it would refuse, what would behave
+Checks whether this binary can replace a Go etcd. It reports what would be refused, what would behave
 differently, and how much space and time the conversion takes. It changes nothing.
 Run it as root on each machine. It converts a copy of the data in TMPDIR, by default /var/tmp, and
 connects to the other members with this member's certificates.
@@ -44,7 +44,7 @@ ETCDCTL_PASSWORD, if they are set.
 
 With -w json, --write-out json or --output json, the report is a JSON object.
 
-The exit code is 0 if nothing that was checked would be refused, 2 for a usage error, and otherwise 1.
+The exit code is 0 if no check found a blocking problem, 2 for a usage error, and otherwise 1.
 ";
 
 /// Runs the command. `args` are the arguments after `etcd preflight`.
@@ -98,9 +98,9 @@ fn process_id(args: &[OsString]) -> Result<Option<u32>, String> {
         [first, value] if *first == flag => value
             .parse()
             .map(Some)
-            .map_err(|_| format!("{flag} takes the number of one process, not {value:?}")),
+            .map_err(|_| format!("{flag} takes one process ID, not {value:?}")),
         words if words.contains(&flag.as_str()) => {
-            Err(format!("{flag} takes the number of one process, and no other flag beside it"))
+            Err(format!("{flag} takes one process ID, and cannot be combined with other flags"))
         }
         _ => Ok(None),
     }
@@ -127,7 +127,9 @@ fn check(source: &Source, current: &Launch) -> Result<Report, String> {
             let runtime = runtime.map_err(|error| error.to_string())?;
             data::check(&loaded, &access, &temporary, &runtime, &mut report);
         }
-        None => report.unchecked("certificates and data, which need valid settings"),
+        None => report.unchecked(
+            "certificates and data, which can be checked only after the settings are fixed",
+        ),
     }
     Ok(report)
 }

@@ -36,13 +36,15 @@ pub(super) async fn check(config: &Config, report: &mut Report) -> bool {
     inquiry.set_open(OpenStore { identity, is_log_empty: false, members: listed.collect() }).await;
     match inquiry.preview().await {
         Ok(Step::Convert { is_alone: true }) if members.len() > 1 => {
-            report.differs("--force-new-cluster is set, so this member would leave the others");
+            report.differs(
+                "--force-new-cluster is set, so this member would split off from its cluster",
+            );
             return true;
         }
         Ok(Step::Convert { is_alone: true }) => return true,
         Ok(Step::Convert { .. } | Step::UndoConversion) => {}
         Ok(Step::Refuse(refusal)) => report.refused(refusal),
-        Ok(step) => report.refused(format!("a start would convert nothing: {step}")),
+        Ok(step) => report.refused(format!("etcd would convert nothing at startup: {step}")),
         Err(error) => report.refused(error),
     }
     if members.len() > 1 {
@@ -83,9 +85,9 @@ fn own_scheme(config: &Config, own: &Member, report: &mut Report) {
             && let Some(url) = advertised.iter().find(|url| url.authority == listed.authority)
         {
             report.differs(format!(
-                "this member advertises {url} and is listed at {listed}, so the others may not be \
-                 able to connect to it, which can hold up their conversion: first run `etcdctl \
-                 member update {} --peer-urls={url}`",
+                "this member advertises {url} and is listed at {listed}, so the other members \
+                 may not be able to connect to it, which can hold up their conversion: first run \
+                 `etcdctl member update {} --peer-urls={url}`",
                 own.id
             ));
         }
@@ -106,12 +108,13 @@ async fn connect(
         let name = format!("member {} at {}", member.id, member.peer_urls.join(","));
         match reached {
             Ok(Some(cluster)) if cluster.id != own.cluster => report.refused(format!(
-                "{name} belongs to cluster {}, and this one to {}: repair the cluster first",
+                "{name} belongs to cluster {}, and this member to {}: repair the cluster first",
                 cluster.id, own.cluster
             )),
             Ok(Some(cluster)) if ids != cluster.members.iter().map(|it| it.id).collect() => {
                 report.refused(format!(
-                    "{name} lists other members than this one: run the Go etcd here until it is healthy"
+                    "{name} has a different member list than this member: run the Go etcd here \
+                     until it is healthy"
                 ));
             }
             Ok(_) => {}
@@ -120,7 +123,7 @@ async fn connect(
                 failure.reason
             )),
             Err(failure) if failure.is_refusal => report.refused(format!(
-                "this program cannot connect to {name}: {}; correct the peer certificates",
+                "this binary cannot connect to {name}: {}; correct the peer certificates",
                 failure.reason
             )),
             Err(_) if member.id == own.member => {}

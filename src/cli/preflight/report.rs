@@ -75,9 +75,9 @@ impl Report {
             }
         }
         stdout.push_str(if self.is_refused() {
-            "\nDo not replace the Go etcd before the refusals are resolved.\n"
+            "\nDo not replace the Go etcd until you have fixed the problems marked as refused.\n"
         } else {
-            "\nNothing that was checked would be refused.\n"
+            "\nThe checks found nothing that blocks the migration.\n"
         });
         stdout
     }

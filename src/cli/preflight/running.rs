@@ -28,8 +28,8 @@ use etcd_storage::scratch::ScratchFile;
 
 const ATTEMPTS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(15);
-const HOW_TO_REACH: &str =
-    "if the member demands them, set ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_CACERT and ETCDCTL_USER";
+const HOW_TO_REACH: &str = "if the member requires credentials, set ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_CACERT and \
+     ETCDCTL_USER";
 
 /// The certificate and the login for the member, from the variables of `etcdctl`.
 pub(super) struct Access {
@@ -99,7 +99,7 @@ pub(super) async fn check_stays_closed(config: &Config, report: &mut Report) {
             if handshake(url).await.is_some_and(|found| found.requests_certificate) {
                 report.refused(format!(
                     "the running member demands a certificate at {url}, and with these settings \
-                     anybody could connect: check them for a typo, or set {flag}"
+                     anybody could connect: check the settings for a typo, or set {flag}"
                 ));
             }
         }
@@ -122,7 +122,7 @@ pub(super) async fn read_status(
     let read = read_cluster(&access.options(config), findings, report).await;
     if let Err(reason) = &read {
         report.fact("Member", "runs");
-        report.unchecked(format!("its release and alarms: {reason}; {HOW_TO_REACH}"));
+        report.unchecked(format!("the member's release and alarms: {reason}; {HOW_TO_REACH}"));
     }
     read.ok()
 }

@@ -17,7 +17,7 @@ pub(super) fn check(launch: &Launch, report: &mut Report) -> Option<Loaded> {
     let loaded = match launch.load() {
         Ok(loaded) => loaded,
         Err(exit) if exit.code == 0 => {
-            report.refused("these flags start no server");
+            report.refused("these flags do not start a server");
             return None;
         }
         Err(exit) => {
@@ -60,8 +60,8 @@ fn overrides(file: &str, loaded: &Loaded, report: &mut Report) {
         .collect();
     if !origins.is_empty() {
         report.differs(format!(
-            "the Go etcd ignores these beside {file}, and here they override it: {}; remove them, as \
-             the packages do when they replace a Go etcd",
+            "the Go etcd ignores these settings when it reads {file}, but this binary lets them \
+             override the file: {}; remove them, as the packages do when they replace a Go etcd",
             origins.join(", ")
         ));
     }

@@ -35,9 +35,12 @@ impl Source {
         };
         match server_processes().as_slice() {
             [process] => Self::of_process(*process),
-            [] => Err(format!("{without_unit}, and no etcd runs: give the server's flags")),
+            [] => Err(format!(
+                "{without_unit}, and no etcd process is running: give the server's flags"
+            )),
             several => Err(format!(
-                "{without_unit}, and several etcd run: choose one of {several:?} with --pid"
+                "{without_unit}, and several etcd processes are running: choose one of \
+                 {several:?} with --pid"
             )),
         }
     }
@@ -74,8 +77,8 @@ impl Source {
             return Ok(());
         }
         Err(format!(
-            "{} is another directory for process {process}: run this in its container, or give its \
-             flags with the paths of this machine",
+            "{} refers to a different directory inside process {process}: run this command in \
+             the process's container, or give its flags with the paths of this machine",
             own.display()
         ))
     }

@@ -14,7 +14,7 @@ pub const KEY: Flag<String> = Flag::new(
     "master key of the data directory: a key file, credential:NAME or kms:SOCKET",
 );
 pub const OLD_KEYS: Flag<Vec<String>> =
-    Flag::new("encryption-old-keys", "earlier master keys, which only decrypt");
+    Flag::new("encryption-old-keys", "previous master keys, used only for decryption");
 pub const IDENTITY: Flag<Vec<String>> =
     Flag::new("identity", "files with the age private keys of an encrypted backup");
 pub const ENCRYPT_TO: Flag<Vec<String>> =

@@ -12,7 +12,7 @@ const EMULATED_VERSION_VARIABLE: &str = "ETCDUTL_EMULATED_VERSION";
 
 flags! { pub(super) GLOBAL;
     EMULATED_VERSION: String = "emulated-version",
-        "etcd version whose output to print: 3.5 or 3.7; also ETCDUTL_EMULATED_VERSION",
+        "etcd version whose output format to use: 3.5 or 3.7; also ETCDUTL_EMULATED_VERSION",
         default("3.5");
     TIMEOUT: Duration = "timeout",
         "time to wait for the lock of a running member, 0 for ever (default: no wait; 10s at 3.7)";

@@ -18,7 +18,7 @@ use etcd_cli::utl::offline::with_private_umask;
 use etcd_proto::etcdserverpb::DefragmentRequest;
 
 flags! { FLAGS + [CLUSTER, KEY];
-    DATA_DIR: String = "data-dir", "data directory to defragment, of a member that does not run";
+    DATA_DIR: String = "data-dir", "data directory of a stopped member to defragment";
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -37,7 +37,7 @@ async fn defrag(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     }
     if parsed.values.is_given(&KEY) {
         return Err(Failure::bad_args(
-            "--encryption-key needs --data-dir: a running member has its key",
+            "--encryption-key needs --data-dir: a running member already has its key",
         ));
     }
     let session = Session::open(&mut parsed.values, environment).await?;

@@ -27,8 +27,8 @@ pub(super) static OPTIONS: Command = Command {
 
 pub(super) static VERSION: Command = Command {
     run: Some(|_, parsed, _| version(level(&parsed.values))),
-    description: "Prints the release of etcd whose commands, texts and formats these are, and the version\n\
-                  of the API. --emulated-version selects them.",
+    description: "Prints the release of etcd that this binary emulates, and the version\n\
+                  of the API. --emulated-version selects the release.",
     example: "version",
     ..command("version", "[flags]", "Prints the version")
 };
@@ -44,7 +44,7 @@ pub(super) static COMPLETION: Command =
 
 pub(super) static BASH: Command = Command {
     usage: "",
-    description: "To have it in every new shell:\n\n    etcdctl completion bash > \
+    description: "To enable completion in every new shell:\n\n    etcdctl completion bash > \
                   /etc/bash_completion.d/etcdctl",
     example: "completion bash > ~/.local/share/bash-completion/completions/etcdctl",
     ..script(&ETCDCTL, Shell::Bash)

@@ -55,7 +55,7 @@ async fn grant(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fai
 pub(super) static REVOKE: Command = Command {
     run: Some(|_, parsed, environment| block_on(revoke(parsed, environment))),
     example: "lease revoke 694d8e9e05c52164",
-    description: "Ends a lease at once and deletes the keys attached to it.",
+    description: "Revokes a lease immediately and deletes the keys attached to it.",
     ..command("lease revoke", "<leaseID> [flags]", "Revokes a lease")
 };
 

@@ -24,7 +24,8 @@ use etcd_proto::load::{
 
 flags! { FLAGS;
     BYTES: String = "bytes", "maximum bytes per second, received and sent together, such as 10MB";
-    LOG_ONLY: bool = "log-only", "only count and log what exceeds the limit";
+    LOG_ONLY: bool = "log-only",
+        "only count and log requests that exceed the limit, without rejecting them";
     QUOTA: String = "quota", "max size of the keys and values below a prefix, such as 1GiB";
     REQUESTS: u64 = "requests", "maximum requests per second";
 }
@@ -53,7 +54,7 @@ pub(crate) static SET: Command = Command {
     ..command(
         "limit set",
         "<user|certificate|prefix> <name> [flags]",
-        "Caps the rate of a client, or the space of a prefix",
+        "Sets a rate limit for a client, or a quota for a prefix",
     )
 };
 
@@ -146,8 +147,8 @@ async fn call<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Failure> {
     if_served(session, call).await?.ok_or_else(|| {
-        let text = "this server has no limits: it is a Go etcd, a proxy with --namespace, or an \
-                    earlier release of this program";
+        let text = "this server does not support limits: it is a Go etcd, a proxy with \
+                    --namespace, or an earlier release of etcd in Rust";
         Failure::new(ExitKind::BadFeature, text)
     })
 }

@@ -26,10 +26,9 @@ flags! { FLAGS;
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(lock(parsed, environment))),
-    description: "Waits for the lock. With a command it runs that while it holds the lock, and \
-                  returns its exit\n\
-                  code; without one it prints the key of the lock and holds it until it is stopped.\n\
-                  The command finds the key in ETCD_LOCK_KEY and in ETCD_LOCK_REV the revision at\n\
+    description: "Waits for the lock. If you pass a command, etcdctl runs the command under the lock, and\n\
+                  returns its exit code. Otherwise etcdctl prints the key of the lock and holds it until it is\n\
+                  stopped. The command finds the key in ETCD_LOCK_KEY and in ETCD_LOCK_REV the revision at\n\
                   which it acquired the lock. Flags of the command go after two dashes.",
     example: "lock backup -- sh -c 'tar -cf /backup/data.tar /data'",
     ..command("lock", "<lockname> [exec-command arg1 arg2 ...] [flags]", "Acquires a named lock")

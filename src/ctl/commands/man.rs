@@ -18,8 +18,8 @@ use etcd_cli::utl::ETCDUTL;
 pub(crate) static COMMAND: Command = Command {
     hidden: true,
     run: Some(|_, parsed, _| man(&parsed.arguments)),
-    description: "Writes the manual pages of etcd, etcd cert, etcdctl and etcdutl into a folder, or that of\n\
-                  etcdctl to standard output.",
+    description: "Writes the manual pages of etcd, etcd cert, etcdctl and etcdutl into a directory, or the\n\
+                  page of etcdctl to standard output.",
     example: "man /usr/share/man/man1",
     ..command("man", "[folder] [flags]", "Writes manual pages")
 };
@@ -45,7 +45,7 @@ fn man(arguments: &[OsString]) -> Result<(), Failure> {
             }
             Ok(())
         }
-        _ => Err(Failure::bad_args("man takes at most one argument, the folder to write into")),
+        _ => Err(Failure::bad_args("man takes at most one argument, the directory to write into")),
     }
 }
 
@@ -68,18 +68,19 @@ fn head(name: &str, about: &str) -> String {
 }
 
 /// The DESCRIPTION section of `etcdctl(1)`.
-const CTL: &str = "Reads and changes the keys of an etcd cluster, and manages the cluster. Flags may stand anywhere; two \
-         dashes end them. Names of commands may be shortened as long as they are unique. Each global flag can also come \
-         from a variable (--write-out is ETCDCTL_WRITE_OUT) or from a line of ~/.config/etcdctl/config.yml or \
-         /etc/etcd/etcdctl.yml (write-out: json); a flag overrides a variable, a variable a file. The flags of archive run, \
-         and --identity, have variables too, for every command that has the flag. A command that the Go etcdctl lacks \
-         obeys the variable of each of its flags, or refuses to run. If no endpoints and no connection \
-         settings are given, and the key of the client admin in /etc/etcd/pki is readable, etcdctl connects to this \
+const CTL: &str = "Reads and changes the keys of an etcd cluster, and manages the cluster. Flags may appear anywhere;\n\
+         two dashes end them. Names of commands may be shortened as long as they are unique. Each global\n\
+         flag can also come from a variable (--write-out is ETCDCTL_WRITE_OUT) or from a line of\n\
+         ~/.config/etcdctl/config.yml or /etc/etcd/etcdctl.yml (write-out: json); a flag overrides a\n\
+         variable, and a variable overrides a file. The flags of archive run, and --identity, have\n\
+         variables too, for every command that has the flag. A command that the Go etcdctl lacks obeys the\n\
+         variable of each of its flags, or refuses to run. If no endpoints and no connection settings are\n\
+         given, and the key of the client admin in /etc/etcd/pki is readable, etcdctl connects to this\n\
          machine's server with that key.\n";
 
 /// The DESCRIPTION section of `etcdutl(1)`.
-const UTL: &str = "Works offline: on snapshots, on data directories of the Go etcd, and on those of this etcd while no \
-         member uses them. Names of commands may be shortened as long as they are unique.\n";
+const UTL: &str = "Works offline: on snapshots, on data directories of the Go etcd, and on data directories of etcd\n\
+         in Rust while no member uses them. Names of commands may be shortened as long as they are unique.\n";
 
 fn page(tool: &Tool) -> String {
     let name = tool.name;
@@ -105,13 +106,13 @@ fn page(tool: &Tool) -> String {
     out.push_str(".SH EXIT STATUS\n");
     for (code, meaning) in [
         ("0", "success"),
-        ("1", "a request failed, or the command line is not known"),
+        ("1", "a request failed, or the command line is invalid"),
         ("2", "no connection, or the user was refused"),
         ("3", "invalid input on standard input"),
         ("4", "the command has no such option or output format"),
         ("5", "ended by a signal"),
         ("128", "invalid arguments"),
-        ("141", "the reader of standard output is gone"),
+        ("141", "standard output was closed (broken pipe)"),
     ] {
         if !is_etcdctl && ["2", "3", "5"].contains(&code) {
             continue;

@@ -115,9 +115,9 @@ async fn add(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         let urls = other.peer_ur_ls.join(",");
         let other = other.id;
         eprintln!(
-            "hint: the name {name:?} is taken: member {other:x} at {urls} has it. ETCD_INITIAL_CLUSTER calls that \
-             one {other:x}, so that the new one can start; to distinguish them, change the new one's name there and \
-             in ETCD_NAME"
+            "hint: the name {name:?} is taken: member {other:x} at {urls} has it. \
+             ETCD_INITIAL_CLUSTER lists the existing member as {other:x}, so that the new member \
+             can start; to distinguish them, change the new member's name there and in ETCD_NAME"
         );
     }
     let change = Change { response: &response, header, member, members, sentence };
@@ -213,12 +213,16 @@ pub(super) static REPLACE: Command = Command {
                   caught up. Prints the settings to start it with.\n\
                   Removing the new member cancels the replacement. A dead member may be replaced at\n\
                   its own peer URL, and then leaves at once. The Go etcd does not have this command.\n\n\
-                  Where `etcd cert serve` signs certificates, the new machine gets its own, and its\n\
-                  configuration, with the same peer URL:\n\n    \
+                  Where `etcd cert serve` signs certificates, the new machine gets its certificates and\n\
+                  configuration with the same peer URL:\n\n    \
                   etcd cert token create --role member --name NAME      where the issuer runs\n    \
                   etcd cert join TOKEN --peer-url https://10.0.0.4:2380      on the new machine",
     example: "member replace 8e9e05c52164694d --peer-urls=https://10.0.0.4:2380",
-    ..command("member replace", "<memberID> [options] [flags]", "Replaces a member by a new one")
+    ..command(
+        "member replace",
+        "<memberID> [options] [flags]",
+        "Replaces a member with a new member",
+    )
 };
 
 /// Calls our own Members service, for which the Go etcd returns `Unimplemented`.
@@ -234,8 +238,8 @@ async fn replace(parsed: &mut Parsed, environment: &Environment) -> Result<(), F
     let response = response.map_err(|status| match status.code() {
         Code::Unimplemented => Failure::new(
             ExitKind::BadFeature,
-            "this server cannot replace a member in one step: add the new one with `member add \
-             --learner`, promote it once it has caught up, then remove the old one",
+            "this server cannot replace a member in one step: add the new member with `member \
+             add --learner`, promote it once it has caught up, then remove the old member",
         ),
         _ => Failure::new(ExitKind::Error, describe(&status)),
     })?;

@@ -48,7 +48,10 @@ pub(super) fn new_password(values: &Values, user: &str) -> Result<String, Failur
 
 const NEW_USER_PASSWORD: Flag<String> =
     Flag::new("new-user-password", "the password; other users may see it in the process list");
-const NO_PASSWORD: Flag<bool> = Flag::new("no-password", "authenticate it by its certificate only");
+const NO_PASSWORD: Flag<bool> = Flag::new(
+    "no-password",
+    "create the user without a password, for certificate authentication only",
+);
 
 pub(super) static ADD: Command = Command {
     flags: &[INTERACTIVE.spec, NEW_USER_PASSWORD.spec, NO_PASSWORD.spec],
@@ -109,7 +112,7 @@ async fn delete(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     print_done(&session, &response, response.header.as_ref(), &format!("User {name} deleted"))
 }
 
-const DETAIL: Flag<bool> = Flag::new("detail", "also list what the roles may do");
+const DETAIL: Flag<bool> = Flag::new("detail", "also list the permissions of the user's roles");
 
 pub(super) static GET: Command = Command {
     flags: &[DETAIL.spec],

@@ -85,9 +85,10 @@ fn of_connection(error: &DialError) -> (String, String) {
         DialError::Connect { source, .. } => {
             (source.to_string(), "compare the endpoint with the server's address".to_owned())
         }
-        DialError::NotHttp2 { .. } => {
-            hint("what responds there is not etcd", "compare the endpoint's port with the server's")
-        }
+        DialError::NotHttp2 { .. } => hint(
+            "the service at this endpoint is not etcd",
+            "compare the endpoint's port with the server's",
+        ),
         other => (other.to_string(), "name the server by its DNS name or address".to_owned()),
     }
 }
@@ -118,7 +119,7 @@ fn of_handshake(error: HandshakeFailure, has_certificate: bool) -> (String, Stri
         HandshakeFailure::Plaintext => plaintext(),
         HandshakeFailure::Untrusted(why) => of_distrust(why),
         HandshakeFailure::Certificate(_) if !has_certificate => {
-            hint("the server demands a client certificate", "give one with --cert and --key")
+            hint("the server demands a client certificate", "pass a client certificate with --cert and --key")
         }
         HandshakeFailure::Certificate(word) => of_alert(&word),
         HandshakeFailure::Incompatible(word) => (
@@ -127,28 +128,29 @@ fn of_handshake(error: HandshakeFailure, has_certificate: bool) -> (String, Stri
         ),
         HandshakeFailure::Closed => hint(
             "the server closes the connection during the handshake",
-            "its log says why; if it knows only plaintext, write http:// in the endpoint",
+            "check the server's log; if the server does not use TLS, write http:// in the endpoint",
         ),
         HandshakeFailure::Silent => hint(
             "the server does not respond during the handshake",
             "something else may listen there: compare the port",
         ),
-        HandshakeFailure::Other(why) => (why, "its log says why".to_owned()),
+        HandshakeFailure::Other(why) => (why, "check the server's log for the reason".to_owned()),
     }
 }
 
 fn of_distrust(why: VerifyFailure) -> (String, String) {
     match why {
         VerifyFailure::UnknownIssuer => hint(
-            "its certificate is from a CA that is not trusted here",
+            "the server's certificate is from a CA that is not trusted here",
             "give the CA's certificate with --cacert (from `etcd init`: ca.crt)",
         ),
         VerifyFailure::Expired => hint(
-            "its certificate has expired",
-            "renew it on the server (`etcd cert renew`), or check this machine's clock",
+            "the server's certificate has expired",
+            "renew the certificate on the server (`etcd cert renew`), or check this machine's \
+             clock",
         ),
         VerifyFailure::NotYetValid => {
-            hint("its certificate is not valid yet", "check the clocks of both machines")
+            hint("the server's certificate is not valid yet", "check the clocks of both machines")
         }
         VerifyFailure::Name(names) if names.is_empty() => hint(
             "its certificate is for another name",
@@ -156,15 +158,17 @@ fn of_distrust(why: VerifyFailure) -> (String, String) {
         ),
         VerifyFailure::Name(names) => (
             format!("its certificate is for {}", names.join(", ")),
-            "use such a name in the endpoint, or issue a certificate with this name (`etcd cert \
-             renew server --san`)"
+            "use one of those names in the endpoint, or issue a certificate with this name \
+             (`etcd cert renew server --san`)"
                 .to_owned(),
         ),
         VerifyFailure::Revoked => hint(
-            "its certificate was revoked",
-            "issue a new one for the server (`etcd cert issue`)",
+            "the server's certificate was revoked",
+            "issue a new certificate for the server (`etcd cert issue`)",
         ),
-        VerifyFailure::Other(why) => (why, "`etcd cert verify` checks it in detail".to_owned()),
+        VerifyFailure::Other(why) => {
+            (why, "`etcd cert verify` checks the certificate in detail".to_owned())
+        }
     }
 }
 
@@ -177,19 +181,21 @@ fn of_alert(word: &str) -> (String, String) {
         ),
         "CertificateExpired" => hint(
             "the certificate in --cert has expired",
-            "renew it (`etcd cert renew`), or check the clocks of both machines",
+            "renew the certificate (`etcd cert renew`), or check the clocks of both machines",
         ),
         "CertificateRevoked" => hint(
             "the certificate in --cert was revoked",
-            "have a new one issued (`etcd cert issue`)",
+            "get a new client certificate (`etcd cert issue`)",
         ),
         "CertificateRequired" => hint(
-            "the server demands a client certificate from a CA that it names, and --cert is from another",
-            "have one issued by the cluster's CA (`etcd cert issue`)",
+            "the server demands a client certificate from a specific CA, and --cert is from \
+             another CA",
+            "get a client certificate from the cluster's CA (`etcd cert issue`)",
         ),
         other => (
             format!("the server refuses the certificate in --cert ({other})"),
-            "its log says why: it may have expired, or be from a CA the server does not trust"
+            "check the server's log: the certificate may have expired, or be from a CA the \
+             server does not trust"
                 .to_owned(),
         ),
     }

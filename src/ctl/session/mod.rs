@@ -353,7 +353,8 @@ pub(crate) fn client_failure(error: &ClientError) -> Failure {
             Failure::bad_args(format!("open {}: {why}", path.display()))
         }
         ClientError::Tls(TlsError::NoRoots) => Failure::bad_args(
-            "servers cannot be verified: this machine has no CA bundle; name the cluster's with --cacert",
+            "servers cannot be verified: this machine has no CA bundle; pass the cluster's CA \
+             with --cacert",
         ),
         ClientError::Tls(error) => Failure::bad_args(error.to_string()),
         other => Failure::new(ExitKind::BadConnection, other.to_string()),

@@ -216,7 +216,8 @@ impl HistoryWatch {
             self.watch.request_progress();
         }
         Err(Status::aborted(
-            "the watch stays silent; name a member instead of a proxy, or raise --command-timeout",
+            "the watch returned no response; connect to a member instead of a proxy, or raise \
+             --command-timeout",
         ))
     }
 }

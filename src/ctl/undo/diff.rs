@@ -58,7 +58,7 @@ async fn differences(undo: &Undo, earlier: &mut Earlier) -> Result<Vec<Candidate
     };
     undo.scan(&range, earlier.newest, compare).await?;
     if let Some(timeline) = earlier.verify.filter(|_| !is_same_history) {
-        let why = "whose keys show that the cluster has another history";
+        let why = "whose keys show that the cluster has a different lineage";
         return Err(UndoError::OtherHistory { timeline, why });
     }
     found.extend(keys.into_iter().map(|(key, before)| {

@@ -84,7 +84,7 @@ async fn check_timeline(undo: &Undo, source: &Source, point: &Point) -> Result<(
     let why = if timeline.cluster != header.cluster_id {
         "which belongs to another cluster"
     } else if heartbeat.timeline != timeline.to_string() {
-        "which is not the one that is being written, so the cluster may have another history"
+        "which is not the current timeline, so the cluster may have a different lineage"
     } else if heartbeat.revision.max(point.revision) > header.revision {
         "which is ahead of the cluster, so the cluster was restored since"
     } else {

@@ -48,7 +48,10 @@ pub enum UndoError {
          undo itself: give --to-revision"
     )]
     Alternating { revision: i64 },
-    #[error("the cluster has compacted revision {revision}: give --archive to read it from there")]
+    #[error(
+        "the cluster has compacted revision {revision}: give --archive to read that revision \
+         from an archive"
+    )]
     Compacted { revision: i64 },
     #[error("the cluster compacted its history while it was read: run the command again")]
     Overtaken,

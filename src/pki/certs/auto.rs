@@ -99,10 +99,10 @@ fn reason_to_regenerate(
     now: Duration,
 ) -> Option<&'static str> {
     let (Ok(certificate), Ok(mode)) = (fs::read(certificate), fs::metadata(key)) else {
-        return Some("there is none yet");
+        return Some("no certificate exists yet");
     };
     if mode.permissions().mode() & 0o007 != 0 {
-        return Some("others could read the key");
+        return Some("other users could read the key");
     }
     if mode.permissions().mode() & 0o070 != 0 {
         // Kubernetes's `fsGroup` makes every file group-accessible at each mount, so just restore
@@ -121,8 +121,8 @@ fn reason_to_regenerate(
             Some("certificate and key on disk do not belong together")
         }
         Verdict::Replace(Reason::MissingHost(_)) => Some("the listening addresses changed"),
-        Verdict::Replace(Reason::NotYetValid) => Some("the one on disk is not valid yet"),
-        Verdict::Replace(_) => Some("the one on disk expires soon or has expired"),
+        Verdict::Replace(Reason::NotYetValid) => Some("the certificate on disk is not valid yet"),
+        Verdict::Replace(_) => Some("the certificate on disk expires soon or has expired"),
     }
 }
 
@@ -142,7 +142,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("fixtures").join("client");
         let first = ensure(&dir, &["localhost", "10.1.2.3"], NOW);
-        assert_eq!(first.made_because, Some("there is none yet"));
+        assert_eq!(first.made_because, Some("no certificate exists yet"));
         let bytes = fs::read(&first.certificate).unwrap();
         let again = ensure(&dir, &["10.1.2.3"], NOW + YEAR / 2);
         assert_eq!(again.made_because, None);
@@ -159,14 +159,17 @@ mod tests {
         let dir = dir.path();
         ensure(dir, &["localhost"], NOW);
         let expired = ensure(dir, &["localhost"], NOW + YEAR);
-        assert_eq!(expired.made_because, Some("the one on disk expires soon or has expired"));
+        assert_eq!(
+            expired.made_because,
+            Some("the certificate on disk expires soon or has expired")
+        );
         let moved = ensure(dir, &["::1"], NOW + YEAR);
         assert_eq!(moved.made_because, Some("the listening addresses changed"));
         fs::write(dir.join("key.pem"), "gone").unwrap();
         let broken = ensure(dir, &["::1"], NOW + YEAR);
         assert_eq!(broken.made_because, Some("the key on disk is not of a supported kind"));
         fs::set_permissions(dir.join("key.pem"), fs::Permissions::from_mode(0o644)).unwrap();
-        assert_eq!(ensure(dir, &["::1"], NOW).made_because, Some("others could read the key"));
+        assert_eq!(ensure(dir, &["::1"], NOW).made_because, Some("other users could read the key"));
     }
 
     #[test]

@@ -108,9 +108,11 @@ impl Ca {
         let to_error =
             |detail: &str| CertError::Content { what: what.to_owned(), detail: detail.to_owned() };
         let info = CertificateInfo::from_pem(what, certificate)?;
-        let info = info.first().ok_or_else(|| to_error("it holds no certificate"))?;
+        let info = info.first().ok_or_else(|| to_error("the file holds no certificate"))?;
         if !info.is_ca {
-            return Err(to_error("it is not a CA (CA:FALSE), so it cannot sign certificates"));
+            return Err(to_error(
+                "the certificate is not a CA (CA:FALSE), so it cannot sign certificates",
+            ));
         }
         if info.public_key != key.public() {
             return Err(to_error("the CA's key belongs to another certificate"));

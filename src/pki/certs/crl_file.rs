@@ -112,6 +112,6 @@ impl RevocationList {
 }
 
 fn none(what: &str) -> CertError {
-    let detail = "it holds no PEM block (-----BEGIN X509 CRL-----)".to_owned();
+    let detail = "the file holds no PEM block (-----BEGIN X509 CRL-----)".to_owned();
     CertError::Content { what: what.to_owned(), detail }
 }

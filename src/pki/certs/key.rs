@@ -143,8 +143,8 @@ impl Key {
         });
         read.map(Self).ok_or_else(|| CertError::Content {
             what: what.to_owned(),
-            detail: "it holds no private key of a supported kind: ECDSA (P-256, P-384, P-521), \
-                Ed25519 or RSA, in PEM, without a passphrase"
+            detail: "the file holds no private key of a supported kind: ECDSA (P-256, P-384, \
+                P-521), Ed25519 or RSA, in PEM, without a passphrase"
                 .to_owned(),
         })
     }

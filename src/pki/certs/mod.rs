@@ -44,7 +44,7 @@ pub use etcd_base::types::certificate::{
 #[derive(Debug, thiserror::Error)]
 pub enum CertError {
     /// rcgen failed, for example on a host name that it cannot encode.
-    #[error("cannot make a certificate for {subject:?}: {source}")]
+    #[error("cannot create a certificate for {subject:?}: {source}")]
     Generate { subject: String, source: rcgen::Error },
     #[error("cannot write {path}: {source}; check that the directory exists and may be written")]
     Write { path: PathBuf, source: std::io::Error },
@@ -53,7 +53,7 @@ pub enum CertError {
     /// A PKI file or message has invalid contents; `detail` says what to do.
     #[error("{what}: {detail}")]
     Content { what: String, detail: String },
-    #[error("cannot make a certificate for {subject:?}: validity is out of range")]
+    #[error("cannot create a certificate for {subject:?}: validity is out of range")]
     Validity { subject: String },
     /// An existing file is in the way; `detail` says why and what to do.
     #[error("{path} already exists and {detail}")]
@@ -66,14 +66,14 @@ pub enum CertError {
     )]
     Ended { name: String },
     #[error(
-        "the CA keys in {path} are no longer those that this machine trusts; if the CAs were replaced on \
-         another machine, run `etcd cert token create --role member --name NAME --can-issue` there, and \
-         `etcd join TOKEN` here"
+        "the CA keys in {path} no longer match the CAs that this machine trusts; if the CAs were \
+         replaced on another machine, run `etcd cert token create --role member --name NAME \
+         --can-issue` there, and `etcd join TOKEN` here"
     )]
     Superseded { path: PathBuf },
     #[error(
-        "this machine no longer issues, because it has left or was replaced ({path}); to issue \
-         again, it needs a token with --can-issue"
+        "this machine no longer issues certificates, because it has left the cluster or was \
+         replaced ({path}); to issue again, it needs a token with --can-issue"
     )]
     Retired { path: PathBuf },
     /// Another rotation would lock out clients that still trust only an older root CA.

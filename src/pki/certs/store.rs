@@ -226,8 +226,8 @@ pub(super) fn read_public(path: &Path) -> Result<Option<String>, CertError> {
 }
 
 fn not_public(path: &Path) -> CertError {
-    let detail = "it contains something other than certificates or revocation lists, so it is \
-        not copied to where other users can read it; check its contents, and whether somebody \
+    let detail = "the file contains something other than certificates or revocation lists, so it \
+        is not copied to where other users can read it; check its contents, and whether somebody \
         put a link there";
     CertError::Content { what: path.display().to_string(), detail: detail.to_owned() }
 }

@@ -136,8 +136,8 @@ impl Admission<'_> {
         }
         if let Some((host, owner)) = hosts.iter().find_map(|host| Some((host, self.owner(host)?))) {
             return Err(format!(
-                "{host} is an address of the member {:?}; if the two share it, run `etcd cert names \
-                 add {host}`, or make a token that lists it with --san",
+                "{host} is an address of the member {:?}; if both members share the address, run \
+                 `etcd cert names add {host}`, or create a token that lists it with --san",
                 owner.name
             ));
         }
@@ -157,8 +157,8 @@ impl Admission<'_> {
         }
         match needed.iter().find(|host| !covers(&hosts, host)) {
             Some(host) => Err(format!(
-                "the member's URLs need the name {host}, which the token does not allow; make a \
-                 token without --san, or with that name too"
+                "the member's URLs need the name {host}, which the token does not allow; create \
+                 a token without --san, or with that name too"
             )),
             None => Ok(hosts),
         }

@@ -231,11 +231,11 @@ impl EnrolClient {
 
     fn trust(&self, message: Option<Trust>, role: Role) -> Result<Trust, IssuerError> {
         let invalid = |text: &str| IssuerError::BadResponse(text.to_owned());
-        let message = message.ok_or_else(|| invalid("it names no CA"))?;
+        let message = message.ok_or_else(|| invalid("the response names no CA"))?;
         let roots = CertificateInfo::from_pem("the root", &message.root)?;
         // During a CA rotation there are two roots, and the pinned one may be either.
         if !roots.iter().any(|info| sha256(&info.spki) == self.address.root) {
-            return Err(invalid("its root CA does not match the pinned one"));
+            return Err(invalid("its root CA does not match the pinned fingerprint"));
         }
         read_trust(message, role == Role::Member)
     }

@@ -28,14 +28,15 @@ pub(super) fn plan(
     let exposure = match &recorded {
         Some(holder) => holdings
             .evidence_of_ca_keys(holder)
-            .map(|why| format!("{name:?} can make any certificate, because {why}")),
+            .map(|why| format!("{name:?} can still sign any certificate, because {why}")),
         None if holdings.has_lost_records() => Some(format!(
             "no record has the name {name:?}, so check its spelling; the records of the former CAs \
              were lost, so such a machine may have their keys"
         )),
-        None if id.is_some() => {
-            Some(format!("the certificates of {name:?} are in no record, and so cannot be revoked"))
-        }
+        None if id.is_some() => Some(format!(
+            "the certificates of {name:?} are not recorded by any issuer, so they cannot be \
+                 revoked"
+        )),
         None => {
             return Ok(Err(format!(
                 "there is no record of a member certificate for {name:?} from the trusted CAs; \
@@ -50,7 +51,7 @@ pub(super) fn plan(
     }
     if pki.machine_name()?.is_some_and(|own| holder.is_called(&own)) {
         return Ok(Err(format!(
-            "this issuer runs on {name:?} itself; use that of another machine"
+            "this issuer runs on {name:?} itself; use the issuer of another machine"
         )));
     }
     let exposed_ca = if has_keys { pki.shared_ca_name()? } else { String::new() };
@@ -101,8 +102,9 @@ pub async fn dismiss(
         let holdings = locked(layout, Holdings::read).await?;
         if holdings.has_lost_records() && !target.unrecorded.is_empty() {
             warnings.push(
-                "members and proxies before 0.18.0 still accept what the former CAs have signed for \
-                 that machine; upgrade any that you have, or replace the CAs"
+                "members and proxies before 0.18.0 still accept the certificates that the former \
+                 CAs have signed for that machine; upgrade those members and proxies, or replace \
+                 the CAs"
                     .to_owned(),
             );
         }

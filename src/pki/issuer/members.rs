@@ -192,7 +192,8 @@ impl Cluster {
         }
         if let Some((id, _)) = token.member {
             return Err(NotYet::Never(format!(
-                "the token was used already, for member {id:x}; `etcd cert token create` makes another"
+                "the token was used already, for member {id:x}; `etcd cert token create` creates \
+                 another"
             )));
         }
         check_reachable(&members, peer_urls)?;

@@ -145,7 +145,7 @@ impl Tokens {
         let Some(text) = read(&path)? else { return Ok(None) };
         serde_json::from_str(&text).map(Some).map_err(|error| CertError::Content {
             what: path.display().to_string(),
-            detail: format!("not the record of a token: {error}"),
+            detail: format!("not a valid token record: {error}"),
         })
     }
 

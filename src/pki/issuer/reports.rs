@@ -42,7 +42,7 @@ impl Reports {
         let Some(text) = read(&path)? else { return Ok(None) };
         serde_json::from_str(&text).map(Some).map_err(|error| CertError::Content {
             what: path.display().to_string(),
-            detail: format!("not the report of a member: {error}"),
+            detail: format!("not a valid member report: {error}"),
         })
     }
 

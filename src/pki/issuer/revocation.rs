@@ -191,8 +191,9 @@ impl AllIssuers {
     pub fn warnings(&self) -> Vec<String> {
         let warning = |(url, error): &(Url, String)| {
             format!(
-                "the issuer at {url} was not reached ({error}); what it has signed lately is not \
-                 revoked yet. Check `etcd cert list` when it is back, or replace the CAs if it is gone"
+                "the issuer at {url} is unreachable ({error}); certificates that it signed \
+                 recently are not revoked yet. Check `etcd cert list` when that issuer is back, \
+                 or replace the CAs if the issuer is lost"
             )
         };
         self.unreached.iter().map(warning).collect()

@@ -113,7 +113,10 @@ fn credentials(
 
 /// This code makes the caller try its next issuer.
 fn no_issuer() -> Status {
-    Status::unavailable("one machine issues nothing, because it waits to bootstrap a new cluster")
+    Status::unavailable(
+        "a contacted machine cannot issue certificates yet, because it is waiting to bootstrap a \
+         new cluster",
+    )
 }
 
 #[tonic::async_trait]
@@ -131,7 +134,8 @@ impl Issuer for RollCall {
         checked.await.map_err(|_| no_issuer())?.map_err(Status::aborted)?;
         if !request.applicant.is_some_and(|it| it.member_id == 0 && it.registers) {
             return Err(Status::failed_precondition(
-                "it waits to bootstrap a new cluster, and this machine has been a member before",
+                "the first machine waits to bootstrap a new cluster, and this machine has been a \
+                 member before",
             ));
         }
         self.last_calls.lock().insert(token.name.clone(), Instant::now());

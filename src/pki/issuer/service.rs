@@ -109,7 +109,8 @@ impl Service {
             Refusal::Broken(error) if error.is_out_of_service() => {
                 let others = texts(&OtherIssuers::read(&self.signer.layout).unwrap_or_default());
                 Status::unavailable(format!(
-                    "one issuer's CA keys are no longer in use, and it refers to {others:?}"
+                    "a contacted issuer's CA keys are no longer in use, and it refers to \
+                     {others:?}"
                 ))
             }
             Refusal::Broken(error) => {
@@ -158,7 +159,7 @@ impl Service {
         }
         // A prepared machine calls as soon as the issuer runs, and must learn the cluster's settings.
         if token.address.is_some() && members.iter().all(|member| member.name.is_empty()) {
-            return Err(Status::aborted("the first member does not serve yet"));
+            return Err(Status::aborted("the first member is not serving clients yet"));
         }
         let policy = if is_member {
             self.cluster.policy_for(&token.name, &members).await.unwrap_or_default()
@@ -297,7 +298,7 @@ impl Service {
         let own = self.with_signer(&from, |signer, _| Ok(signer.open()?.machine_name()?)).await?;
         // This code makes the caller try its next issuer.
         if own.as_ref() == Some(&name) {
-            return Err(Status::unavailable(format!("one issuer runs on {name:?} itself")));
+            return Err(Status::unavailable(format!("a contacted issuer runs on {name:?} itself")));
         }
         let members = self.cluster.members_without(None).await;
         let members = members.map_err(|error| {

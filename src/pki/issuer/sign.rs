@@ -83,14 +83,14 @@ impl CsrSigner {
         let now = unix_time();
         let mut record = self.known(request.credential.as_ref())?;
         if record.expires <= now.as_secs() {
-            let hint = "`etcd cert token create` makes another";
+            let hint = "`etcd cert token create` creates another";
             return Err(Refusal::Denied(format!("the token has expired; {hint}")));
         }
         record.check_source(from).map_err(Refusal::Denied)?;
         let wanted = wanted(request, &record)?;
         for (_, request) in &wanted {
             if pki.has_revoked(request.public())? {
-                let hint = "repeat the command with --force, which makes a new key";
+                let hint = "repeat the command with --force, which creates a new key";
                 return Err(Refusal::Denied(format!(
                     "a certificate for this key was revoked; {hint}"
                 )));
@@ -101,7 +101,8 @@ impl CsrSigner {
         let keys = hex(&sha256(&keys.copied().collect::<Vec<u8>>()));
         let is_repeated = record.keys.contains(&keys);
         if !is_repeated && record.uses_left == 0 {
-            let hint = "each new key counts as one use; `etcd cert token create` makes another";
+            let hint = "each new key counts as one use of the token; `etcd cert token create` creates \
+                 another";
             return Err(Refusal::Denied(format!("the token was used already; {hint}")));
         }
         let admission = Admission {
@@ -184,7 +185,7 @@ impl CsrSigner {
             return denied("no certificate was signed for this token yet");
         }
         if record.expires.saturating_add(REGISTRATION_GRACE_SECONDS) <= unix_time().as_secs() {
-            return denied("the token has expired; `etcd cert token create` makes another");
+            return denied("the token has expired; `etcd cert token create` creates another");
         }
         Ok(record)
     }
@@ -243,7 +244,9 @@ impl CsrSigner {
     ) -> Result<CertificateInfo, Refusal> {
         let (info, peer, _) = authenticate(&self.open()?, request, text)?;
         if peer.purpose != Purpose::Peer {
-            return Err(Refusal::Denied("the certificate is not a member's".to_owned()));
+            return Err(Refusal::Denied(
+                "the certificate is not a member's peer certificate".to_owned(),
+            ));
         }
         Ok(info)
     }
@@ -271,7 +274,9 @@ impl CsrSigner {
         let pki = self.open()?;
         let (info, peer, wanted) = authenticate(&pki, request, admin_text)?;
         if peer.purpose != Purpose::Peer {
-            return Err(Refusal::Denied("the certificate is not a member's".to_owned()));
+            return Err(Refusal::Denied(
+                "the certificate is not a member's peer certificate".to_owned(),
+            ));
         }
         let common_name = ADMIN.to_owned();
         // Whichever name revokes the member's certificate must revoke this one too.
@@ -316,8 +321,9 @@ fn authenticate(
     }
     if pki.may_have_escaped(&info)? {
         return expired(
-            "the certificate's name was revoked, and this issuer has no record that it was signed \
-             since; try again in a minute, or join with a new token",
+            "the certificate's name was revoked, and this issuer has no record that the \
+             certificate was signed after the revocation; try again in a minute, or join with a \
+             new token",
         );
     }
     if pki.is_left_behind(&info)? {
@@ -359,8 +365,8 @@ fn present(
 }
 
 fn ca_files(pki: &Pki) -> Result<Vec<CaFile>, Refusal> {
-    let hint = "the CAs are being replaced, and their keys are passed on only afterwards: run `etcd cert \
-                rotate-ca finish` first, or join with a token without --can-issue";
+    let hint = "the CAs are being replaced, and their keys are shared only after the rotation: \
+                run `etcd cert rotate-ca finish` first, or join with a token without --can-issue";
     let files = pki.export_cas()?.ok_or_else(|| Refusal::Request(hint.to_owned()))?;
     Ok(files
         .into_iter()

@@ -140,7 +140,7 @@ async fn call(
     request: &SyncRequest,
     roots: &[CertificateInfo],
 ) -> Result<SyncAnswer, IssuerError> {
-    let mut result = Err(IssuerError::BadResponse("no root is trusted".to_owned()));
+    let mut result = Err(IssuerError::BadResponse("no root CA is trusted".to_owned()));
     for root in roots {
         let pin = Pin { root: sha256(&root.spki), name: ISSUER_NAME };
         let response = connect(url, &pin)?.sync(request.clone()).await;
@@ -304,7 +304,7 @@ impl Syncer {
         }
         let mut gone = self.gone().await;
         for url in &gone {
-            tracing::info!(issuer = %url, "forgot an issuer that is gone");
+            tracing::info!(issuer = %url, "removed an unreachable issuer from the list of known issuers");
             self.down.remove(url);
         }
         gone.extend_from_slice(advertise);

@@ -53,7 +53,9 @@ impl std::fmt::Debug for Token {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    #[error("this is not a token: it must begin with {PREFIX}; `etcd cert token create` makes one")]
+    #[error(
+        "this is not a token: it must begin with {PREFIX}; `etcd cert token create` creates one"
+    )]
     Prefix,
     /// The join token's base64 encoding or checksum is wrong.
     #[error("the token is damaged: copy all of it, on one line")]
@@ -112,12 +114,13 @@ impl Token {
         let issuers =
             urls.collect::<Result<Vec<_>, _>>().map_err(|error| invalid(&error.to_string()))?;
         if issuers.is_empty() || issuers.iter().any(|url| !url.scheme.is_tls()) {
-            return Err(invalid("it must name an issuer with an https URL"));
+            return Err(invalid("the token must name an issuer with an https URL"));
         }
         if message.root.len() != HASH_BYTES || message.secret.len() != HASH_BYTES {
-            return Err(invalid("its pin or its secret has the wrong length"));
+            return Err(invalid("the token's CA fingerprint or secret has the wrong length"));
         }
-        let role = Role::parse(&message.role).ok_or_else(|| invalid("its role is not known"))?;
+        let role =
+            Role::parse(&message.role).ok_or_else(|| invalid("the token's role is unknown"))?;
         Ok(Self {
             issuers,
             root: message.root.to_vec(),

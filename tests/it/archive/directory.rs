@@ -72,7 +72,7 @@ async fn a_full_spool_holds_up_no_write_and_hides_no_gap() {
     }
     agent
         .process
-        .wait_line("a full spool", |line| line.contains("the spool is full").then_some(()));
+        .wait_line("a full spool", |line| line.contains("the upload spool is full").then_some(()));
     let missed = write(&client, "missed", 3).await;
     compact(&client, missed).await;
     let began = write(&client, "first of the next timeline", 1).await;
@@ -134,7 +134,7 @@ async fn a_request_that_cannot_be_deleted_brings_one_snapshot() {
         agent.wait_metric(FAILURES, |failures| failures > before + 2.0);
         assert_eq!(archive.objects("/snapshots/").len(), expected);
     }
-    agent.wait_line("does not delete the request");
+    agent.wait_line("request could not be deleted");
     archive.set_rules("");
     let request = archive.root.join("snapshot-request");
     eventually("the deletion", || (!request.exists()).then_some(()));

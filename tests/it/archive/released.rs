@@ -162,5 +162,8 @@ fn damaged_attachments_fail_a_verification_and_leave_the_data_restorable() {
         assert_mentions(&archive.fails(&[command]), &["/attachments/0000000002-", "is damaged"]);
     }
     let printed = archive.succeeds(&["export", "data.db"]);
-    assert_mentions(&printed, &["neither the trust nor the policy", "Exported revision 2"]);
+    assert_mentions(
+        &printed,
+        &["lack the CA certificates and cluster settings", "Exported revision 2"],
+    );
 }

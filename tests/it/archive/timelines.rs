@@ -27,7 +27,7 @@ async fn a_compaction_that_overtakes_the_agent_leaves_a_gap_that_is_shown() {
 
     let mut agent = archive.agent(&endpoints, &[]);
     assert_eq!(agent.metric("timelines_started_total"), 1.0);
-    agent.process.wait_line("the reason", |line| line.contains("has overtaken").then_some(()));
+    agent.process.wait_line("the reason", |line| line.contains("not archived yet").then_some(()));
     let last = write(&client, "after", 5).await;
     agent.stop();
     let history = archive.fails(&["history", "key", "--deletions"]);

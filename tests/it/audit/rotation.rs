@@ -89,9 +89,9 @@ fn verify_says_what_it_has_not_checked() {
     assert_eq!(code, 0, "{text}");
     for note in [
         "files read: 2\n",
-        "files without a line of the audit log: 1\n",
+        "files that contain no audit log lines: 1\n",
         "earlier lines that are not in these files: 2\n",
-        "lines that no anchor proves, which could be rewritten: 2\n",
+        "lines not verified by --anchor, which could have been rewritten: 2\n",
         "audit.log.bak\n",
     ] {
         assert!(text.contains(note), "{note} in {text}");

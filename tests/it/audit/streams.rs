@@ -108,10 +108,17 @@ fn the_journal_verifies_with_anchors_after_a_restart() {
     for one in [&first, &second] {
         let (code, said) = verdict(&log, &[one]);
         assert!(code == 0 && said.contains("each of 2 chains is intact"), "{said}");
-        assert!(said.contains("no anchor proves, which could be rewritten: 3"), "{said}");
+        assert!(
+            said.contains("not verified by --anchor, which could have been rewritten: 3"),
+            "{said}"
+        );
     }
     let (code, said) = verdict(&log, &[&first, &second]);
-    assert!(code == 0 && said.contains("an anchor proves: 6") && !said.contains("no anchor"));
+    assert!(
+        code == 0
+            && said.contains("lines verified by --anchor: 6")
+            && !said.contains("not verified")
+    );
     let text = String::from_utf8(text).unwrap();
     fs::write(&log, text.split_inclusive('\n').skip(3).collect::<String>()).unwrap();
     assert_eq!(verdict(&log, &[&first, &second]).0, 1);

@@ -254,7 +254,7 @@ fn a_revoked_client_is_refused_without_a_restart() {
     assert_eq!(renewed.code, Some(1), "{}", renewed.stdout);
     assert!(renewed.stderr.contains("was revoked; --force"), "{}", renewed.stderr);
     let again = certs.run(&["revoke", &serial]).good();
-    assert!(again.stdout.contains("on the list already"), "{}", again.stdout);
+    assert!(again.stdout.contains("was already revoked"), "{}", again.stdout);
     let nobody = certs.run(&["revoke", "nobody"]);
     assert_eq!(nobody.code, Some(1), "{}", nobody.stdout);
 }

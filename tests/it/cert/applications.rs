@@ -83,7 +83,7 @@ fn the_command_runs_once_for_each_renewal_and_is_repeated_until_it_succeeds() {
     let before = host.certs.read("clients/app.crt");
     chmod(&host.certs.path("clients/app.key"), 0o640);
     fs::write(host.path("down"), "").unwrap();
-    assert_refused(&host.renew(&["--force"]), "the next run repeats it");
+    assert_refused(&host.renew(&["--force"]), "the next renewal run tries the command again");
     assert_ne!(host.certs.read("clients/app.crt"), before);
     fs::remove_file(host.path("down")).unwrap();
     for changed in [true, false] {
@@ -139,12 +139,12 @@ fn a_directory_that_the_user_cannot_have_is_refused_before_the_token_is_spent() 
     fs::create_dir_all(host.path("private/other")).unwrap();
     chmod(&host.path("private"), 0o700);
     assert_refused(&host.join(&token, "private"), "belongs to another user");
-    assert_refused(&host.join(&token, "private/pki"), "enter the directories above");
+    assert_refused(&host.join(&token, "private/pki"), "access to the parent directories");
     assert_eq!(host.join(&token, host.cas.path("").to_str().unwrap()).code, Some(2));
     host.join(&token, "pki").good();
 
     chown(host.path("apps/app.json"), Some(user().0), None).unwrap();
-    assert_refused(&host.renew(&["--force"]), "another user can change it");
+    assert_refused(&host.renew(&["--force"]), "another user can change this path");
 }
 
 #[test]

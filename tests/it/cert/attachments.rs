@@ -146,7 +146,7 @@ fn a_backup_warns_of_a_ca_file_that_is_missing_or_empty() {
     fs::remove_file(certs.path("ca.crt")).unwrap();
     for text in [empty, warnings("missing")] {
         assert!(text.contains("but not the CA certificates"), "{text}");
-        assert!(text.contains("ca.crt: it is missing or holds no certificate"), "{text}");
+        assert!(text.contains("ca.crt: the file is missing or holds no certificate"), "{text}");
     }
 }
 

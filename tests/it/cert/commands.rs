@@ -243,7 +243,7 @@ fn new_files_get_the_owner_of_the_directory() {
     certs.run(&["token", "create", "--role=client", "--name=app2"]).good();
     certs.run(&["revoke", "app"]).good();
     let started = certs.run(&["rotate-ca", "start", "--timeout=0s"]);
-    assert!(started.stderr.contains("members are not known"), "{}", started.stderr);
+    assert!(started.stderr.contains("member list is unavailable"), "{}", started.stderr);
     assert!(certs.path("ca/rotation/new/ca/root.key").is_file());
     assert_eq!(of_others(&certs.path("ca"), 12345), Vec::<PathBuf>::new());
     // Once root owns the CA directory, new files in it belong to root.
@@ -374,7 +374,7 @@ fn init_set_creates_files_marked_as_insecure() {
 fn init_warns_of_each_flag_of_the_server_that_it_does_not_write() {
     for (more, remedy) in [
         ("--address=db1.example.org", "etcd config set election-timeout=VALUE --config-file /"),
-        ("--san=db1.example.org", "give it to the server"),
+        ("--san=db1.example.org", "pass the flag to the server"),
     ] {
         let words = ["init", "--name", "m1", "--election-timeout", "3000", more];
         let warnings = CertDir::new().run(&words).good().stderr;

@@ -137,7 +137,7 @@ fn verify_distinguishes_dates_and_purpose_from_a_wrong_chain() {
     let server = Server::start_with(&Kind::Ours, "https", &[&flags[0], &flags[1]]);
     let result = certs.run(&["verify", &server.url(), "--output=json"]);
     assert!(failed(&result, "dates").0.contains("expired"), "{}", result.stdout);
-    assert!(failed(&result, "purpose").0.contains("lack serverAuth"), "{}", result.stdout);
+    assert!(failed(&result, "purpose").0.contains("lacks serverAuth"), "{}", result.stdout);
     assert!(failed(&result, "name").0.contains("valid for: nothing"), "{}", result.stdout);
     let chain = result.json()["checks"]
         .as_array()
@@ -207,7 +207,7 @@ fn verify_explains_why_a_client_certificate_is_refused() {
     };
     for (result, printed) in [
         (why(&certs, "clients/app"), "was revoked"),
-        (why(&certs, "clients/admin"), "not among those the server admits"),
+        (why(&certs, "clients/admin"), "does not allow the certificate's name"),
         (why(&certs, "server"), "not for clients"),
         (why(&certs, "peer"), "the server accepts only certificates from"),
         (why(&stranger, "clients/admin"), &certs.name_of("client-ca.crt")),

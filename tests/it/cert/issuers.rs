@@ -62,7 +62,7 @@ fn renewal_revocation_and_joins_go_on_when_the_first_machine_is_lost() {
     eventually("the renewed client", || second.admits(&app, "app").then_some(()));
     let revoked = third.etcd("cert revoke app").good();
     assert!(
-        revoked.stderr.contains(&format!("{} was not reached", url(first.issuer_at))),
+        revoked.stderr.contains(&format!("{} is unreachable", url(first.issuer_at))),
         "{}",
         revoked.stderr
     );
@@ -165,7 +165,7 @@ fn new_ca_keys_reach_another_issuer_only_by_a_new_token() {
     assert!(rotate("finish").good().stdout.contains("--can-issue"));
     assert_refused(
         &second.etcd("cert issue client app"),
-        "no longer those that this machine trusts",
+        "no longer match the CAs that this machine trusts",
     );
     second.enter("cert join", &first.token("m2", CAN_ISSUE)).good();
     second.etcd("cert issue client app").good();
@@ -185,7 +185,7 @@ fn the_root_key_is_enough_to_go_on_and_clients_keep_their_certificates() {
         assert_refused(&second.etcd(command), "etcd cert recover");
     }
     let wrong = format!("cert recover {}", second.certs.path("peer.key").display());
-    assert_refused(&second.etcd(&wrong), "not that of this root");
+    assert_refused(&second.etcd(&wrong), "does not match this root CA");
 
     let before = third.certs.read("peer.crt");
     second.etcd(&recover).good();
@@ -330,7 +330,10 @@ fn setup_moves_the_cas_and_renews_only_expired_certificates_that_are_genuine() {
     assert_ne!(certs.read("client.crl"), list);
     // A server that deletes its files gets no others, once revoking is in use.
     std::fs::remove_file(certs.path("server.crt")).unwrap();
-    assert_refused(&setup(&machine), "not made automatically; `etcd init --pki-dir /");
+    assert_refused(
+        &setup(&machine),
+        "not created automatically; create it with `etcd init --pki-dir /",
+    );
 }
 
 #[test]
@@ -379,7 +382,7 @@ fn a_lost_issuers_certificate_is_shown_before_new_cas_sign_and_does_not_survive_
     }
     assert!(first.admits(&thief, "root"));
 
-    assert_refused(&rotate(&early), "not those that were reviewed");
+    assert_refused(&rotate(&early), "changed since they were reviewed");
     let status = rotate("status").good().stdout;
     assert!(status.contains("the old ones sign"), "{status}");
     let line = status.lines().find(|line| line.contains("of \"root\"")).unwrap();

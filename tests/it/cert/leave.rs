@@ -101,7 +101,7 @@ fn an_issuer_leaves_without_its_keys_and_keeps_its_data() {
     first.wait_for_voters(3);
     std::fs::remove_file(first.certs.path("ca/root.key")).unwrap();
     first.issuer.take().unwrap().kill();
-    assert_refused(&first.with_quorum("cert leave m1"), "must pass on its records");
+    assert_refused(&first.with_quorum("cert leave m1"), "must first send its certificate records");
     first.start_issuer();
 
     assert_refused(&first.with_quorum("cert leave m1"), "app.crt is not revoked");

@@ -79,7 +79,7 @@ fn a_backup_replaces_a_cluster_only_by_force_and_the_former_members_serve_nothin
     assert_says(
         &refused,
         &[
-            "it dates from 2026-01-02 03:04:05Z",
+            "the data is from 2026-01-02 03:04:05Z",
             &format!("to {seen}, and any later"),
             "the member m3",
         ],
@@ -248,7 +248,7 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
     first.stop_member();
     assert_says(
         &standby.etcd("recover --dry-run").good(),
-        &["Production stops", "no other member with data was reached"],
+        &["Production stops", "no other member with data was reachable"],
     );
     assert_says(&standby.etcd("recover --yes").good(), &["last known to be up to date"]);
     assert!(!standby.settings().contains("standby"));
@@ -290,7 +290,7 @@ fn after_all_machines_are_lost_clients_keep_their_certificates_and_their_revocat
     let empty = new.back_up();
     let recover = format!("cert recover {key} --issuer={}", url(new.issuer_at));
     assert_refused(&new.etcd(&recover), "--force");
-    assert_refused(&new.etcd(&format!("{recover} --force")), "stop it");
+    assert_refused(&new.etcd(&format!("{recover} --force")), "stop the member");
     new.stop_member();
     let warned = new.etcd(&format!("{recover} --force --trust={ca}")).good();
     assert!(warned.stderr.contains("accepted again"), "{}", warned.stderr);

@@ -75,13 +75,13 @@ fn a_backup_of_a_member_without_ca_keys_brings_back_trust_names_and_policy() {
     assert_refused(&new.etcd(&recover), "a member may still be running");
     first.power_off();
     second.power_off();
-    assert_refused(&second.etcd(&recover), "this one has other members");
+    assert_refused(&second.etcd(&recover), "this machine's cluster has other members");
     assert_refused(&new.etcd(&format!("recover {backup} --yes")), "add --root-key");
     let wrong = first.certs.path("peer.key").display().to_string();
     assert_refused(&new.etcd(&(recovery(&new, &backup, &wrong) + " --force")), "has signed none");
     assert_says(
         &new.etcd(&format!("{recover} --dry-run")).good(),
-        &[SHARED_NAME, "revocations up to the backup: 1", "Nothing was changed"],
+        &[SHARED_NAME, "revocations recorded in the backup: 1", "Nothing was changed"],
     );
     for name in ["pki", "pki-issuer/ca", "etcd.conf.yml", "m1.etcd"] {
         assert!(!new.file(name).exists(), "{name}");
@@ -125,7 +125,7 @@ fn clients_outlive_a_rotation_and_the_loss_of_all_machines() {
 
     let kept = app.contents();
     let mut new = Machine::new("m1");
-    assert_refused(&new.etcd(&recovery(&new, &backup, &old_key)), "this root was replaced");
+    assert_refused(&new.etcd(&recovery(&new, &backup, &old_key)), "this root CA was replaced");
     new.etcd(&recovery(&new, &midway, &old_key)).good();
     serve(&mut new);
     works_and_renews(&new, &app);

@@ -146,7 +146,7 @@ fn prepared_machines_form_one_cluster_and_never_a_second() {
     for machine in [&mut second, &mut third] {
         machine.issuer.take().unwrap().kill();
     }
-    assert_refused(&station.join(&first, "--timeout=0s"), "because m2, m3 did not call");
+    assert_refused(&station.join(&first, "--timeout=0s"), "because m2, m3 did not connect");
     // The members repeat their command too, and that is no sign of a new cluster.
     let mut waiting = station.begin(&first, "waiting for the other machines: m2, m3");
     assert_unchanged(station.join(&second, ""));

@@ -84,8 +84,8 @@ ETCDCTL_DEBUG=true # flag --debug
 ETCDCTL_ENDPOINTS=[https://127.0.0.1:3379] # follows from /etc/etcd/pki
 ETCDCTL_KEY=/etc/etcd/pki/clients/admin.key # follows from /etc/etcd/pki
 bar
-hint: https://127.0.0.1:3379: its certificate is from a CA that is not trusted here; give the \
-CA's certificate with --cacert (from `etcd init`: ca.crt)
+hint: https://127.0.0.1:3379: the server's certificate is from a CA that is not trusted here; \
+give the CA's certificate with --cacert (from `etcd init`: ca.crt)
 Error: context deadline exceeded
 ETCDCTL_ENDPOINTS=[127.0.0.1:2379] # default
 ";

@@ -131,7 +131,10 @@ fn an_import_is_encrypted_from_the_start() {
     home.ok(&format!("etcdctl {endpoints} put {SECRET} {SECRET}"));
     let unsupported =
         home.command(&format!("etcdctl {endpoints} endpoint encryption")).output().unwrap();
-    assert!(String::from_utf8_lossy(&unsupported.stderr).contains("it has no encryption at rest"));
+    assert!(
+        String::from_utf8_lossy(&unsupported.stderr)
+            .contains("the server has no encryption at rest")
+    );
     old.process.kill();
     let from = old.home().join("data");
     home.ok(&format!("etcdutl import --from={} --data-dir=data {A}", from.display()));

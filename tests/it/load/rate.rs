@@ -440,5 +440,8 @@ async fn the_go_client_retries_a_refused_read_and_a_go_etcd_has_no_limits() {
     printed(member.etcdctl(&go, &["endpoint", "health"]));
 
     let complaint = complaint(Server::start(&go).etcdctl("limit list").output().unwrap());
-    assert!(complaint.contains("this server has no limits: it is a Go etcd"), "{complaint}");
+    assert!(
+        complaint.contains("this server does not support limits: it is a Go etcd"),
+        "{complaint}"
+    );
 }

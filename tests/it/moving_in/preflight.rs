@@ -21,7 +21,7 @@ use crate::support::reference;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
-const PASSED: &str = "Nothing that was checked would be refused.";
+const PASSED: &str = "The checks found nothing that blocks the migration.";
 const COMPACTION: &str = "as authentication is enabled, only the role root may compact";
 
 pub(super) struct Outcome {
@@ -164,7 +164,7 @@ fn the_settings_come_from_the_units_of_debian_and_centos() {
     let config = format!("Environment=ETCD_DATA_DIR=other ETCD_CONFIG_FILE={}", file.display());
     let overridden = of_unit(&format!("{debian}\n{config}"));
     overridden.refuses("other holds no data of the Go etcd");
-    assert_says(overridden.section("Different:"), "override it: environment ETCD_DATA_DIR");
+    assert_says(overridden.section("Different:"), "override the file: environment ETCD_DATA_DIR");
 }
 
 fn write_v2(address: &str, path: &str, form: &str) {
@@ -260,7 +260,7 @@ fn a_cluster_with_mutual_tls_and_users_gets_the_list_of_stricter_rules() {
             let outcome = of_process(&members[0].0, &access);
             ["members: 3", COMPACTION].iter().all(|it| outcome.said.contains(it)).then_some(outcome)
         });
-        reached.passes(&["need a login", "until a majority runs this program"]);
+        reached.passes(&["need a login", "until a majority runs this binary"]);
         assert_says(reached.section("Not checked:"), "the other members");
 
         members[0].0.signal("TERM");
@@ -335,7 +335,7 @@ fn a_process_that_cannot_be_read_and_a_wrong_command_line_do_not_pass() {
     for words in [&["--pid"][..], &["--pid", "1 2"], &["--pid=0", "--name=a"]] {
         let wrong = preflight(words, &[]);
         assert_eq!(wrong.code, Some(2), "{}", wrong.said);
-        assert_says(&wrong.said, "--pid takes the number of one process");
+        assert_says(&wrong.said, "--pid takes one process ID");
     }
     assert_says(&preflight(&["--help"], &[]).said, "It changes nothing");
 }

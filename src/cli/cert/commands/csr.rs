@@ -32,14 +32,15 @@ The CSR of a server or peer has this machine's names as SANs, found as `etcd ini
     ..command(
         "cert csr",
         "server|peer|client NAME [flags]",
-        "Makes a private key and a certificate signing request (CSR)",
+        "Creates a private key and a certificate signing request (CSR)",
     )
 };
 
 flags! { SIGN_FLAGS + [TTL, FORCE];
     SAN_OVERRIDE: Vec<String> = "san",
-        "The host names and addresses, instead of those in the request.", placeholder("NAME,…");
-    NAME: String = "name", "The common name, instead of that in the request.", placeholder("NAME");
+        "Host names and addresses for the certificate, overriding the CSR.", placeholder("NAME,…");
+    NAME: String = "name",
+        "Common name for the certificate, overriding the CSR.", placeholder("NAME");
     OUT_FILE: String = "out", "Write the certificate to this file.", placeholder("FILE");
 }
 
@@ -92,8 +93,8 @@ pub(crate) fn request(args: &Args, context: &Context) -> Result<Report, CommandE
         format!("copy {} to the machine with the CA", csr.display()),
         format!("there: {}", CertTask::Sign { kind, file: &file }.line_elsewhere(own.dir())),
         format!(
-            "copy the certificate back to {}, and with it ca.crt, client-ca.crt, peer-ca.crt, \
-             client.crl and peer.crl if they are not here",
+            "copy the certificate back to {}, together with ca.crt, client-ca.crt, peer-ca.crt, \
+             client.crl and peer.crl if this machine lacks those files",
             files.certificate.display()
         ),
     ]);
@@ -150,7 +151,7 @@ fn write_request(
             key
         }
     };
-    let what = "the request: nothing in it is secret";
+    let what = "the signing request; contains no secrets";
     let existing = read(csr)?;
     if let Some(text) = existing.as_ref().filter(|_| !force) {
         let old = Request::read(&csr.display().to_string(), text)?;
@@ -220,7 +221,7 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
     report.next(&[
         format!("copy {} back to the machine that has the key", out.display()),
         format!(
-            "revoke it if it was a mistake: {}",
+            "revoke the certificate if signing was a mistake: {}",
             CertTask::Revoke { serial: &out.to_string_lossy() }.command(pki.layout().dir())
         ),
     ]);

@@ -37,8 +37,8 @@ pub(crate) fn run(args: &Args, _context: &Context) -> Result<Report, CommandErro
     let mut report = Report::default();
     if read(&layout.root()).ok().flatten().as_ref() != Some(&pem) {
         report.warn(format!(
-            "this is {}, and the server's copy {} differs; if the CAs were replaced on another \
-             machine, run the command there",
+            "the exported certificate is {}, and the server's copy {} differs; if the CAs were \
+             replaced on another machine, run the command there",
             root.display(),
             layout.root().display()
         ));
@@ -70,7 +70,7 @@ pub(crate) fn run(args: &Args, _context: &Context) -> Result<Report, CommandErro
 }
 
 fn write(out: &std::path::Path, pem: &str, force: bool) -> Result<Step, CommandError> {
-    let what = "what clients trust (etcdctl --cacert)".to_owned();
+    let what = "the root CA that clients trust (etcdctl --cacert)".to_owned();
     let action = match read(out)? {
         Some(existing) if existing == pem => {
             return Ok(Step { path: out.to_owned(), action: Action::Kept, what });

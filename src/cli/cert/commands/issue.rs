@@ -17,23 +17,26 @@ use etcd_pki::certs::{
 use etcd_pki::issuer::IssuerAddress;
 
 flags! { FLAGS + [SAN, TTL, KEY_TYPE, FORCE];
-    OUT: String = "out", "Write into this directory. A client's files belong to its owner.", placeholder("DIR");
+    OUT: String = "out",
+        "Write into this directory. A client's files belong to the directory's owner.",
+        placeholder("DIR");
     BUNDLE: String = "bundle",
         "Also write certificate, issuer and key into one .pem file.", placeholder("pem");
     ISSUER: Vec<String> = "issuer",
-        "URLs of the issuer (`etcd cert serve`) at which that machine renews it.", placeholder("URL,…");
+        "URLs of the issuer (`etcd cert serve`) at which the other machine renews the certificate.",
+        placeholder("URL,…");
     NO_COMMON_NAME: bool = "no-common-name",
-        "For a client that logs in by password: the Go etcd refuses JSON requests with a common\n    \
-             name, and `etcd grpc-proxy` must have none.";
+        "Omit the common name. Needed for `etcd grpc-proxy`, and for a client that logs in by\n    \
+             password to the JSON API of the Go etcd.";
 }
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-A client certificate is written to clients/NAME.crt and .key. NAME is its common name, which etcd takes
-as the user name. Server and peer certificates are written to nodes/NAME, with the CAs' certificates
-but without their keys; copy its contents to /etc/etcd/pki on that machine. They are valid for NAME,
-localhost, 127.0.0.1, ::1 and the names in --san. A peer certificate must name the addresses from which
-the member connects to the others.",
+A client certificate is written to clients/NAME.crt and .key. NAME is its common name, which etcd
+takes as the user name. Server and peer certificates are written to nodes/NAME, with the CAs'
+certificates but without their keys; copy that directory's contents to /etc/etcd/pki on that
+machine. The certificates are valid for NAME, localhost, 127.0.0.1, ::1 and the names in --san. A
+peer certificate must name the addresses from which the member connects to the others.",
     example: "cert issue server db2 --san db2.example.org,10.0.0.6
 cert issue peer db2 --san db2.example.org,10.0.0.6
 cert issue client backup --ttl 30d",
@@ -57,7 +60,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         None => false,
         Some("pem") => true,
         Some(other) => {
-            return Err(CommandError::Usage(format!("--bundle is pem, not {other:?}")));
+            return Err(CommandError::Usage(format!("--bundle must be pem, not {other:?}")));
         }
     };
     let mut pki = Pki::open(context::layout(args)?, context.now)?;
@@ -106,7 +109,7 @@ fn leaf(pki: &Pki, purpose: Purpose, name: &str, args: &Args) -> Result<Leaf, Co
     }
     if args.on(&NO_COMMON_NAME) {
         if purpose != Purpose::Client || !name.is_ascii() {
-            let hint = "--no-common-name is for a client whose name is ASCII";
+            let hint = "--no-common-name works only for a client certificate with an ASCII name";
             return Err(CommandError::Usage(hint.to_owned()));
         }
         // As the first SAN, the certificate's name survives renewals, and `revoke NAME` finds it.
@@ -141,7 +144,7 @@ fn write_issuer(pki: &Pki, issuer: &IssuerAddress, to: &Layout) -> Result<Step, 
         _ => Action::Replaced,
     };
     write_all(&[issuer.file(&path, pki.owner())])?;
-    Ok(Step { path, action, what: "where certificates are renewed".to_owned() })
+    Ok(Step { path, action, what: "the URLs of the issuers that renew certificates".to_owned() })
 }
 
 /// Where a new certificate and key are written, and where copies of the CA certificates go.
@@ -227,7 +230,7 @@ fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> V
         (Purpose::Client, trust) => {
             let root = trust.as_ref().unwrap_or(pki.layout()).root();
             let etcdctl = context::etcdctl(&client_urls(pki.layout()), &root, &destination.files);
-            vec![format!("use it:\n{etcdctl} get foo")]
+            vec![format!("try the connection:\n{etcdctl} get foo")]
         }
         (_, Some(trust)) => {
             let (other, kind) = if purpose == Purpose::Server {
@@ -247,7 +250,8 @@ fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> V
                     format!(" --out {}", shell_path(trust.dir()))
                 };
                 next.push(format!(
-                    "a member needs both kinds; the other one: {}{out}",
+                    "a member needs both a server and a peer certificate; issue the other \
+                     certificate with: {}{out}",
                     CertTask::Issue { kind, name, force: false }.command(pki.layout().dir())
                 ));
             }

@@ -15,9 +15,10 @@ use etcd_pki::certs::{
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Lists every certificate that members accept, or those that revoking NAME would cover. Run it on a machine
-that can issue; it first fetches the records of the other issuers. A certificate that was renewed stays
-valid until it expires. The exit code is 1 if the list may be incomplete.",
+Lists every certificate that members accept, or only the certificates that `etcd cert revoke NAME`
+would revoke. Run it on a machine that has the CA keys; it first fetches the records of the other
+issuers. A certificate that was renewed stays valid until it expires. The exit code is 1 if the
+list may be incomplete.",
     example: "cert list
 cert list db2 --output json",
     run: Some(|_, parsed, env| perform(run, parsed, env)),
@@ -79,7 +80,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     for (url, error) in unreached {
         report.code = 1;
         report.warn(format!(
-            "the list may be incomplete: the issuer at {url} was not reached ({error})"
+            "the list may be incomplete: the issuer at {url} is unreachable ({error})"
         ));
     }
     for gap in pki.gaps()? {

@@ -9,13 +9,18 @@ use etcd_pki::certs::{Pki, Purpose, Wanted};
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Run this once, on any machine that can issue, for the host name or address of a load balancer. Running
-members renew their server certificates within seconds; later members and new CAs get the names too.
-`remove` also removes a name that was given with --san. A member keeps the hosts of its own URLs.",
+Adds a name to the server certificates of all members. Run the command once, on any machine that
+has the CA keys, for the host name or address of a load balancer. Running members renew their
+server certificates within seconds; later members and new CAs get the names too. `remove` also
+removes a name that was given with --san. A member keeps the hosts of its own URLs.",
     example: "cert names add etcd.example.org 10.0.0.100
 cert names list",
     run: Some(|_, parsed, env| perform(run, parsed, env)),
-    ..command("cert names", "add NAME…|remove NAME…|list [flags]", "Sets names that every member's server certificate has")
+    ..command(
+        "cert names",
+        "add NAME…|remove NAME…|list [flags]",
+        "Manages host names shared by all server certificates",
+    )
 };
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
@@ -43,7 +48,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let mut report = Report::default();
     for (url, error) in issuers.unreached {
         report.warn(format!(
-            "the issuer at {url} was not reached ({error}); the names are merged when it is back"
+            "the issuer at {url} is unreachable ({error}); the names are merged when that issuer \
+             is reachable again"
         ));
     }
     let all = open()?.server_names()?.wanted().hosts;

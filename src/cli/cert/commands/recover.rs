@@ -36,23 +36,29 @@ pub(crate) const ISSUER: Flag<Vec<String>> = Flag::new(
 .placeholder("URL,…");
 
 flags! { FLAGS + [TRUST, ISSUER];
-    FORCE: bool = "force", "Set aside the CAs and certificates that a first start has made on this new machine.";
+    FORCE: bool = "force",
+        "Move aside the CAs and certificates that etcd.service created when it first started here.";
 }
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Use this when every machine with the CA keys is lost. It makes new issuing CAs below the same root, and
-starts the packaged issuer. The old CAs stay trusted, so clients keep their certificates and ca.crt, and the
-other members find the new issuer by themselves. The root's key is only read.
+Use this when every machine with the CA keys is lost. The command creates new issuing CAs under
+the same root, and starts the packaged issuer. The old CAs stay trusted, so clients keep their
+certificates and ca.crt, and the other members find the new issuer by themselves. The root key is
+only read.
 
 The records of the old CAs are lost: `etcd cert list` lacks a certificate until it has been renewed.
 
-If no member is left, `etcd recover BACKUP --root-key FILE` does everything. In steps, run this command
-with --trust, and then `etcd init` and `etcd recover`.",
+If no member is left, `etcd recover BACKUP --root-key FILE` does everything. To recover step by
+step instead, run this command with --trust, and then `etcd init` and `etcd recover`.",
     example: "cert recover /mnt/safe/root.key",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
-    ..command("cert recover", "ROOT-KEY [flags]", "Makes new issuing CAs from the root's key after all issuers are lost")
+    ..command(
+        "cert recover",
+        "ROOT-KEY [flags]",
+        "Creates new issuing CAs from the root key after all issuers are lost",
+    )
 };
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
@@ -70,8 +76,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if layout.has_ca() {
         let dir = layout.ca_dir();
         return Err(CommandError::Failed(format!(
-            "{} holds CA keys; if they are outdated or of another CA, move it away and repeat the command. On a \
-             new machine, --force sets them aside with their certificates",
+            "{} holds CA keys; if they are outdated or belong to another CA, move the directory \
+             away and repeat the command. On a new machine, --force sets them aside with their \
+             certificates",
             dir.display()
         )));
     }
@@ -80,8 +87,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         let poll = context::block_on(TrustUpdater::anonymous(&layout).poll(known, 0))??;
         if let Some((url, _)) = poll.reached().first() {
             return Err(CommandError::Failed(format!(
-                "the issuer at {url} runs, so nothing needs recovering; for this machine to issue too, run \
-                 {} there, and `{}` here",
+                "the issuer at {url} is running, so nothing needs recovering; to give this \
+                 machine the CA keys too, run {} there, and `{}` here",
                 CertTask::ADD_ISSUER.elsewhere(layout.dir()),
                 CertTask::Join { token: "TOKEN" }.command(layout.dir())
             )));
@@ -108,14 +115,17 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     steps.extend(aside);
     report.steps(&steps);
     let dir = layout.dir();
-    let mut next = vec![format!("take {path} off this machine again")];
+    let mut next = vec![format!("remove {path} from this machine")];
     if is_new_machine {
         warn_of_gaps(&layout, &lists, &mut report);
         next.push(format!(
-            "make this machine's certificates: {}",
+            "create this machine's certificates: {}",
             CertTask::InitAtAddress.command(dir)
         ));
-        next.push(format!("restore the data and start: {}", CertTask::RecoverBackup.command(dir)));
+        next.push(format!(
+            "restore the data and start the member: {}",
+            CertTask::RecoverBackup.command(dir)
+        ));
     } else if machine.is_managed() && systemctl::is_active() {
         systemctl::restart_issuer()?;
         report.say("\netcd-issuer.service runs.");
@@ -126,15 +136,15 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         next.push(Advice::StartIssuer { listen: None }.instruction(&machine.installation));
     }
     next.extend([
-        format!("let another member issue too: {}", CertTask::ADD_ISSUER.command(dir)),
+        format!("give another member the CA keys too: {}", CertTask::ADD_ISSUER.command(dir)),
         format!(
-            "on each client that renews by itself: {}",
+            "on each client that renews its own certificate: {}",
             CertTask::RenewAtNewIssuer.line_elsewhere(dir)
         ),
     ]);
     if shared_names.is_empty() {
         next.push(format!(
-            "if the cluster has a load balancer, set its name again: {}",
+            "if the cluster has a load balancer, add its host name again: {}",
             CertTask::AddSharedName.command(dir)
         ));
     } else {
@@ -183,8 +193,9 @@ fn warn_of_gaps(layout: &Layout, lists: &[RevocationList], report: &mut Report) 
     let cas = certificates_in(&layout.ca(Side::Client));
     if cas.len() < 2 {
         report.warn(
-            "no former client CA of this root is trusted, so clients need new certificates; for them to \
-             keep theirs, repeat the command with --force and --trust client-ca.crt or a client's certificate",
+            "no former client CA of this root is trusted, so clients need new certificates; to \
+             keep the existing client certificates valid, repeat the command with --force and \
+             --trust client-ca.crt or a client's certificate",
         );
     } else if !lists.iter().any(|list| cas.iter().any(|ca| list.is_signed_by(ca))) {
         report.warn(
@@ -198,7 +209,8 @@ fn warn_of_gaps(layout: &Layout, lists: &[RevocationList], report: &mut Report) 
 fn set_own_cas_aside(layout: &Layout, context: &Context) -> Result<Option<Step>, CommandError> {
     if has_other_members(layout) {
         return Err(CommandError::Failed(
-            "--force is for a new machine, and this one has other members; leave the flag out"
+            "--force is for a new machine, and this machine's cluster has other members; leave \
+             --force out"
                 .to_owned(),
         ));
     }
@@ -207,8 +219,8 @@ fn set_own_cas_aside(layout: &Layout, context: &Context) -> Result<Option<Step>,
     if let Err(StorageError::Locked { .. }) = StoppedMember::open(&config.member.data_dir, None) {
         let stop = Advice::Stop.command(&machine.installation).map(|it| format!(" ({it})"));
         return Err(CommandError::Failed(format!(
-            "this machine's member runs with the CAs that --force sets aside; if no client depends \
-             on them, stop it{}, and repeat the command",
+            "this machine's member runs with the CAs that --force sets aside; if no client \
+             depends on those CAs, stop the member{}, and repeat the command",
             stop.unwrap_or_default()
         )));
     }

@@ -19,35 +19,44 @@ use etcd_pki::issuer::{IssuerAddress, IssuerError, parse_issuers};
 
 flags! { FLAGS + [APPLICATIONS_DIR, KEY_TYPE];
     APPLICATIONS: bool = "applications",
-        "Renew the certificates of `etcd join --owner` instead, and run their commands.";
+        "Renew the application certificates from `etcd join --owner`, and run their --on-renew \
+         commands.";
     ALL: bool = "all", "Check all certificates, as when no name is given.";
     SAN: Vec<String> = "san", "Add these host names or addresses, and renew now.", placeholder("NAME,…");
-    TTL: String = "ttl", "Validity of the new certificate. Default: that of the old one.", placeholder("90d");
-    FORCE: bool = "force", "Renew now, due or not.";
+    TTL: String = "ttl",
+        "Validity of the new certificate. Default: the same as the old certificate.",
+        placeholder("90d");
+    FORCE: bool = "force", "Renew now, even if the certificate is not due for renewal.";
     IF_NEEDED: bool = "if-needed",
         "Do nothing unless --pki-dir, or else the server's own ETCD_PKI_DIR, holds a CA or an\n    \
              issuer.json. The service's timer uses this.";
     ISSUER: Vec<String> = "issuer",
-        "Use these issuers from now on, because those in issuer.json are gone.", placeholder("URL,…");
+        "Use these issuer URLs from now on, instead of the URLs in issuer.json.",
+        placeholder("URL,…");
 }
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Keeps the names, purpose, key type and length of validity, and makes a new key. With --key-type,
-a certificate whose key is of the other type is renewed now. Without a name all certificates
-of the directory are checked; a name is `server`, `peer`, that of a client, or that of a node. A
-running server rereads the new files by itself; clients usually must be reloaded. It suits a daily timer,
-because it skips certificates that are not due.
-Revoked certificates are renewed only with --force.
+A renewal keeps the names, purpose, key type and length of validity, and creates a new key. With
+--key-type, a certificate whose key is of the other type is renewed now. Without a name all
+certificates of the directory are checked; a name is `server`, `peer`, a client's name, or a
+node's name. A running server rereads the new files by itself; clients usually must be reloaded.
+The command suits a daily timer, because it skips certificates that are not due. Revoked
+certificates are renewed only with --force.
 
-On a machine without CA keys an issuer named in issuer.json renews the certificates and updates the
-trusted CAs. This is how clients that joined stay valid. The exit code is 1 if it refuses one.",
+On a machine without CA keys an issuer named in issuer.json renews the certificates and updates
+the trusted CAs. This is how clients that joined stay valid. The exit code is 1 if the issuer
+refuses a renewal.",
     example: "cert renew
 cert renew server --san db1.example.org
 cert renew admin --key-type rsa",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
-    ..command("cert renew", "[NAME…|--all] [flags]", "Renews certificates that have passed two thirds of their validity")
+    ..command(
+        "cert renew",
+        "[NAME…|--all] [flags]",
+        "Renews certificates that have passed two thirds of their validity",
+    )
 };
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
@@ -83,8 +92,9 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
         }
         if life.is_some() || !more.is_empty() {
             return Err(CommandError::Usage(format!(
-                "the issuer renews a certificate with its present names and validity; --san and \
-                 --ttl work only on a machine with the CA keys; a member gets a new address with `{}`",
+                "the issuer renews a certificate with its current names and validity; --san and \
+                 --ttl work only on a machine with the CA keys; a member gets a new address with \
+                 `{}`",
                 CertTask::Rejoin { force: false }.command(layout.dir())
             )));
         }
@@ -134,8 +144,8 @@ fn locally(
     let names = pki.server_names()?;
     if let Some(host) = more.iter().find(|host| names.wanted().drops(host)) {
         return Err(CommandError::Failed(format!(
-            "{host} was removed from the cluster's names, so members drop it; add it again with \
-             `{}`",
+            "{host} was removed from the shared server names, so members omit it from their \
+             certificates; add it again with `{}`",
             CertTask::AddSharedName.command(pki.layout().dir())
         )));
     }
@@ -186,7 +196,7 @@ fn by_issuer(
 ) -> Result<Report, CommandError> {
     let mut results = Results::default();
     let (poll, action) = update_trust(layout, &known)?;
-    let what = "root certificate: what clients trust".to_owned();
+    let what = "root CA certificate, which clients trust".to_owned();
     results.steps.push(Step { path: layout.root(), action, what });
     let known = IssuerAddress::read(&layout.issuer())?.unwrap_or(known);
     let trust = TrustState { cas: Cas::Any, revoked: poll.revoked_serials()? };
@@ -223,7 +233,7 @@ fn update_trust(layout: &Layout, known: &IssuerAddress) -> Result<(Poll, Action)
     poll.responses.extend(more.into_iter().filter(|(_, response)| response.is_ok()));
     match poll.install(layout) {
         Err(error @ IssuerError::Unreachable(_)) => Err(CommandError::Failed(format!(
-            "{error}. Start one, or name another with --issuer URL"
+            "{error}. Start an issuer, or specify another with --issuer URL"
         ))),
         installed => Ok((poll, if installed? { Action::Replaced } else { Action::Kept })),
     }
@@ -308,12 +318,13 @@ impl Results {
             }
             if next.is_empty() {
                 next.push(
-                    "nothing to do here: a running server sees the new files by itself".to_owned(),
+                    "nothing to do here: a running server reloads the new files automatically"
+                        .to_owned(),
                 );
             }
             report.next(&next);
         } else if skipped.is_empty() {
-            report.say("\nNothing is due; --force renews anyway.");
+            report.say("\nNothing is due for renewal; --force renews anyway.");
         }
         report
     }
@@ -329,8 +340,9 @@ fn reload_advice(layout: &Layout, steps: &[Step]) -> Option<String> {
         return None;
     }
     Some(format!(
-        "reload or restart the clients that use {}, after copying certificate and key to them if they \
-         run elsewhere: many read these files once, and are refused when the old certificate expires",
+        "reload or restart the clients that use {}, after copying certificate and key to them if \
+         they run elsewhere: many clients read these files once, and are refused when the old \
+         certificate expires",
         renewed.join(", ")
     ))
 }

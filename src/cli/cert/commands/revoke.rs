@@ -25,17 +25,18 @@ use harms::Impact;
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Puts one certificate, or all of a name, on the revocation list of their CA, or of its successor:
-client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server that uses the list rereads it
-when it changes, closes the connections of the certificate, and passes the list on to the other
-members of its cluster. The name of a member also covers the administrator's certificate that it got.
-A name covers its tokens too, and what any issuer has signed. An issuer that is not reached revokes
-its part when it is back.
+Puts one certificate, or all certificates with a name, on the revocation list of their CA, or of
+the CA that replaced it: client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server
+that uses the list rereads it when it changes, closes the connections of the certificate, and
+passes the list on to the other members of its cluster. Revoking a NAME revokes its tokens, its
+certificates from every issuer and, for a member, its admin certificate. An unreachable issuer
+applies the revocation when it returns.
 
-A file covers the earlier and later renewals of its certificate, and a serial number does not. If the
-holder keeps a valid certificate, the command names it and exits with 1.
+Revoking a FILE also revokes earlier and later renewals of the certificate. Revoking a SERIAL does
+not. If the holder keeps a valid certificate, the command names it and exits with 1.
 
-It needs --accept-loss if the quorum may depend on a certificate, or if that is this machine's `admin`.",
+You need --accept-loss to revoke this machine's `admin`, or a certificate that the quorum may
+depend on.",
     flags: &[CONFIG_FILE.spec, ENDPOINTS.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
     example: "cert revoke backup
 cert revoke 59165c9df9e88ebbfc37f119df1acf27",
@@ -43,8 +44,8 @@ cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     ..command("cert revoke", "SERIAL|NAME|FILE [flags]", "Revokes certificates")
 };
 
-pub(crate) const PROXY_ADVICE: &str = "copy client.crl to each proxy whose list has neither a member \
-                                       nor an issuer.json beside it";
+pub(crate) const PROXY_ADVICE: &str = "copy client.crl to each proxy that neither shares a \
+                                       member's CRL file nor has an issuer.json next to its own";
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [which] = args.rest.as_slice() else {
@@ -71,8 +72,9 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     let has_lost_cas = !open()?.lost_cas(Side::Client)?.is_empty();
     if has_lost_cas && !target.names.is_empty() {
         report.warn(
-            "members and proxies before 0.18.0 still accept the name's certificates whose records \
-             were lost; upgrade any that you have, or revoke those by their files",
+            "members and proxies before 0.18.0 still accept certificates with this name whose \
+             records were lost; upgrade those members and proxies, or revoke each certificate by \
+             its file",
         );
     }
     if done.certificates.is_empty() && done.tokens == 0 {
@@ -80,9 +82,9 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         let unreached: String =
             issuers.warnings().iter().map(|warning| format!("\n{warning}")).collect();
         return Err(CommandError::Failed(format!(
-            "no certificate with the name or serial number {which:?} was signed here; `{}` \
-             shows all, and a file may be given as well. The name is recorded as revoked, for \
-             what other issuers have made until now{lost}{unreached}",
+            "no certificate with the name or serial number {which:?} was signed here; `{}` lists \
+             all certificates, and you can also pass a file. The name is recorded as revoked, \
+             for certificates that other issuers have signed until now{lost}{unreached}",
             CertTask::List.command(layout.dir())
         )));
     }
@@ -91,8 +93,8 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         let name = member.label();
         let leave = Advice::Leave { member: name.clone() }.instruction(&machine.installation);
         report.warn(format!(
-            "{name} is still a member, and its peer certificate is revoked. To keep it, run {} \
-             there with a new token; to retire it, {leave}",
+            "{name} is still a member, and its peer certificate is revoked. To keep the member, \
+             run {} there with a new token; to retire it, {leave}",
             CertTask::Rejoin { force: false }.elsewhere(layout.dir())
         ));
     }
@@ -150,8 +152,8 @@ pub(crate) fn show_left(left: &[CertificateInfo], dir: &Path, report: &mut Repor
 
 pub(crate) fn not_revoked(info: &CertificateInfo, dir: &Path) -> String {
     format!(
-        "the holder's {} {:?} is not revoked; if nobody needs it, run on a machine that can \
-         issue: {}",
+        "the holder's {} {:?} is not revoked; if nobody needs it, run on a machine that has the \
+         CA keys: {}",
         Purpose::stated_in(info).describe(),
         info.name(),
         CertTask::Revoke { serial: &hex(&info.serial) }.elsewhere(dir)
@@ -233,7 +235,7 @@ fn show_unrecorded(
         report.code = 1;
         report.warn(format!(
             "the records of {:?} were lost, so other renewals of this certificate may be valid; \
-             this revokes them, and all other certificates of the name: {}",
+             to revoke all certificates with this name: {}",
             info.issuer_name,
             CertTask::Revoke { serial: info.name() }.command(pki.layout().dir())
         ));
@@ -247,17 +249,18 @@ fn next(layout: &Layout, steps: &[Step]) -> Vec<String> {
     let lists = steps.iter().filter(changed).filter(|step| lists.contains(&step.path));
     let lists: Vec<String> = lists.map(|step| step.path.display().to_string()).collect();
     if lists.is_empty() {
-        return vec!["it was on the list already".to_owned()];
+        return vec!["the certificate was already revoked".to_owned()];
     }
     if layout.is_separated() {
-        let done = "this machine's member passes the list on while it runs: within seconds the members \
-            that it reaches refuse the certificates, and close their connections";
+        let done = "this machine's member distributes the revocation list while it runs: within \
+            seconds all reachable members reject the certificates, and close their connections";
         return vec![done.to_owned()];
     }
     vec![
         format!(
-            "members that were started with --client-crl-file and --peer-crl-file on {} refuse it within \
-             a second, close its connections, and pass the list on to the other members",
+            "members that were started with --client-crl-file and --peer-crl-file on {} reject \
+             the certificate within a second, close its connections, and pass the revocation \
+             list on to the other members",
             lists.join(" and ")
         ),
         "if no member on this machine uses these CRL files, copy them to a member".to_owned(),

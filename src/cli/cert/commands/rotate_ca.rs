@@ -28,18 +28,20 @@ flags! { FLAGS + [ENDPOINTS];
     TIMEOUT: String = "timeout", "How long to wait for members.", placeholder("5m");
     CA_TTL: String = "ca-ttl", "Validity of the new CAs.", placeholder("10y");
     REVIEWED: String = "reviewed",
-        "Let the new CAs sign only if the list that `status` showed with this digest is unchanged.", placeholder("DIGEST");
+        "Digest printed by `status`. The new CAs start signing only if the certificate list \
+         still matches.", placeholder("DIGEST");
     FORCE: bool = "force", "After --timeout, continue even if members or certificates are not ready.";
 }
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-`start` makes new CAs and has members trust them with the old. Once every member has reported that it
-trusts both, the new CAs sign, and every certificate is reissued: members do that by themselves,
-clients by `etcd cert renew` or with new copies of clients/*. `finish` drops the old CAs once no
-certificate in use depends on them. `abort` drops the new ones instead. This machine's issuer must run
-meanwhile, and for `start` the old root's key must be back in ca/root.key. Each command may be repeated.
-Other issuers get the new keys only with a new token, after `finish`.
+`start` creates new CAs and has members trust both the old and the new CAs. Once every member has
+reported that it trusts both, the new CAs sign, and every certificate is reissued: members do that
+by themselves, clients by `etcd cert renew` or with new copies of clients/*. `finish` drops the
+old CAs once no certificate in use depends on them. `abort` drops the new CAs instead. This
+machine's issuer must run meanwhile, and for `start` the old root key must be back in ca/root.key.
+Each command may be repeated. Other issuers get the new keys only with a new token, after
+`finish`.
 
 `status` lists every certificate that new CAs renew. After a theft, review that list before `start`.
 
@@ -132,7 +134,10 @@ impl Rotation {
         if trusted.phase == Phase::Trusting {
             self.wait("trust the new CAs", |view| view.missing(false))?;
             for (url, error) in context::sync_issuers(&self.layout)?.unreached {
-                report.warn(format!("the issuer at {url} was not reached ({error}); what it has signed lately needs a new token"));
+                report.warn(format!(
+                    "the issuer at {url} is unreachable ({error}); holders of certificates that \
+                     it signed recently need a new token"
+                ));
             }
             let status = self.command(RotationStep::Status);
             review::approve(&self.open()?, args.get(&REVIEWED), &status, &mut report)?;
@@ -152,7 +157,10 @@ impl Rotation {
             "members now renew their certificates by themselves; copy the new files above to \
              the clients that use them, and the new ca.crt to all clients when convenient"
                 .to_owned(),
-            format!("see what is left: {}", self.command(RotationStep::Status)),
+            format!(
+                "see which certificates still use the old CAs: {}",
+                self.command(RotationStep::Status)
+            ),
             format!("then drop the old CAs: {}", self.command(RotationStep::Finish)),
         ]);
         Ok(report)
@@ -164,7 +172,7 @@ impl Rotation {
             Phase::Settled => return self.settled(),
             Phase::Trusting => {
                 let start = self.command(RotationStep::Start);
-                let hint = format!("`{start}` continues the replacement, and `abort` cancels it");
+                let hint = format!("`{start}` continues the CA rotation, and `abort` cancels it");
                 return Err(CommandError::Failed(format!(
                     "the old CAs still sign, so they cannot be dropped; {hint}"
                 )));
@@ -183,7 +191,7 @@ impl Rotation {
             Phase::Settled => return self.settled(),
             Phase::Finishing => {
                 let hint =
-                    format!("finish the replacement: {}", self.command(RotationStep::Finish));
+                    format!("finish the CA rotation: {}", self.command(RotationStep::Finish));
                 return Err(CommandError::Failed(format!("the old CAs are gone already; {hint}")));
             }
             Phase::Trusting => {}
@@ -234,13 +242,13 @@ impl Rotation {
         report.set("generation", trusted.generation.into());
         if was_replaced {
             report
-                .say("The root has a new key. A saved copy of the old one is of no use any more.");
+                .say("The root CA has a new key. Saved copies of the old root key no longer work.");
         }
         let mut next = Vec::from_iter(next.or_else(|| root_key_advice(&self.layout)));
         for url in if was_replaced { OtherIssuers::read(&self.layout)? } else { Vec::new() } {
             next.push(format!(
-                "the issuer at {url} has only the old keys; if that machine is still trusted: \
-                 `{}` here, and {} there",
+                "the issuer at {url} has only the old CA keys; if that machine is still trusted, \
+                 run `{}` here, and {} there",
                 CertTask::ADD_ISSUER.command(self.layout.dir()),
                 CertTask::Join { token: "TOKEN" }.elsewhere(self.layout.dir())
             ));
@@ -272,7 +280,7 @@ impl Rotation {
         }
         report.set("members", members.into());
         if let Err(error) = &view.members {
-            report.warn(format!("the members are not known: {error}"));
+            report.warn(format!("the member list is unavailable: {error}"));
         }
         for info in &view.outstanding {
             report.say(format!("  to be renewed: {}", describe(info)));
@@ -303,7 +311,8 @@ impl Rotation {
                 };
                 if self.force {
                     eprintln!(
-                        "continuing because of --force, although these are not ready:\n  {list}"
+                        "continuing because of --force, although the following are not ready:\n  \
+                         {list}"
                     );
                     return Ok(());
                 }
@@ -349,7 +358,7 @@ fn publish(pki: &Pki) -> Result<Vec<Step>, CommandError> {
         let new = IssuerAddress { issuers: known.issuers.clone(), root, generation };
         let action = if new == known { Action::Kept } else { Action::Replaced };
         write_all(&[new.file(&path, pki.owner())])?;
-        let what = "where certificates are renewed".to_owned();
+        let what = "the URLs of the issuers that renew certificates".to_owned();
         steps.push(Step { path, action, what });
     }
     Ok(steps)

@@ -23,12 +23,15 @@ use etcd_pki::issuer::{Addresses, Issuer, IssuerAddress, IssuerOptions, PORT};
 
 flags! { FLAGS + [ENDPOINTS];
     LISTEN: String = "listen",
-        "URLs to listen on. Default: port 2382 of the packaged member's addresses, or else of all.", placeholder("URL,…");
+        "URLs to listen on. Default: port 2382 on the addresses of etcd.service, or else on all \
+         addresses.", placeholder("URL,…");
     ADVERTISE: Vec<String> = "advertise",
         "URLs of this issuer to advertise to members and other issuers.", placeholder("URL,…");
     SAN: Vec<String> = "san",
         "More SANs for the issuer's own certificate.", placeholder("NAME,…");
-    TTL: String = "ttl", "Validity of the certificates it signs for tokens.", placeholder("90d");
+    TTL: String = "ttl",
+        "Validity of the certificates issued to machines that join with a token.",
+        placeholder("90d");
     AUDIT_OUTPUT: String = "audit-log-output",
         "Write an audit log: a file, stdout, systemd/journal or syslog.", placeholder("FILE");
     AUDIT_MODE: String = "audit-log-mode",
@@ -52,8 +55,9 @@ ISSUER_OPTIONS of /etc/etcd/issuer.conf.",
 /// How long calls in flight may take to finish at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
-const STANDING_BY: &str = "another issuer of these CAs is serving certificates on this port, such as \
-                           etcd-issuer.service; this one and its flags take over when that stops";
+const STANDING_BY: &str = "another issuer of these CAs is serving certificates on this port, \
+                           such as etcd-issuer.service; this process waits, and takes over when \
+                           the other issuer stops";
 
 pub(crate) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
     if let Some(word) = args.rest.first() {

@@ -13,9 +13,9 @@ use etcd_pki::issuer::Addresses;
 pub(crate) static COMMAND: Command = Command {
     description: "\
 etcd-pki.service runs this as root before each start of etcd.service, whose settings it reads. It
-moves the CA keys from DIR/ca to DIR-issuer/ca, where the server cannot read them; makes the CAs and
-certificates at the first start; renews expired certificates if the CA keys are here; and tells the
-issuer the member's addresses. Without the directory DIR-issuer it does nothing.",
+moves the CA keys from DIR/ca to DIR-issuer/ca, where the server cannot read them; creates the CAs
+and certificates at the first start; renews expired certificates if the CA keys are here; and
+tells the issuer the member's addresses. Without the directory DIR-issuer it does nothing.",
     hidden: true,
     example: "cert setup",
     run: Some(|_, parsed, env| perform(run, parsed, env)),

@@ -38,7 +38,7 @@ cert status --endpoints https://db1:2379,https://db2:2379 --output json",
     ..command(
         "cert status",
         "[FILE…] [flags]",
-        "Shows certificates, when they expire, and what is wrong with them",
+        "Shows certificates, their expiry dates and any problems",
     )
 };
 
@@ -108,13 +108,15 @@ fn check_issuers(
         match &error {
             None => report.note(format!("issuer {url} responds")),
             Some(_) if is_optional => report.note(format!(
-                "issuer {url} does not run; `{}` works without it",
+                "issuer {url} is not running; `{}` works without the issuer",
                 CertTask::Renew.command(layout.dir())
             )),
             Some(error) => {
                 let there = context::installation(layout, context).for_other_machines();
                 let start = Advice::StartIssuer { listen: None }.instruction(&there);
-                report.warn(format!("issuer {url} is not reachable ({error}); there, {start}"));
+                report.warn(format!(
+                    "issuer {url} is not reachable ({error}); on that machine, {start}"
+                ));
                 report.code = report.code.max(WARN);
             }
         }
@@ -310,7 +312,8 @@ fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, CommandE
     if rows.is_empty() {
         let dir = layout.dir().display();
         return Err(CommandError::Failed(format!(
-            "there are no certificates in {dir}; `{}` makes them, --pki-dir names another directory",
+            "there are no certificates in {dir}; `{}` creates them, or choose another directory \
+             with --pki-dir",
             CertTask::Init.command(layout.dir())
         )));
     }
@@ -321,7 +324,7 @@ fn of_list(file: String, list: &RevocationList, context: &Context) -> Row {
     let late = list.next_update.is_some_and(|next| next < context.seconds());
     let count = list.revoked.len();
     let (state, code) = if late {
-        (format!("{count} revoked; a newer list was due"), WARN)
+        (format!("{count} revoked; the revocation list is overdue for an update"), WARN)
     } else {
         (format!("{count} revoked"), 0)
     };
@@ -380,11 +383,11 @@ fn problem(
         Err(error) => return Some(format!("its key: {error}")),
     };
     if mode != 0 {
-        return Some(format!("others can read its key: {}", chmod_command(key, context)));
+        return Some(format!("other users can read its key: {}", chmod_command(key, context)));
     }
     match load_pair(certificate, key) {
         Err(TlsError::KeyMismatch { .. }) => {
-            Some("its key belongs to another certificate: renew".to_owned())
+            Some("its key belongs to another certificate: renew the certificate".to_owned())
         }
         // A key that this user may not read is not a problem of the certificate.
         Err(TlsError::Read { .. }) | Ok(_) => None,

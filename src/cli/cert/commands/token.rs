@@ -32,22 +32,27 @@ flags! { FLAGS;
         placeholder("NAME,…");
     CAN_ISSUE: bool = "can-issue",
         "The member also gets the keys of the issuing CAs, so that it renews certificates and admits\n    \
-             machines when this one is lost.";
+             machines when this machine is lost.";
     STANDBY: bool = "standby", "The member receives all data and never votes, as a copy in a second site.";
 }
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-A token allows one machine (or --uses clients) to have its key certified by the issuer for NAME. The
-token holds the issuer's address, the pin of the root CA, and a secret, of which the issuer keeps only
-a hash. The token is printed on standard output, and instructions for its use on standard error.",
+A token allows one machine (or --uses clients) to get a certificate for NAME from the issuer. The
+token holds the issuer's address, the fingerprint of the root CA, and a secret, of which the
+issuer keeps only a hash. The token is printed on standard output, and instructions for its use on
+standard error.",
     example: "cert token create --role member --name db2 --can-issue
 cert token create --role client --name backup --ttl 1d
 cert token list
 cert token revoke 59165c9df9e88ebb",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
-    ..command("cert token", "create|list|revoke ID [flags]", "Manages tokens that let machines join")
+    ..command(
+        "cert token",
+        "create|list|revoke ID [flags]",
+        "Manages tokens that let machines join",
+    )
 };
 
 const DEFAULT_TTL: Duration = Duration::from_secs(30 * 60);
@@ -83,8 +88,9 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
         args.get(flag).ok_or_else(|| CommandError::Usage(format!("--{} is needed", flag.name)))
     };
     let role = needed(&ROLE)?;
-    let role = Role::parse(role)
-        .ok_or_else(|| CommandError::Usage(format!("--role is member or client, not {role:?}")))?;
+    let role = Role::parse(role).ok_or_else(|| {
+        CommandError::Usage(format!("--role must be member or client, not {role:?}"))
+    })?;
     let name = needed(&NAME)?.to_owned();
     check_name(&name)?;
     let life = args.ttl(&TTL)?.unwrap_or(DEFAULT_TTL);
@@ -97,7 +103,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if let Some(flag) =
         [&CAN_ISSUE, &STANDBY].iter().find(|flag| args.on(flag) && role != Role::Member)
     {
-        return Err(CommandError::Usage(format!("--{} is for --role member", flag.name)));
+        return Err(CommandError::Usage(format!("--{} works only with --role member", flag.name)));
     }
     let pki = Pki::open(context::layout(args)?, context.now)?;
     let own = Addresses::read(pki.layout())?.or_else(|| configured(pki.layout(), context));
@@ -154,7 +160,7 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     report.set("issuers", urls.clone().into());
     // Notes go to standard error, so that standard output holds only the token.
     report.note(format!(
-        "token {id} for {} {:?}, until {}; it is a secret, and it is not kept here",
+        "token {id} for {} {:?}, valid until {}; keep the token secret, it cannot be shown again",
         role.as_str(),
         record.name,
         timestamp(expires.cast_signed())
@@ -164,7 +170,8 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     report.note_next(&[
         format!("on the new machine:  {}{now}", CertTask::Join { token: &text }.without_dir()),
         format!(
-            "the issuer must be reachable from that machine at {}; if it does not run, {start}",
+            "the issuer must be reachable from the new machine at {}; if the issuer is not \
+             running, {start}",
             urls.join(", ")
         ),
     ]);
@@ -185,8 +192,8 @@ fn own_url(addresses: Option<&Addresses>, role: Role) -> Result<String, CommandE
     match addresses.map(|addresses| addresses.advertise.first()) {
         Some(Some(url)) => Ok(url.clone()),
         Some(None) if role == Role::Member => {
-            let text = "this member runs on localhost, where no other machine can reach it; give it \
-                        an address, which keeps its data";
+            let text = "this member runs on localhost, where no other machine can reach it; give \
+                        the member a network address (its data is kept)";
             Err(CommandError::Repairable(text.to_owned(), CertTask::SetAddress))
         }
         Some(None) => Ok(format!("https://127.0.0.1:{PORT}")),
@@ -202,11 +209,12 @@ fn uses(args: &Args, role: Role) -> Result<u32, CommandError> {
     octal::warn("--uses", text);
     let uses = go_formats::parse_uint(text, 0).ok().and_then(|uses| u32::try_from(uses).ok());
     let uses = uses.filter(|uses| (1..=MAX_USES).contains(uses));
-    let uses = uses
-        .ok_or_else(|| CommandError::Usage(format!("--uses is 1 to {MAX_USES}, not {text:?}")))?;
+    let uses = uses.ok_or_else(|| {
+        CommandError::Usage(format!("--uses must be 1 to {MAX_USES}, not {text:?}"))
+    })?;
     if role == Role::Member && uses > 1 {
-        let hint = "a member's token has one use, because each member has its own name; make \
-            one token for each";
+        let hint = "a member's token has one use, because each member has its own name; create a \
+            token for each member";
         return Err(CommandError::Usage(hint.to_owned()));
     }
     Ok(uses)
@@ -255,7 +263,7 @@ fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandErr
     let tokens = Tokens::beside(&pki.layout().ca_dir());
     let Some(mut record) = tokens.find(id)? else {
         return Err(CommandError::Failed(format!(
-            "there is no token {id:?}; `{}` shows all",
+            "there is no token {id:?}; `{}` lists all tokens",
             CertTask::ListTokens.command(pki.layout().dir())
         )));
     };
@@ -274,13 +282,13 @@ fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandErr
     }
     if record.can_issue && !record.keys.is_empty() {
         report.warn(
-            "its holder has the keys of the issuing CAs; only `etcd cert rotate-ca` \
-            invalidates them",
+            "the machine that used the token has the keys of the issuing CAs; only `etcd cert \
+            rotate-ca` invalidates them",
         );
     }
     if !record.keys.is_empty() {
         report.next(&[format!(
-            "certificates that were issued for it stay valid; to revoke them: {}",
+            "certificates that were issued for the token stay valid; to revoke them: {}",
             CertTask::Revoke { serial: &record.name }.command(pki.layout().dir())
         )]);
     }

@@ -29,16 +29,20 @@ flags! { FLAGS + [CACERT, TIMEOUT];
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-With a URL: connects, makes a handshake, and reports for each step whether it passed and how to fix it:
-whether the server is reachable, speaks TLS, presents a chain that leads to --cacert, is within its
-dates, has serverAuth, has the requested name, and accepts our certificate.
+With a URL: connects, performs a handshake, and reports for each step whether it passed and how to
+fix it: whether the server is reachable, speaks TLS, presents a chain that leads to --cacert, is
+within its validity period, has serverAuth, has the requested name, and accepts our certificate.
 With --pair: whether a key belongs to its certificate, who can read it, dates, chain and purpose.
 Exit code: 0 when all is well, 1 when not.",
     example: "cert verify https://db1:2379
 cert verify --pair /etc/etcd/pki/server.crt /etc/etcd/pki/server.key",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
-    ..command("cert verify", "URL | --pair CERT KEY [flags]", "Checks a TLS connection step by step and explains what fails")
+    ..command(
+        "cert verify",
+        "URL | --pair CERT KEY [flags]",
+        "Checks a TLS connection step by step and explains what fails",
+    )
 };
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
@@ -114,7 +118,7 @@ fn protocol(probe: &ProbeResult, url: &Url, checks: &mut Checklist) {
         Some(HandshakeFailure::Closed) if !shook => checks.fail(
             "protocol",
             "the server closes the connection before it presents a certificate",
-            "it may speak plaintext (http://), or may not be etcd: check its log",
+            "the server may speak plaintext (http://), or may not be etcd: check its log",
         ),
         Some(HandshakeFailure::Other(why)) if !shook => checks.fail(
             "protocol",
@@ -161,18 +165,18 @@ fn trust(
             let trusted: Vec<&str> = trusted.iter().map(|one| one.subject.as_str()).collect();
             let last = info.last().unwrap_or(leaf);
             let detail = format!(
-                "{links}; the last one's issuer is {:?} and {} holds {}",
+                "{links}; the last certificate's issuer is {:?} and {} holds {}",
                 last.issuer,
                 ca.display(),
                 trusted.join(", ")
             );
-            let fix = "give the root of that issuer (--cacert); if it is given already, the \
+            let fix = "pass the root CA of that issuer with --cacert; if you already do, the \
                 server does not send its issuer's certificate: append it to --cert-file";
             checks.fail("chain", detail, fix);
         }
         // A certificate's key usage and dates have checks of their own, apart from the chain's.
         Err(ChainError::Purpose) => {
-            checks.skip("chain", format!("{links}; not for this purpose, see below"));
+            checks.skip("chain", format!("{links}; not valid for this purpose, see below"));
         }
         Err(ChainError::Dates) => {
             checks.skip(
@@ -197,7 +201,7 @@ fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checklist) {
             checks.fail(
                 "dates",
                 detail,
-                "have its CA issue a new one (`etcd cert renew`, if `etcd cert` made it)",
+                "get a new certificate from the CA (`etcd cert renew`, if `etcd cert` created it)",
             );
         } else if now < info.not_before {
             let from = timestamp(info.not_before);
@@ -218,11 +222,11 @@ fn dates(chain: &[CertificateInfo], context: &Context, checks: &mut Checklist) {
 /// Checks that the certificate has `serverAuth` and a SAN for `name`.
 fn serving(leaf: &CertificateInfo, name: &str, layout: &Layout, checks: &mut Checklist) {
     if leaf.serves {
-        checks.pass("purpose", "it may serve (serverAuth)");
+        checks.pass("purpose", "valid for servers (serverAuth)");
     } else {
         checks.fail(
             "purpose",
-            "it may not serve: its purposes (extended key usage) lack serverAuth",
+            "not valid for servers: the extended key usage lacks serverAuth",
             "give the server a server certificate (`etcd cert issue`, or its own CA)",
         );
     }
@@ -234,7 +238,7 @@ fn serving(leaf: &CertificateInfo, name: &str, layout: &Layout, checks: &mut Che
             "name",
             format!("requested: {name}; the certificate is valid for: {hosts}"),
             &format!(
-                "use one of its names, or on the server {}",
+                "use one of the certificate's names, or on the server {}",
                 CertTask::AddHosts { name: "server", hosts: name }.elsewhere(layout.dir())
             ),
         );
@@ -255,7 +259,7 @@ fn client(
         (Some(HandshakeFailure::Certificate(why)), _) if !has_certificate => checks.fail(
             name,
             format!("the server demands a client certificate and got none ({why})"),
-            "give one: --cert and --key",
+            "pass a client certificate with --cert and --key",
         ),
         (Some(HandshakeFailure::Certificate(why)), _) => {
             let (reason, fix) =
@@ -294,7 +298,10 @@ fn refusal_reason(
 ) -> (String, String) {
     let now = context.seconds();
     let Some(leaf) = presented.first() else {
-        return ("it cannot be read here".to_owned(), "name another: --cert and --key".to_owned());
+        return (
+            "the client certificate cannot be read on this machine".to_owned(),
+            "pass another client certificate with --cert and --key".to_owned(),
+        );
     };
     let name = &leaf.common_name;
     let issuer = &leaf.issuer;
@@ -317,8 +324,8 @@ fn refusal_reason(
         let text = format!(
             "it was issued by {issuer:?}, and the server accepts only certificates from {takes:?}"
         );
-        let fix = "present a certificate of such a CA, or add the other one to the server's \
-            --trusted-ca-file";
+        let fix = "present a certificate from an accepted CA, or add this certificate's CA to \
+            the server's --trusted-ca-file";
         return (text, fix.to_owned());
     }
     let is_listed = Side::ALL.iter().any(|side| {
@@ -331,18 +338,19 @@ fn refusal_reason(
             (format!("{name:?}, serial number {}, was revoked", hex(&leaf.serial)), another)
         }
         "AccessDenied" => (
-            format!("its name {name:?} is not among those the server admits"),
+            format!("the server does not allow the certificate's name {name:?}"),
             "compare --client-cert-allowed-cn and --client-cert-allowed-hostname of the server"
                 .to_owned(),
         ),
         "UnknownCA" => (
             format!(
-                "the trusted CA has the same name as its issuer, {issuer:?}, but did not sign it"
+                "the trusted CA has the same name as the certificate's issuer, {issuer:?}, but \
+                 did not sign the certificate"
             ),
-            format!("the CAs have been replaced since it was issued: {another}"),
+            format!("the CAs have been replaced since the certificate was issued: {another}"),
         ),
         _ => (
-            "no fault was found in it on this machine".to_owned(),
+            "local checks found no problem with the certificate".to_owned(),
             "the server's log has the reason in a line `rejected connection`".to_owned(),
         ),
     }
@@ -385,14 +393,16 @@ fn pair(
 /// Checks the certificate's extended key usage and SANs.
 fn use_of(leaf: &CertificateInfo, checks: &mut Checklist) {
     let may = match (leaf.serves, leaf.connects) {
-        (true, true) => "it may serve and connect (serverAuth and clientAuth), as a member needs",
-        (true, false) => "it may serve (serverAuth)",
-        (false, true) => "it may connect (clientAuth)",
+        (true, true) => {
+            "valid for servers and clients (serverAuth and clientAuth), as a member needs"
+        }
+        (true, false) => "valid for servers (serverAuth)",
+        (false, true) => "valid for clients (clientAuth)",
         (false, false) => "",
     };
     if may.is_empty() {
-        let fix = "have it issued with serverAuth or clientAuth";
-        checks.fail("purpose", "it may neither serve nor connect", fix);
+        let fix = "reissue the certificate with serverAuth or clientAuth";
+        checks.fail("purpose", "valid for neither servers nor clients", fix);
     } else {
         checks.pass("purpose", may);
     }
@@ -400,11 +410,12 @@ fn use_of(leaf: &CertificateInfo, checks: &mut Checklist) {
     match (leaf.serves, leaf.hosts.is_empty()) {
         (true, true) => checks.fail(
             "name",
-            "it is valid for no host name and no address",
-            "have it issued with subject alternative names: clients ignore the common name",
+            "the certificate is valid for no host name and no address",
+            "reissue the certificate with subject alternative names: clients ignore the common \
+             name",
         ),
         (_, true) => checks.pass("name", format!("it is {:?}", leaf.common_name)),
-        (_, false) => checks.pass("name", format!("it is valid for {hosts}")),
+        (_, false) => checks.pass("name", format!("the certificate is valid for {hosts}")),
     }
 }
 
@@ -416,7 +427,8 @@ fn private_key(certificate: &Path, path: &Path, context: &Context, checks: &mut 
         Err(why @ TlsError::KeyMismatch { .. }) => checks.fail(
             "key",
             why.to_string(),
-            "use the matching key, or replace both (`etcd cert renew`, if `etcd cert` made them)",
+            "use the matching key, or replace both (`etcd cert renew`, if `etcd cert` created \
+             them)",
         ),
         Err(why) => checks.fail(
             "key",
@@ -429,7 +441,7 @@ fn private_key(certificate: &Path, path: &Path, context: &Context, checks: &mut 
     }
     let mode = std::fs::metadata(path).map_or(0, |found| found.permissions().mode() & 0o777);
     if mode & 0o077 == 0 {
-        checks.pass("mode", format!("{mode:04o}: for its owner only"));
+        checks.pass("mode", format!("{mode:04o}: only the owner can access the key"));
     } else {
         let fix = chmod_command(path, context);
         checks.fail("mode", format!("{mode:04o}: others can read the key or change it"), &fix);

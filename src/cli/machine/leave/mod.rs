@@ -25,25 +25,27 @@ use etcd_proto::etcdserverpb::Member;
 
 flags! {
     FLAGS + [CONFIG_FILE, ENDPOINTS, DRY_RUN, YES, ACCEPT_LOSS];
-    TIMEOUT: String = "timeout", "How long to repeat a request that the cluster cannot serve yet.", placeholder("1m");
+    TIMEOUT: String = "timeout",
+        "How long to retry a request that the cluster cannot serve yet.", placeholder("1m");
     FORCE: bool = "force",
-        "Remove a running member even if another machine has had its name before.";
+        "Remove a running member even if another machine has used the same name before.";
 }
 
 pub(crate) static COMMAND: Command = Command {
 description: "\
 Removes the member NAME unless that was done before, revokes its certificates, and says whether the
 CAs must be replaced. It connects as `admin`, which needs the role root if authentication is enabled.
-It refuses if the members that stay and are up would not be a quorum.
+It refuses if the members that remain and are up would not form a quorum.
 
 On the member's own machine it also stops and disables the services, and deletes the keys of the
-member and of the CAs. The data stays. The issuer of another machine must be running.
+member and of the CAs. The data is kept. The issuer of another machine must be running.
 
-For a lost machine, run it on any other member. That machine's issuer stops signing as soon as it is in
-contact with another. The exit code is 1 if the machine keeps some access, such as the CA keys.
+For a lost machine, run the command on any other member. The lost machine's issuer stops signing
+as soon as it contacts another issuer. The exit code is 1 if the machine keeps some access, such
+as the CA keys.
 
-If a successor runs under NAME, it stays a member: only the earlier machines are revoked, and the exit
-code is 1.",
+If a replacement machine now uses NAME, the replacement stays a member. Only the certificates of
+the earlier machines are revoked, and the exit code is 1.",
 example: "leave db3",
 flags: FLAGS,
 run: Some(|_, parsed, env| perform_as("etcd leave", run, parsed, env)),
@@ -79,7 +81,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         (_, Some(config)) => client_urls(config, voters.as_ref(), name),
         (_, None) => {
             return Err(CommandError::Usage(format!(
-                "{} does not exist, so the cluster is not known; give --endpoints or --config-file",
+                "{} does not exist, so the cluster's endpoints are unknown; give --endpoints or \
+                 --config-file",
                 machine.file.display()
             )));
         }
@@ -154,7 +157,7 @@ impl Departure<'_> {
             let remedy = match (&error, self.outage()) {
                 (NotYet::Wait(_), Some(outage)) => outage,
                 (NotYet::Wait(_), None) => {
-                    "`etcdctl doctor` says what the cluster lacks".to_owned()
+                    "Run `etcdctl doctor` to diagnose the cluster".to_owned()
                 }
                 (NotYet::Never(_), _) => "Check that the user admin has the role root".to_owned(),
             };
@@ -208,7 +211,7 @@ impl Departure<'_> {
         let state = if dismissed.dry_run {
             "nothing was changed"
         } else {
-            "the member is removed, but its certificates are not known to be revoked"
+            "the member is removed, but its certificates may not have been revoked"
         };
         let can_issue = layout.has_ca()
             && !Pki::open(layout.clone(), context.now)
@@ -228,8 +231,8 @@ impl Departure<'_> {
         let explain = |error: IssuerError| match error {
             IssuerError::Refused(why) => format!("{state}, because {why}"),
             IssuerError::Unreachable(_) => format!(
-                "{state}: {error}. Start an issuer on another machine than {:?}, or run {} if none \
-                 is left, and repeat the command",
+                "{state}: {error}. Start an issuer on another machine than {:?}, or run {} if no \
+                 issuer is left, and repeat the command",
                 self.name,
                 CertTask::RecoverCas.elsewhere(layout.dir())
             ),
@@ -306,8 +309,8 @@ impl Departure<'_> {
         let mut next = vec![revoke::PROXY_ADVICE.to_owned()];
         if done.exposure.is_empty() {
             report.say(format!(
-                "\nNo record shows that {name:?} had the CA keys. If it never had them, the CAs \
-                 can stay."
+                "\nNo record shows that {name:?} had the CA keys. If it never had them, you do \
+                 not need to replace the CAs."
             ));
         } else {
             report.code = 1;
@@ -315,12 +318,16 @@ impl Departure<'_> {
             let status = CertTask::RotateCas(RotationStep::Status);
             let command =
                 if layout.has_ca() { status.command(layout.dir()) } else { status.without_dir() };
-            next.insert(0, format!("begin on a machine that can issue: {command}"));
+            next.insert(
+                0,
+                format!("start the CA rotation on a machine that has the CA keys: {command}"),
+            );
         }
         report.next(&next);
         for Member { id, .. } in members.iter().filter(|member| member.name.is_empty()) {
             report.warn(format!(
-                "member {id:x} has never started; if it is {name:?}: etcdctl member remove {id:x}"
+                "member {id:x} has never started; if that member is {name:?}, run: etcdctl \
+                 member remove {id:x}"
             ));
         }
         Ok(report)

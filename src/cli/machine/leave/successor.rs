@@ -44,8 +44,10 @@ impl Departure<'_> {
             Ok(response) if response.is_repeated => Err(self.spared("here", &response)),
             Ok(_) if self.is_successor_by_own_records(id) => {
                 let warnings = vec![
-                    "Nothing was revoked, because the other issuer does not know the earlier machine. \
-                     `etcdctl doctor` here lists what that still has, for `etcd cert revoke SERIAL`."
+                    "Nothing was revoked, because the other issuer has no record of the machine \
+                     that used this name before. Run `etcdctl doctor` here to list that \
+                     machine's valid certificates, and revoke each with `etcd cert revoke \
+                     SERIAL`."
                         .to_owned(),
                 ];
                 let nothing = DismissResponse { warnings, ..DismissResponse::default() };
@@ -54,8 +56,8 @@ impl Departure<'_> {
             // An issuer before 0.10.0 refuses this call, and the departure has checks of its own.
             Ok(_) | Err(IssuerError::Refused(_)) => Ok(()),
             Err(error) => Err(CommandError::Failed(format!(
-                "nothing was changed, because it is not known whether another machine was {:?} \
-                 before: {error}. If you mean this machine, add --force",
+                "nothing was changed, because it is not known whether another machine used the \
+                 name {:?} before: {error}. If you mean this machine, add --force",
                 self.name
             ))),
         }
@@ -75,8 +77,8 @@ impl Departure<'_> {
     pub(super) fn spared(&self, location: &str, done: &DismissResponse) -> CommandError {
         let dir = self.machine.layout.dir();
         let mut lines = vec![format!(
-            "no member was removed, because {:?} may mean an earlier machine, and its successor \
-             runs {location}; to remove the successor, add --force",
+            "no member was removed, because {:?} may refer to a machine that was replaced, and \
+             its successor runs {location}; to remove the successor, add --force",
             self.name
         )];
         for info in done.certificates.iter().flat_map(|der| CertificateInfo::parse(der)) {
@@ -91,8 +93,8 @@ impl Departure<'_> {
         lines.extend(done.warnings.iter().cloned());
         if !done.exposure.is_empty() {
             lines.push(format!(
-                "If the earlier machine could issue, and its disk may be in other hands, replace \
-                 the CAs. Begin on a machine that can issue: {}",
+                "If the earlier machine had the CA keys, and its disk may be in other hands, \
+                 replace the CAs. Begin on a machine that has the CA keys: {}",
                 CertTask::RotateCas(RotationStep::Status).elsewhere(dir)
             ));
         }

@@ -49,8 +49,11 @@ impl Departure<'_> {
         }
         let mut report = Report::default();
         if is_revoked {
-            report.warn("this machine was revoked before, so it cannot read the member list; check on another \
-                 that `etcdctl member list` no longer has it");
+            report.warn(
+                "this machine's certificates were revoked before, so it cannot read the \
+                 member list; check on another member that `etcdctl member list` no longer shows \
+                 this member",
+            );
         } else {
             self.remove(id, &mut report)?;
             let left = context::block_on(EnrolClient::of(&issuers).leave(&peer))?;
@@ -60,8 +63,9 @@ impl Departure<'_> {
                 && !listed.as_ref().is_ok_and(has_own)
             {
                 return Err(CommandError::Failed(format!(
-                    "the member is removed, but its certificates are not known to be revoked: \
-                     {error}; run this command on another machine that can issue, and then here again"
+                    "the member is removed, but its certificates may not have been revoked: \
+                     {error}; run this command on another machine that has the CA keys, and then \
+                     here again"
                 )));
             }
             revoked = listed?;
@@ -80,8 +84,11 @@ impl Departure<'_> {
         let keys = own.iter().flat_map(|files| [files.key.clone(), files.bundle()]);
         delete(std::iter::once(layout.ca_dir()).chain(keys), &mut report)?;
         report.set("replace_cas", false.into());
-        report.say(format!("\nThe data stays in {}. The CAs can stay, unless this machine had their keys and its disk \
-             or a copy of it gets into other hands.", config.member.data_dir.display()));
+        report.say(format!(
+            "\nThe data stays in {}. Replace the CAs only if this machine had the \
+             CA keys and someone else could obtain its disk or a copy.",
+            config.member.data_dir.display()
+        ));
         Ok(report)
     }
 
@@ -91,7 +98,8 @@ impl Departure<'_> {
             context::block_on(TrustUpdater::anonymous(&self.machine.layout).poll(issuers, 0))??;
         if poll.reached().is_empty() {
             let remedy = self.outage().unwrap_or_else(|| {
-                "Start one, or let another member issue with a token that has --can-issue"
+                "Start an issuer on another machine, or give another member the CA keys with a \
+                 token that has --can-issue"
                     .to_owned()
             });
             return Err(CommandError::Failed(format!(
@@ -147,9 +155,9 @@ fn check_records_can_be_fetched(
     };
     if context::block_on(updater.poll(&own, 0))??.reached().is_empty() {
         return Err(CommandError::Failed(format!(
-            "nothing was changed, because this machine's issuer must pass on its records first; \
-             start etcd-issuer.service or `{} --advertise URL`, and repeat the command after ten \
-             seconds",
+            "nothing was changed, because this machine's issuer must first send its certificate \
+             records to another issuer; start etcd-issuer.service or `{} --advertise URL`, and \
+             repeat the command after ten seconds",
             CertTask::Serve.command(layout.dir())
         )));
     }
@@ -188,7 +196,8 @@ fn report_certificates(layout: &Layout, revoked: &BTreeSet<Vec<u8>>, report: &mu
             report.code = 1;
             left.push(serde_json::json!({ "serial": serial, "name": info.name() }));
             report.warn(format!(
-                "{path} is not revoked; if nobody needs it, run on a machine that can issue: {}",
+                "{path} is not revoked; if nobody needs it, run on a machine that has the CA \
+                 keys: {}",
                 CertTask::Revoke { serial: &serial }.elsewhere(layout.dir())
             ));
         }

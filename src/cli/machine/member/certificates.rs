@@ -75,7 +75,7 @@ impl Member<'_> {
             Ok(()) => self.steps.push(Step {
                 path,
                 action,
-                what: "the client certificate of root's etcdctl and of the backups".to_owned(),
+                what: "client certificate for backups, and for etcdctl run as root".to_owned(),
             }),
             Err(error) => self.report.warn(format!("{} was not issued: {error}", path.display())),
         }
@@ -90,7 +90,7 @@ impl Member<'_> {
         let standby = self.present.cluster.standby;
         let create = CertTask::CreateMemberToken { name, can_issue: false, standby };
         let remedy = format!(
-            "On a machine that can issue, run {}, and here `{}`",
+            "On a machine that has the CA keys, run {}, and then run `{}` on this machine",
             create.elsewhere(layout.dir()),
             CertTask::Rejoin { force: false }.command(layout.dir())
         );
@@ -102,8 +102,9 @@ impl Member<'_> {
         }
         if !self.machine.is_set_up() || !layout.root().exists() {
             return Err(needs_token(format!(
-                "this machine has no member's files in {}. If the member has its settings elsewhere, \
-                 give its --config-file or its flags. Otherwise it needs certificates",
+                "this machine has no member's files in {}. If the member has its settings \
+                 elsewhere, give its --config-file or its flags. Otherwise the machine needs \
+                 certificates",
                 layout.dir().display()
             )));
         }

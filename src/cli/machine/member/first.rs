@@ -62,15 +62,18 @@ impl Member<'_> {
             self.settings.set(NEAR_QUOTA, "true");
         }
         self.write_settings()?;
-        self.lines
-            .push("No prepared machine has data, so this one bootstraps the cluster.".to_owned());
+        self.lines.push(
+            "No prepared machine has data, so this machine bootstraps the cluster.".to_owned(),
+        );
         if self.args.on(&NOW) {
             systemctl::start()?;
             let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
             self.await_voter(timeout)?;
         } else if !self.machine.is_service {
             self.lines.push(
-                "The others wait for its member and its issuer (`etcd cert serve`).".to_owned(),
+                "The other machines are waiting for etcd and the issuer (`etcd cert serve`) to \
+                 start here."
+                    .to_owned(),
             );
         }
         Ok(self.finish())
@@ -96,9 +99,10 @@ impl Member<'_> {
             }
             if !waiting.pause(&absent).await {
                 return Err(CommandError::Failed(format!(
-                    "no cluster was bootstrapped, because {absent} did not call within {:?}. For a \
-                     new cluster, repeat the command on all machines together, with the issuer's \
-                     port open. If the cluster has existed before, start its other members, {}",
+                    "no cluster was bootstrapped, because {absent} did not connect within {:?}. \
+                     For a new cluster, repeat the command on all machines together, with the \
+                     issuer's port open. If the cluster has existed before, start its other \
+                     members, {}",
                     waiting.timeout,
                     how_to_rejoin(&token.name, layout)
                 )));
@@ -117,8 +121,8 @@ pub(super) async fn check_no_cluster(
     match responding(&others).await.first() {
         None => Ok(()),
         Some((url, _)) => Err(CommandError::NeedsToken(format!(
-            "the cluster exists already, since its issuer {url} responds, and this token only \
-             bootstraps it. To bring this machine back, {}",
+            "the cluster exists already, since its issuer {url} responds, and this token can \
+             only bootstrap a new cluster. To bring this machine back, {}",
             how_to_rejoin(&token.name, layout)
         ))),
     }

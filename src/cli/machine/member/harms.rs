@@ -46,8 +46,8 @@ impl Member<'_> {
         let Some(voters) = Voters::around(config)? else {
             let size = file.map_or(config.cluster.initial_members.len(), |file| file.members.len());
             let explanation = format!(
-                "{} belongs to a cluster of {size} members, none of which responds, so they may need \
-                 its vote. Start them, or see `etcdctl doctor`.",
+                "{} belongs to a cluster of {size} members, none of which responds, so they may \
+                 need this member for a quorum. Start those members, or see `etcdctl doctor`.",
                 config.member.name
             );
             return Ok((size > 1 && !self.has_left()).then_some(Loss {
@@ -101,7 +101,7 @@ impl Member<'_> {
             format!("`{}` here", create.command(dir))
         } else {
             format!(
-                "{} on a member that can issue (`{}` makes this one)",
+                "{} on a member that has the CA keys (`{}` gives this member the CA keys)",
                 create.elsewhere(dir),
                 CertTask::RecoverCas.command(dir)
             )
@@ -109,8 +109,8 @@ impl Member<'_> {
         let stop =
             if self.machine.is_service { "" } else { "stop the member and its issuer, and " };
         Some(format!(
-            "If {name} was installed anew and has made this token, it is the one to bring back: run \
-             {create}; then, on {name}, {stop}run {}. ",
+            "If {name} was reinstalled and then created this token, rejoin that machine instead: \
+             run {create}; then, on {name}, {stop}run {}. ",
             CertTask::Rejoin { force: true }.elsewhere(dir)
         ))
     }
@@ -144,8 +144,8 @@ impl Member<'_> {
             return Ok(None);
         }
         Ok(Some(format!(
-            "the cluster at {} was bootstrapped empty, so {} may hold the last copy of the earlier \
-             data. To keep that data, stop the other members, and here {}.",
+            "the cluster at {} was bootstrapped empty, so {} may hold the last copy of the \
+             earlier data. To keep that data, stop the other members, and on this machine {}.",
             contact.url,
             config.member.data_dir.display(),
             Advice::Recover.instruction(&self.machine.as_written())

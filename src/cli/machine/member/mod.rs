@@ -78,7 +78,8 @@ impl<'a> Member<'a> {
             Some(_) => Machine::to_configure(layout, given, force, context)?,
             None if force => {
                 return Err(CommandError::Usage(
-                    "--force leaves this machine's cluster, and needs a token of the other cluster"
+                    "--force takes this machine out of its current cluster, and needs a token of \
+                     the other cluster"
                         .to_owned(),
                 ));
             }
@@ -146,7 +147,8 @@ impl<'a> Member<'a> {
             Some(host) => self.settings.move_to(present, host),
             None if (is_new || has_moved) && !is_named => {
                 return Err(CommandError::Usage(
-                    "this machine's address is not known; name it with --address".to_owned(),
+                    "this machine's address is not known; specify the address with --address"
+                        .to_owned(),
                 ));
             }
             None => {}
@@ -175,7 +177,7 @@ impl<'a> Member<'a> {
         if let Some(token) = &self.token {
             if token.prepared.is_some() {
                 return Err(CommandError::NeedsToken(format!(
-                    "a token of `etcd prepare` is only for `etcd join`. For a new token, {}",
+                    "a token from `etcd prepare` is only for `etcd join`. For a new token, {}",
                     how_to_rejoin(&token.name, &self.machine.layout)
                 )));
             }
@@ -296,8 +298,8 @@ impl<'a> Member<'a> {
                 Err(other_root(&self.machine.layout, harm))
             }
             Root::Same if has_store && *name != token.name => Err(CommandError::Failed(format!(
-                "this machine is the member {name:?}, and the token is for {:?}; use it on that \
-                 machine, or make one with this name. {}",
+                "this machine is the member {name:?}, and the token is for {:?}; use the token \
+                 on that machine, or create a token for this member. {}",
                 token.name,
                 harm.unwrap_or("--force joins as a new member, and sets this member's store aside")
             ))),
@@ -310,7 +312,7 @@ impl<'a> Member<'a> {
         let dir = self.machine.layout.dir().display();
         plan.change(format!("use the token to get certificates for {:?} in {dir}", token.name));
         if self.args.on(&FORCE) {
-            plan.change("set the CA keys and the store aside, if they are another cluster's");
+            plan.change("move the local CA keys and data aside, if they belong to another cluster");
             if let Some(loss) = loss {
                 plan.harm(loss.harm, &loss.explanation);
             }
@@ -414,15 +416,17 @@ impl<'a> Member<'a> {
         if !(machine.is_managed() && systemctl::is_started()) {
             let start = machine.how_to_start();
             let then = if is_standby {
-                "it stays a standby"
+                "the member remains a non-voting standby"
             } else if settings.get(INITIAL_STATE) == Some("new")
                 && self.token.as_ref().is_some_and(|it| it.prepared.is_some())
             {
-                "the other machines then join it"
+                "the other machines then join the cluster"
             } else {
-                "it is promoted to a voter once it has caught up"
+                "the member is promoted to a voter once it has caught up"
             };
-            report.next(&[format!("start the member, unless it runs; {then}:\n{start}")]);
+            report.next(&[format!(
+                "start the member, unless it is already running; {then}:\n{start}"
+            )]);
         }
         report
     }

@@ -53,7 +53,8 @@ impl Member<'_> {
         match own.map(|own| own.to_string()) {
             Some(own) if has_store && own != value => {
                 return Err(CommandError::Usage(format!(
-                    "this machine's store has the master key {own}; leave --encryption-key out"
+                    "this machine's store is already encrypted with the master key {own}; leave \
+                     --encryption-key out"
                 )));
             }
             // Without a unit, the key may be in a variable that only this shell has.
@@ -100,7 +101,7 @@ impl Member<'_> {
         let adoption = Adoption::of(&policy, &self.machine)?;
         adoption.add_to(&mut self.settings);
         self.wanted()?;
-        self.lines.extend(adoption.changes().map(|it| format!("Set {it}, as in the cluster.")));
+        self.lines.extend(adoption.changes().map(|it| format!("Set {it} to match the cluster.")));
         self.adoption = Some(adoption);
         Ok(())
     }
@@ -115,8 +116,8 @@ impl Member<'_> {
             self.diagnose(&wanted)?;
         }
         let mut plan = Plan::default();
-        let why_unknown = "no member has said whether it does: start or upgrade the members, or \
-                           use a token of an upgraded issuer";
+        let why_unknown = "no member has reported its encryption setting: start or upgrade the \
+                           members, or use a token of an upgraded issuer";
         master_key::require(policy, why_unknown, &self.machine, &mut plan);
         let decision = plan.decide(&self.args.consent()?);
         if decision.is_err() && before == Before::Repairing && !self.machine.file.exists() {

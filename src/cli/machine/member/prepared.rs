@@ -37,8 +37,8 @@ impl Member<'_> {
         let layout = self.machine.layout.clone();
         if !args.list(&SAN).is_empty() {
             return Err(CommandError::Usage(format!(
-                "a prepared token allows no further names, so leave --san out; once the cluster \
-                 runs, `{}` adds a name to all members",
+                "a token from `etcd prepare` allows no additional host names, so leave --san \
+                 out; once the cluster runs, `{}` adds a name to all members",
                 CertTask::AddSharedName.command(layout.dir())
             )));
         }
@@ -83,7 +83,7 @@ impl Member<'_> {
         let leaves = self.plan_leaving(token, &mut plan)?;
         self.plan_settings(&mut plan)?;
         plan.change(if first.is_some() {
-            "bootstrap the cluster, once all other machines wait without data"
+            "bootstrap the cluster, once all other machines are waiting and have no data"
         } else {
             "use the token to get certificates, and add this machine to its cluster"
         });
@@ -161,7 +161,7 @@ impl Member<'_> {
         if !self.args.on(&FORCE) {
             return Err(other_root(layout, loss.as_ref().map(|loss| loss.explanation.as_str())));
         }
-        plan.change("set this machine's own CA keys and store aside");
+        plan.change("move this machine's existing CA keys and data aside");
         if let Some(loss) = loss {
             plan.harm(loss.harm, loss.explanation);
         }
@@ -170,8 +170,8 @@ impl Member<'_> {
 
     fn not_new(&self, token: &Token) -> CommandError {
         CommandError::NeedsToken(format!(
-            "a token of `etcd prepare` is for a new machine, and this one has been a member, with \
-             its data in {}. To bring it into a cluster that exists, {}",
+            "a token from `etcd prepare` is for a new machine, and this machine has been a \
+             member, with its data in {}. To add the machine to an existing cluster, {}",
             self.present.member.data_dir.display(),
             how_to_rejoin(&token.name, &self.machine.layout)
         ))

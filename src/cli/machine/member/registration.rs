@@ -19,8 +19,8 @@ pub(super) const ADMISSION: &str = "the cluster to admit this member";
 
 pub(super) fn not_admitted(timeout: Duration, why: &str) -> CommandError {
     CommandError::Failed(format!(
-        "the cluster did not admit this member within {timeout:?}: {why}; repeat the command, \
-         --timeout lets it wait longer"
+        "the cluster did not admit this member within {timeout:?}: {why}; repeat the command \
+         with a longer --timeout"
     ))
 }
 
@@ -88,8 +88,9 @@ impl Member<'_> {
         let registered = admitted.map_or_else(register, Ok);
         let initial_cluster = registered.inspect_err(|_| {
             eprintln!(
-                "the join is unfinished, so repeat it before you start the member; \
-                 the new keys and certificates stay in {}; delete them if this machine is not to join",
+                "the join is unfinished, so repeat it before you start the member; the new keys \
+                 and certificates stay in {}; delete them if you no longer want this machine to \
+                 join",
                 self.machine.layout.dir().display()
             );
         })?;

@@ -36,7 +36,7 @@ impl Member<'_> {
             plan = self.plan_of(&wanted, &found)?;
             repair = Some(found);
         } else {
-            plan.change("then check the membership, and repair it");
+            plan.change("then check this machine's cluster membership, and repair it if needed");
         }
         self.plan_settings(&mut plan)?;
         if self.machine.is_managed() {
@@ -58,7 +58,7 @@ impl Member<'_> {
             Repair::Move { id, peer_urls, .. } => {
                 plan.change(format!("give member {id} the peer URLs {}", peer_urls.join(",")));
             }
-            Repair::Promote { id, .. } => plan.change(format!("have member {id} promoted")),
+            Repair::Promote { id, .. } => plan.change(format!("promote member {id} to a voter")),
             Repair::Rejoin { cause, entry, .. } => {
                 plan.change(format!("have this machine {entry}"));
                 if *cause != Cause::NoStore {
@@ -83,8 +83,8 @@ impl Member<'_> {
         let has_prompted = plan.harms.iter().any(|(harm, _)| !accepted.contains(harm));
         if has_prompted && self.diagnose(wanted)? != *repair {
             return Err(CommandError::Failed(
-                "the cluster has changed since the question, so the store and the member list stay \
-                 as they are; repeat the command"
+                "the cluster has changed since you were prompted, so the store and the member \
+                 list were not changed; repeat the command"
                     .to_owned(),
             ));
         }
@@ -125,7 +125,8 @@ impl Member<'_> {
         let is_checked = repair.is_checked();
         if restarts && !is_checked {
             if was_active {
-                let hint = "Its settings stay as they are; repeat the command when the others have a quorum.";
+                let hint = "The member's settings were not changed; repeat the command when the other \
+                     members have a quorum.";
                 return Err(CommandError::Failed(format!("{repair} {hint}")));
             }
             self.report.code = 1;
@@ -194,9 +195,9 @@ impl Member<'_> {
                 };
                 self.report.code = 1;
                 self.report.warn(format!(
-                    "etcd.service runs, but does not vote ({status}). If the other members are \
-                     down, start or repair them; if they refuse this machine's certificate, \
-                     {remedy}"
+                    "etcd.service is running, but the member does not vote ({status}). If the \
+                     other members are down, start or repair them; if they refuse this machine's \
+                     certificate, {remedy}"
                 ));
             }
         }
@@ -258,8 +259,8 @@ fn how_to_go_on(learner: &ListedMember, config: &Config) -> String {
     let has_url = |url: &Url| learner.peer_urls.contains(&url.to_string());
     let known = config.cluster.initial_members.iter().find(|(_, urls)| urls.iter().any(has_url));
     format!(
-        "{} at {} was added and has not started yet: start it, and repeat the command once it \
-         votes. If it is gone, run `etcdctl member remove {:x}`",
+        "{} at {} was added and has not started yet: start it, and repeat the command once it is \
+         a voter. If that machine no longer exists, run `etcdctl member remove {:x}`",
         known.map_or("The member", |(name, _)| name.as_str()),
         learner.peer_urls.join(","),
         learner.id

@@ -72,7 +72,7 @@ impl Member<'_> {
             }
         }
         if let Some(key) = self.machine.changed(&self.settings)?.first() {
-            return lacking(&format!("this member needs another {key}"));
+            return lacking(&format!("this member's {key} needs to change"));
         }
         let wanted = self.hosts()?.map(|(purpose, hosts)| (layout.pair(purpose, ""), hosts));
         if let Some(problem) = certificate_problem(layout, &wanted, self.args, self.context)? {
@@ -105,7 +105,7 @@ impl Member<'_> {
         let is_learner = matches!(membership, Membership::Learner);
         match membership {
             Membership::Lacking(problem) => return Err(self.needs_token(&problem)),
-            Membership::Learner => plan.change("have this member promoted"),
+            Membership::Learner => plan.change("promote this member to a voter"),
             Membership::Intact { remark } => self.lines.extend(remark),
         }
         let layout = self.machine.layout.clone();
@@ -164,7 +164,7 @@ impl Member<'_> {
             )
         } else {
             format!(
-                "{problem}; give a token, which `etcd cert token create` or `etcd prepare` makes"
+                "{problem}; give a token, which `etcd cert token create` or `etcd prepare` creates"
             )
         })
     }

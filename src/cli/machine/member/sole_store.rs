@@ -33,8 +33,9 @@ pub(super) fn loss(config: &Config, on: &Installation) -> Result<Option<String>,
         Err(why) => format!("may have keys ({why})"),
     };
     Ok(Some(format!(
-        "{} is the only member of its cluster, and its store in {} {state}. To keep them in \
-         service, let the other machines join this one. For a copy, stop the member, and {}.",
+        "{} is the only member of its cluster, and its store in {} {state}. To keep serving \
+         these keys, let the other machines join this machine. To save a copy, stop the member, \
+         and {}.",
         member.name,
         member.data_dir.display(),
         Advice::SaveStore { file: "former.db".to_owned() }.instruction(on)
@@ -53,7 +54,9 @@ async fn served_revision(config: &Config) -> Result<i64, String> {
         }
         tokio::time::sleep(config.member.election_timeout).await;
     }
-    Err("it runs, and its peer port does not say; a stopped member can be read".to_owned())
+    Err("the running member does not report its revision; stop the member so that its data can \
+         be checked"
+        .to_owned())
 }
 
 /// The newest writes may be only in the WAL, which is replayed on a copy.
@@ -69,7 +72,7 @@ fn stored_revision(config: &Config, member: &StoppedMember) -> Result<i64, Strin
     let dirs = &config.member;
     let bytes = StoreSize::of(&dirs.data_dir.join("member"), dirs.wal_dir.as_deref()).on_disk();
     if bytes > MAX_COPY_BYTES {
-        return Err(format!("it holds {} MiB", bytes >> 20));
+        return Err(format!("the store holds {} MiB", bytes >> 20));
     }
     let keys = key_sources::load(&config.encryption).map_err(|error| error.to_string())?;
     let folder = std::env::temp_dir().join(format!("etcd-join-{:x}", fastrand::u64(..)));
@@ -79,5 +82,5 @@ fn stored_revision(config: &Config, member: &StoppedMember) -> Result<i64, Strin
 
 #[cfg(not(feature = "tools"))]
 fn stored_revision(_: &Config, _: &StoppedMember) -> Result<i64, String> {
-    Err("this build can find that out only while the member runs".to_owned())
+    Err("this build can check for keys only while the member is running".to_owned())
 }

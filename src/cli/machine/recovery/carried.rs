@@ -39,7 +39,8 @@ impl Carried {
         };
         read.unwrap_or_else(|why| {
             eprintln!(
-                "warning: the backup's certificates, revocations and policy are not used: {why}"
+                "warning: the backup's certificates, revocations and cluster settings are not \
+                 used: {why}"
             );
             Self { trust: PublicTrust::default(), policy: Some(Policy::default()) }
         })

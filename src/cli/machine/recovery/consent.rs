@@ -29,8 +29,8 @@ pub(super) fn losses(
         plan.harms = recovery.trust.plan(&recovery.machine).harms;
     }
     if is_new_machine && revision > Some(1) {
-        let why = "this machine has data, and the clients of its present CAs would be refused; \
-                   recover on a machine that is not in use";
+        let why = "this machine has data, and clients with certificates from its current CAs \
+                   would be rejected after the recovery; recover on a machine that is not in use";
         plan.harm(Harm::Access, why);
     }
     // Nobody depends on a service that was started too early and has taken no write.
@@ -41,13 +41,13 @@ pub(super) fn losses(
         }
         if !objection.can_be_forced() {
             return Err(CommandError::Failed(format!(
-                "{objection}: {} here, or recover again there",
+                "{objection}: {} here, or recover again on that member",
                 Advice::Rejoin.instruction(&recovery.machine.as_written())
             )));
         }
         if is_new_machine && matches!(objection, Objection::Refuses(_)) {
-            let remedy =
-                "A new machine has no certificate to ask it. If it is a member, recover there";
+            let remedy = "This new machine has no certificate to query that server. If the server is a \
+                 member of this cluster, recover there";
             plan.harm(Harm::Data, format!("{objection}. {remedy}"));
             continue;
         }

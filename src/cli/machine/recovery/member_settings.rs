@@ -12,8 +12,8 @@ use etcd_installation::{Advice, CertTask, Certificates};
 pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
     if !machine.is_set_up() {
         return Err(CommandError::Failed(format!(
-            "neither etcd.service nor {} has the member's settings; give its --config-file or its flags. \
-             On a new machine after the loss of all others, add --root-key",
+            "neither etcd.service nor {} has the member's settings; give its --config-file or \
+             its flags. On a new machine after the loss of all members, add --root-key",
             machine.file.display()
         )));
     }
@@ -22,9 +22,10 @@ pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
         let rejoin = Advice::Rejoin.command(&machine.as_written()).filter(|_| !machine.is_foreign);
         let remedy = match rejoin {
             Some(rejoin) => format!(
-                "run `{rejoin} --address ADDRESS`, which updates the settings also without a quorum"
+                "run `{rejoin} --address ADDRESS`, which updates the settings even without a \
+                 quorum"
             ),
-            None => "put its present address into the member's settings".to_owned(),
+            None => "put the machine's current address into the member's settings".to_owned(),
         };
         return Err(CommandError::Failed(format!(
             "this machine no longer has the address of {url}; first {remedy}"
@@ -73,7 +74,10 @@ pub(super) fn take_master_key(
     if stands_in || (!machine.is_service && args.is_given(&ENCRYPTION_KEY)) {
         encryption.key = given.or(encryption.key.take());
     } else if given != encryption.key {
-        args.warn_of(&[*ENCRYPTION_KEY, *KEY_FILE], "unless the member's key is a credential");
+        args.warn_of(
+            &[*ENCRYPTION_KEY, *KEY_FILE],
+            "unless the member's key is a systemd credential",
+        );
     }
     if let Some(KeySource::Credential(name)) = &encryption.key {
         return Err(CommandError::Usage(format!(

@@ -30,20 +30,28 @@ use steps::Recovery;
 
 flags! { FLAGS + [ADDRESS, TRUST, ISSUER, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
     ROOT_KEY: String = "root-key",
-        "The saved root.key. After the loss of all machines, it sets up this new one.", placeholder("FILE");
+        "The saved root.key. Use this flag on a new machine after all members were lost.",
+        placeholder("FILE");
     ARCHIVE: String = "archive", "Recover from this archive: a directory, or s3://BUCKET/PREFIX.", placeholder("ARCHIVE");
     TO_TIME: String = "to-time",
-        "The archive's time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'.", placeholder("TIME");
-    TO_REVISION: String = "to-revision", "The archive's revision to go back to.", placeholder("N");
-    TIMELINE: String = "timeline", "The archive's timeline to read.", placeholder("NAME");
+        "Point in time to restore from the archive: '2026-12-26 14:05', RFC 3339 or '10m ago'.",
+        placeholder("TIME");
+    TO_REVISION: String = "to-revision", "Revision to restore from the archive.", placeholder("N");
+    TIMELINE: String = "timeline",
+        "Archive timeline to restore from, as shown by `etcdctl archive list`.",
+        placeholder("NAME");
     IDENTITY: Vec<String> = "identity", "Files with the age private keys of an encrypted backup.", placeholder("FILE,…");
     ENCRYPTION_KEY: String = "encryption-key",
-        "The member's master key, if the service gets it as a systemd credential, or with --root-key.", placeholder("FILE");
+        "Master key file. Needed with --root-key, or if the service gets the key as a systemd \
+         credential.", placeholder("FILE");
     KEY_FILE: String = "master-key-file", "An older name for --encryption-key.", placeholder("FILE");
     BUMP: String = "bump-revision",
         "Number to add to the highest known revision.", placeholder("1000000000");
-    FORCE: bool = "force", "Accept every loss. The recovery must still be confirmed, at the prompt or by --yes.";
-    TIMEOUT: String = "timeout", "How long to wait for the member to serve.", placeholder("5m");
+    FORCE: bool = "force",
+        "Accept all reported losses. The recovery must still be confirmed, at the prompt or by \
+         --yes.";
+    TIMEOUT: String = "timeout",
+        "How long to wait for the member to serve clients.", placeholder("5m");
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -53,15 +61,15 @@ then `etcd rejoin` on each of the others. The data comes from this machine's sto
 snapshot file, or a copy of a data directory), or from --archive.
 Without etcd.service, stop the member, and give its --config-file or all of its flags.
 
-If all machines are lost, run it on a new one with --root-key, --name and --address. It then also
-restores the CAs, revocations, shared names and policy that the backup carries, and makes this
-machine's certificates and settings. Clients keep their certificates.
+If all machines are lost, run the command on a new machine with --root-key, --name and --address.
+The command then also restores the CAs, revocations, shared server names and cluster settings from
+the backup, and creates this machine's certificates and settings. Clients keep their certificates.
 
-It first shows what it will use and what will be discarded, and needs a confirmation or --yes. If a
-quorum serves, or a member that it reaches has newer data, that loss must be accepted. The former store
-is set aside, and an interrupted run can be repeated. The revision moves ahead, so that watchers and
-caches resynchronize. Former members stop as soon as they reach this one, so never rehearse on a
-member or a standby.",
+The command first shows the data source and what will be discarded, and needs a confirmation or
+--yes. If the cluster still has a quorum, or a reachable member has newer data, you must also
+accept that loss. The former store is set aside, and an interrupted run can be repeated. The
+revision moves ahead, so that watchers and caches resynchronize. Former members stop as soon as
+they contact the recovered member, so never rehearse on a member or a standby.",
     example: "recover
 recover /root/backup.db
 recover backup.db --root-key root.key --name db1 --address 10.0.0.5
@@ -70,7 +78,7 @@ recover --config-file etcd.conf.yml --dry-run",
     flags: FLAGS,
     takes_server_flags: true,
     run: Some(|_, parsed, env| perform_as("etcd recover", run, parsed, env)),
-    ..command("recover", "[BACKUP] [flags]", "Recovers a cluster on this machine, from its store or a backup")
+    ..command("recover", "[BACKUP] [flags]", "Recovers a cluster on this machine, from local data or a backup")
 };
 
 const DEFAULT_BUMP: i64 = 1_000_000_000;
@@ -83,7 +91,7 @@ fn machine(source: &Source, args: &Args, context: &Context) -> Result<Machine, C
     if args.is_given(&ROOT_KEY) {
         if matches!(source, Source::Store) {
             return Err(CommandError::Usage(format!(
-                "--root-key needs a backup or --archive; on a member that is left, run `{}`",
+                "--root-key needs a backup or --archive; on a surviving member, run `{}`",
                 CertTask::RecoverCas.command(layout.dir())
             )));
         }
@@ -126,8 +134,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if plan.is_done && facts.backup.is_some() && facts.is_written_since_recovery() {
         report.code = 1;
         report.warn(
-            "an interrupted run had already recovered this source, and the writes since \
-            then were kept; to discard them, repeat the command",
+            "an interrupted run had already recovered from this source, and the writes since \
+            then were kept; to discard those writes, repeat the command",
         );
     }
     Ok(report)

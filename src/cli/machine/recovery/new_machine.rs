@@ -45,8 +45,8 @@ impl NewMachine {
         }
         if has_others {
             return Err(CommandError::Failed(format!(
-                "--root-key is for a new machine, and this one has other members; leave the flag \
-                 out, and if no issuer is left, run `{}` afterwards",
+                "--root-key is for a new machine, and this machine's cluster has other members; \
+                 leave the flag out, and if no issuer is left, run `{}` afterwards",
                 CertTask::RecoverCas.command(layout.dir())
             )));
         }
@@ -104,7 +104,8 @@ impl NewMachine {
 fn check(config: &Config, machine: &Machine) -> Result<(), CommandError> {
     if let Some(url) = config.member.listen_peer_urls.iter().find(|url| is_foreign(url)) {
         return Err(CommandError::Usage(format!(
-            "this machine does not have the address of {url}; give its own with --address"
+            "this machine does not have the address of {url}; give this machine's address with \
+             --address"
         )));
     }
     let mut files = config.client_tls.cert_file.iter().chain(&config.peer_tls.cert_file);

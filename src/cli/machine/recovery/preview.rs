@@ -11,8 +11,9 @@ use etcd_base::types::clock::unix_time;
 use etcd_lifecycle::{ListedMember, Position, RecoveryFacts, RecoveryPlan, Standing};
 
 const STANDBY_WARNING: &str = "\
-This machine is a standby. Production stops: every member of the primary site shuts down as soon as it \
-reaches the recovered standby. Never rehearse here; see \"Rehearse a recovery\" in recovery.md.";
+This machine is a standby. Production stops if you continue: every member of the primary site \
+shuts down as soon as it contacts the recovered standby. Never rehearse on a standby; see \
+operate/standby.md in the manual.";
 
 pub(super) fn show(
     recovery: &Recovery,
@@ -41,7 +42,7 @@ pub(super) fn show(
         lines.push(format!("Age:      {}", age(date)));
         let revision = plan.highest.revision.saturating_add(bump);
         lines.push(format!(
-            "Result:   {name} is the only member, from revision {revision} or later"
+            "Result:   {name} becomes the only member, starting at revision {revision} or later"
         ));
         let member = &recovery.config.member;
         let urls: Vec<_> =
@@ -52,9 +53,9 @@ pub(super) fn show(
             member.data_dir.display()
         ));
         let further = recovery.trust.plan(&recovery.machine).changes;
-        lines.extend(further.first().map(|_| "It will also:".to_owned()));
+        lines.extend(further.first().map(|_| "The recovery will also:".to_owned()));
         lines.extend(further.iter().map(|change| format!("  - {change}")));
-        lines.push("Given up:".to_owned());
+        lines.push("The recovery discards:".to_owned());
         lines.extend(losses(recovery, facts, plan).iter().map(|loss| format!("  - {loss}")));
         lines.push(reservation(facts, plan).to_owned());
         if recovery.config.cluster.standby {
@@ -86,8 +87,10 @@ pub(super) fn changes(
         return Vec::new();
     }
     let name = &facts.start.flags.name;
-    let mut changes =
-        vec![format!("make {name} the only member, from {}", recovery.source.describe())];
+    let mut changes = vec![format!(
+        "make {name} the only member, using the data from {}",
+        recovery.source.describe()
+    )];
     changes.extend(recovery.trust.plan(&recovery.machine).changes);
     changes.extend(losses(recovery, facts, plan).iter().map(|loss| format!("give up {loss}")));
     if recovery.config.cluster.standby {
@@ -101,11 +104,11 @@ fn reservation(facts: &RecoveryFacts, plan: &RecoveryPlan) -> &'static str {
     if plan.removed.is_empty()
         && facts.start.member_file.iter().flatten().all(|file| file.others == 0)
     {
-        "This machine has no other members. If the cluster still runs elsewhere, it keeps \
-         running beside this one."
+        "This machine knows of no other members. If the old cluster still runs elsewhere, it \
+         keeps running independently of the recovered cluster."
     } else {
-        "Members that are only unreachable keep running until they reach this one. Then they \
-         stop, and their newer writes are discarded."
+        "An unreachable member may still be running. When such a member contacts this machine, \
+         the member stops, and its newer writes are discarded."
     }
 }
 
@@ -117,13 +120,18 @@ fn reach(position: Option<Position>) -> String {
 fn age(date: Option<Date>) -> String {
     let since = |time| short_duration(unix_time().as_secs().cast_signed() - time);
     match date {
-        Some(Date::Exact(time)) => format!("{}; it dates from {}", since(time), timestamp(time)),
+        Some(Date::Exact(time)) => format!("{}; the data is from {}", since(time), timestamp(time)),
         Some(Date::Contact(time)) => {
-            format!("{}; it was last known to be up to date at {}", since(time), timestamp(time))
+            format!(
+                "{}; the data was last known to be up to date at {}",
+                since(time),
+                timestamp(time)
+            )
         }
         Some(Date::Written(time)) => {
             format!(
-                "{} or more; only the time of its file is known, {}, which may be that of a copy",
+                "{} or more; based on the file's modification time, {}, which copying may have \
+                 changed",
                 since(time),
                 timestamp(time)
             )
@@ -136,24 +144,25 @@ fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Ve
     let source = facts.backup.or(facts.own_position());
     let mut losses = vec![match source.filter(|it| it.revision < plan.highest.revision) {
         Some(source) => format!(
-            "the writes of revisions {} to {}, and any later ones",
+            "the writes of revisions {} to {}, and any later writes",
             source.revision + 1,
             plan.highest.revision
         ),
         None if facts.others().next().is_none() => {
-            "any later writes; no other member with data was reached, so there may be some"
+            "any later writes; such writes may exist, because no other member with data was \
+             reachable"
                 .to_owned()
         }
-        None => {
-            "any later writes; no member that was reached is known to have applied one".to_owned()
-        }
+        None => "any later writes; no reachable member reports any".to_owned(),
     }];
     losses.push(
         "the earlier revisions of all keys; watchers get a compaction error and resynchronize"
             .to_owned(),
     );
     if let Some(error) = &recovery.read_error {
-        losses.push(format!("this machine's store, which is set aside unread: {error}"));
+        losses.push(format!(
+            "this machine's store, which is unreadable and will be set aside: {error}"
+        ));
     } else if facts.backup.is_some() && facts.start.contents.data().is_some() {
         losses.push(format!(
             "this machine's store, {}; it is set aside",

@@ -125,8 +125,8 @@ impl SourceReader<'_> {
             }
             Source::Backup(path) if path.is_dir() => {
                 return Err(CommandError::Failed(format!(
-                    "{} is a directory without a store: name a snapshot file or a directory that holds `member`, or \
-                     give an archive with --archive",
+                    "{} is not a data directory: name a snapshot file or a directory that holds \
+                     `member`, or give an archive with --archive",
                     path.display()
                 )));
             }
@@ -138,7 +138,7 @@ impl SourceReader<'_> {
                         return Err(CommandError::Failed(format!(
                             "{} is truncated, or has no checksum. If it is the Go etcd's \
                              member/snap/db, run `etcdutl snapshot restore --skip-hash-check`, \
-                             and name the directory that it makes",
+                             and name the directory that this command creates",
                             path.display()
                         )));
                     }

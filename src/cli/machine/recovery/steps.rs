@@ -157,15 +157,16 @@ impl Recovery {
         self.read_error = None;
         if self.backup.is_none() && root.join("member").join(V2_PENDING).exists() {
             return Err(failed(
-                &"this member's conversion from the Go etcd has keys of API version 2 left to store; start it \
-                  once with --force-new-cluster instead",
+                &"this member's conversion from the Go etcd has not finished importing the keys \
+                  of API version 2; start the member once with --force-new-cluster instead",
             ));
         }
         let contents = match inspect(&root, wal_dir) {
             Ok(Contents::GoEtcd | Contents::Converting | Contents::Proxy) => {
                 return Err(CommandError::Failed(format!(
-                    "{} belongs to the Go etcd or to a proxy; convert a member by one start with \
-                     --force-new-cluster, or move the directory away to recover from a backup",
+                    "{} belongs to the Go etcd or to a proxy; convert a member by starting it \
+                     once with --force-new-cluster, or move the directory away to recover from a \
+                     backup",
                     root.display()
                 )));
             }
@@ -251,8 +252,8 @@ impl Recovery {
                  and no damage was found in it; fix the cause, and repeat the command"
             ),
             Some(error) => format!(
-                "the store in {dir} cannot be read ({error}). If only its WAL is damaged, \
-                 `{} --skip-wal` saves the rest; otherwise {advice}",
+                "the store in {dir} cannot be read ({error}). If only its WAL is damaged, `{} \
+                 --skip-wal` saves the remaining data; otherwise {advice}",
                 save.command(&installation).unwrap_or_default()
             ),
             None => format!("{dir} holds no data; mount its disk if that is missing, {advice}"),
@@ -300,7 +301,7 @@ impl Recovery {
     }
 
     fn check_is_stopped(&self) -> Result<(), CommandError> {
-        let runs = "the member runs, and not as etcd.service; stop it, and repeat the command";
+        let runs = "the member is running outside etcd.service; stop it, and repeat the command";
         self.dir.check_is_stopped().map_err(|_| failed(&runs))
     }
 
@@ -382,14 +383,15 @@ impl Recovery {
             for name in context::block_on(self.still_running(plan))? {
                 report.code = 1;
                 report.warn(format!(
-                    "{name} still runs with the former history; at once, on that machine, {rejoin}"
+                    "{name} is still running with data from before the recovery; on that \
+                     machine, immediately {rejoin}"
                 ));
             }
         } else if self.trust.restoration().is_some() {
-            next.push(format!("to bring the member up:\n{}", self.machine.how_to_start()));
+            next.push(format!("start the member:\n{}", self.machine.how_to_start()));
         } else {
             next.push(format!(
-                "the former members stop when they reach this one; to bring it up:\n{}",
+                "start this member; the former members stop when they contact it:\n{}",
                 self.machine.how_to_start()
             ));
         }
@@ -455,7 +457,7 @@ impl Recovery {
         }
         // A backup now could push out the one that the operator needs for a second attempt.
         if let Some(backup) = Advice::MakeBackup.command(&installation) {
-            advice.push(format!("once the data is right, back it up:\n{backup}"));
+            advice.push(format!("after you have checked the data, take a backup:\n{backup}"));
         }
         advice.push("check the result:\netcdctl doctor".to_owned());
         advice

@@ -61,8 +61,9 @@ fn warn_of_lost_protection(policy: &Policy, config: &Config) {
         |policy: &Policy| policy.get(Item::AuditOutput).is_some_and(|it| it != Policy::UNSET);
     if policy.is_encrypted() == Some(true) && config.encryption.key.is_none() {
         eprintln!(
-            "warning: the backup's cluster was encrypted at rest, and this member would store the \
-             data in plaintext; to prevent that, first give it the setting encryption-key"
+            "warning: the backup's cluster was encrypted at rest, and this member would store \
+             the data in plaintext; to prevent that, first configure encryption-key for this \
+             member"
         );
     }
     if is_audited(policy) && !is_audited(&Policy::of_config(config)) {
@@ -126,8 +127,8 @@ impl TrustPlan {
         }
         if let Some(why) = root.certificate.invalid_at(context.seconds()) {
             return Err(CommandError::Failed(format!(
-                "the backup's root certificate is not valid: {why}. Set the clock, or make new CAs \
-                 with `{}` and leave --root-key out",
+                "the backup's root certificate is not valid: {why}. Correct the clock, or create \
+                 new CAs with `{}` and leave --root-key out",
                 CertTask::InitAtAddress.command(machine.layout.dir())
             )));
         }
@@ -148,16 +149,18 @@ impl TrustPlan {
         match self {
             Self::Keep => {}
             Self::KeepUnrelated => plan.change(
-                "keep this machine's CAs, which are not those of the backup. If all machines were \
-                 lost, stop here and add --root-key, or every client needs a new certificate",
+                "keep this machine's CAs, which differ from the CAs in the backup. If all \
+                 machines were lost, stop here and add --root-key, or every client needs a new \
+                 certificate",
             ),
             Self::Complete(vouched) if vouched.fit == RootFit::Unrelated => plan.change(
-                "keep this machine's CAs, whose root has signed none of the backup's. Unless the CAs \
-                 were replaced after the backup, stop here and add --root-key with this cluster's key",
+                "keep this machine's CAs, whose root has signed none of the backup's CAs. Unless \
+                 the CAs were replaced after the backup, stop here and add --root-key with this \
+                 cluster's key",
             ),
             Self::Complete(_) => plan.change(
                 "keep this machine's CAs, name and address, and add the revocations and shared \
-                 names that the backup has",
+                 server names from the backup",
             ),
             Self::Restore(restoration) => {
                 restoration.list_changes(machine, &mut plan);
@@ -211,15 +214,18 @@ impl Restoration {
             plan.change(format!("set aside the CAs and certificates in {dir}"));
         }
         plan.change(format!(
-            "make issuing CAs below {:?}, this machine's certificates, and {}",
+            "create issuing CAs under {:?}, this machine's certificates, and {}",
             self.root.certificate.subject,
             machine.file.display()
         ));
         for ca in subjects(client_cas) {
-            plan.change(format!("accept the clients of {ca:?}, but not the lost machines' admin"));
+            plan.change(format!(
+                "accept client certificates from {ca:?}, except the admin certificates of the \
+                 lost machines"
+            ));
         }
         if let Some(revoked) = revoked {
-            plan.change(format!("keep the revocations up to the backup: {}", revoked.len()));
+            plan.change(format!("keep the revocations recorded in the backup: {}", revoked.len()));
         }
         if !shared_names.is_empty() {
             plan.change(format!("keep the shared names {}", shared_names.join(", ")));
@@ -230,30 +236,38 @@ impl Restoration {
     fn list_losses(&self, machine: &Machine, plan: &mut Plan) {
         let Vouched { fit, client_cas, refused_cas, revoked, .. } = &self.vouched;
         if *fit == RootFit::Replaced {
-            let why = "this root was replaced before the backup, so clients with the newer ca.crt \
-                       would need this machine's. Give the root.key that was saved after the replacement";
+            let why = "this root CA was replaced before the backup, so clients with the newer \
+                       ca.crt would need this machine's ca.crt. Give the root.key that was saved \
+                       after the replacement";
             plan.harm(Harm::Access, why);
         }
         for ca in subjects(refused_cas) {
             let why = format!(
-                "the key has not signed the backup's CA {ca:?}, so its clients would be refused. \
-                 If it has any, add --trust with your own copy of it, or with a client's certificate file"
+                "the key has not signed the backup's CA {ca:?}, so that CA's clients would be \
+                 rejected. To keep those clients, add --trust with your own copy of the CA \
+                 certificate, or with a client's certificate file"
             );
             plan.harm(Harm::Access, why);
         }
         if client_cas.is_empty() {
-            let why = "the backup carries no CA of this root, so every client would need a new \
-                       certificate. Add --trust with the saved client-ca.crt and client.crl";
+            let why = "the backup contains no CA signed by this root key, so every client would \
+                       need a new certificate. Add --trust with the saved client-ca.crt and \
+                       client.crl";
             plan.harm(Harm::Access, why);
         } else if revoked.is_none() {
-            let why = "the backup carries no revocation list of its CA, so revoked clients would be \
-                       accepted again. Add --trust with the saved client.crl";
+            let why = "the backup contains no revocation list of its CA, so revoked clients \
+                       would be accepted again. Add --trust with the saved client.crl";
             plan.harm(Harm::Access, why);
         }
         if let Some(policy) = &self.policy
             && self.new.config.encryption.key.is_none()
         {
-            master_key::require(policy, "the backup does not say whether it does", machine, plan);
+            master_key::require(
+                policy,
+                "the backup does not record the encryption setting",
+                machine,
+                plan,
+            );
         }
     }
 
@@ -276,8 +290,9 @@ impl Restoration {
         steps.extend(self.adoption.write(machine, report).map_err(|error| {
             let CommandError::Failed(error) = error else { return error };
             CommandError::Failed(format!(
-                "the CAs were made, but the data was not recovered, because the backup's policy \
-                 cannot be written to the settings ({error}); correct that, and repeat the command"
+                "the CAs were created, but the data was not recovered, because the cluster \
+                 settings from the backup cannot be saved ({error}); correct that, and repeat \
+                 the command"
             ))
         })?);
         let mut seen = HashSet::new();
@@ -285,7 +300,8 @@ impl Restoration {
         report.steps(&steps);
         for name in &self.vouched.uncertified_names {
             report.warn(format!(
-                "no certificate in the backup vouches for the shared name {name:?}; if it is yours: {}",
+                "the shared server name {name:?} was not restored, because no certificate in the \
+                 backup confirms it; if the name is yours, run: {}",
                 CertTask::AddSharedName.command(layout.dir())
             ));
         }
@@ -308,17 +324,17 @@ pub(super) fn advice(machine: &Machine) -> Vec<String> {
     let issuer = Advice::StartIssuer { listen: None }.instruction(&machine.installation);
     let mut advice = Vec::from_iter((!machine.is_service).then_some(issuer));
     advice.extend([
-        "take the root's key off this machine again".to_owned(),
+        "remove the root key from this machine".to_owned(),
         format!(
             "for each client that was revoked after the backup:\n{}",
             CertTask::Revoke { serial: "NAME" }.command(dir)
         ),
         format!(
-            "for copies of the admin of a lost member that had no name:\n{}",
+            "if a lost member had no name, revoke any copy of its admin certificate:\n{}",
             CertTask::Revoke { serial: "FILE" }.command(dir)
         ),
         format!(
-            "on each client that no longer finds an issuer:\n{}",
+            "on each client that can no longer reach an issuer:\n{}",
             CertTask::RenewAtNewIssuer.line_elsewhere(dir)
         ),
         format!(

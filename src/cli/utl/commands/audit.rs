@@ -15,7 +15,8 @@ use etcd_base::types::hex::{hex, unhex};
 
 flags! { FLAGS;
     ANCHOR: Vec<String> = "anchor",
-        "hash of a line, noted earlier, that the log must still contain; one for each chain";
+        "hash from an earlier verification that the log must still contain; pass one for each \
+         hash chain";
 }
 
 pub(super) static GROUP: Command = Command {
@@ -30,7 +31,7 @@ pub(super) static VERIFY: Command = Command {
     description: "Checks the hash chain of an audit log. Names the first line that was changed or\n\
                   removed, and then exits with 1. A single file is read after its rotated files;\n\
                   several are read in the order of their lines, and - is standard input.\n\
-                  Only --anchor can show that the end was cut off or the chain rewritten.",
+                  Only --anchor can show that the end was truncated or the chain rewritten.",
     example: "audit verify /var/log/etcd/audit.log",
     ..command(
         "audit verify",
@@ -42,7 +43,9 @@ pub(super) static VERIFY: Command = Command {
 fn verify(parsed: &Parsed) -> Result<(), Failure> {
     let format = parsed.values.text(&WRITE_OUT);
     if !matches!(format, "simple" | "json") {
-        return Err(Failure::bad_args(format!("audit prints simple or json, not {format:?}")));
+        return Err(Failure::bad_args(format!(
+            "audit supports the output formats simple or json, not {format:?}"
+        )));
     }
     let mut files: Vec<PathBuf> = parsed.arguments.iter().map(PathBuf::from).collect();
     let mut newest = None;
@@ -115,15 +118,18 @@ fn text(report: &Report) -> String {
     let _ = writeln!(text, "last hash: {last_hash}\nwritten from {first_time} to {last_time}");
     for (count, note) in [
         (report.files.len() as u64, "files read"),
-        (report.empty_files, "files without a line of the audit log"),
+        (report.empty_files, "files that contain no audit log lines"),
         (report.foreign_lines, "lines of other programs, not checked"),
         (first_seq - 1, "earlier lines that are not in these files"),
-        (report.new_chains, "starts with a new chain, before which lines could be missing"),
-        (report.crashes, "starts without a Stop line before them"),
+        (report.new_chains, "restarts with a new chain, before which lines could be missing"),
+        (report.crashes, "restarts without a preceding Stop line"),
         (report.torn_writes, "incomplete writes"),
         (report.dropped_lines, "lines that the server dropped"),
-        (report.anchored_lines, "lines that an anchor proves"),
-        (lines - report.anchored_lines, "lines that no anchor proves, which could be rewritten"),
+        (report.anchored_lines, "lines verified by --anchor"),
+        (
+            lines - report.anchored_lines,
+            "lines not verified by --anchor, which could have been rewritten",
+        ),
     ] {
         if count > 0 {
             let _ = writeln!(text, "{note}: {count}");
@@ -134,7 +140,8 @@ fn text(report: &Report) -> String {
     }
     if !report.ends_with_stop {
         text.push_str(
-            "no Stop line at the end: the server runs or has crashed, or the end was cut off\n",
+            "no Stop line at the end: the server is still running or has crashed, or the log was \
+             truncated\n",
         );
     }
     text

@@ -24,7 +24,7 @@ pub(super) static COMMAND: Command = Command {
     min_prefix: 2,
     run: Some(|_, parsed, _| run(parsed)),
     description: "Shows keys and bytes by prefix, as `etcdctl du` does for a running cluster. The file may be a\n\
-                  snapshot of this etcd or of the Go etcd, or a copy of the Go etcd's member/snap/db.",
+                  snapshot of etcd in Rust or of the Go etcd, or a copy of the Go etcd's member/snap/db.",
     example: "du backup.db /registry/ --depth=1",
     ..command("du", "<filename> [prefix] [flags]", "Shows space usage by prefix in a snapshot file")
 };

@@ -18,7 +18,7 @@ use etcd_config::key_sources::create_key_file;
 use etcd_storage::datadir::{OWN, StoreFiles, is_within, list, pinned, set_aside_under_other_keys};
 
 const UNFINISHED: &str = "a key change is unfinished, so files may be encrypted with either key \
-    or be in plaintext: the next start with the old and new keys completes it";
+    or be in plaintext: start the member with the old and new keys to complete the change";
 
 pub(super) static GROUP: Command = Command {
     arguments: Arguments::Subcommand,
@@ -38,7 +38,7 @@ pub(super) static KEYGEN: Command = Command {
     ..command(
         "encryption keygen",
         "<filename> [flags]",
-        "Makes a master key for encryption at rest",
+        "Creates a master key for encryption at rest",
     )
 };
 
@@ -91,7 +91,8 @@ fn status(parsed: &Parsed) -> Result<(), Failure> {
         }
         ("simple", _) if is_changing => UNFINISHED.into(),
         ("simple", Some(id)) if !others.is_empty() => format!(
-            "the store is encrypted with master key {}, but those that were set aside are not: {}",
+            "the store is encrypted with master key {}, but older stores that were set aside are \
+             not: {}",
             id.escape_debug(),
             others.join(", ")
         ),
@@ -100,7 +101,9 @@ fn status(parsed: &Parsed) -> Result<(), Failure> {
         }
         ("simple", None) => "all data is in plaintext".into(),
         (other, _) => {
-            let text = format!("encryption status prints simple or json, not {other:?}");
+            let text = format!(
+                "encryption status supports the output formats simple or json, not {other:?}"
+            );
             return Err(Failure::bad_args(text));
         }
     };

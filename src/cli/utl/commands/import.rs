@@ -24,7 +24,7 @@ flags! { FLAGS + [KEY];
         "skip users and roles of API version 2 instead of failing";
     FROM: Vec<String> = "from", "data directories of the Go etcd, which are only read (required)";
     FROM_WAL_DIR: Vec<String> = "from-wal-dir",
-        "WAL directory of each, if it is not in the data directory";
+        "WAL directory for each --from directory, if the WAL is outside the data directory";
     NAME: String = "name",
         "member that the new directory is for, by name or id, if the cluster has several";
     WAL_DIR: String = "wal-dir", "new WAL directory (DATA-DIR/member/wal if not given)";
@@ -35,13 +35,13 @@ pub(in crate::utl) static COMMAND: Command = Command {
     required: &[DATA_DIR.spec, FROM.spec],
     arguments: Arguments::None,
     run: Some(|_, parsed, _| with_private_umask(import, parsed)),
-    description: "Makes a new data directory from that of a stopped member of the Go etcd, 3.3 to 3.7:\n\
-                  with the same history, leases, users, keys of API version 2, member ID and cluster ID.\n\
-                  The old one stays as it is.\n\n\
+    description: "Creates a new data directory from the directory of a stopped member of the Go etcd, 3.3 to\n\
+                  3.7: with the same history, leases, users, keys of API version 2, member ID and cluster ID.\n\
+                  The old directory is not changed.\n\n\
                   The daemon does the same by itself when it starts on such a directory.\n\n\
                   For a cluster, stop all members, and import the directory of each on its machine, with --name.\n\
-                  Given the directories of several members, it imports the most advanced. If they are those of\n\
-                  a majority, that one has every acknowledged write.",
+                  Given the directories of several members, the command imports the most up-to-date directory.\n\
+                  If you pass the directories of a majority, the result has every acknowledged write.",
     example: "import --from /var/lib/etcd --data-dir /var/lib/etcd-new",
     ..command("import", "[flags]", "Imports a data directory of the Go etcd")
 };
@@ -90,7 +90,8 @@ fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
     if imported.unapplied > 0 {
         let count = imported.unapplied;
         eprintln!(
-            "later entries of the log: {count}; the members apply them once they have agreed on a log"
+            "later Raft log entries: {count}; the members apply them once they have agreed on a \
+             log"
         );
     }
     let voters = imported.members.iter().filter(|member| !member.is_learner);
@@ -98,8 +99,9 @@ fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
         2 * voters.clone().filter(|it| read.contains(&it.id)).count() > voters.count();
     if imported.needs_same_log {
         eprintln!(
-            "import the same directories for every member: with keys of API version 2, a freeze or an \
-             unfinished change of members, those that were imported from different logs refuse each other"
+            "import the same directories for every member: with keys of API version 2, a freeze \
+             or an unfinished membership change, members that were imported from different logs \
+             refuse each other"
         );
     }
     if !is_majority && (imported.needs_same_log || !read.contains(&imported.identity.member)) {
@@ -119,7 +121,9 @@ fn source(parsed: &Parsed) -> Result<(PathBuf, Option<PathBuf>, BTreeSet<MemberI
     let from = paths(parsed, &FROM);
     let wals = paths(parsed, &FROM_WAL_DIR);
     if !wals.is_empty() && wals.len() != from.len() {
-        return Err(Failure::bad_args("--from-wal-dir needs one directory for each of --from"));
+        return Err(Failure::bad_args(
+            "--from-wal-dir needs one directory for each directory in --from",
+        ));
     }
     let wal = |number: usize| wals.get(number).map(PathBuf::as_path);
     let all: Vec<_> = from.iter().enumerate().map(|(n, dir)| (dir.as_path(), wal(n))).collect();

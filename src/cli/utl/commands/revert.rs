@@ -32,9 +32,10 @@ pub(in crate::utl) static COMMAND: Command = Command {
     required: &[DATA_DIR.spec],
     arguments: Arguments::None,
     run: Some(|_, parsed, _| with_private_umask(run, parsed)),
-    description: "Turns the data directory of a stopped member into one of the Go etcd, 3.3 to 3.7, which starts on it\n\
-                  with the same flags: with the same history, leases, users, members and IDs. Its files are plaintext.\n\
-                  The store of this program is kept in the folder set-aside. Revocation lists are converted too.\n\n\
+    description: "Converts the data directory of a stopped member for the Go etcd, 3.3 to 3.7. The Go etcd starts\n\
+                  with the same flags, and has the same history, leases, users, members and IDs. The new files are\n\
+                  plaintext. The previous store is kept in the directory set-aside. Revocation lists are converted\n\
+                  too.\n\n\
                   Stop all members of a cluster, run this on each, and start them in any order.\n\
                   After an interruption, run it again.",
     example: "revert --data-dir /var/lib/etcd",
@@ -66,7 +67,7 @@ fn run(parsed: &Parsed) -> Result<(), Failure> {
     let log = reverted.log.map(|log| format!(", and its log in {}", log.display()));
     eprintln!("{}", reverted.report);
     eprintln!(
-        "the store of this program is kept in {}{}: delete it once the Go etcd serves",
+        "the store of etcd in Rust is kept in {}{}: delete it once the Go etcd is serving clients",
         reverted.store.display(),
         log.unwrap_or_default()
     );

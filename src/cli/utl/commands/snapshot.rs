@@ -46,9 +46,9 @@ flags! { SAVE_FLAGS + [WAL_DIR, KEY, OLD_KEYS, ENCRYPT_TO];
 pub(super) static SAVE: Command = Command {
     flags: SAVE_FLAGS,
     run: Some(|_, parsed, _| with_private_umask(save, parsed)),
-    description: "Saves a snapshot of a stopped member, with all entries of its log. The member's\n\
-                  files are only read; the work needs room for a copy of them beside the snapshot.\n\
-                  A running member is saved with `etcdctl snapshot save`.",
+    description: "Saves a snapshot of a stopped member, with all entries of its log. The member's files\n\
+                  are only read; the command needs space for a copy of the files next to the snapshot. A\n\
+                  running member is saved with `etcdctl snapshot save`.",
     example: "snapshot save backup.db --data-dir /var/lib/etcd",
     ..command("snapshot save", "<filename> [flags]", "Stores a snapshot of a stopped member")
 };
@@ -113,9 +113,9 @@ pub const fn restore_flags(memory_map_size: &'static str) -> [Spec; 13] {
 pub(super) static RESTORE: Command = Command {
     flags: &restore_flags("10737418240"),
     run: Some(|_, parsed, _| with_private_umask(restore, parsed)),
-    description: "Makes the data directory of a member of a new cluster from a snapshot. For a cluster of\n\
-                  several members, run it once for each with the same file and the same --initial-cluster,\n\
-                  and start them together.\n\n\
+    description: "Creates the data directory of a member of a new cluster from a snapshot. For a cluster\n\
+                  of several members, run it once for each with the same file and the same\n\
+                  --initial-cluster, and start them together.\n\n\
                   The data directory of a stopped member may be given instead of the file, also as\n\
                   DIR/member/snap/db.\n\n\
                   Clients that remember revisions, as Kubernetes does, need --bump-revision 1000000000\n\
@@ -280,8 +280,8 @@ fn argument(parsed: &Parsed, command: &str) -> Result<PathBuf, Failure> {
 pub(super) fn open(path: &Path, parsed: &Parsed) -> Result<Contents, Failure> {
     if let Some(member) = StoppedMember::locate(path) {
         let text = format!(
-            "{} is not a snapshot file: this etcd keeps a member in another format; stop it and \
-             make one with `etcdutl snapshot save FILE --data-dir {}`",
+            "{} is not a snapshot file: etcd in Rust stores its data in a different format; stop \
+             the member and create a snapshot with `etcdutl snapshot save FILE --data-dir {}`",
             path.display(),
             member.display()
         );

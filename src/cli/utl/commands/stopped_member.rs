@@ -25,20 +25,19 @@ use etcd_storage::encryption::MasterKeys;
 flags! { BACKUP_FLAGS + [DATA_DIR, WAL_DIR, KEY, OLD_KEYS];
     BACKUP_DIR: String = "backup-dir", "directory to copy to (required)";
     BACKUP_WAL_DIR: String = "backup-wal-dir",
-        "directory to copy the WAL to, if it is a separate one";
-    WITH_V3: bool = "with-v3", "back up the v3 data, which is all there is", default("true");
+        "directory to copy the WAL to, if the WAL has its own directory";
+    WITH_V3: bool = "with-v3", "back up the v3 data; must be true", default("true");
 }
 
 pub(super) static BACKUP: Command = Command {
     flags: BACKUP_FLAGS,
     required: &[BACKUP_DIR.spec, DATA_DIR.spec],
     run: Some(|_, parsed, _| with_private_umask(backup, parsed)),
-    description: "Copies the data directory of a stopped member. The copy is that same member:\n\
-                  start it with --force-new-cluster if its cluster is lost, and never while that \
-                  cluster runs.\n\
+    description: "Copies the data directory of a stopped member. The copy keeps the member's ID:\n\
+                  start it with --force-new-cluster if its cluster is lost, and never while that cluster runs.\n\
                   A running member is saved with `etcdctl snapshot save`.",
     example: "backup --data-dir /var/lib/etcd --backup-dir /backup/etcd",
-    ..command("backup", "[flags]", "Makes an offline backup of a data directory")
+    ..command("backup", "[flags]", "Creates an offline backup of a data directory")
 };
 
 fn backup(parsed: &Parsed) -> Result<(), Failure> {
@@ -53,7 +52,11 @@ fn backup(parsed: &Parsed) -> Result<(), Failure> {
     let from = MemberDirs { root: &data_dir, wal: wal_dir.as_deref() };
     let to = MemberDirs { root: &target, wal: target_wal.as_deref() };
     own_data::copy(from, to, &keys).map_err(|error| failed(&error))?;
-    eprintln!("copied {} to {}: it is the same member", data_dir.display(), target.display());
+    eprintln!(
+        "copied {} to {}: the copy has the same member ID",
+        data_dir.display(),
+        target.display()
+    );
     Ok(())
 }
 
@@ -64,8 +67,8 @@ pub(super) static CHECK_V2_STORE: Command = Command {
     flags: &[DATA_DIR.spec, WAL_DIR.spec, KEY.spec, OLD_KEYS.spec],
     required: &[DATA_DIR.spec],
     run: Some(|_, parsed, _| with_private_umask(check_v2_store, parsed)),
-    description: "Fails if a data directory, of the Go etcd or of this program, holds keys, users or roles of API\n\
-                  version 2. One of this program is copied to $TMPDIR for that.",
+    description: "Fails if a data directory, of the Go etcd or of etcd in Rust, holds keys, users or roles of API\n\
+                  version 2. A directory of etcd in Rust is copied to $TMPDIR for the check.",
     example: "check v2store --data-dir /var/lib/etcd",
     ..command("check v2store", "[flags]", "Checks for custom content of the v2store")
 };
@@ -131,7 +134,7 @@ pub fn defrag(parsed: &Parsed) -> Result<(), Failure> {
 const MIN_TARGET_VERSION: (u32, u32) = (3, 5);
 
 flags! { MIGRATE_FLAGS + [DATA_DIR, KEY, OLD_KEYS];
-    FORCE: bool = "force", "has no effect: no version needs another layout";
+    FORCE: bool = "force", "has no effect: all versions use the same data format";
     TARGET_VERSION: String = "target-version",
         "version of etcd to prepare for, as in 3.6 (required)";
 }
@@ -140,8 +143,8 @@ pub(super) static MIGRATE: Command = Command {
     flags: MIGRATE_FLAGS,
     required: &[DATA_DIR.spec, TARGET_VERSION.spec],
     run: Some(|_, parsed, _| with_private_umask(migrate, parsed)),
-    description: "The Go etcd changes its layout between versions. Data directories of this one are the\n\
-                  same for all versions, so this command only reports that nothing has to be done.",
+    description: "The Go etcd changes its layout between versions. Data directories of etcd in Rust are\n\
+                  the same for all versions, so this command only reports that nothing has to be done.",
     example: "migrate --data-dir /var/lib/etcd --target-version 3.6",
     ..command("migrate", "[flags]", "Migrates a data directory to another version")
 };
@@ -161,7 +164,8 @@ fn migrate(parsed: &Parsed) -> Result<(), Failure> {
     }
     open(parsed)?;
     eprintln!(
-        "storage version up-to-date: data directories of this etcd are the same for all versions"
+        "storage version up-to-date: data directories of etcd in Rust are the same for all \
+         versions"
     );
     Ok(())
 }

@@ -40,8 +40,8 @@ pub(super) static DUMP: Command = Command {
     required: &[DATA_DIR.spec],
     run: Some(|_, parsed, _| dump(parsed)),
     description: "Prints one line for each request in the write-ahead log, as text or with `-w json`.\n\
-                  Passwords, their hashes and tokens are never printed. Of a damaged log it prints\n\
-                  the entries before the damage, and exits with 1.",
+                  Passwords, their hashes and tokens are never printed. If the log is damaged, the command\n\
+                  prints the entries before the damage, and exits with 1.",
     example: "wal dump --data-dir /var/lib/etcd --start-index 1200 --end-index 1210",
     ..command("wal dump", "[flags]", "Prints the entries of the write-ahead log")
 };
@@ -50,8 +50,9 @@ pub(super) static VERIFY: Command = Command {
     flags: &[DATA_DIR.spec, WAL_DIR.spec, KEY.spec, OLD_KEYS.spec],
     required: &[DATA_DIR.spec],
     run: Some(|_, parsed, _| verify(parsed)),
-    description: "Checks the write-ahead log as a starting member does, and decodes every entry.\n\
-                  A torn last write, as a crash leaves it, is no error. Damage exits with 1.",
+    description: "Checks the write-ahead log as a starting member does, and decodes every entry. An\n\
+                  incomplete last write after a crash is not an error. The exit code is 1 if the log is\n\
+                  damaged.",
     example: "wal verify --data-dir /var/lib/etcd",
     ..command("wal verify", "[flags]", "Checks the write-ahead log for damage")
 };
@@ -107,8 +108,8 @@ fn verify(parsed: &Parsed) -> Result<(), Failure> {
         let torn = wal.torn.as_ref().map(|Torn { segment, offset, bytes }| {
             let file = segment.display();
             format!(
-                "torn tail of {bytes} bytes at byte {offset} of {file}: \
-                 it was never acknowledged, and the next start erases it\n"
+                "torn tail of {bytes} bytes at byte {offset} of {file}: the write was never \
+                 acknowledged, and etcd erases it at the next startup\n"
             )
         });
         let entries = match end - start {
@@ -124,7 +125,9 @@ fn is_json(parsed: &Parsed) -> Result<bool, Failure> {
     match parsed.values.text(&WRITE_OUT) {
         "simple" => Ok(false),
         "json" => Ok(true),
-        other => Err(Failure::bad_args(format!("wal prints simple or json, not {other:?}"))),
+        other => Err(Failure::bad_args(format!(
+            "wal supports the output formats simple or json, not {other:?}"
+        ))),
     }
 }
 

@@ -14,11 +14,16 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, run(parsed))),
-    description: "Prints the CA certificates, revocations, shared names and settings that the archive holds for\n\
-                  `etcd recover`, as JSON, or {} if it holds none. They are the newest of the archive, or with\n\
-                  --timeline the last of that timeline. They include no private key.",
+    description: "Prints the CA certificates, revocations, shared server names and settings that \
+                  the archive\nholds for `etcd recover`, as JSON, or {} if it holds none. The \
+                  command prints the newest\nversion in the archive, or in --timeline. The \
+                  output includes no private key.",
     example: "archive attachments --archive /backup/etcd",
-    ..command("archive attachments", "[flags]", "Prints the archived public trust and policy")
+    ..command(
+        "archive attachments",
+        "[flags]",
+        "Prints the CA certificates and cluster settings in an archive",
+    )
 };
 
 async fn run(parsed: &Parsed) -> Result<(), Failure> {

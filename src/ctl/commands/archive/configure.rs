@@ -21,10 +21,10 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, configure(parsed))),
-    description: "An archive stores settings for encryption, retention and its cluster, which every agent and command\n\
-                  obeys. This command applies the given flags and prints the settings. An agent that starts with\n\
-                  --keep-for or --keep-snapshots stores its own values again, and so does one with --encrypt-to\n\
-                  after --no-encryption.",
+    description: "An archive stores settings for encryption, retention and its cluster, which every agent and\n\
+                  command obeys. This command applies the given flags and prints the settings. An agent that starts\n\
+                  with --keep-for or --keep-snapshots overwrites the stored values. An agent that starts with\n\
+                  --encrypt-to turns encryption back on after --no-encryption.",
     example: "archive configure --archive /backup/etcd --keep-for 90d",
     ..command("archive configure", "[flags]", "Shows or changes an archive's settings")
 };

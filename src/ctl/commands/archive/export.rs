@@ -21,13 +21,13 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| offline(environment, run(parsed))),
     description: "Writes a new snapshot file with the history up to --to-revision or --to-time, or else up to the\n\
-                  newest change. `etcdutl snapshot restore` reads it, as does the Go etcd's. The file is not\n\
+                  newest change. `etcdutl snapshot restore` reads the file, in the Go etcd too. The file is not\n\
                   encrypted. --scratch-dir needs room for a snapshot and a data directory.",
     example: "archive export before.db --archive /backup/etcd --to-time '10m ago'",
     ..command(
         "archive export",
         "<filename> [flags]",
-        "Restores a revision or a time to a snapshot file",
+        "Exports the data at a revision or a time to a snapshot file",
     )
 };
 

@@ -21,20 +21,26 @@ use etcd_cli::utl::offline::backup_failure;
 
 pub(crate) const ARCHIVE: Flag<String> =
     Flag::new("archive", "the archive: a directory, or s3://BUCKET/PREFIX");
-pub(crate) const SCRATCH_DIR: Flag<String> =
-    Flag::new("scratch-dir", "directory with room for a snapshot; $TMPDIR or /var/tmp if empty");
+pub(crate) const SCRATCH_DIR: Flag<String> = Flag::new(
+    "scratch-dir",
+    "temporary directory with space for a snapshot; $TMPDIR or /var/tmp if empty",
+);
 pub(crate) const TO_REVISION: Flag<i64> = Flag::new("to-revision", "the revision to go back to");
 pub(crate) const TO_TIME: Flag<String> =
     Flag::new("to-time", "the time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'");
-pub(crate) const TIMELINE: Flag<String> =
-    Flag::new("timeline", "the timeline to read, by its name or a prefix of it");
+pub(crate) const TIMELINE: Flag<String> = Flag::new(
+    "timeline",
+    "archive timeline to read: a name from `archive list`, or a prefix of the name",
+);
 pub(crate) const KEEP_FOR: Flag<String> = Flag::new(
     "keep-for",
-    "how long every moment stays restorable, such as 36h; defaults to the archive's setting, initially 7d",
+    "retention period for point-in-time restores, such as 36h; defaults to the archive's \
+     setting, initially 7d",
 );
 pub(crate) const KEEP_SNAPSHOTS: Flag<u64> = Flag::new(
     "keep-snapshots",
-    "number of newest snapshots to keep at any age; defaults to the archive's setting, initially 2",
+    "number of newest snapshots to keep regardless of age; defaults to the archive's setting, \
+     initially 2",
 );
 
 /// Runs a command that has no use for the settings of a connection or of the output.

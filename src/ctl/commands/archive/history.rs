@@ -40,9 +40,10 @@ flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE];
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(history(parsed, environment))),
-    description: "Prints each put and deletion of a key with its revision and time, oldest first, also those that the\n\
-                  cluster has compacted. The revision before a deletion is the one to restore or undo to. With -w json\n\
-                  each line has the value too. It fails if a part of the archive could not be searched.",
+    description: "Prints each put and deletion of a key with its revision and time, oldest first, including changes\n\
+                  that the cluster has compacted. To get a deleted key back, restore the revision before the\n\
+                  deletion. With -w json each line has the value too. It fails if a part of the archive could not be\n\
+                  searched.",
     example: "archive history app/ --prefix --deletions --since '2 days ago'",
     ..command("archive history", "<key> [flags]", "Lists the changes of a key or a prefix")
 };
@@ -82,8 +83,11 @@ async fn history(parsed: &mut Parsed, environment: &Environment) -> Result<(), F
     let has_printed = printed.lock().take().transpose()?.is_some();
     let searched = searched.map_err(failed)?;
     if !has_printed && searched.iter().all(|timeline| timeline.skipped.is_empty()) {
-        let hint =
-            if values.get(&PREFIX) { "" } else { "; --prefix finds the keys that begin with it" };
+        let hint = if values.get(&PREFIX) {
+            ""
+        } else {
+            "; add --prefix to search all keys with this prefix"
+        };
         eprintln!("found no change{hint}");
     }
     summarise(&searched)
@@ -92,7 +96,7 @@ async fn history(parsed: &mut Parsed, environment: &Environment) -> Result<(), F
 fn query(parsed: &Parsed) -> Result<Query, Failure> {
     let [key] = parsed.arguments.as_slice() else {
         return Err(Failure::bad_args(
-            "archive history needs one argument, a key or with --prefix a prefix",
+            "archive history needs one argument, a key (or a prefix, with --prefix)",
         ));
     };
     let key = Bytes::copy_from_slice(key.as_bytes());

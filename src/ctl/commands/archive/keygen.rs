@@ -14,7 +14,7 @@ use etcd_cli::command::output::show;
 
 flags! { FLAGS;
     POST_QUANTUM: bool = "post-quantum",
-        "make an ML-KEM-768 hybrid key; its public key has 2,000 characters";
+        "create an ML-KEM-768 hybrid key; its public key has 2,000 characters";
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -23,7 +23,7 @@ pub(crate) static COMMAND: Command = Command {
     description: "Writes a private key in the age format to a new file, and prints its public key for --encrypt-to.\n\
                   Keep the file away from the cluster, and keep a copy: without it nothing can be restored.",
     example: "archive keygen archive.key",
-    ..command("archive keygen", "<filename> [flags]", "Makes a key pair to encrypt backups with")
+    ..command("archive keygen", "<filename> [flags]", "Creates a key pair to encrypt backups with")
 };
 
 fn keygen(parsed: &Parsed) -> Result<(), Failure> {
@@ -37,7 +37,8 @@ fn keygen(parsed: &Parsed) -> Result<(), Failure> {
     create_private(Path::new(path), pair.identity.as_bytes()).map_err(|error| {
         let why = match error.kind() {
             io::ErrorKind::AlreadyExists => {
-                "it exists, and may be the only key to a backup: choose another name".to_owned()
+                "the file exists, and may be the only key to a backup: choose another name"
+                    .to_owned()
             }
             _ => io_error(&error),
         };

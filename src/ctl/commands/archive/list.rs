@@ -27,11 +27,11 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| block_on(list(parsed, environment))),
-    description: "Prints the spans of revisions and times that can be restored, the gaps between them, and the\n\
-                  agent that wrote last. It reads only names and settings, and needs no key;\n\
-                  `archive verify` checks their contents.",
+    description: "Prints the ranges of revisions and times that can be restored, the gaps between them, and\n\
+                  the agent that wrote last. It reads only names and settings, and needs no key;\n\
+                  `archive verify` checks the contents.",
     example: "archive list --archive s3://backups/etcd -w table",
-    ..command("archive list", "[flags]", "Lists what can be restored")
+    ..command("archive list", "[flags]", "Lists the revisions and times that can be restored")
 };
 
 async fn list(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
@@ -100,7 +100,8 @@ fn agent(heartbeat: &Heartbeat) -> String {
         )
     };
     out.extend(
-        (!obstacle.is_empty()).then(|| format!("  the newest cannot be restored: {obstacle:?}\n")),
+        (!obstacle.is_empty())
+            .then(|| format!("  the newest changes cannot be restored: {obstacle:?}\n")),
     );
     out
 }
@@ -112,7 +113,8 @@ fn summary(Listed { catalog, settings }: &Listed) -> String {
         catalog.timelines.iter().filter(|it| it.end.as_ref().is_some_and(|end| end.abandoned))
     {
         out += &format!(
-            "The cluster has left the history of timeline {id}. It is kept until `etcdctl archive prune --timeline {id}`\n",
+            "The cluster was restored or replaced after timeline {id}. The timeline is kept \
+             until you run `etcdctl archive prune --timeline {id}`\n",
             id = timeline.id
         );
     }

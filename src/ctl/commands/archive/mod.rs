@@ -21,7 +21,7 @@ use etcd_cli::command::Command;
 pub(super) static GROUP: Command = command(
     "archive",
     "<subcommand> [flags]",
-    "Continuous backup, and restores to any revision or time",
+    "Manages continuous backups and point-in-time restores",
 );
 
 /// The flags that describe an archive and its agent. Their variables apply to every command that has

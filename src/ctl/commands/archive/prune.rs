@@ -20,9 +20,10 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, prune(parsed))),
-    description: "Deletes the snapshots and changes that the retention no longer needs, as `archive run` does by itself.\n\
-                  It may run beside the agent, and be interrupted at any point. --keep-for and --keep-snapshots\n\
-                  apply to this run only; `archive configure` changes the archive's settings.",
+    description: "Deletes the snapshots and changes that the retention no longer needs, as `archive run` does by\n\
+                  itself. You can run the command while the agent is running, and interrupt it at any point.\n\
+                  --keep-for and --keep-snapshots apply to this run only; `archive configure` changes the archive's\n\
+                  settings.",
     example: "archive prune --archive /backup/etcd --keep-for 36h --dry-run",
     ..command("archive prune", "[flags]", "Deletes old snapshots and changes")
 };
@@ -36,7 +37,9 @@ async fn prune(parsed: &Parsed) -> Result<(), Failure> {
     settings.set_retention(keep);
     let discarded = match values.given(&TIMELINE) {
         Some("") => {
-            return Err(Failure::bad_args("--timeline is empty: name one, or leave it out"));
+            return Err(Failure::bad_args(
+                "--timeline is empty: name a timeline, or leave the flag out",
+            ));
         }
         Some(prefix) => Some(retention::discardable(&store, prefix).await.map_err(failed)?),
         None => None,

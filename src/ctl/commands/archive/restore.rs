@@ -28,14 +28,18 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, restore(parsed))),
-    description: "Makes the data directory of a member of a new cluster, with the history up to --to-revision or\n\
-                  --to-time, or else up to the newest change. For a cluster of several members, run it once for\n\
-                  each with the same --initial-cluster and the flags that the first run prints.\n\n\
+    description: "Creates the data directory of a member of a new cluster, with the history up to --to-revision\n\
+                  or --to-time, or else up to the newest change. For a cluster of several members, run it once\n\
+                  for each with the same --initial-cluster and the flags that the first run prints.\n\n\
                   The snapshot is downloaded to the disk of the data directory, unless --scratch-dir is given.\n\n\
                   Clients that remember revisions, as Kubernetes does, need --bump-revision 1000000000\n\
                   --mark-compacted if anything was written after that moment.",
     example: "archive restore --archive /backup/etcd --to-time '10m ago' --data-dir /var/lib/etcd",
-    ..command("archive restore", "[flags]", "Restores a revision or a time to a data directory")
+    ..command(
+        "archive restore",
+        "[flags]",
+        "Restores the data at a revision or a time to a data directory",
+    )
 };
 
 async fn restore(parsed: &Parsed) -> Result<(), Failure> {

@@ -30,7 +30,8 @@ use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_net::transport::{self, BindOptions, ConnectionPool, Limits, Memory, Serving};
 
 flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, SERVICE];
-    AGENT_NAME: String = "agent-name", "name that other agents and `archive list` show; the host name if empty";
+    AGENT_NAME: String = "agent-name",
+        "name of this agent, as shown by `archive list` and other agents; the host name if empty";
     FLUSH_INTERVAL: Duration = "flush-interval",
         "how long changes are batched into one object", default("500ms");
     LISTEN_METRICS: String = "listen-metrics", "HOST:PORT at which to serve /metrics and /health over HTTP";
@@ -38,18 +39,24 @@ flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, SE
         "bytes of changes to keep in --scratch-dir while the archive cannot be written", default("4294967296");
     SNAPSHOT_INTERVAL: Duration = "snapshot-interval", "time between snapshots", default("6h0m0s");
     TAKEOVER_TIMEOUT: Duration = "takeover-timeout",
-        "how long the active agent may be silent before another takes over", default("10s");
+        "how long the active agent may be unresponsive before another agent takes over", default("10s");
 }
 
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Keeps an archive of a cluster of this etcd or of the Go etcd: a snapshot from time to time, and\n\
-                  every change between them. It prints \"Restorable from revision N\" once a restore is possible, and\n\
-                  runs until it is stopped or refused. It changes nothing in the cluster, and needs the role root.\n\n\
-                  Several agents may share an archive: one is active, and another takes over when it is gone.",
+    description: "Keeps an archive of a cluster of etcd in Rust or of the Go etcd: a snapshot from time to time, and\n\
+                  every change between them. It prints \"Restorable from revision N\" once a restore is possible,\n\
+                  and runs until it is stopped or denied access. It changes nothing in the cluster, and needs the\n\
+                  role root.\n\n\
+                  Several agents may share an archive: one is active, and another takes over when the active agent\n\
+                  stops.",
     example: "archive run --archive s3://backups/etcd --encrypt-to age1...",
-    ..command("archive run", "[flags]", "Backs up every change, continuously")
+    ..command(
+        "archive run",
+        "[flags]",
+        "Runs the archive agent, which continuously backs up every change",
+    )
 };
 
 /// Connections to the metrics page, which must leave file descriptors for the archive.
@@ -143,7 +150,8 @@ async fn serve_metrics(
     let authority = address.strip_prefix("http://").unwrap_or(address);
     let url = Url::parse(&format!("http://{authority}")).map_err(|error| error.to_string())?;
     let bound = transport::bind_all(&[url], BindOptions::default()).await;
-    let bound = bound.map_err(|error| error.to_string())?.pop().ok_or("nothing was bound")?;
+    let bound =
+        bound.map_err(|error| error.to_string())?.pop().ok_or("no listening socket was opened")?;
     let _ = writeln!(stderr(), "serving metrics at {}/metrics", bound.url());
     let checked = Arc::clone(monitor);
     let monitor = Arc::clone(monitor);

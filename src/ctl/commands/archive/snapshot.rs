@@ -13,7 +13,7 @@ use etcd_cli::command::{Arguments, Command};
 
 flags! { FLAGS + [ARCHIVE];
     AGENT_TIMEOUT: Duration = "agent-timeout",
-        "how long the agent may be silent before the command fails", default("30s");
+        "how long the agent may be unresponsive before the command fails", default("30s");
 }
 
 pub(crate) static COMMAND: Command = Command {

@@ -17,7 +17,8 @@ use etcd_cli::utl::offline::interrupt_flag;
 
 flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR];
     MAX_AGE: String = "max-age", "fail if the newest moment that can be restored is older than this, such as 1h";
-    SINCE: String = "since", "verify only the snapshots from this time on, or else the newest, and the changes after them";
+    SINCE: String = "since",
+        "verify only snapshots and changes since this time; the newest snapshot is always verified";
 }
 
 /// An archive that ends further in the future than this has no known age.
@@ -29,7 +30,7 @@ pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| offline(environment, verify(parsed))),
     description: "Reads every object, restores each snapshot with the changes after it, and compares the result with\n\
                   hashes that the cluster reported. It fails on damage, on a gap and on a different hash,\n\
-                  and prints where the archive ends. Only with --max-age does it fail on an archive that has stopped.\n\
+                  and prints where the archive ends. An archive that is no longer updated fails only with --max-age.\n\
                   --scratch-dir needs room for a snapshot and a data directory.",
     example: "archive verify --archive /backup/etcd --identity archive.key",
     ..command("archive verify", "[flags]", "Checks an archive by restoring it")
@@ -47,10 +48,11 @@ async fn verify(parsed: &Parsed) -> Result<(), Failure> {
         verify::verify(&source, since.unwrap_or_default(), interrupt_flag()?, reporter()).await;
     let Verified { snapshots, hashes, failures, end } = verified.map_err(failed)?;
     let mut counts = format!("snapshots restored {snapshots}, hashes equal {hashes}");
-    counts.extend(since.map(|since| format!("; what is before {} was skipped", display(since))));
+    counts.extend(since.map(|since| format!("; data before {} was skipped", display(since))));
     let Some(end) = end.filter(|_| failures == 0 && snapshots > 0) else {
         let text = format!(
-            "the archive did not pass: failures {failures}, {counts}; `etcdctl archive list` shows the spans"
+            "the archive failed verification: failures {failures}, {counts}; `etcdctl archive \
+             list` shows what can be restored"
         );
         return Err(Failure::new(ExitKind::Error, text));
     };
@@ -64,7 +66,8 @@ async fn verify(parsed: &Parsed) -> Result<(), Failure> {
     let ends = format!("ends at revision {}, {} ({relative})", end.revision, display(end.time));
     if max_age.is_some_and(|max_age| age > max_age || ahead > MAX_SKEW) {
         let text = format!(
-            "the archive is intact, but not within --max-age: it {ends}; check that its agent runs"
+            "the archive is intact, but not within --max-age: it {ends}; check that the archive \
+             agent is running"
         );
         return Err(Failure::new(ExitKind::Error, text));
     }

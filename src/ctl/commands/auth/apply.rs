@@ -32,12 +32,13 @@ const PASSWORD_DIR: Flag<String> = Flag::new(
 pub(crate) static COMMAND: Command = Command {
     flags: &[PASSWORD_DIR.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "The file is YAML or JSON, such as\n\
-                  {roles: {app: [{prefix: app/, access: readwrite}]}, users: {alice: [app]}}\n\n\
-                  Its roles get exactly these permissions, and its users exactly these roles. New users log in by\n\
-                  certificate, or see --password-dir. Users that an earlier file named and this one does not are\n\
-                  deleted, except root, the caller, and the users of the backups and the issuers.\n\
-                  After an interruption, run the command again.",
+    description: "The file is YAML or JSON, such as\n{roles: {app: [{prefix: app/, access: \
+                  readwrite}]}, users: {alice: [app]}}\n\nEach role in the file gets exactly the \
+                  listed permissions, and each user exactly the listed\nroles. New users log in \
+                  by certificate, unless --password-dir has their password. Users that \
+                  an\nearlier file named and this file does not are deleted, except root, the \
+                  caller, and the users\nof the backups and the issuers. After an interruption, \
+                  run the command again.",
     example: "auth apply users.yaml",
     ..command(
         "auth apply",
@@ -65,7 +66,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     for Need { user, client, .. } in task.kept() {
         if task.before.holds(user, MARK) && noted.insert(user) {
             eprintln!(
-                "note: the file lacks the user {user}, which stays because {client} logs in as it"
+                "note: the file lacks the user {user}, but the user is kept because {client} \
+                 logs in as that user"
             );
         }
     }

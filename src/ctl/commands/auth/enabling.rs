@@ -109,9 +109,9 @@ async fn check_access(
         return Ok(());
     }
     let text = format!(
-        "this command could not log in ({}), and has no password of root. A certificate is a login only \
-         if the members run with --client-cert-auth; otherwise give --user NEW:PASSWORD, which adds \
-         that administrator",
+        "this command could not log in ({}), and has no password for root. A certificate \
+         authenticates a user only if the members run with --client-cert-auth; otherwise give \
+         --user NEW:PASSWORD, which adds that administrator",
         describe(&refusal)
     );
     Err(Failure::new(ExitKind::Error, text))

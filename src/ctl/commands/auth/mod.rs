@@ -49,8 +49,8 @@ async fn open_without_arguments(
 
 pub(super) static ENABLE: Command = Command {
     run: Some(|_, parsed, environment| block_on(enable(parsed, environment))),
-    description: "From then on every request needs a user. The user root must exist; it gets the role\n\
-                  root if it has not got it. `auth init` also adds the users that the backups need.",
+    description: "Once authentication is enabled, every request needs a user. The user root must exist; it\n\
+                  gets the role root automatically. `auth init` also adds the users that the backups need.",
     example: "auth enable",
     ..command("auth enable", "[flags]", "Enables authentication")
 };

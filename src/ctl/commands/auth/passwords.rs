@@ -41,7 +41,8 @@ pub(super) fn read(dir: &Path, wanted: &AuthFile) -> Result<Passwords, Failure> 
         }
         if stripped(&password) != password {
             eprintln!(
-                "warning: {} has a byte order mark or a line ending, which a new password leaves out",
+                "warning: {} has a byte order mark or a line ending, which is stripped when a \
+                 new password is set",
                 path.display()
             );
         }

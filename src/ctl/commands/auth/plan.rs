@@ -55,8 +55,9 @@ impl Task {
         };
         let has_root = self.before.users.contains_key(ROOT) || self.passwords.contains_key(ROOT);
         if !has_root && caller.as_ref().is_none_or(|caller| is_taken(&caller)) {
-            let text = "nothing was changed, because there is no user root, and the caller would be \
-                        no administrator. Add root with a password first: etcdctl user add root";
+            let text = "nothing was changed, because there is no user root, and you would be \
+                        left without administrator access. Add root with a password first: \
+                        etcdctl user add root";
             return Err(Failure::new(ExitKind::Error, text));
         }
         let mut plan = Plan::default();
@@ -78,7 +79,8 @@ impl Task {
         let is_unknown = caller.is_none() && self.before.is_enabled;
         for user in self.demoted().filter(|_| is_unknown) {
             let cause = format!(
-                "{user} loses the role root, and may be the caller. Log in with --user or a certificate."
+                "{user} loses the role root, and may be the user that you are logged in as. Log \
+                 in with --user or a certificate."
             );
             plan.harm(Harm::Access, cause);
         }

@@ -64,7 +64,7 @@ async fn datascale(parsed: &mut Parsed, environment: &Environment) -> Result<(),
     };
     let (outcome, after) = interruptible(&parsed.values, &work.prefix, check).await?;
     if let Some(signal) = outcome.stopped {
-        let text = format!("{}: what was written has been removed again", signal.name());
+        let text = format!("{}: the test keys have been removed", signal.name());
         return Err(Failure::new(ExitKind::Interrupted, text));
     }
     if !outcome.errors.is_empty() {

@@ -123,9 +123,10 @@ fn advice(rate: u64, kept_up: bool, outcome: &Outcome) -> String {
              network between members are the usual limits"
         );
     } else if rare > SLOWEST || outcome.latencies.slowest() > SLOWEST {
-        "it keeps up, but some requests wait too long: check for other work on the same disks"
+        "the cluster keeps up, but some requests wait too long: check for other work on the same \
+         disks"
     } else if rare > typical * 10 && rare > Duration::from_millis(100) {
-        "it keeps up; one request in a hundred is much slower than most"
+        "the cluster keeps up; one request in a hundred is much slower than most"
     } else {
         return format!("Verdict: the cluster sustains {rate} writes/s with time to spare");
     };

@@ -93,8 +93,10 @@ async fn master_key_id(session: &Session, endpoint: &str) -> Result<Option<Strin
 /// Earlier releases name their master key only among their metrics.
 async fn from_metrics(client: &Client) -> Result<String, String> {
     let page = client.page("/metrics").await.map_err(|why| {
-        format!("it is a Go etcd or an earlier release, and GET /metrics failed: {why}")
+        format!("the server is a Go etcd or an earlier release, and GET /metrics failed: {why}")
     })?;
     let id = page.lines().find_map(|line| Some(line.strip_prefix(METRIC)?.rsplit_once("\"}")?.0));
-    Ok(id.ok_or("it has no encryption at rest: a Go etcd or an earlier release")?.to_owned())
+    Ok(id
+        .ok_or("the server has no encryption at rest: it is a Go etcd or an earlier release")?
+        .to_owned())
 }

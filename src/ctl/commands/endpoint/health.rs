@@ -116,7 +116,8 @@ async fn check(session: &Session, client: &Client, endpoint: &str) -> Result<(),
 async fn check_serving(session: &Session, client: &Client) -> Result<(), String> {
     match session.call(client, client.health().check(HealthCheckRequest::default())).await {
         Ok(response) if response.status() == ServingStatus::NotServing => {
-            Err("the member reports NOT_SERVING, as when its store is damaged or it stops"
+            Err("the member reports NOT_SERVING, for example because its store is damaged or it \
+                 is shutting down"
                 .to_owned())
         }
         _ => Ok(()),

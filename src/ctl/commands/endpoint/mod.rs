@@ -18,7 +18,11 @@ pub(super) const CLUSTER: Flag<bool> =
 
 pub(crate) static GROUP: Command = Command {
     inherited: &[CLUSTER.spec],
-    ..command("endpoint", "<subcommand> [flags]", "Health, status and hashes of endpoints")
+    ..command(
+        "endpoint",
+        "<subcommand> [flags]",
+        "Shows the health, status and hashes of endpoints",
+    )
 };
 
 /// The endpoints to query: `--endpoints`, or with `--cluster` the client URLs of all members.

@@ -36,7 +36,7 @@ pub(crate) const CONSISTENCY: Flag<String> =
     Flag::new("consistency", "linearizable (l) or serializable (s)").default("l");
 /// The `--stream` flag of `get`, which is not accepted inside a transaction.
 pub(crate) const STREAM: Flag<bool> =
-    Flag::new("stream", "receive the keys in chunks (etcd 3.7 and this project's servers)");
+    Flag::new("stream", "receive the keys in chunks (etcd 3.7 and etcd in Rust)");
 
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,

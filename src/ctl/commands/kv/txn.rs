@@ -32,10 +32,13 @@ pub(crate) static COMMAND: Command = Command {
     example: "txn < changes",
     description: "Reads a transaction from standard input: compares, success requests for when all of them\n\
                   hold, and failure requests for when one does not. An empty line ends each part:\n\n    \
-                  mod(\"colour\") = \"7\"\n    value(\"shape\") = \"round\"\n\n    put colour green\n    \
-                  get shape\n\n    get colour\n\n\
+                  mod(\"colour\") = \"7\"\n    \
+                  value(\"shape\") = \"round\"\n\n    \
+                  put colour green\n    \
+                  get shape\n\n    \
+                  get colour\n\n\
                   Compares take version, create, mod (revisions), value or lease (in hex) of a key, and\n\
-                  =, !=, < or >; key and value stand in double quotes. Requests are get, put and del with\n\
+                  =, !=, < or >; key and value go in double quotes. Requests are get, put and del with\n\
                   their flags.",
     ..command("txn", "[options] [flags]", "Processes all requests in one transaction")
 };

@@ -33,7 +33,8 @@ flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR, KEY];
     DROP_V2: bool = "drop-v2", "do not import keys, users and roles of API version 2";
     DROP_V2_AUTH: bool = "drop-v2-auth",
         "skip users and roles of API version 2 instead of failing";
-    V2_ENDPOINTS: Vec<String> = "v2-endpoints", "where members serve HTTP, if not at --endpoints";
+    V2_ENDPOINTS: Vec<String> = "v2-endpoints",
+        "HTTP URLs of the members, if different from --endpoints";
     V2_HIDDEN: Vec<String> = "v2-hidden",
         "paths of all hidden keys and directories of API version 2";
     V2_USER: String = "v2-user", "root:PASSWORD of API version 2, if its authentication is enabled";
@@ -43,13 +44,17 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| block_on(follow(parsed, environment))),
-    description: "Fills a new data directory from a cluster of the Go etcd, or of this one, that keeps serving. It\n\
+    description: "Builds a new data directory from a running cluster of the Go etcd or of etcd in Rust. It\n\
                   copies the history, revisions, leases, users, roles and keys of API version 2. It prints\n\
                   \"Ready at revision N\" on standard output, follows every change, and ends when `etcdctl freeze`\n\
                   stops the writes: start the new member then.\n\n\
                   For a cluster of several members, run it once for each, with the same --initial-cluster.",
     example: "follow --endpoints=https://10.0.0.1:2379 --data-dir=/var/lib/etcd/new",
-    ..command("follow", "[flags]", "Takes over a running cluster without a long pause")
+    ..command(
+        "follow",
+        "[flags]",
+        "Copies a running cluster into a new data directory, for a migration",
+    )
 };
 
 /// Minimum interval between progress lines that stay on standard error.
@@ -115,8 +120,8 @@ fn summarize(followed: &Followed, data_dir: &Path) -> Result<(), Failure> {
     }
     if let Some(index) = followed.v2_index {
         eprintln!(
-            "API version 2 was imported up to index {index}; the old cluster still accepts its \
-             writes, which would be lost: stop the old members before its clients continue"
+            "API version 2 was imported up to index {index}; the old cluster still accepts v2 \
+             writes, which would be lost: stop the old members before v2 clients resume"
         );
     }
     print_carried(&followed.carried);
@@ -153,10 +158,11 @@ impl Report<'_> {
     fn update(&mut self, step: Step) {
         let text = match step {
             Step::FoundV2(counts) => format!(
-                "found {counts}; a freeze does not stop writes of API version 2: stop its clients before the freeze"
+                "found {counts}; a freeze does not stop writes of API version 2: stop the v2 \
+                 clients before the freeze"
             ),
             Step::WaitsForV2 => {
-                "waiting for writes of API version 2 to end: stop its clients".to_owned()
+                "waiting for writes of API version 2 to end: stop the v2 clients".to_owned()
             }
             Step::Receives { bytes, all } => format!("received {} of {}", size(bytes), size(all)),
             Step::Builds => "building the new data directory".to_owned(),
@@ -164,7 +170,8 @@ impl Report<'_> {
                 format!("following, at revision {revision} of {newest}")
             }
             Step::Ready { revision } => format!(
-                "the history up to revision {revision} is the same here: `etcdctl freeze --endpoints={}` hands over",
+                "the copy matches the old cluster up to revision {revision}: `etcdctl freeze \
+                 --endpoints={}` hands over to the new cluster",
                 self.endpoints.join(",")
             ),
             Step::Completes => {

@@ -13,7 +13,7 @@ use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_cli::command::output::show;
 
 flags! { FLAGS;
-    FORCE: bool = "force", "do not check that the followers are ready";
+    FORCE: bool = "force", "do not check that the `etcdctl follow` processes are ready";
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -21,11 +21,15 @@ pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(freeze(parsed, environment))),
     description: "Makes a cluster refuse all writes until `etcdctl alarm disarm`. Reads and watches continue, and no\n\
                   lease expires. Every `etcdctl follow` of this cluster then completes its data directory.\n\n\
-                  If the cluster has followers, the follower of each new member must report that it is ready\n\
-                  within --command-timeout. Otherwise the cluster keeps accepting writes.\n\n\
+                  If any follow process is running, the follow process of each new member must report that it is\n\
+                  ready within --command-timeout. Otherwise the cluster keeps accepting writes.\n\n\
                   The Go etcd still accepts writes of API version 2: stop those clients first.",
     example: "freeze --endpoints=https://10.0.0.1:2379",
-    ..command("freeze", "[flags]", "Stops writes to a cluster so that its followers can take over")
+    ..command(
+        "freeze",
+        "[flags]",
+        "Blocks all writes, so that `etcdctl follow` can finish a migration",
+    )
 };
 
 async fn freeze(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
@@ -34,35 +38,35 @@ async fn freeze(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     }
     let session = Session::open(&mut parsed.values, environment).await?;
     if parsed.values.get(&FORCE) {
-        eprintln!("the followers were not checked");
+        eprintln!("the follow processes were not checked");
     } else {
         check_followers(&session, parsed.values.get(&COMMAND_TIMEOUT)).await?;
     }
     let revision = session.within(live::freeze(&session.client)).await?.map_err(failed)?;
     show(format!("Writes stopped at revision {revision}\n").as_bytes())?;
-    eprintln!("`etcdctl alarm disarm` lets this cluster write again");
+    eprintln!("`etcdctl alarm disarm` lets this cluster accept writes again");
     Ok(())
 }
 
 async fn check_followers(session: &Session, limit: Duration) -> Result<(), Failure> {
     let Some(call) = session.within(RollCall::begin(&session.client)).await?.map_err(failed)?
     else {
-        eprintln!("the cluster refuses writes already; its followers were not checked");
+        eprintln!("the cluster refuses writes already; the follow processes were not checked");
         return Ok(());
     };
     let clusters = call.end(limit).await.map_err(failed)?;
     if clusters.is_empty() {
-        eprintln!("no follower is known: no new cluster is ready to take over");
+        eprintln!("no follow process was found: no new cluster is ready to take over");
     }
     clusters.iter().for_each(|followers| eprintln!("{}", describe(followers)));
     if clusters.iter().all(|followers| followers.missing.is_empty()) {
         return Ok(());
     }
     let text = format!(
-        "not all followers are ready, so the cluster still accepts writes: run `etcdctl follow` \
-         with the same --initial-cluster for each new member, and wait for its line \"Ready at \
-         revision\". An abandoned move is forgotten {ANNOUNCEMENT_TTL} seconds after its last \
-         follower; --force skips this check"
+        "not all follow processes are ready, so the cluster still accepts writes: run `etcdctl \
+         follow` with the same --initial-cluster for each new member, and wait for its line \
+         \"Ready at revision\". An abandoned migration is forgotten {ANNOUNCEMENT_TTL} seconds \
+         after its last follow process stops; --force skips this check"
     );
     Err(Failure::new(ExitKind::Error, text))
 }
@@ -70,7 +74,7 @@ async fn check_followers(session: &Session, limit: Duration) -> Result<(), Failu
 fn describe(Followers { ready, missing }: &Followers) -> String {
     let count = ready.len();
     let size = ready.len() + missing.len();
-    let text = format!("followers that are ready: {count} of {size}");
+    let text = format!("follow processes that are ready: {count} of {size}");
     if missing.is_empty() {
         return text;
     }

@@ -45,7 +45,7 @@ flags! { FLAGS;
         "allow a connection to the destination without TLS", default("true");
     DEST_KEY: String = "dest-key", "private key of --dest-cert";
     DEST_PASSWORD: String = "dest-password",
-        "password of --dest-user, which then holds the name only";
+        "password of --dest-user; if set, --dest-user is only the user name";
     DEST_PREFIX: String = "dest-prefix", "prefix in the destination, instead of --prefix";
     DEST_USER: String = "dest-user",
         "username[:password] for the destination; prompts for a missing password";
@@ -63,11 +63,7 @@ pub(crate) static COMMAND: Command = Command {
     description: "Copies all keys and then every change, until it is stopped. Prints how many keys it\n\
                   has copied every 30 seconds. Leases are not copied.",
     example: "make-mirror --prefix=/config/ https://10.0.1.1:2379 --dest-cacert=other.crt",
-    ..command(
-        "make-mirror",
-        "[options] <destination> [flags]",
-        "Makes a mirror at the destination cluster",
-    )
+    ..command("make-mirror", "[options] <destination> [flags]", "Mirrors keys to another cluster")
 };
 
 /// Keys per range request of the initial copy.

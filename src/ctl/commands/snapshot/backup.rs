@@ -37,21 +37,25 @@ const WITHOUT_TRUST: &str = "the backup has the data, but not the CA certificate
 pub(super) const SETTINGS: &str = "/etc/etcd/backup.conf";
 
 pub(super) const KEEP: Flag<u64> = Flag::new("keep", "how many backups are kept").default("7");
-pub(super) const MAX_DISK_PERCENT: Flag<u64> =
-    Flag::new("max-disk-percent", "share of the disk that the backups may take; 0 checks no space")
-        .default("25");
+pub(super) const MAX_DISK_PERCENT: Flag<u64> = Flag::new(
+    "max-disk-percent",
+    "maximum percentage of the disk that backups may use; 0 disables the space checks",
+)
+.default("25");
 pub(super) const PLAINTEXT: Flag<bool> =
-    Flag::new("plaintext", "allow a file in plaintext although the member encrypts its data");
+    Flag::new("plaintext", "allow an unencrypted backup even if the member encrypts its data");
 flags! { FLAGS + [KEEP, MAX_DISK_PERCENT, ENCRYPT_TO, PLAINTEXT];
-    SERVICE: bool = settings::SERVICE.spec.name, "obey the BACKUP_* variables, and connect to the member of etcd.service";
+    SERVICE: bool = settings::SERVICE.spec.name,
+        "read the BACKUP_* variables, and connect to the member of etcd.service";
     FORGET: bool = "forget", "save nothing, and delete the cluster's record of its newest backup";
 }
 
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Saves a snapshot of the first endpoint as etcd-TIME.db, removes the oldest files of such names, and\n\
-                  records the new one in the cluster. From then on `etcdctl doctor` expects one every day.",
+    description: "Saves a snapshot of the first endpoint as etcd-TIME.db, removes the oldest files named that way,\n\
+                  and records the new backup in the cluster. From then on `etcdctl doctor` expects a backup every\n\
+                  day.",
     example: "snapshot backup /backup/etcd --keep 14",
     ..command(
         "snapshot backup",
@@ -103,13 +107,15 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     }
     let path = dir.join(file_name(Time::now(), !recipients.is_empty()));
     let mut backups = Backups::beside(&path, keep, percent).map_err(|it| unusable(&dir, &it))?;
-    let mut admit = |remaining| {
-        backups.admit(remaining).map_err(|why| format!(
-            "no backup was saved in {}: {why}. Make room, or choose another directory or \
-             --max-disk-percent; for etcd-backup.timer BACKUP_DIR or BACKUP_MAX_DISK_PERCENT in {SETTINGS}",
+    let mut admit =
+        |remaining| {
+            backups.admit(remaining).map_err(|why| format!(
+            "no backup was saved in {}: {why}. Free some space, or choose another directory or \
+             --max-disk-percent; for etcd-backup.timer set BACKUP_DIR or BACKUP_MAX_DISK_PERCENT \
+             in {SETTINGS}",
             dir.display()
         ))
-    };
+        };
     save_until_signal(&session, &path, &recipients, &mut admit).await.map_err(advise_login)?;
     show(format!("Snapshot saved at {}\n", path.display()).as_bytes())?;
     if elsewhere.is_some() {
@@ -143,7 +149,8 @@ fn unusable(dir: &Path, error: &io::Error) -> Failure {
 fn advise_login(mut failure: Failure) -> Failure {
     if let Some(text) = failure.message.as_mut().filter(|text| text.contains("auth: ")) {
         *text += &format!(
-            "; the user needs the role etcd:snapshot, and etcd-backup.timer logs in as {SETTINGS} says"
+            "; the user needs the role etcd:snapshot, and etcd-backup.timer takes its login from \
+             {SETTINGS}"
         );
     }
     failure
@@ -181,7 +188,7 @@ async fn record(session: &Session, path: &Path, limit: Duration) {
             }
             return;
         }
-        Ok(_) => "this server keeps no such record".to_owned(),
+        Ok(_) => "this server does not support recording backups".to_owned(),
         Err(status) => describe(&status),
     };
     log(
@@ -240,7 +247,7 @@ impl Backups {
             let has_room = free >= disk.reserve(size);
             return has_room
                 .then_some(())
-                .ok_or_else(|| "the disk has filled meanwhile".to_owned());
+                .ok_or_else(|| "the disk filled up during the backup".to_owned());
         }
         let size = *self
             .size

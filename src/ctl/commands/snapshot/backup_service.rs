@@ -35,7 +35,9 @@ pub(super) fn apply_variables<'a>(
         values.set(&ENCRYPT_TO, keys).map_err(|why| invalid("BACKUP_ENCRYPT_TO", &why))?;
     }
     match environment.get("BACKUP_DIR") {
-        Some(dir) if dir.is_empty() => Err(invalid("BACKUP_DIR", "it is empty; name a directory")),
+        Some(dir) if dir.is_empty() => {
+            Err(invalid("BACKUP_DIR", "the value is empty; name a directory"))
+        }
         dir => Ok(dir.map(String::as_str)),
     }
 }

@@ -18,8 +18,7 @@ use etcd_cli::utl;
 use etcd_cli::utl::encryption::IDENTITY;
 use etcd_cli::utl::offline::with_private_umask;
 
-pub(super) static GROUP: Command =
-    command("snapshot", "<subcommand> [flags]", "Snapshots of a member");
+pub(super) static GROUP: Command = command("snapshot", "<subcommand> [flags]", "Manages snapshots");
 
 /// Runs a command that etcd 3.6 moved to `etcdutl`.
 fn run_deprecated(

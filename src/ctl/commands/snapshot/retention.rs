@@ -33,13 +33,19 @@ pub(super) fn plan(old: &[u64], size: u64, disk: Disk, percent: u64) -> Result<K
     let share = disk.total / 100 * percent;
     let bytes = |sizes: &[u64]| sizes.iter().fold(0, |sum: u64, size| sum.saturating_add(*size));
     let Some(rest) = share.checked_sub(size) else {
-        return Err(format!("its {} are more than {percent} % of the disk", byte_size(size)));
+        return Err(format!(
+            "the snapshot ({}) would take more than {percent} % of the disk",
+            byte_size(size)
+        ));
     };
     let needed = disk.reserve(size).saturating_add(size);
     let has_room = |kept: &usize| disk.free.saturating_add(bytes(&old[*kept..])) >= needed;
     let during = (old.len().min(1)..=old.len()).rfind(has_room).ok_or_else(|| {
         let [needed, free] = [needed, disk.free].map(byte_size);
-        format!("it needs {needed} with the reserve for the member, and {free} are free")
+        format!(
+            "the backup needs {needed}, including space reserved for the member, and only {free} \
+             are free"
+        )
     })?;
     let after = (0..=during).rfind(|kept| bytes(&old[..*kept]) <= rest).unwrap_or(0);
     Ok(Kept { during, after })

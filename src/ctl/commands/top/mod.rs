@@ -41,9 +41,10 @@ const MIN_REQUESTED_ROWS: u32 = 100;
 flags! { FLAGS;
     DEPTH: u64 = "depth", "number of levels by which keys are grouped into prefixes", default("2");
     INTERVAL: Duration = "interval", "time over which rates are measured", default("1s");
-    LIMIT: u64 = "limit", "maximum rows of each list; 0 is what fits the screen, or 10 if printed";
-    ONCE: bool = "once", "print one interval and exit";
-    SEPARATOR: String = "separator", "text that ends a level in a key", default("/");
+    LIMIT: u64 = "limit",
+        "maximum rows of each list; 0 fits the screen, or prints 10 in non-interactive output";
+    ONCE: bool = "once", "print one measurement and exit";
+    SEPARATOR: String = "separator", "separator between the levels of a key", default("/");
 }
 
 pub(crate) static COMMAND: Command = Command {

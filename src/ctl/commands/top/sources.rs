@@ -213,7 +213,7 @@ impl<'a> Sources<'a> {
         match source.position() {
             Some(position) if position.member == member.id => Some(state),
             Some(_) if is_advertised && state.is_reachable() => Some(State::Down(format!(
-                "{} leads to another member; add this one to --endpoints",
+                "{} leads to another member; add this member's own address to --endpoints",
                 source.url
             ))),
             // An endpoint that has yet to respond may turn out to be any member.
@@ -234,7 +234,9 @@ impl<'a> Sources<'a> {
                     );
                     return Failure::new(ExitKind::Error, text);
                 }
-                State::Unsupported => "a Go etcd, an older release or a proxy has no such report",
+                State::Unsupported => {
+                    "a Go etcd, an older release or a proxy does not report client activity"
+                }
                 State::Down(reason) => reason.as_str(),
                 _ => "no response",
             };

@@ -25,11 +25,11 @@ use etcd_cli::print::Format;
 use etcd_proto::etcdserverpb::RangeRequest;
 
 flags! { FLAGS + [TO_REVISION, TO_TIME, ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR];
-    ALL_KEYS: bool = "all-keys", "all keys of the cluster, instead of a prefix";
+    ALL_KEYS: bool = "all-keys", "undo changes to all keys, instead of one prefix";
     DRY_RUN: bool = "dry-run", "only show what would change";
     FORCE: bool = "force", "overwrite keys that conflict";
     RESTORE_EXPIRED: bool = "restore-expired",
-        "bring back keys whose lease has ended, without a lease";
+        "restore keys whose lease has expired or was revoked; the keys get no lease";
     YES: bool = "yes", "do not prompt for confirmation", short('y');
 }
 
@@ -38,12 +38,12 @@ pub(crate) static COMMAND: Command = Command {
     min_prefix: 2,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
     description: "Reverts the newest revision that deleted a key with this prefix. With --to-revision or --to-time\n\
-                  it brings all keys with the prefix back to that moment, and deletes those created since. What\n\
-                  the cluster has compacted is read from --archive, which --to-time always needs.\n\n\
-                  It shows the changes first, and makes them as new writes. A key that was written after the\n\
-                  deletion, was deleted and created again, or changes after the preview is a conflict. So is\n\
-                  one that would be put on a live lease or taken off one, such as a lock. Conflicts are left\n\
-                  alone, and the exit code is 1.",
+                  the command brings all keys with the prefix back to that moment, and deletes the keys created\n\
+                  since. Compacted revisions are read from --archive, which --to-time always needs.\n\n\
+                  The command shows the changes first, and applies them as new writes. A key that was written\n\
+                  after the deletion, was deleted and created again, or changes after the preview is a conflict. A\n\
+                  key that would be attached to or detached from a live lease, such as a lock, is also a conflict.\n\
+                  Conflicting keys are skipped, and the exit code is 1.",
     example: "undo /config/",
     ..command("undo", "<prefix> [flags]", "Reverts a deletion, or all changes of a prefix")
 };

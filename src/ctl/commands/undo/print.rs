@@ -68,7 +68,7 @@ impl Style {
             Self::Text { is_cut } => {
                 let changed = keys(applied.changed);
                 let lists = text(lists, is_cut);
-                format!("Changed {changed}. Unlike in the preview:\n{lists}")
+                format!("Changed {changed}. Differences from the preview:\n{lists}")
             }
         }
     }
@@ -92,8 +92,9 @@ fn title(prefix: &[u8], plan: &Plan) -> String {
                 format!("Undo of revision {}, the newest deletion for {scope}", revision + 1);
             let Some(later) = plan.undone_by else { return title };
             return format!(
-                "{title}\nThe deletions of revision {later} only revert it, and count as an earlier undo. If they \
-                 are the mistake, give --to-revision={}.",
+                "{title}\nThe deletions of revision {later} only revert that revision, so they \
+                 are treated as an earlier undo. To undo those deletions instead, give \
+                 --to-revision={}.",
                 later - 1
             );
         }

@@ -64,11 +64,15 @@ fn over_tls(
     has_certificate: bool,
 ) -> Result<Vec<(&'static str, String)>, String> {
     let tls = &config.client_tls;
-    let served = tls.cert_file.as_ref().ok_or("the member has no --cert-file to verify it by")?;
+    let served = tls
+        .cert_file
+        .as_ref()
+        .ok_or("the member has no --cert-file, so its identity cannot be verified")?;
     check_readable(served)?;
     let chain = certificates_in(served);
     let url = urls.iter().find(|url| chain.first().is_some_and(|own| own.is_for(url.host())));
-    let url = url.ok_or_else(|| format!("{} is for none of the client URLs", served.display()))?;
+    let url =
+        url.ok_or_else(|| format!("{} is valid for none of the client URLs", served.display()))?;
     let mut values = vec![(ENDPOINTS.name, url.to_string())];
     let root = Some(Layout::of(files::parent(served)).root());
     let cas = [&root, &tls.trusted_ca_file, &config.peer_tls.trusted_ca_file, &tls.cert_file];
@@ -101,7 +105,9 @@ fn client_pair(config: &Config) -> Result<Files, String> {
             && (port.allowed_cn.is_empty() || port.allowed_cn.contains(&leaf.common_name))
             && (hosts.is_empty() || hosts.iter().any(|host| leaf.is_for(host)))
     };
-    let mut why = "the member demands a client certificate, and accepts none of its own".to_owned();
+    let mut why =
+        "the member demands a client certificate, and accepts none of its own certificates"
+            .to_owned();
     for pair in admin.into_iter().chain(own.flatten()) {
         let chain = certificates_in(&pair.certificate);
         if chain.first().is_some_and(is_allowed) && trusted.is_none_or(|ca| has_signed(ca, &chain))

@@ -25,8 +25,10 @@ use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_cli::command::{Command, Environment, variables};
 use etcd_config::stack::{Entry, Layer, Origin, Stack};
 
-pub(crate) const SERVICE: Flag<bool> =
-    Flag::new("service", "unless endpoints are set, take them and the TLS files from etcd.service");
+pub(crate) const SERVICE: Flag<bool> = Flag::new(
+    "service",
+    "unless endpoints are set, read the endpoints and the TLS files from etcd.service",
+);
 
 /// If any of these flags is set, `etcdctl` does not use this machine's certificates by default.
 const CONNECTION: [&str; 8] = [

@@ -194,7 +194,7 @@ fn variables_describe_an_archive_but_not_what_to_restore() {
     assert_eq!(given("archive run", "--encrypt-to=d"), "archive=a encrypt-to=d flush-interval=1s");
     assert_eq!(given("archive restore", "--to-revision=6"), "archive=a identity=c to-revision=6");
     let error = applied("archive restore", "", &variables).unwrap_err();
-    assert!(error.starts_with("ETCDCTL_TO_REVISION: only the command line"), "{error}");
+    assert!(error.starts_with("ETCDCTL_TO_REVISION: --to-revision is accepted only"), "{error}");
     assert_eq!(given("get", ""), "");
     let error = applied("archive run", "", &[("flush-interval", "soon")]).unwrap_err();
     assert!(error.starts_with("ETCDCTL_FLUSH_INTERVAL: invalid argument \"soon\""), "{error}");

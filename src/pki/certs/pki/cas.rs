@@ -49,7 +49,7 @@ impl Pki {
         } else {
             self.check_current()?;
         }
-        let what = "root certificate: what clients trust (etcdctl --cacert)";
+        let what = "root CA certificate, which clients trust (etcdctl --cacert)";
         let certificate = self.cas.root();
         let key = self.cas.root_key();
         let root = self.ensure(&certificate, &key, what, force, &mut steps, |key| {
@@ -76,7 +76,7 @@ impl Pki {
             });
         }
         let paths = [self.cas.root(), self.cas.ca(Side::Client), self.cas.ca(Side::Peer)];
-        let what = "a CA; it is being replaced (`etcd cert rotate-ca status`)";
+        let what = "a CA that is being replaced (`etcd cert rotate-ca status`)";
         Ok(paths.iter().map(|path| Step::new(path, Action::Kept, what)).collect())
     }
 
@@ -91,15 +91,13 @@ impl Pki {
         let certificate = self.cas.ca(side);
         let key = self.cas.ca_key(side);
         let what = match side {
-            Side::Client => {
-                "signs servers and clients; what client ports trust (--trusted-ca-file)"
-            }
-            Side::Peer => "signs members; what peer ports trust (--peer-trusted-ca-file)",
+            Side::Client => "CA for server and client certificates (--trusted-ca-file)",
+            Side::Peer => "CA for peer certificates (--peer-trusted-ca-file)",
         };
         let made = self.ensure(&certificate, &key, what, force, steps, |key| {
             let root = root.ok_or_else(|| CertError::NoCa {
                 path: self.cas.root_key(),
-                detail: "put the root's key back at that path while this command runs".to_owned(),
+                detail: "put the root key back at that path while this command runs".to_owned(),
             })?;
             root.subordinate(&issuing_name(side, &key.mark()), validity, key)
         })?;
@@ -142,7 +140,7 @@ impl Pki {
             New::public(certificate, made.certificate(), self.cas_owner),
         ])?;
         steps.push(Step::new(certificate, replaced, what));
-        steps.push(Step::new(key, replaced, "its key: keep it secret"));
+        steps.push(Step::new(key, replaced, "the CA's private key: keep it secret"));
         Ok(Some(made))
     }
 

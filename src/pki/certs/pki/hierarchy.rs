@@ -77,7 +77,7 @@ impl Pki {
     /// directory and in those prepared for other machines.
     pub fn publish(&self) -> Result<Vec<Step>, CertError> {
         let own = &self.layout;
-        let mut wanted = vec![(self.roots()?, own.root(), "what clients trust")];
+        let mut wanted = vec![(self.roots()?, own.root(), "the root CA that clients trust")];
         for side in Side::ALL {
             let text = self.ca_certificates(side)?;
             wanted.push((text, own.ca(side), "the CA that listeners trust"));

@@ -330,8 +330,8 @@ impl Layout {
         };
         if file.metadata().map_err(to_error)?.uid() != owner.uid {
             let detail = format!(
-                "it does not belong to the owner of {}; see whether somebody put a link there, and \
-                 otherwise change its owner",
+                "the path does not belong to the owner of {}; check whether somebody replaced it \
+                 with a link, and otherwise change its owner",
                 self.dir.display()
             );
             return Err(CertError::Content { what, detail });
@@ -346,13 +346,13 @@ impl Layout {
 pub fn check_name(name: &str) -> Result<(), CertError> {
     let to_error = |detail| Err(CertError::Name { name: name.to_owned(), detail });
     if name.is_empty() || name.chars().count() > 64 {
-        return to_error("it must have 1 to 64 characters");
+        return to_error("the name must have 1 to 64 characters");
     }
     if name.starts_with(['.', '-']) {
-        return to_error("it must not begin with a dot or a dash");
+        return to_error("the name must not begin with a dot or a dash");
     }
     if name.contains(|letter: char| letter == '/' || letter.is_control()) {
-        return to_error("it must not contain a slash or control characters");
+        return to_error("the name must not contain a slash or control characters");
     }
     Ok(())
 }

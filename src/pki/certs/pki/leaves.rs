@@ -124,7 +124,7 @@ impl Pki {
             None => self.issue(&self.with_holder_of(files, leaf)?, &key, replaced)?,
         };
         self.write_leaf(files, &issued, &tail)?;
-        let key = Step::new(&files.key, action, "its private key: keep it secret");
+        let key = Step::new(&files.key, action, "the certificate's private key: keep it secret");
         Ok(vec![Step::new(&files.certificate, action, what), key])
     }
 
@@ -197,7 +197,8 @@ impl Pki {
         let text = read(path)?.unwrap_or_default();
         let info = CertificateInfo::from_pem(&what, &text)?;
         let to_error = |detail: String| CertError::Content { what: what.clone(), detail };
-        let info = info.first().ok_or_else(|| to_error("it holds no certificate".to_owned()))?;
+        let info =
+            info.first().ok_or_else(|| to_error("the file holds no certificate".to_owned()))?;
         let mut leaf = self.renewal_of(info)?.ok_or_else(|| {
             let issuer = &info.issuer;
             to_error(format!(
@@ -206,8 +207,9 @@ impl Pki {
             ))
         })?;
         if self.is_left_behind(info)? {
-            let detail = "the new CAs renew only what `etcd cert rotate-ca status` lists; get another \
-                          certificate with `etcd cert issue --force`, or with a token";
+            let detail = "the new CAs renew only the certificates that `etcd cert rotate-ca \
+                          status` lists; get another certificate with `etcd cert issue --force`, \
+                          or with a token";
             return Err(to_error(detail.to_owned()));
         }
         // The server can write here, and must not get a key for a certificate that it has only seen.
@@ -236,7 +238,11 @@ impl Pki {
         let what = format!("{} {:?}", leaf.purpose.describe(), leaf.name());
         let mut steps = vec![
             Step::new(path, Action::Replaced, what),
-            Step::new(&files.key, Action::Replaced, "its private key: keep it secret"),
+            Step::new(
+                &files.key,
+                Action::Replaced,
+                "the certificate's private key: keep it secret",
+            ),
         ];
         steps.extend(self.renew_bundle(files)?);
         Ok(steps)
@@ -327,7 +333,7 @@ impl Pki {
     ) -> Result<Vec<Step>, CertError> {
         self.make_dir(to.dir())?;
         let own = &self.cas;
-        let root = self.copy(&own.root(), &to.root(), "what clients trust", force)?;
+        let root = self.copy(&own.root(), &to.root(), "the root CA that clients trust", force)?;
         let mut steps = Vec::from_iter(root);
         if purpose == Purpose::Client {
             return Ok(steps);

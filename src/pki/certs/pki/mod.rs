@@ -137,8 +137,8 @@ impl Pki {
         let found = fs::metadata(&ca).map_err(to_error)?;
         if found.permissions().mode() & 0o077 != 0 {
             let detail = format!(
-                "other users can access it, and it holds the CAs' keys; {}, and \
-                 consider whether they were read",
+                "other users can access this directory, which holds the CAs' keys; {}, and \
+                 consider whether the keys were read",
                 Account::owning(&found).chmod_instruction(&ca)
             );
             return Err(CertError::Content { what: ca.display().to_string(), detail });
@@ -147,8 +147,8 @@ impl Pki {
             ErrorKind::PermissionDenied => CertError::Content {
                 what: ca.display().to_string(),
                 detail: format!(
-                    "it belongs to another user: run the command as root, or give it to the \
-                     owner of the PKI directory: chown -R --reference={} {}",
+                    "the directory belongs to another user: run the command as root, or give it \
+                     to the owner of the PKI directory: chown -R --reference={} {}",
                     layout.dir().display(),
                     ca.display()
                 ),
@@ -205,7 +205,7 @@ impl Pki {
         let signing = self.hierarchies()?.into_iter().next();
         let signing = signing.ok_or_else(|| CertError::NoCa {
             path: self.layout.ca(side),
-            detail: "`etcd init` makes one".to_owned(),
+            detail: "`etcd init` creates a CA".to_owned(),
         })?;
         signing.ca(side)
     }
@@ -238,12 +238,12 @@ impl Pki {
 /// The error for a missing CA directory or key, with the ways to get one.
 pub fn no_ca(layout: &Layout, path: PathBuf) -> CertError {
     let detail = if layout.ca(Side::Client).is_file() {
-        "do this on a machine that has the CA keys, or make a request here (`etcd cert csr`) \
-         and sign it there (`etcd cert sign`); a key that was moved away must come back; if \
-         every such machine is lost, `etcd cert recover ROOT-KEY` makes new CAs from the root's \
-         key"
+        "do this on a machine that has the CA keys, or create a request here (`etcd cert csr`) \
+         and sign it there (`etcd cert sign`); if you moved the key away, put it back; if every \
+         machine with the CA keys is lost, `etcd cert recover ROOT-KEY` creates new CAs from the \
+         root key"
     } else {
-        "`etcd init` makes a CA; where one exists on another machine, make a request here \
+        "`etcd init` creates a CA; if a CA exists on another machine, create a request here \
          (`etcd cert csr`) and sign it there (`etcd cert sign`)"
     };
     CertError::NoCa { path, detail: detail.to_owned() }

@@ -83,7 +83,7 @@ impl Layout {
         let Some(path) = paths.find(|path| certificates_in(path).is_empty()) else { return Ok(()) };
         Err(CertError::Content {
             what: path.display().to_string(),
-            detail: "it is missing or holds no certificate; copy it from another machine"
+            detail: "the file is missing or holds no certificate; copy it from another machine"
                 .to_owned(),
         })
     }

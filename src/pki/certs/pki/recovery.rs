@@ -71,8 +71,8 @@ fn roots(
     }
     roots.sort_by_key(|root| root.public_key != key.public());
     if roots.first().is_none_or(|root| root.public_key != key.public()) {
-        let detail = "the given key is not that of this root; it is the file ca/root.key that was saved \
-                      after `etcd init` or the last `etcd cert rotate-ca`";
+        let detail = "the given key does not match this root CA; use the file ca/root.key that \
+                      was saved after `etcd init` or the last `etcd cert rotate-ca`";
         return Err(CertError::Content { what, detail: detail.to_owned() });
     }
     Ok((RootKey::new(key, &to_pem(&roots), now)?, roots))
@@ -92,8 +92,8 @@ fn check_vouched_for(
 ) -> Result<(), CertError> {
     let Some(ca) = cas.iter().find(|ca| !is_own(ca) && !more.contains(ca)) else { return Ok(()) };
     let detail = format!(
-        "the given key has not signed the CA {:?} for this file; remove that CA from the file, or, \
-         if you know it, pass your own copy with --trust",
+        "the given key has not signed the CA {:?} for this file; remove that CA from the file, \
+         or, if you trust the CA, pass your own copy with --trust",
         ca.subject
     );
     Err(CertError::Content { what: path.display().to_string(), detail })
@@ -247,11 +247,14 @@ impl Pki {
             exposed.map(|name| format!("the former member {name:?} has the CA keys")).collect();
         for hierarchy in self.hierarchies()? {
             let lost = hierarchy.issuing(Side::Client)?.into_iter().skip(1);
-            gaps.extend(lost.map(|ca| format!("the records of {:?} were lost", ca.common_name)));
+            gaps.extend(
+                lost.map(|ca| format!("the certificate records of {:?} were lost", ca.common_name)),
+            );
         }
         if self.trusted()?.phase == Phase::Reissuing {
             gaps.push(
-                "what other issuers sign with the old CAs is no longer recorded here".to_owned(),
+                "certificates that other issuers sign with the old CAs are no longer recorded here"
+                    .to_owned(),
             );
         }
         Ok(gaps)

@@ -94,7 +94,7 @@ impl Pki {
         let Some(text) = read(&path)? else { return Ok(Trusted::default()) };
         serde_json::from_str(&text).map_err(|error| CertError::Content {
             what: path.display().to_string(),
-            detail: format!("not the record of a replacement: {error}"),
+            detail: format!("not a valid CA rotation record: {error}"),
         })
     }
 
@@ -355,8 +355,9 @@ fn key_in(path: &Path) -> Result<Key, CertError> {
     Key::read(path)?.ok_or_else(|| CertError::NoCa {
         path: path.to_owned(),
         detail: "put it back at that path temporarily, and repeat the command; the new CA is \
-            signed with it too, so that clients that know only the old root are not locked out"
-            .to_owned(),
+            signed with that key too, so that clients that know only the old root are not locked \
+            out"
+        .to_owned(),
     })
 }
 

@@ -55,7 +55,9 @@ impl ServerNames {
         let name = canonical(name)
             .ok_or_else(|| to_error("give a host name or an address, without scheme and port"))?;
         if self.0.len() >= MAX_NAMES && !self.0.contains_key(&name) {
-            return Err(to_error("a cluster has at most 128 present and removed names"));
+            return Err(to_error(
+                "a cluster can have at most 128 shared server names, including removed names",
+            ));
         }
         Ok(self.0.entry(name).or_default())
     }

@@ -70,7 +70,7 @@ impl Pki {
         };
         let target = layout.for_new_cas();
         let cas = target.of_issuer();
-        let what = "keys of the issuing CAs: this machine can issue";
+        let what = "keys of the issuing CAs: this machine can issue certificates";
         let key = cas.ca_key(Side::Client);
         if read(&key)?
             .map(Zeroizing::new)
@@ -160,8 +160,8 @@ pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
         let is_copied =
             |side| staged.join(new.ca_key(side).file_name().unwrap_or_default()).is_file();
         if !Side::ALL.into_iter().any(is_copied) {
-            let detail =
-                "its keys vanished during the move; stop the server, and repeat the command";
+            let detail = "the CA keys disappeared while they were being moved; stop the server, and \
+                 repeat the command";
             return Err(CertError::Content {
                 what: from.display().to_string(),
                 detail: detail.to_owned(),
@@ -172,7 +172,10 @@ pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
     let key = |layout: &Layout, side| read(&layout.ca_key(side)).ok().flatten().map(Zeroizing::new);
     let differs = |side| key(&old, side).is_some_and(|own| Some(own) != key(&new, side));
     if Side::ALL.into_iter().any(differs) {
-        let detail = format!("holds other CAs than {}; move one of the two away", from.display());
+        let detail = format!(
+            "holds other CAs than {}; move one of the two directories away",
+            from.display()
+        );
         return Err(CertError::Exists { path: to, detail });
     }
     if old.root_key().is_file() && !new.root_key().exists() {
@@ -191,7 +194,7 @@ fn move_root_key(old: &Layout, new: &Layout) -> Result<(), CertError> {
     let key = Key::from_pem(&what, &text)?;
     let root = new.original_root();
     if !certificates_in(&root).iter().any(|root| root.public_key == key.public()) {
-        let detail = format!("it is not the key of {}; move it away", root.display());
+        let detail = format!("the file is not the key of {}; move it away", root.display());
         return Err(CertError::Content { what, detail });
     }
     write_all(&[New::private(&new.root_key(), &text, Owner::of(&new.ca_dir())?)])

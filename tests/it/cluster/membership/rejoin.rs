@@ -136,7 +136,7 @@ async fn a_machine_that_ran_alone_needs_consent_only_for_its_keys() {
     cluster.kill(1);
     terminal.type_line("data");
     let (said, code) = terminal.end();
-    assert!(code == Some(1) && said.contains("has changed since the question"), "{said}");
+    assert!(code == Some(1) && said.contains("has changed since you were prompted"), "{said}");
     assert!(!cluster.members[0].data().join("set-aside").exists());
 
     cluster.launch(1);

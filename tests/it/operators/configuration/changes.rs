@@ -73,6 +73,6 @@ fn a_member_is_not_pointed_away_from_its_data() {
     let text = format!("data-dir: {}\n", server.home().join("data").display());
     let file = host.write("etcd.yml", &text);
     host.etcd(&["config", "set", "data-dir=typo", "--config-file", &file], &[])
-        .assert(1, &["holds none"]);
+        .assert(1, &["holds no data"]);
     assert_eq!(fs::read_to_string(&file).unwrap(), text);
 }

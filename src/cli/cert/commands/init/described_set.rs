@@ -144,7 +144,9 @@ fn suffix(node: &Node) -> Result<bool, (usize, String)> {
     match word(node)? {
         INSECURE => Ok(true),
         "" => Ok(false),
-        other => Err((node.line, format!("the only suffix is {INSECURE}, not {other:?}"))),
+        other => {
+            Err((node.line, format!("the only supported suffix is {INSECURE}, not {other:?}")))
+        }
     }
 }
 
@@ -167,7 +169,7 @@ mod tests {
             ("ttl: soon\n", 1, "\"soon\""),
             ("clients: app\n", 1, "a list is expected"),
             ("members: {\"../x\": []}\n", 1, "must not begin with a dot"),
-            ("suffix: insecure\n", 1, "the only suffix is .insecure"),
+            ("suffix: insecure\n", 1, "the only supported suffix is .insecure"),
         ] {
             let (at, error) = Set::parse(text).unwrap_err();
             assert_eq!(at, line, "{text}");

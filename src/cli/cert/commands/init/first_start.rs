@@ -47,7 +47,7 @@ pub(crate) fn prepare(
         return Err(CommandError::Failed(format!(
             "this member's cluster has other members, and {dir_name} has no certificates of \
              their CA: issue them on the machine with the CA keys (`etcd cert issue`, then copy \
-             nodes/NAME here), or run `{}`; if there is no CA yet, `{}` makes one",
+             nodes/NAME here), or run `{}`; if there is no CA yet, `{}` creates one",
             CertTask::Join { token: "TOKEN" }.command(layout.dir()),
             CertTask::Init.command(layout.dir())
         )));
@@ -57,7 +57,7 @@ pub(crate) fn prepare(
     if layout.is_separated() && !may_write_cas {
         let log = Advice::ReadPkiLog.command(&context::installation(&layout, context));
         let log = log.map_or_else(|| "its log".to_owned(), |command| format!("`{command}`"));
-        let hint = format!("etcd-pki.service makes them; see {log}");
+        let hint = format!("etcd-pki.service creates the certificates; see {log}");
         return Err(CommandError::Failed(format!("{dir_name} has no certificates: {hint}")));
     }
     let pki = Pki::create(layout, context::owner(args.get(&super::OWNER))?, context.now).map_err(
@@ -72,7 +72,8 @@ pub(crate) fn prepare(
     if pki.layout().is_separated() && pki.has_revocations()? {
         let file = missing.first().map(|path| path.display().to_string()).unwrap_or_default();
         let hint = format!(
-            "certificates have been revoked, so it is not made automatically; `{}` makes it",
+            "certificates have been revoked, so this file is not created automatically; create \
+             it with `{}`",
             CertTask::Init.command(pki.layout().dir())
         );
         return Err(CommandError::Failed(format!("{file} is missing; {hint}")));
@@ -81,7 +82,7 @@ pub(crate) fn prepare(
     report.steps(&steps);
     let admin = pki.layout().admin().certificate;
     report.say(format!(
-        "\nmade a CA and certificates for this machine, because none were configured; etcdctl \
+        "\ncreated a CA and certificates for this machine, because none were configured; etcdctl \
          uses {}",
         admin.display()
     ));

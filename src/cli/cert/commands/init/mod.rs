@@ -32,22 +32,22 @@ use etcd_pki::issuer::{IssuerAddress, PORT};
 flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE, DRY_RUN, YES, ACCEPT_LOSS];
     CA_TTL: String = "ca-ttl", "Validity of the CAs.", placeholder("10y");
     SET: String = "set",
-        "Also make what this file describes: more members, clients, and clients of another\n    \
-             CA; certs-dev/set.yml is one.",
+        "Also create the member and client certificates listed in this YAML file.\n    \
+             See certs-dev/set.yml for an example.",
         placeholder("FILE");
     OWNER: String = "owner",
         "Owner of the keys, which should be the user that the server runs as. Default: the owner\n    \
              of the directory.",
         placeholder("USER");
     CONFIG_FILE: String = "config-file",
-        "The member's configuration file. It is written if it is new or from an earlier run, and otherwise\n    \
-             only read. With --address or --now the default is etcd.conf.yml beside the directory.",
+        "The member's configuration file. A file that this command did not create is only read.\n    \
+             With --address or --now, the default is etcd.conf.yml next to --pki-dir.",
         placeholder("FILE");
     CONFIG_OUT: String = "config-out",
         "Write the configuration to this file instead.", placeholder("FILE");
     IF_NEEDED: bool = "if-needed",
         "Do nothing unless files are missing from the server's own --pki-dir. A service uses this\n    \
-             to make them at its first start.";
+             to create the files at its first start.";
     ISSUER: Vec<String> = "issuer",
         "URLs of the issuer (`etcd cert serve`) at which this machine's server renews its\n    \
              certificates. Default: this machine.",
@@ -56,19 +56,21 @@ flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE, DRY_RUN, YES, ACCEPT_
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Makes a root, two issuing CAs (one for servers and clients, one for members), certificates
-for this machine's server and member, and one for a first client, `admin`. The certificates are
-valid for localhost, the host name, the full name, and the hosts of the server's URLs, which are taken
-from the flags, the variables and the file a server would be started with; --san adds more.
+Creates a root CA, two issuing CAs (one for servers and clients, one for members), certificates
+for this machine's client and peer ports, and a certificate for a first client, `admin`. The
+certificates are valid for localhost, the host name, the fully qualified name, and the hosts of
+the server's URLs, which are taken from the flags, the variables and the file a server would be
+started with; --san adds more.
 
---address makes this machine the first member of a cluster: it listens there, and others can join it.
-That also works on a member that has run on localhost, which keeps its data. The configuration of a
-new cluster gets --compact-near-quota. Of the server's flags, the name, the data directory, the client
-and peer URLs and the initial cluster are written; `etcd config set` adds other settings.
+--address makes this machine the first member of a cluster: the member listens on that address,
+and other machines can join. That also works on a member that has run on localhost, which keeps
+its data. The configuration of a new cluster gets --compact-near-quota. Of the server's flags, the
+name, the data directory, the client and peer URLs and the initial cluster are written;
+`etcd config set` adds other settings.
 
-Existing files are kept, so the command may be run again: it completes what is missing, or says that
-nothing is. --force replaces everything, including the CAs; certificates issued before are then no
-longer trusted. If a member has run with them, that loss must be accepted.",
+Existing files are kept, so the command may be run again: it creates only the missing files.
+--force replaces everything, including the CAs; certificates issued before are then no longer
+trusted. If a member has run with the old CAs, you must accept that its clients lose access.",
     example: "init --name db1 --address 10.0.0.5 --now
 init --pki-dir pki --config-file etcd.conf.yml
 init --listen-client-urls https://0.0.0.0:2379 \\
@@ -89,7 +91,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&IF_NEEDED) {
         if args.on(&DRY_RUN) {
-            let text = "--dry-run cannot be combined with --if-needed; leave the latter out";
+            let text = "--dry-run cannot be combined with --if-needed; leave --if-needed out";
             return Err(CommandError::Usage(text.to_owned()));
         }
         let unused = [*ADDRESS, *CA_TTL, *CONFIG_OUT, *KEY_TYPE, *NOW, *SET, *TTL];
@@ -162,7 +164,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         let is_current = steps.iter().all(|step| step.action == Action::Kept)
             && machine.as_ref().is_some_and(Machine::runs_with_present_settings);
         if !is_current {
-            report.say("etcd.service was started with the present settings");
+            report.say("etcd.service was started with the current settings");
             systemctl::stop()?;
         }
         systemctl::start()?;
@@ -308,7 +310,7 @@ fn write_issuer(pki: &Pki, args: &Args, force: bool) -> Result<Step, CommandErro
     let path = pki.layout().issuer();
     let issuers = context::issuers(args.list(&ISSUER), format!("https://127.0.0.1:{PORT}"))?;
     let root = context::pin(pki.layout())?;
-    let what = "where certificates are renewed (`etcd cert serve`)".to_owned();
+    let what = "the URLs of the issuers that renew certificates (`etcd cert serve`)".to_owned();
     let existing = path.exists();
     if existing && !force {
         return Ok(Step { path, action: Action::Kept, what });
@@ -383,7 +385,7 @@ fn check_kept(
         let missing = missing.join(",");
         let renew = CertTask::AddHosts { name: &stem, hosts: &missing }.command(pki.layout().dir());
         report.warn(format!(
-            "{} was kept and is not valid for {missing}; to add that: {renew}",
+            "{} was kept and is not valid for {missing}; to add the missing names: {renew}",
             path.display()
         ));
     }

@@ -21,7 +21,7 @@ pub(super) fn of_certificates(layout: &Layout, args: &Args) -> Plan {
     let files = [layout.root()].into_iter().chain(cas).chain(leaves).chain([layout.issuer()]);
     plan.changes.extend(files.filter(|path| force || !path.exists()).map(|path| write(&path)));
     if let Some(file) = args.get(&SET) {
-        plan.change(format!("complete the certificates that {file} describes"));
+        plan.change(format!("create the missing certificates that {file} describes"));
     }
     if let Some(owner) = args.get(&OWNER) {
         plan.change(format!("give {} to {owner}", layout.dir().display()));
@@ -31,13 +31,13 @@ pub(super) fn of_certificates(layout: &Layout, args: &Args) -> Plan {
         return plan;
     }
     let access = format!(
-        "a member has run with these CAs, and would refuse all its clients. To replace the CAs \
-         while it serves, run `{}` on a machine with the CA keys",
+        "a member has run with these CAs, and with new CAs would reject all its clients. To \
+         replace the CAs without downtime, run `{}` on a machine with the CA keys",
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );
     plan.harm(Harm::Access, access);
     if !matches!(member, Ok(Some(file)) if file.others().next().is_none()) {
-        plan.harm(Harm::Quorum, "the other members would refuse this one, and lose its vote");
+        plan.harm(Harm::Quorum, "the other members would reject this member, and lose its vote");
     }
     plan
 }

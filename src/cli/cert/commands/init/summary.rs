@@ -21,7 +21,7 @@ pub(super) fn report_files(
 ) -> Result<(), CommandError> {
     report.steps(steps);
     if steps.iter().all(|step| step.action == Action::Kept) {
-        report.say("\nEverything is there already; nothing was changed.");
+        report.say("\nAll files already exist; nothing was changed.");
     }
     report.say("");
     for (word, purpose) in [("server", Purpose::Server), ("peer", Purpose::Peer)] {
@@ -60,14 +60,14 @@ pub(super) fn report_next(
     if machine.is_some_and(|machine| machine.is_service) {
         next.push(format!("add a member:\n{}", CertTask::ADD_ISSUER.command(layout.dir())));
     } else {
-        next.push(format!("use it:\n{ctl}"));
+        next.push(format!("try the connection:\n{ctl}"));
     }
     next.extend(renewal_advice(installation));
     next.extend(root_key_advice(layout));
     if is_roots {
         next.push(
-            "keys belong to root; a server that runs as another user cannot read them: give \
-             them to it with --owner USER, or make that user the owner of the directory"
+            "the private keys belong to root, so a server that runs as another user cannot read \
+             them: pass --owner USER, or make that user the owner of the directory"
                 .to_owned(),
         );
     }
@@ -81,8 +81,8 @@ pub(super) fn report_next(
 fn renewal_advice(installation: &Installation) -> Option<String> {
     let renew = Advice::RenewCertificates.command(installation)?;
     let text = format!(
-        "renew the certificates before they expire, by running this daily; it is not needed while \
-         an issuer (`etcd cert serve`) runs:\n{renew}"
+        "unless an issuer (`etcd cert serve`) is running, renew the certificates by running this \
+         daily:\n{renew}"
     );
     (!installation.is_packaged()).then_some(text)
 }

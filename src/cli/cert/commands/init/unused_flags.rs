@@ -25,7 +25,7 @@ pub(super) fn warn(args: &Args, configured: Option<&Configured>, config: &Config
         let remedy = match configured.map(|configured| &configured.machine) {
             Some(machine) if machine.is_service => set,
             Some(machine) => format!("{set} --config-file {}", shell_path(&machine.file)),
-            None => "give it to the server when you start it".to_owned(),
+            None => "pass the flag to the server at startup".to_owned(),
         };
         eprintln!("warning: `etcd init` does not save --{name}; {remedy}");
     }

@@ -108,8 +108,8 @@ fn loss_of_access(layout: &Layout, covered: &[CertificateInfo]) -> Option<String
     let renew = CertTask::RenewNow { name: "admin" }.command(layout.dir());
     let revoke = CertTask::Revoke { serial: &hex(&own.serial) }.command(layout.dir());
     Some(format!(
-        "etcdctl and the backups of this machine connect with {}. To replace it without a gap, run \
-         `{renew}`, and then `{revoke}`.",
+        "etcdctl and the backups of this machine connect with {}. To replace that certificate \
+         without an interruption, run `{renew}`, and then `{revoke}`.",
         path.display()
     ))
 }

@@ -71,11 +71,12 @@ impl View {
             let mut blocker = match generation {
                 None => Some(
                     "has not reported; `etcd cert serve` must run, and the member's issuer.json \
-                     must name it (`etcd cert issue peer NAME --issuer URL` writes that file)"
+                     must name that issuer (`etcd cert issue peer NAME --issuer URL` writes that \
+                     file)"
                         .to_owned(),
                 ),
                 Some(found) if found != trusted.generation => {
-                    Some(format!("has loaded generation {found}, not {}", trusted.generation))
+                    Some(format!("has loaded CA generation {found}, not {}", trusted.generation))
                 }
                 Some(_) => None,
             };
@@ -94,15 +95,15 @@ impl View {
     /// One line for each member, and optionally each certificate, that blocks the rotation.
     pub(super) fn missing(&self, with_certificates: bool) -> Vec<String> {
         let mut missing = match &self.members {
-            Err(error) => vec![format!("the members are not known: {error}")],
+            Err(error) => vec![format!("the member list is unavailable: {error}")],
             Ok(states) => states.iter().filter_map(MemberState::missing).collect(),
         };
         if with_certificates {
             missing.extend(self.certificates());
             missing.extend(self.unrecorded.iter().map(|name| {
                 format!(
-                    "whatever {name:?} signed before its records were lost; give --force \
-                    once none of it is in use"
+                    "any certificates that {name:?} signed before its records were lost; give \
+                    --force once none of them is in use"
                 )
             }));
         }

@@ -24,7 +24,8 @@ fn text(list: &[CertificateInfo]) -> String {
     };
     let lines: String = list.iter().map(line).collect();
     format!(
-        "New CAs renew these {} certificates; revoke any that you do not recognise (`etcd cert list` names their holders):{lines}",
+        "The new CAs will renew these {} certificates; revoke any that you do not recognise \
+         (`etcd cert list` names their holders):{lines}",
         list.len()
     )
 }
@@ -59,8 +60,8 @@ pub(super) fn approve(
     let list = pki.renewable()?;
     if reviewed.is_some_and(|reviewed| reviewed != digest(&list)) {
         return Err(CommandError::Failed(format!(
-            "the certificates to renew are not those that were reviewed, so the old CAs still sign; \
-             review them again: {status_command}"
+            "the certificates to renew have changed since they were reviewed, so the old CAs \
+             still sign; review them again: {status_command}"
         )));
     }
     eprintln!("{}", text(&list));

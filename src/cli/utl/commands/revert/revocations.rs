@@ -16,10 +16,12 @@ use etcd_storage::datadir::{as_owner, passed_crl_file};
 
 pub(super) const CLIENT_CRL_FILE: Flag<String> = Flag::new(
     "client-crl-file",
-    "the member's list of revoked clients (the package's if not given)",
+    "the member's client CRL file (default: the file that the package uses)",
 );
-pub(super) const PEER_CRL_FILE: Flag<String> =
-    Flag::new("peer-crl-file", "the member's list of revoked peers (the package's if not given)");
+pub(super) const PEER_CRL_FILE: Flag<String> = Flag::new(
+    "peer-crl-file",
+    "the member's peer CRL file (default: the file that the package uses)",
+);
 
 /// Merges each port's own list with those that other members have sent, and names the result.
 pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
@@ -41,7 +43,10 @@ pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
             );
             Failure::new(ExitKind::Error, text)
         })?;
-        eprintln!("start the Go etcd with --{}={shown}, which is made from {sources:?}", flag.name);
+        eprintln!(
+            "start the Go etcd with --{}={shown}, which was generated from {sources:?}",
+            flag.name
+        );
     }
     Ok(())
 }
