@@ -1,6 +1,7 @@
 //! Checks the manual: its commands run and print what it shows, its links resolve, and the error messages that
 //! it quotes exist in the source.
 
+mod commands;
 mod mentions;
 mod test_commands;
 mod tutorial;
