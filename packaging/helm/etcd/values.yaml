@@ -41,7 +41,7 @@ service:
   nodePorts: {}
   annotations: {}
 
-# Kubernetes lets no upgrade change these; docs/deploy/helm.md shows how to enlarge the volumes.
+# Kubernetes lets no upgrade change these; docs/operate/kubernetes.md shows how to enlarge the volumes.
 storage:
   size: 10Gi
   # By default the cluster's default class; "-" is none.

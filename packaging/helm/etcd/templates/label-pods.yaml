@@ -17,7 +17,7 @@ containers:
 {{- $label := $members | dig "spec" "template" "metadata" "labels" "etcd-rs/cluster" "" }}
 {{- if and (not (include "etcd.isBitnami" .)) (dig "enabled" true (.Values.preUpgradeJob | default dict)) }}
 {{- if regexMatch "_0[.]([0-9]|1[01])[.]" .Values.image.tag }}
-{{- fail "image.tag names a release before 0.12.0, which cannot label the pods: unset image.tag, or see preUpgradeJob in docs/deploy/helm.md" }}
+{{- fail "image.tag names a release before 0.12.0, which cannot label the pods: unset image.tag, or see preUpgradeJob in docs/operate/kubernetes.md" }}
 {{- end }}
 {{- $name := print $cluster "-label" }}
 {{- $when := ternary "pre-upgrade,pre-rollback" "pre-rollback" (empty $label) }}
