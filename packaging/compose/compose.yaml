@@ -1,4 +1,4 @@
-# Three members with mutual TLS. docs/deploy/packages.md explains this file.
+# Three members with mutual TLS. docs/deploy/containers.md explains this file.
 #   docker load --input etcd-image-vVERSION-amd64.tar
 #   docker compose up --detach --wait
 #   docker compose exec etcd1 etcdctl put foo bar

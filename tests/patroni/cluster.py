@@ -109,7 +109,7 @@ class Cluster:
         self.first.spawn("issuer", f"etcd cert serve {self.endpoints}")
 
     def replace_member(self):
-        """docs/deploy/cluster.md: Change members."""
+        """docs/reference/clustering.md: Change members."""
         self.start_issuer()
         host = self.hosts[-1]
         (old,) = [member["ID"] for member in self.members() if member["name"] == host.name]
