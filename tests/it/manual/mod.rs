@@ -3,6 +3,7 @@
 
 mod commands;
 mod mentions;
+mod runbooks;
 mod test_commands;
 mod tutorial;
 

@@ -21,7 +21,8 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, tolerance: &Tolerance, re
         match presence(survey, member) {
             Presence::Silent if survey.pods.is_none() && facts.handshakes.explains(member) => {}
             Presence::Silent if needs_repair && survey.is_own(member) => {
-                let text = "It is this machine's member, and the other findings say what it needs.";
+                let text =
+                    "This is the member on this machine. The other findings say how to repair it.";
                 report.add(down(survey, member, severity).advice(text));
             }
             Presence::Silent => {
@@ -32,7 +33,9 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, tolerance: &Tolerance, re
                 let name = name_of(member);
                 let why = attempts(survey, member).join("; ");
                 let why = if why.is_empty() { "it has no client URL yet" } else { &why };
-                report.unchecked(format!("the member {name}, which only the others reach: {why}"));
+                report.unchecked(format!(
+                    "the member {name}, which the other members reach but etcdctl does not: {why}"
+                ));
                 report.is_incomplete = true;
             }
             Presence::Leaderless | Presence::Waiting if has_quorum => {
@@ -72,7 +75,12 @@ fn down(survey: &Survey, member: &Member, severity: Severity) -> Finding {
     let state = if listens { "accepts connections, but does not serve" } else { "is down" };
     Finding::new(severity, "member-down", format!("The member {} {state}.", name_of(member)))
         .evidence(attempts(survey, member))
-        .evidence(member.name.is_empty().then(|| "it was added, and has never started".to_owned()))
+        .evidence(
+            member
+                .name
+                .is_empty()
+                .then(|| "the member was added to the cluster, but has never started".to_owned()),
+        )
 }
 
 /// A member can be replaced only while the others have a quorum.
@@ -80,31 +88,38 @@ fn with_return(survey: &Survey, finding: Finding, member: &Member, has_quorum: b
     if let Some(pods) = &survey.pods {
         let pod = Pods::of_member(member);
         let finding = pods.explain(finding, &pod);
-        let text = "If its volume is damaged or its node is gone, give it an empty volume:";
+        let text =
+            "If the pod's volume is damaged or its node is gone, give the pod an empty volume:";
         return if has_quorum { finding.remedy(text, pods.replace(&pod)) } else { finding };
     }
     let on = survey.installation_of(member);
     let finding = finding
         .advise(format!("On {}:", machine(survey, member)), &Advice::Restart, &on)
-        .advice("If it does not come back, its log or `etcdctl doctor` there says why.");
+        .advice("If the member stays down, read its log, or run `etcdctl doctor` on its machine.");
     if !has_quorum {
         return finding;
     }
     let removal = ClientTask::RemoveMember { id: member.id };
     if member.name.is_empty() {
-        return survey.advise_client(finding, "If it is not to join, remove it:", removal);
+        return survey.advise_client(
+            finding,
+            "If you no longer want this member to join, remove it:",
+            removal,
+        );
     }
     if survey.has_go_members() {
         let text = "If its data is lost, remove the member, and then add a new one:";
         return survey.advise_client(finding, text, removal);
     }
-    let finding = finding.advise("If its data is lost or damaged:", &Advice::Rejoin, &on);
+    let finding = finding.advise("If the member's data is lost or damaged:", &Advice::Rejoin, &on);
     if issuers::known(survey).is_empty() {
-        return finding.advice("If the machine is lost, do that on a new one with its settings.");
+        return finding.advice(
+            "If the machine is lost, rejoin from a new machine that has the same settings.",
+        );
     }
     let finding = with_token(survey, finding, "If the machine is lost", &member.name, &on);
     if member.is_learner {
-        finding.advice("Make the token with --standby if it is a standby.")
+        finding.advice("If the member is a standby, create the token with --standby.")
     } else {
         finding
     }
@@ -113,19 +128,27 @@ fn with_return(survey: &Survey, finding: Finding, member: &Member, has_quorum: b
 fn foreign(survey: &Survey, member: &Member, severity: Severity) -> Finding {
     let name = name_of(member);
     let cluster = survey.foreigner_at(member).filter(|id| Some(*id) != survey.cluster);
-    let state = if cluster.is_some() { "in another cluster" } else { "with another history" };
-    let summary = format!("The member {name} runs {state}, so it does not count here.");
-    let finding = Finding::new(severity, "member-foreign", summary)
-        .evidence(cluster.map(|id| format!("the server at its URLs has the cluster ID {id:x}")));
+    let state = if cluster.is_some() {
+        "in another cluster"
+    } else {
+        "with data of another lineage (bootstrapped or restored separately)"
+    };
+    let summary =
+        format!("The member {name} runs {state}, so it does not count towards the quorum.");
+    let finding = Finding::new(severity, "member-foreign", summary).evidence(
+        cluster.map(|id| format!("the server at the member's URLs has the cluster ID {id:x}")),
+    );
     let machine = machine(survey, member);
     if let Some(pods) = &survey.pods {
         pods.explain(finding, &Pods::of_member(member))
     } else if cluster.is_some() {
         finding.advice(format!(
-            "It may have run alone before. Keep clients away from it, and run `etcdctl doctor` on {machine}."
+            "That server may have been started as a single-member cluster. \
+                Keep clients away from it, and run `etcdctl doctor` on \
+                {machine}."
         ))
     } else {
-        let text = format!("If the others have the right data, on {machine}:");
+        let text = format!("If the other members have the right data, rejoin on {machine}:");
         finding.advise(text, &Advice::Rejoin, &survey.installation_of(member))
     }
 }
@@ -133,15 +156,17 @@ fn foreign(survey: &Survey, member: &Member, severity: Severity) -> Finding {
 fn cut_off(survey: &Survey, member: &Member, severity: Severity) -> Finding {
     let summary = format!("The member {} runs, but is cut off from the leader.", name_of(member));
     let finding = Finding::new(severity, "member-cut-off", summary)
-        .evidence(["it reports no leader, while a quorum of the others has one".to_owned()])
+        .evidence(["the member reports no leader, although the rest of the cluster has a leader"
+            .to_owned()])
         .advice(format!(
-            "Let the members reach each other; its peer URL is {}.",
+            "Restore the network between the members. This member's peer URL is {}.",
             member.peer_ur_ls.join(",")
         ));
     if let Some(pods) = &survey.pods {
         let log = pods.log(&Pods::of_member(member));
-        return finding.remedy("The log of its pod says why they do not:", log);
+        return finding.remedy("The pod's log says why the connections fail:", log);
     }
-    let text = format!("To see why they do not, on {}:", machine(survey, member));
+    let text =
+        format!("To see why the connections fail, read the log on {}:", machine(survey, member));
     finding.advise(text, &Advice::ReadLog, &survey.installation_of(member))
 }

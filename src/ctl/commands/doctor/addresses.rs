@@ -24,18 +24,21 @@ fn moved(survey: &Survey, member: &Member) -> Option<Finding> {
     let listed = member.peer_ur_ls.join(",");
     let configured = probe.metrics.with(MOVED, "listed", &listed)?.label("configured");
     let summary = format!(
-        "The member {} runs at another address than the listed one, so it may be a copy.",
+        "The member {} runs at an address that is not in the member list, so \
+            it may be a clone.",
         name_of(member)
     );
     let finding = Finding::new(Severity::Warning, "member-moved", summary)
-        .evidence([format!("it runs at {configured}, and {listed} accepts no connection")])
+        .evidence([format!(
+            "the member runs at {configured}, and the listed URL {listed} accepts no connection"
+        )])
         .advise(
-            "If it is a copy, stop it for good. Then, on the original machine:",
+            "If this server is a clone, stop it permanently. Then, on the original machine:",
             &Advice::Rejoin,
             &survey.elsewhere(),
         );
     Some(finding.advise(
-        "If it is to stay, on its machine:",
+        "If you moved the member on purpose, register the new address from its machine:",
         &Advice::Rejoin,
         &survey.installation_at(probe),
     ))
@@ -55,9 +58,11 @@ fn loopback(survey: &Survey) -> Option<Finding> {
         |it: &Member| format!("{} advertises {}", name_of(it), it.client_ur_ls.join(","));
     let evidence: Vec<String> = survey.members.iter().filter(misleads).map(describe).collect();
     (!evidence.is_empty()).then(|| {
-        let summary = "Members advertise only loopback URLs, so clients that follow the member list miss them.";
+        let summary = "Members advertise only loopback URLs, so remote clients that use the \
+            member list cannot reach them.";
         Finding::new(Severity::Note, "advertises-localhost", summary).evidence(evidence).advise(
-            "Put the address of each into its --advertise-client-urls and --listen-client-urls. Then, on one at a time:",
+            "Add each member's address to its --advertise-client-urls and \
+                --listen-client-urls. Then restart one member at a time:",
             &Advice::Restart,
             &survey.elsewhere(),
         )
@@ -67,13 +72,13 @@ fn loopback(survey: &Survey) -> Option<Finding> {
 fn unlisted(survey: &Survey, probe: &Probe) -> Option<Finding> {
     let id = probe.id().filter(|id| survey.members.iter().all(|member| member.id != *id))?;
     (probe.status.is_some() && !survey.is_foreign(probe)).then(|| {
-        let summary = "A server responds that the cluster does not list, so its data may be old.";
+        let summary = "A server responds but is not in the member list, so its data may be stale.";
         let finding = Finding::new(Severity::Warning, "not-a-member", summary)
             .evidence([format!("{} responds as the member {id:x}", probe.endpoint)]);
         match &survey.pods {
             Some(pods) => pods.explain(finding, "POD"),
             None => finding.advise(
-                "Stop it. If it is to return, on its machine:",
+                "Stop that server. To make it a member again, on its machine:",
                 &Advice::Rejoin,
                 &survey.installation_at(probe),
             ),

@@ -86,7 +86,7 @@ pub(super) fn check(certificates: &Certificates, now: i64, on: &Installation, re
             summary,
         );
         report.add(finding.evidence([format!("{path} {reason}")]).advise(
-            "Renew it, or see why that fails:",
+            "Renew the certificate; if the renewal fails, the command says why:",
             &Advice::RenewApplications,
             on,
         ));

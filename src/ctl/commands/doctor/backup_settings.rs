@@ -32,7 +32,10 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         return;
     }
     for seen in silent {
-        report.unchecked(format!("the backup settings of {}: it does not show them", seen.name));
+        report.unchecked(format!(
+            "the backup settings of {}: the member does not report them",
+            seen.name
+        ));
     }
     if reporting.len() < 2 {
         return;
@@ -52,13 +55,16 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     let is_unsafe = reporting.iter().any(|it| has_key(it.probe))
         && reporting.iter().any(|it| lacks_key(it.probe));
     let summary = if is_unsafe {
-        "Only some of the members have a key for their backups."
+        "Only some of the members have an encryption key for their backups."
     } else {
         "The members have different settings for their backups."
     };
     report.add(
         Finding::new(Severity::warning_if(is_unsafe), "backups-differ", summary)
             .evidence(differing)
-            .advice("Give all the same values in /etc/etcd/backup.conf. That needs no restart."),
+            .advice(
+                "Set the same values in /etc/etcd/backup.conf on all members. No \
+                restart is needed.",
+            ),
     );
 }

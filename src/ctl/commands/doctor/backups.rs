@@ -142,7 +142,7 @@ pub(super) fn of_units(environment: &Environment) -> Vec<Source> {
                 let store = Store::open_with(archive, &variables);
                 store.map(Location::Archive).map_err(|error| error.to_string())
             } else {
-                let directory = launch.variable("BACKUP_DIR").ok_or("it has no BACKUP_DIR")?;
+                let directory = launch.variable("BACKUP_DIR").ok_or("BACKUP_DIR is not set")?;
                 Ok(Location::Snapshots(launch.directory.join(directory)))
             }
         });
@@ -314,7 +314,11 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
         if let Some(source) = own {
             let finding =
                 Finding::new(Severity::Note, "no-backup", "This machine makes no backups.");
-            report.add(source.advise(&facts.survey, finding, "Unless another does, turn them on:"));
+            report.add(source.advise(
+                &facts.survey,
+                finding,
+                "Unless another machine backs up the cluster, enable backups:",
+            ));
         }
     }
 }
@@ -390,48 +394,62 @@ fn outdated(facts: &Facts, source: &Source, found: &Inventory) -> Option<Finding
         return None;
     };
     let finding = Finding::new(Severity::Warning, "backup", summary)
-        .evidence([format!("the newest is {newest}")])
-        .advise("Make a new one:", &Advice::MakeBackup, &facts.survey.here());
+        .evidence([format!("the newest backup is {newest}")])
+        .advise("Take a new backup:", &Advice::MakeBackup, &facts.survey.here());
     Some(with_log(&facts.survey, finding))
 }
 
 fn with_log(survey: &Survey, finding: Finding) -> Finding {
-    finding.advise("If that fails, the log says why:", &Advice::ReadBackupLog, &survey.here())
+    finding.advise("If the backup fails, the log says why:", &Advice::ReadBackupLog, &survey.here())
 }
 
 fn missing_key(survey: &Survey, directory: &str, found: &Inventory) -> Finding {
-    let summary = "No backups are made, because the data is encrypted and they have no key.";
+    let summary =
+        "Backups have stopped: the data is encrypted, but no key is set to encrypt the backups.";
     let plaintext = found.newest.iter().filter(|(_, name)| !name.ends_with(".age"));
     let finding = Finding::new(Severity::Warning, "backup", summary)
         .evidence(["BACKUP_ENCRYPT_TO is not set, and BACKUP_PLAINTEXT is false".to_owned()])
-        .evidence(plaintext.map(|_| format!("earlier backups in {directory} are in plaintext; delete them once there is an encrypted one")));
+        .evidence(plaintext.map(|_| {
+            format!(
+                "earlier backups in {directory} are in plaintext; delete them once \
+            you have an encrypted backup"
+            )
+        }));
     if let Some(keys) = known_recipients(survey) {
         let text = format!(
-            "Another member has a key. Add BACKUP_ENCRYPT_TO={keys} to /etc/etcd/backup.conf, and make a backup:"
+            "Another member already has a backup key. Add \
+                BACKUP_ENCRYPT_TO={keys} to /etc/etcd/backup.conf, and take a \
+                backup:"
         );
         return finding.advise(&text, &Advice::MakeBackup, &survey.here());
     }
     finding
         .advise(
-            "Make a key, and then move backup.identity to another machine; a restore needs it:",
+            "Create a backup key. Then move backup.identity, which you need \
+                for a restore, to another machine:",
             &Advice::EncryptBackups,
             &survey.here(),
         )
-        .advice("Or set BACKUP_ENCRYPT_TO to a key that you have, or BACKUP_PLAINTEXT=true, in that file.")
+        .advice(
+            "Alternatively, edit /etc/etcd/backup.conf: set BACKUP_ENCRYPT_TO to \
+            an existing key, or set BACKUP_PLAINTEXT=true.",
+        )
 }
 
 fn plain_archive(survey: &Survey, source: &Source) -> Finding {
     let summary = "The data is encrypted, but its archive is in plaintext.";
     let on = if source.has_unit() { survey.here() } else { Installation::unknown() };
     Finding::new(Severity::Warning, "archive-plaintext", summary)
-        .evidence([format!("the newest timeline in {} has no key", source.name())])
+        .evidence([format!("the newest timeline in {} is not encrypted", source.name())])
         .advise(
-            "Make a key, and then move its file to another machine; a restore needs it:",
+            "Create a key for the archive. Then move the key file, which you \
+                need for a restore, to another machine:",
             &Advice::EncryptArchive,
             &on,
         )
         .advice(
-            "Give every agent that key. Earlier timelines stay in plaintext until they are pruned.",
+            "Configure the same key on every archive agent. Data that is \
+                already archived stays in plaintext until it is pruned.",
         )
 }
 
@@ -460,18 +478,18 @@ fn judge(survey: &Survey, source: &Source, found: &Inventory, report: &mut Repor
         Some(_) => return,
     };
     let evidence = newest.map_or_else(
-        || "nothing restorable was found there".to_owned(),
-        |(age, what)| format!("the last that can be restored is {what}, from {age} ago"),
+        || "no restorable backup was found".to_owned(),
+        |(age, what)| format!("the newest restorable backup is {what}, from {age} ago"),
     );
     let finding = Finding::new(Severity::Warning, "backup", summary)
         .evidence(found.agent_problems.iter().chain(&found.damage).cloned().chain([evidence]));
     let finding = if found.agent_problems.is_empty() {
-        source.advise(survey, finding, "Make a new one:")
+        source.advise(survey, finding, "Take a new backup:")
     } else {
         source.advise(
             survey,
             finding.advice(archive_agent::FIRST_STEP),
-            "If no agent runs, start one:",
+            "If no archive agent is running, start the agent:",
         )
     };
     report.add(if source.has_unit() { with_log(survey, finding) } else { finding });

@@ -29,13 +29,15 @@ impl CaKeys {
 
 pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<CaKeys, String> {
     if !layout.has_ca() {
-        return Err("run this as root on a machine that can issue".to_owned());
+        return Err(
+            "run `etcdctl doctor` as root on a machine that can issue certificates".to_owned()
+        );
     }
     let read = blocking(deadline, move || -> Result<CaKeys, CertError> {
         let root_key = Some(layout.root_key()).filter(|path| path.is_file());
         Ok(CaKeys { root_key, phase: Pki::open(layout, unix_time())?.trusted()?.phase })
     });
-    read.await.ok_or("they were not read in time")?.map_err(|error| error.to_string())
+    read.await.ok_or("the files could not be read in time")?.map_err(|error| error.to_string())
 }
 
 pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, report: &mut Report) {
@@ -49,12 +51,14 @@ pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, repo
     if let Some(path) = &keys.root_key {
         let summary = "The key of the root CA is still on this machine.";
         let finding = Finding::new(Severity::Note, "root-key", summary);
-        report.add(finding.evidence([format!("it is in {}", path.display())]).advice(
-            "Move it to a safe place. Renewals do not need it, and a recovery of the CAs does.",
+        report.add(finding.evidence([format!("the key is in {}", path.display())]).advice(
+            "Move the root key to a safe place off this machine. You need it \
+                to recover the CAs, but not to renew certificates.",
         ));
     }
     let finish = RotationStep::Finish;
-    let repeat = "Unless the command still runs, repeat it where it was begun:";
+    let repeat = "Unless the CA rotation is still running, repeat the command on the \
+        machine where you started it:";
     let (text, step) = match keys.phase {
         Phase::Settled => return,
         Phase::Trusting => (repeat, RotationStep::Start),
@@ -62,9 +66,9 @@ pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, repo
         Phase::Finishing => (repeat, finish),
     };
     let severity = Severity::warning_if(keys.phase != Phase::Reissuing);
-    let summary = "The replacement of the CAs is unfinished, so the old ones are still trusted.";
+    let summary = "The CA rotation is unfinished, so the old CAs are still trusted.";
     let finding = Finding::new(severity, "ca-rotation", summary);
-    let phase = format!("it is in the phase {}", keys.phase.as_str());
+    let phase = format!("the rotation is in the phase {}", keys.phase.as_str());
     report.add(finding.evidence([phase]).advise(
         text,
         &Advice::RotateCas { step },
@@ -81,10 +85,13 @@ fn sole_issuer(survey: &Survey) -> Option<Finding> {
     }
     let issuers: BTreeSet<String> = urls.iter().map(ToString::to_string).collect();
     (seen.len() > 1 && issuers.len() == 1).then(|| {
-        let summary = "Only one machine has the CA keys. If it is lost, no certificate is renewed.";
+        let summary = "Only one machine has the CA keys. If that machine is lost, \
+            certificates can no longer be renewed.";
         let finding = Finding::new(Severity::Note, "sole-issuer", summary)
             .evidence(issuers.iter().map(|url| format!("the members know only the issuer {url}")));
-        let text = "Make a token there with the NAME of another member:".to_owned();
+        let text = "To add a second issuer, create a token on the issuer's machine, with \
+            the NAME of another member:"
+            .to_owned();
         create_token(survey, finding, text, "NAME", true).advise(
             "Then, on that member's machine:",
             &Advice::Join,

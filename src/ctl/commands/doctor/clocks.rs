@@ -48,11 +48,14 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         let side = if *lead > common { "ahead" } else { "behind" };
         let summary = format!("The clock of {name} is {length} {side}.");
         let finding = Finding::new(Severity::Warning, "clock", summary)
-            .evidence([format!("it was compared with {}", right.join(", "))]);
+            .evidence([format!("the clock was compared with {}", right.join(", "))]);
         report.add(match survey.pods {
-            Some(_) => finding.advice("Certificates depend on it. Set the clock of that node."),
+            Some(_) => finding.advice(
+                "A wrong clock can make certificate checks fail. Correct the clock of that node.",
+            ),
             None => finding.advise(
-                "Certificates depend on it. Set it on that machine:",
+                "A wrong clock can make certificate checks fail. Correct the \
+                    clock of that machine:",
                 &Advice::SyncClock,
                 &survey.elsewhere(),
             ),
@@ -61,6 +64,10 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     // A poll also fails if one side takes the other's certificate for expired, or not yet valid.
     let has_stopped = survey.probes.iter().any(|probe| probe.stopped_issuers().next().is_some());
     if !wrong.is_empty() && !has_stopped {
-        report.withdraw("issuer-down", "issuers", "polls fail, which the wrong clock may cause");
+        report.withdraw(
+            "issuer-down",
+            "issuers",
+            "requests to the certificate issuers fail, possibly because of the wrong clock",
+        );
     }
 }

@@ -80,12 +80,20 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
 
 fn without_majority(survey: &Survey, finding: Finding) -> Finding {
     if survey.pods.is_some() || survey.has_go_members() {
-        return finding.advice("No majority agrees. Restore the snapshot that has the right data.");
+        return finding.advice(
+            "No majority of the members has the same data. Restore the snapshot \
+            that has the right data.",
+        );
     }
     let on = survey.elsewhere();
     finding
-        .advise("No majority agrees. On the member with the right data:", &Advice::Recover, &on)
-        .advise("Then, on each of the others:", &Advice::Rejoin, &on)
+        .advise(
+            "No majority of the members has the same data. Recover the cluster on \
+            the member with the right data:",
+            &Advice::Recover,
+            &on,
+        )
+        .advise("Then, on each of the other members:", &Advice::Rejoin, &on)
 }
 
 fn describe(Seen { name, probe, .. }: &Seen<'_>) -> Vec<String> {
@@ -113,7 +121,7 @@ fn coverage(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             Some(probe) => probe.hashes.failure.as_deref().unwrap_or(
                 "the other voting members reported no hash at the same revision and compaction",
             ),
-            None => "it does not respond",
+            None => "the member does not respond",
         };
         report.unchecked(format!("the hash of {}: {why}", name_of(member)));
         are_voters_hashed &= member.is_learner;
@@ -147,7 +155,7 @@ pub(super) fn save(
     if probe.is_ours() {
         let text = format!("{reason}. First, on its machine:");
         return finding.advise(text, &Advice::Stop, &survey.installation_at(probe)).advise(
-            "Save its data directory there:",
+            "On the same machine, save the member's data directory:",
             &Advice::SaveStore { file },
             &on,
         );
@@ -167,14 +175,17 @@ fn comparisons(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         let summary = "The members have found that their data differs.";
         let finding = Finding::new(Severity::Critical, "members-differ", summary);
         let finding = finding.evidence(evidence).advice(
-            "A member that differs from a majority stops, and may hold the only copy of some \
-             writes. If none has stopped, start the missing members first. See \"Members that \
-             differ\" in the manual.",
+            "A member that differs from the majority stops, and may hold the \
+                only copy of some writes. If no member has stopped for that \
+                reason, first start the members that are down.",
         );
-        let text =
-            "Repair one that has stopped on its machine, which keeps its store in set-aside:";
+        let text = "Repair the stopped member on its machine. Its old data is kept \
+                in the directory set-aside:";
         report.add(match survey.pods {
-            Some(_) => finding.advice("Its pod sets that store aside at its next start."),
+            Some(_) => finding.advice(
+                "When the stopped member's pod restarts, it moves the old data to \
+                the directory set-aside and rejoins.",
+            ),
             None => finding.advise(text, &Advice::Rejoin, &survey.elsewhere()),
         });
     }

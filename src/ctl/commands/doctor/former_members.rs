@@ -30,7 +30,9 @@ pub(super) fn layout(values: &Values) -> Option<Layout> {
 /// The issuer's records, or why they cannot be read.
 pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<Holdings, String> {
     if !layout.has_ca() {
-        return Err("run this as root on a machine that can issue".to_owned());
+        return Err(
+            "run `etcdctl doctor` as root on a machine that can issue certificates".to_owned()
+        );
     }
     let read = blocking(deadline, move || Holdings::read(&Pki::open(layout, unix_time())?));
     read.await.ok_or("the records were not read in time")?.map_err(|error| error.to_string())
@@ -46,9 +48,10 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
     };
     report.checked(format!("{SUBJECT} (that have polled this issuer)"));
     for name in &holdings.exposed_to {
-        let summary = format!("{name} has left with the CA keys, and can make any certificate.");
+        let summary =
+            format!("{name} has left with the CA keys, and can still sign any certificate.");
         report.add(Finding::new(Severity::Warning, "ca-exposed", summary).advise(
-            "Replace the CAs. This shows what is left to do:",
+            "Replace the CAs. This command shows the remaining steps:",
             &Advice::RotateCas { step: RotationStep::Status },
             &on,
         ));
@@ -76,7 +79,7 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
             continue;
         }
         let summary = format!("{member} is no longer a member, but still has valid certificates.");
-        let text = "If it is to return, as after a recovery, on its machine:";
+        let text = "To make it a member again, for example after a recovery, on its machine:";
         let on_record = if has_name(&held, member) { member } else { name };
         let leave = Advice::Leave { member: on_record.to_owned() };
         report.add(
@@ -84,7 +87,12 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
                 .evidence(addresses(&held))
                 .evidence(evidence)
                 .advise(text, &Advice::Rejoin, &facts.survey.elsewhere())
-                .advise("Only if it is gone for good, revoke them here:", &leave, &on),
+                .advise(
+                    "Only if that machine is gone for good, revoke its \
+                    certificates from this machine:",
+                    &leave,
+                    &on,
+                ),
         );
     }
 }
@@ -102,7 +110,7 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
         let held = Vec::from_iter(&target.certificates);
         let mut evidence = describe_valid(&held, now);
         if !target.unrecorded.is_empty() && holdings.may_have_unrecorded(name) {
-            evidence.push("those of the former CAs, whose records were lost".to_owned());
+            evidence.push("certificates from the former CAs, whose records were lost".to_owned());
         }
         let mut finding = if evidence.is_empty() {
             let left = holdings.left_with(&holdings.earlier_peers(name, member.id));
@@ -110,8 +118,9 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
                 continue;
             }
             let summary = format!(
-                "The machine that was {name} before had the keys of further certificates. They \
-                 stay valid, because they may be in use elsewhere."
+                "The machine that was {name} before also held the keys of \
+                    other clients' certificates. These certificates stay valid, \
+                    because they may be in use elsewhere."
             );
             Finding::new(Severity::Note, "former-member", summary)
                 .evidence(describe_valid(&left, now))
@@ -125,8 +134,9 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
         // The command would remove a successor that is down.
         if facts.survey.probe_of(member.id).is_some() {
             finding = finding.advise(
-                "While the successor is up, run this here. It revokes only the earlier machine, and \
-                 says how to revoke what is left:",
+                "While the replacement machine is up, run this command here. \
+                    It revokes only the old machine's certificates, and says how \
+                    to revoke any others:",
                 &Advice::Leave { member: name.clone() },
                 &facts.survey.for_certificates(),
             );
@@ -150,10 +160,11 @@ fn check_unrecorded(
             && !urls.iter().any(is_listed)
         {
             let summary = format!(
-                "{name} is no longer a member, and its certificates of the former CAs may be valid."
+                "{name} is no longer a member, but its certificates from the \
+                    former CAs may still be valid."
             );
             report.add(Finding::new(Severity::Warning, "former-member", summary).advise(
-                "If it is gone for good, revoke them here:",
+                "If that machine is gone for good, revoke its certificates from this machine:",
                 &Advice::Leave { member: name.clone() },
                 &facts.survey.for_certificates(),
             ));
@@ -200,7 +211,8 @@ fn addresses(held: &[&CertificateInfo]) -> Option<String> {
         .into_iter()
         .filter(|host| !["localhost", "127.0.0.1", "::1"].contains(host))
         .collect();
-    (!hosts.is_empty()).then(|| format!("its addresses and host names: {}", hosts.join(", ")))
+    (!hosts.is_empty())
+        .then(|| format!("the machine's addresses and host names: {}", hosts.join(", ")))
 }
 
 #[cfg(test)]
@@ -229,7 +241,10 @@ mod tests {
         assert_eq!(member_name(&[&m2, &m1], &[&moved]), Some("m1"));
         assert_eq!(member_name(&[&m2], &[&moved]), None);
         assert_eq!(member_name(&[&m2], &[&peer("10.0.0.6")]), Some("m2"));
-        assert_eq!(addresses(&[&moved]).unwrap(), "its addresses and host names: 127.0.0.9, vm");
+        assert_eq!(
+            addresses(&[&moved]).unwrap(),
+            "the machine's addresses and host names: 127.0.0.9, vm"
+        );
     }
 
     #[test]

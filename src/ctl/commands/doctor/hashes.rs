@@ -86,7 +86,8 @@ pub(super) fn plan(survey: &Survey, limit: Duration) -> Vec<Voter> {
 pub(super) async fn take(mut voters: Vec<Voter>, deadline: Instant) -> BTreeMap<String, Hashes> {
     if voters.iter().any(|voter| voter.is_too_large) {
         for voter in &mut voters {
-            let why = "a store is too large for this --command-timeout; give a longer one";
+            let why =
+                "a member's data is too large to hash within --command-timeout; raise the timeout";
             voter.hashes.failure = Some(why.to_owned());
         }
     } else if voters.len() > 1 {

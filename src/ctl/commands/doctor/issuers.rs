@@ -58,10 +58,10 @@ pub(super) fn with_token(
 ) -> Finding {
     let member = survey.members.iter().find(|member| member.name == name);
     let can_issue = member.is_some_and(|it| known(survey).iter().any(|url| url.host() == host(it)));
-    let text = format!("{condition}, make a token on a machine that issues:");
+    let text = format!("{condition}, create a token on a machine that runs a certificate issuer:");
     let finding = create_token(survey, finding, text, name, can_issue);
     finding.advise(
-        format!("Then, on the machine that is to be {name}:"),
+        format!("Then, on the machine that will run {name}:"),
         &Advice::RejoinWithToken,
         on,
     )
@@ -136,28 +136,37 @@ fn stopped(survey: &Survey, machine: &str, outage: Outage, is_any_up: bool) -> F
         None => survey.elsewhere(),
     };
     if is_optional(survey, &on) {
-        let summary = "No issuer runs, so the certificates are renewed only by a command.";
+        let summary =
+            "No certificate issuer is running, so certificates are not renewed automatically.";
         return Finding::new(Severity::Note, "renewal", summary)
             .advise(
-                "Run this daily; it renews those that are due:",
+                "Run this command daily to renew the certificates that are due:",
                 &Advice::RenewCertificates,
                 &on,
             )
-            .advise("Or keep an issuer running, which also lets machines join:", &start, &on);
+            .advise(
+                "Or keep a certificate issuer running, which also lets new machines join:",
+                &start,
+                &on,
+            );
     }
     let effect = if is_any_up { "it renews no certificates" } else { "no issuer is left" };
-    let state = if outage.ports.contains(&Port::Closed) { "is down" } else { "is not reached" };
+    let state = if outage.ports.contains(&Port::Closed) { "is down" } else { "is unreachable" };
     let summary = format!("The issuer on {machine} {state}, so {effect}.");
     let finding = Finding::new(Severity::Warning, "issuer-down", summary)
         .evidence(outage.evidence)
         .advise(
-            format!("Start it on {machine}; the members notice within ten seconds:"),
+            format!(
+                "Start the certificate issuer on {machine}; the members notice \
+                within ten seconds:"
+            ),
             &start,
             &on,
         )
         .advice(
-            "If it runs, open its port. If that machine has just left, the members forget its \
-             issuer within a minute.",
+            "If the issuer is already running, open its port in the firewall. \
+                If its machine has just left the cluster, this warning ends \
+                within a minute.",
         );
     if is_any_up {
         with_ca_keys(survey, finding, "If that machine or the CAs were replaced", machine)
@@ -182,7 +191,8 @@ fn unusable(survey: &Survey, machine: &str, outage: Outage, awaits_keys: bool) -
     } else {
         let summary = format!("The issuer on {machine} runs, but members cannot use it.");
         let finding = Finding::new(Severity::Warning, "issuer-down", summary);
-        let text = "If it has just started, wait ten seconds. Otherwise the members' logs say why.";
+        let text = "If the issuer has just started, wait ten seconds. Otherwise, look \
+            for the cause in the members' logs.";
         (finding.advice(text), "If the CAs were replaced")
     };
     with_ca_keys(survey, finding.evidence(outage.evidence), condition, machine)
@@ -190,7 +200,7 @@ fn unusable(survey: &Survey, machine: &str, outage: Outage, awaits_keys: bool) -
 
 /// Adds the two steps that give a machine the CA keys.
 fn with_ca_keys(survey: &Survey, finding: Finding, condition: &str, machine: &str) -> Finding {
-    let text = format!("{condition}, make a token on a machine that has the current CA keys:");
+    let text = format!("{condition}, create a token on a machine that has the current CA keys:");
     let member = survey.members.iter().find(|member| member.name == machine);
     let on = member.map_or_else(|| survey.elsewhere(), |member| survey.installation_of(member));
     let name = member.map_or("NAME", |member| member.name.as_str());

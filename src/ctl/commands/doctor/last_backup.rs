@@ -67,11 +67,12 @@ impl LastBackup {
         let severity = Severity::warning_if(own.is_some() || !self.is_fresh());
         let finding = Finding::new(severity, "backup", summary).evidence([self.describe()]);
         let finding = match own {
-            Some(source) => source.advise(survey, finding, "Make backups on this machine:"),
+            Some(source) => source.advise(survey, finding, "Enable backups on this machine:"),
             None => finding
-                .advice("Run this command on a member's machine, to check the backups there."),
+                .advice("Run `etcdctl doctor` on a member's machine to check the backups there."),
         };
-        let text = "If you back up in another way now, delete the record:";
+        let text =
+            "If you now use another backup method, delete the cluster's record of this backup:";
         report.add(survey.advise_client(finding, text, ClientTask::ForgetBackup));
     }
 }

@@ -105,25 +105,31 @@ pub(super) fn retirement(facts: &Facts) -> Option<Report> {
         return None;
     }
     let evidence = if files.has_left {
-        "it has its certificates without their keys, as after `etcd leave`"
+        "this machine has its certificates without their keys, which `etcd leave` deletes"
     } else if facts.handshakes.is_own_revoked(own) {
-        "the members refuse its peer certificate as revoked"
+        "the members reject this machine's peer certificate as revoked"
     } else {
         return None;
     };
     let on = &files.installation;
-    let summary = "This machine is retired, so its member is not to be started.";
+    let summary = "This machine is retired from the cluster. Do not start etcd here.";
     let severity = if files.has_left { Severity::Note } else { Severity::Critical };
     let mut finding = Finding::new(severity, "retired", summary).evidence([evidence.to_owned()]);
     if !files.has_left {
-        finding = finding.advise("Keep it off:", &Advice::KeepOff, on);
+        finding = finding.advise("Keep etcd disabled:", &Advice::KeepOff, on);
     }
     let mut report = Report::default();
     "It is not known how many machines may fail: this machine has left the cluster."
         .clone_into(&mut report.headline);
     report.is_incomplete = true;
-    report.unchecked("the cluster: run this on a member's machine");
-    report.add(with_token(survey, finding, "Only if it is to return", &files.name, on));
+    report.unchecked("the cluster: run `etcdctl doctor` on a member's machine");
+    report.add(with_token(
+        survey,
+        finding,
+        "Only if you want this machine to be a member again",
+        &files.name,
+        on,
+    ));
     Some(report)
 }
 
@@ -144,7 +150,7 @@ pub(super) fn check(facts @ Facts { files, survey, now, .. }: &Facts, report: &m
     report.add(if files.needs_token {
         with_token(survey, finding, "Unless this machine's clock is wrong", &files.name, on)
     } else {
-        let text = "Unless this machine's clock is wrong, renew it:";
+        let text = "Unless this machine's clock is wrong, renew the certificate:";
         finding.advise(text, &Advice::RenewCertificates, on)
     });
 }

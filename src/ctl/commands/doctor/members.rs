@@ -64,7 +64,8 @@ fn unreached(Facts { survey, joining, .. }: &Facts) -> Finding {
         finding = pods.explain(finding, pods.own()).remedy("This lists the pods:", pods.list());
     } else {
         finding = finding.advice(
-            "Other members may still serve: run this on their machines, or name them in --endpoints.",
+            "Other members may still serve: run `etcdctl doctor` on their \
+                machines, or name them in --endpoints.",
         );
         // The finding about the service says whether it is safe to start.
         let is_explained =
@@ -93,7 +94,10 @@ fn gaps(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     for probe in &survey.probes {
         let is_listed = survey.members.iter().any(|it| it.client_ur_ls.contains(&probe.endpoint));
         if survey.is_foreign(probe) {
-            report.unchecked(format!("{}, which is in another cluster or history", probe.endpoint));
+            report.unchecked(format!(
+                "{}, which belongs to another cluster or was restored separately",
+                probe.endpoint
+            ));
             report.is_incomplete = true;
         } else if !probe.responds() && !is_listed {
             report.unchecked(format!("the endpoint {}", failure(probe)));
@@ -105,8 +109,10 @@ fn without_list(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     "It is not known how many machines may fail: no endpoint lists the members."
         .clone_into(&mut report.headline);
     report.is_incomplete = true;
-    report
-        .unchecked("the other members: name a voting member, and give --user if it needs a login");
+    report.unchecked(
+        "the other members: name a voting member in --endpoints, and pass \
+            --user if authentication is enabled",
+    );
     if !survey.has_leader() {
         report
             .add(no_quorum(survey, seen.iter().map(|seen| format!("{} has no leader", seen.name))));
@@ -126,7 +132,8 @@ fn dead_endpoints(survey: &Survey, seen: &[Seen<'_>]) -> Option<Finding> {
     (!evidence.is_empty() && !seen.is_empty()).then(|| {
         let summary = "An endpoint does not respond, so clients that use it wait or fail.";
         let finding = Finding::new(Severity::Warning, "endpoint-down", summary).evidence(evidence);
-        let text = "Correct it, or take it out of the endpoints. This lists the client URLs:";
+        let text = "Correct the endpoint, or remove it from --endpoints. To list the \
+            members' client URLs:";
         survey.advise_client(finding, text, ClientTask::ListMembers)
     })
 }
@@ -139,23 +146,28 @@ fn links(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     for from in seen.iter().filter(|from| !from.probe.metrics.is_empty()) {
         for to in seen.iter().filter(|to| to.id != from.id) {
             if !from.probe.shows_links() {
-                report.unchecked(format!("the links of {}: it does not show them", from.name));
+                report.unchecked(format!(
+                    "the links of {}: the member does not report its peer connections",
+                    from.name
+                ));
             } else if !from.probe.reaches(to.id) {
                 broken.push(format!("{} has no connection to {}", from.name, to.name));
             }
         }
     }
     if !broken.is_empty() {
-        let summary = "Members that run do not reach each other.";
+        let summary = "Some running members cannot connect to each other.";
         let finding = Finding::new(Severity::Warning, "link-down", summary).evidence(broken);
         report.add(match &survey.pods {
             Some(pods) => finding.remedy(
-                "Check the NetworkPolicies, and the network between their nodes. This lists the nodes:",
+                "Check the NetworkPolicies and the network between the \
+                    members' nodes. To list the nodes:",
                 pods.list(),
             ),
             None => survey.advise_client(
                 finding,
-                "Open the peer ports between them, and check their peer certificates. This lists the peer URLs:",
+                "Open the peer ports between the members, and check their \
+                    peer certificates. To list the peer URLs:",
                 ClientTask::ListMembers,
             ),
         });
@@ -171,7 +183,8 @@ pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) ->
         // The cluster refuses a removal that costs the quorum, but Kubernetes deletes any volume.
         let others = survey.voters().filter(|it| it.id != id && presence(survey, it).has_leader());
         if 2 * others.count() <= survey.voters().count() {
-            let text = format!("Once the others are a quorum without {name}, it can be replaced.");
+            let text =
+                format!("You can replace {name} once the other members have a quorum without it.");
             return finding.advice(text);
         }
         return finding.remedy(format!("Give {name} an empty volume:"), pods.replace(name));
@@ -180,11 +193,11 @@ pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) ->
     let finding =
         survey.advise_client(finding, &format!("Remove {name}:"), ClientTask::RemoveMember { id });
     if survey.has_go_members() {
-        return finding.advice("Then add it again, with an empty data directory.");
+        return finding.advice("Then add the member again, with an empty data directory.");
     }
     let on =
         survey.probe_of(id).map_or_else(|| survey.elsewhere(), |it| survey.installation_at(it));
-    finding.advise("Then, on its machine:", &Advice::Rejoin, &on)
+    finding.advise("Then, on the member's machine:", &Advice::Rejoin, &on)
 }
 
 pub(super) fn version(probe: &Probe) -> Option<String> {
@@ -226,10 +239,12 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         }
         if probe.setting("election-timeout").is_none() {
             report.unchecked(format!(
-                "the settings of {name} other than the quota: it does not show them"
+                "the settings of {name} other than the quota: the member does not report them"
             ));
         } else if probe.setting(Item::AuditOutput.name()).is_none() {
-            report.unchecked(format!("the audit settings of {name}: it does not show them"));
+            report.unchecked(format!(
+                "the audit settings of {name}: the member does not report them"
+            ));
         }
     }
     if versions.len() > 1 {
@@ -252,7 +267,8 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         );
         report.add(advise(
             finding.evidence([evidence]),
-            "Give all the same release and --emulated-version. Then, on one at a time:",
+            "Use the same release and --emulated-version on all members. Then \
+                restart one member at a time:",
         ));
     }
     let differing = by_setting
@@ -267,7 +283,8 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         );
         report.add(advise(
             finding.evidence(differing),
-            "Give all the same values (`etcd config show` says where each is set). Then, on one at a time:",
+            "Set the same values on all members (`etcd config show` says \
+                where each value comes from). Then restart one member at a time:",
         ));
     }
 }

@@ -30,6 +30,7 @@ mod pods;
 mod probe;
 mod quorum;
 mod report;
+mod runbooks;
 mod security;
 mod service;
 mod service_findings;
@@ -67,8 +68,8 @@ const MAX_HASHED_BYTES: u64 = 512 << 20;
 const NO_ENDPOINTS: &str = "the endpoints were not found in time";
 
 flags! { FLAGS + [ARCHIVE];
-    BACKUP_DIR: String = "backup-dir", "directory of snapshots; by default that of etcd-backup.service";
-    BUNDLE: String = "bundle", "also write what a bug report needs to this new file";
+    BACKUP_DIR: String = "backup-dir", "directory of the snapshots to check (default: the directory of etcd-backup.service)";
+    BUNDLE: String = "bundle", "also write diagnostics for a bug report to this file, which must not exist yet";
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -76,9 +77,10 @@ pub(crate) static COMMAND: Command = Command {
     arguments: Arguments::None,
     min_prefix: 3,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Says how many machines may fail now, and lists what is wrong, worst first, with the evidence\n\
-                  and the command that fixes it. On a member's machine it also checks the backups, and says\n\
-                  why the service does not start. It changes nothing, and ends within --command-timeout.\n\n\
+    description: "Reports how many machines may fail without losing the quorum. Then lists each problem, worst\n\
+                  first, with the evidence, the command that fixes it, and a runbook. On a member's machine,\n\
+                  doctor also checks the backups and explains why the service does not start. Doctor changes\n\
+                  nothing, and finishes within --command-timeout.\n\n\
                   The exit code is 2 for a critical finding, 1 for a warning, 3 if there is neither but a\n\
                   member could not be checked or compared, and otherwise 0.",
     example: "doctor\ndoctor -w json\ndoctor --bundle report.json",

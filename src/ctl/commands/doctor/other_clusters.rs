@@ -13,7 +13,7 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
     if names.is_empty() {
         return;
     }
-    let named = format!("its --initial-cluster also names {names}");
+    let named = format!("this machine's --initial-cluster also names {names}");
     let others = survey.foreign_standings.iter().filter(|(_, it)| {
         Some(it.cluster) != survey.cluster
             && it.members.iter().any(|member| member.has_urls(service.peer_urls()))
@@ -28,18 +28,20 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
         !own.removed.is_empty() || own.origin.as_ref().is_some_and(|origin| origin.has_data())
     });
     if survey.members.len() == 1 && (!others.is_empty() || has_shrunk == Some(false)) {
-        let summary = "This machine's member is a cluster of its own, and refuses the peers in \
-                       its settings.";
-        let cause = "that setting counts only at the first start, and it has run alone before";
+        let summary = "This machine's member is a cluster of its own, and rejects the peers \
+            in its --initial-cluster.";
+        let cause = "--initial-cluster applies only at the first start, and this member \
+            has run alone before";
         // No command takes the only copy of any keys out of service for an empty cluster.
         let is_empty = survey.seen().iter().all(|it| it.probe.revision() == Some(1));
         let on = &if is_empty || have_data { survey.here() } else { Installation::unknown() };
-        let keep = "If it has keys that you need, keep it running, and add the others to it with \
-                    empty data directories.";
+        let keep = "If this member has keys that you need, keep it running, and add the \
+            other members to it with empty data directories.";
         let condition = if others.is_empty() {
-            "Only to give up its own keys, and once the others run"
+            "Only if you do not need this member's keys, and once the other \
+                members are running"
         } else {
-            "Only to give up its own keys for those of the others"
+            "Only if you want to replace this member's keys with the other members' data"
         };
         let finding = Finding::new(Severity::Critical, "other-cluster", summary)
             .evidence([named, cause.to_owned()])
@@ -48,24 +50,26 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
         return report.add(with_rejoin(finding, condition, on));
     }
     if has_shrunk.is_none() {
-        report.unchecked(format!("why this cluster lacks {names}: its peer port does not say"));
+        report.unchecked(format!(
+            "why this cluster lacks {names}: the member's peer port does not report the reason"
+        ));
         report.is_incomplete |= survey.members.len() == 1;
         return;
     }
-    let summary = "The cluster has fewer members than this machine's settings name.";
+    let summary = "The cluster has fewer members than this machine's --initial-cluster lists.";
     let finding = Finding::new(Severity::Note, "members-missing", summary).evidence([named]);
-    let text = "On each that is to return, as after a recovery:";
+    let text = "To bring a missing member back, for example after a recovery, on its machine:";
     report.add(finding.advise(text, &Advice::Rejoin, &survey.elsewhere()));
 }
 
 /// `etcd rejoin` stops and starts only the member of a unit.
 fn with_rejoin(finding: Finding, condition: &str, on: &Installation) -> Finding {
-    let effect = "set its store aside; nothing is deleted:";
+    let effect = "move this member's data aside; nothing is deleted:";
     if on.unit().is_some() {
         return finding.advise(format!("{condition}, {effect}"), &Advice::Rejoin, on);
     }
     finding
         .advise(format!("{condition}, first:"), &Advice::Stop, on)
         .advise(format!("Then {effect}"), &Advice::Rejoin, on)
-        .advise("Then let it join them:", &Advice::Restart, on)
+        .advise("Then let this member join the other members:", &Advice::Restart, on)
 }

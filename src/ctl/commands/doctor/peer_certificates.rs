@@ -121,7 +121,9 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     let has_expired = facts.files.as_ref().is_some_and(|it| !it.expired(facts.now).is_empty());
     if !own.is_empty() && !has_expired {
         let tls = &config.peer_tls;
-        own.extend(tls.cert_file.iter().map(|file| format!("it is {}", file.display())));
+        own.extend(
+            tls.cert_file.iter().map(|file| format!("the certificate is {}", file.display())),
+        );
         own.extend(
             tls.trusted_ca_file.iter().map(|it| format!("the trusted CAs are in {}", it.display())),
         );
@@ -145,12 +147,13 @@ fn wrong(survey: &Survey, name: &str, evidence: Vec<String>, on: &Installation) 
     let summary = format!("The peer certificate of {name} is not accepted.");
     let finding = Finding::new(Severity::Critical, "peer-certificate", summary).evidence(evidence);
     if matches!(survey.here().certificates(), Certificates::Ours(_)) {
-        return with_token(survey, finding, "To replace it", name, on);
+        return with_token(survey, finding, "To replace the certificate", name, on);
     }
     finding
         .advice(
-            "Give it one from the CA of the other members, for the host of its peer URL, with \
-             serverAuth and clientAuth.",
+            "Give the member a certificate from the same CA as the other \
+                members. The certificate must name the host of the peer URL, and \
+                allow serverAuth and clientAuth.",
         )
         .advise(format!("Then, on the machine of {name}:"), &Advice::Restart, on)
 }

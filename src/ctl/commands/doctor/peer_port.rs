@@ -18,9 +18,9 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
                     evidence.push(format!("{name} demands no certificate at {url}"));
                 }
                 Some(_) => {}
-                None => {
-                    report.unchecked(format!("whether {name} verifies its peers: it does not say"))
-                }
+                None => report.unchecked(format!(
+                    "whether {name} verifies its peers: the member does not report this"
+                )),
             }
         }
     }
@@ -29,7 +29,9 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
             "A peer port does not verify certificates, so whoever reaches it can act as a member.";
         let finding = Finding::new(Severity::warning_if(is_public), "peers-unverified", summary);
         report.add(finding.evidence(evidence).advice(
-            "Give all members certificates of one CA instead of --peer-auto-tls, and name it with --peer-trusted-ca-file. Until then, let only members through the firewall.",
+            "Replace --peer-auto-tls with certificates from a single CA on \
+                all members, and set --peer-trusted-ca-file to that CA. Until \
+                then, let only members reach the peer port.",
         ));
     }
 }

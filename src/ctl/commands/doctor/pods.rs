@@ -17,14 +17,15 @@ const FAILURES: &str = "etcd_rs_kubernetes_object_failures";
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     let Some(pods) = &survey.pods else { return };
-    let subject = "the objects of Kubernetes that a new pod needs";
+    let subject = "the Kubernetes objects that a new pod needs";
     checked_on(survey, subject, |probe| probe.metrics.value(FAILURES).is_some(), report);
     let seen = survey.seen();
     let mut unusable = BTreeMap::<_, Vec<_>>::new();
     for Seen { name, probe, .. } in &seen {
         // One failure may be a busy API server.
         for sample in probe.metrics.all(FAILURES).filter(|sample| sample.value > 1.0) {
-            let evidence = format!("{name} has failed to use it {} times in a row", sample.value);
+            let evidence =
+                format!("{name} has failed to use this object {} times in a row", sample.value);
             unusable.entry(sample.label("object")).or_default().push(evidence);
         }
     }
@@ -33,7 +34,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
             "The next pod may not start: {object} is missing, incomplete or cannot be read."
         );
         let finding = Finding::new(Severity::Warning, "next-pod", summary).evidence(evidence);
-        let finding = finding.remedy("Restart no pod. Their logs have the error:", pods.log("POD"));
+        let finding = finding
+            .remedy("Do not restart any pod. The pods' logs show the error:", pods.log("POD"));
         report.add(pods.put_back(finding, object));
     }
     let is_open = |probe: &Probe| {
@@ -142,12 +144,15 @@ impl Pods {
     fn put_back(&self, finding: Finding, object: &str) -> Finding {
         let upgrade = self.command("helm", "upgrade RELEASE CHART --reuse-values");
         match object.strip_prefix("secret/") {
-Some(name) if name != format!("{}-pki", self.statefulset) => finding.remedy(
-format!("Put the Secret {name} back, or have cert-manager issue it. If it is complete, this puts back the right to read it:"),
-upgrade,
-),
-_ => finding.remedy("This puts back the chart's objects and rights:", upgrade),
-}
+            Some(name) if name != format!("{}-pki", self.statefulset) => finding.remedy(
+                format!(
+                    "Put the Secret {name} back, or have cert-manager issue it. If the Secret is \
+    complete, restore the pods' permission to read it:"
+                ),
+                upgrade,
+            ),
+            _ => finding.remedy("Restore the chart's objects and permissions:", upgrade),
+        }
     }
 
     /// Adds how to learn why a pod does not serve.
@@ -155,7 +160,7 @@ _ => finding.remedy("This puts back the chart's objects and rights:", upgrade),
         let describe = self.command("kubectl", &format!("describe pod {}", shell_word(pod)));
         finding
             .remedy("A pod that waits or exits says why in its log:", self.log(pod))
-            .remedy("If it has not been started, its events say why:", describe)
+            .remedy("If the pod has not started, its events say why:", describe)
     }
 
     /// The command that gives a pod an empty volume, on which it replaces its old member.
@@ -168,17 +173,24 @@ _ => finding.remedy("This puts back the chart's objects and rights:", upgrade),
     /// Adds what to do without a quorum.
     pub(super) fn recover(&self, finding: Finding) -> Finding {
         let patch = self.kubectl("patch configmap", "-cluster");
-        finding.remedy("Start the pods that are down, and set replicas back if there are fewer than members. This lists the pods:", self.list()).remedy(
-            "If a majority of the volumes is lost, restore the archive, or continue with the \
-             data of the POD that logs the highest log-term, then log-index. Writes that had \
-             not reached it are lost:",
-            format!("{patch} -p 'data: {{recover-from: POD}}'"),
-        )
+        finding
+            .remedy(
+                "Start the pods that are down. If there are fewer replicas than \
+            members, raise replicas again. To list the pods:",
+                self.list(),
+            )
+            .remedy(
+                "If a majority of the volumes is lost, restore the archive, or \
+                recover from one POD. Choose the pod that logs the highest \
+                log-term, and among equals the highest log-index. Writes that \
+                had not reached that pod are lost:",
+                format!("{patch} -p 'data: {{recover-from: POD}}'"),
+            )
     }
 
     /// Adds what to do about pods that differ, although they have one template.
     pub(super) fn finish_rollout(&self, finding: Finding) -> Finding {
         let status = self.kubectl("rollout status statefulset", "");
-        finding.remedy("A rollout is not complete. This says what it waits for:", status)
+        finding.remedy("A rollout is not complete. To see what the rollout is waiting for:", status)
     }
 }

@@ -163,8 +163,12 @@ impl Probe {
         let Some(client) = self.client.clone().filter(|_| self.responds()) else {
             self.port = Port::of(self.url().cloned(), deadlines.end).await;
             if self.port == Port::Open && !self.has_reacted {
-                "it accepts connections, and does not serve".clone_into(&mut self.failure);
-                "the member waits for a quorum since its start, or hangs: start the other members, and run this as root on its machine".clone_into(&mut self.hint);
+                "the server accepts connections, but does not serve requests"
+                    .clone_into(&mut self.failure);
+                "the member either waits for a quorum or hangs: start the \
+                    other members, and run `etcdctl doctor` as root on this \
+                    member's machine"
+                    .clone_into(&mut self.hint);
             }
             return;
         };

@@ -138,7 +138,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) -> Tolerance {
     report.tolerance = is_known.then_some((machines, spare));
     report.checked("members");
     if let Some(pods) = survey.pods.as_ref().filter(|_| machines > 0) {
-        report.unchecked(format!("whether pods share a node: `{}` says", pods.list()));
+        report.unchecked(format!("whether pods share a node: run `{}` to find out", pods.list()));
     }
     if !has_quorum {
         report.add(no_quorum(survey, survey.voters().filter_map(|it| absence(survey, it))));
@@ -161,7 +161,7 @@ fn absence(survey: &Survey, member: &Member) -> Option<String> {
         Presence::Serving | Presence::Heard => return None,
         Presence::Leaderless => "responds, and has no leader".to_owned(),
         Presence::Waiting => "runs, and waits for a quorum".to_owned(),
-        Presence::Foreign => "runs in another cluster, or with another history".to_owned(),
+        Presence::Foreign => "runs in another cluster, or with data of another lineage".to_owned(),
         Presence::Silent => {
             format!("does not respond; its peer URL is {}", member.peer_ur_ls.join(","))
         }
@@ -197,7 +197,8 @@ pub(super) fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>)
     }
     if 2 * silent_voters(survey).len() < survey.voters().count() {
         return finding.advise(
-            "Enough members run, but they elect no leader. The log of each says whether it reaches and accepts the others:",
+            "Enough members are running, but they cannot elect a leader. \
+                Check each member's log for failed or rejected peer connections:",
             &Advice::ReadLog,
             &survey.elsewhere(),
         );
@@ -223,13 +224,15 @@ fn with_recovery(survey: &Survey, finding: Finding) -> Finding {
     let survivor = newest.map_or("the member with the newest data".to_owned(), name_of);
     if survey.has_go_members() {
         return finding.advice(format!(
-            "Only if they are lost for good, start {survivor} once with --force-new-cluster, and add the others again."
+            "Only if the missing members are lost for good, start {survivor} \
+                once with --force-new-cluster, and add the other members again."
         ));
     }
     let on = newest.map_or_else(|| survey.elsewhere(), |member| survey.installation_of(member));
     let text = format!(
-        "Only if they are lost for good, and not just out of reach, {}recover the cluster on the \
-         machine of {survivor}. Writes that had not reached it are lost:",
+        "Only if the missing members are lost for good, and not just \
+            unreachable, {}recover the cluster on the machine of {survivor}. \
+            Writes that had not reached that member are lost:",
         if on.unit().is_some() { "" } else { "stop the member and " }
     );
     finding.advise(text, &Advice::Recover, &on).advise(

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
+use super::runbooks;
 use etcd_cli::checklist::{Check, Checklist, Finding, Remedy, Severity};
 
 #[derive(Default)]
@@ -88,6 +89,7 @@ impl Report {
                 lines.push(format!("  {text}"));
                 lines.extend((!command.is_empty()).then(|| format!("      {command}")));
             }
+            lines.push(format!("  Runbook: {}", runbooks::path(id)));
         }
         let checked = self.checked_subjects();
         if !checked.is_empty() {
@@ -111,7 +113,8 @@ impl Report {
                 json!({"text": text, "command": command, "kind": kind})
             });
             json!({"id": finding.id, "severity": finding.severity.name(), "summary": finding.summary,
-                "evidence": finding.evidence, "remedies": remedies.collect::<Vec<_>>()})
+                "evidence": finding.evidence, "remedies": remedies.collect::<Vec<_>>(),
+                "runbook": runbooks::path(finding.id)})
         };
         json!({
             "status": (["ok", "warning", "critical", "unknown"].get(usize::from(self.exit_code()))),

@@ -48,7 +48,7 @@ fn certificates(
         files.map(|it| (it.label("file"), it.label("kind"), it.value)).collect();
     if files.is_empty() && probe.url().is_some_and(|url| url.scheme.is_tls()) {
         report.unchecked(format!(
-            "the peer certificate and the CAs of {name}: it does not show them"
+            "the peer certificate and the CAs of {name}: the member does not report them"
         ));
         let served = probe.certificate.as_ref().map(|served| served.not_after as f64);
         files.extend(served.map(|end| (probe.endpoint.as_str(), "certificate", end)));
@@ -100,28 +100,36 @@ fn with_renewal(
     let rotate = |step| Advice::RotateCas { step };
     match (kind, &survey.pods) {
         ("revocations", _) => finding.advice(
-            "Have its CA sign a new list, and replace the file. A list that `etcd cert` made \
-             expires only with its CA.",
+            "Have the CA sign a new revocation list, and replace the file. A \
+                list created by `etcd cert` expires only when its CA expires.",
         ),
         ("authority", Some(_)) => finding.advice(
-            "Replace it in its Secret, as \"Certificates\" in the manual's page on Kubernetes says.",
+            "Replace the CA in its Secret, as described in the manual's page \
+                on the Helm chart.",
         ),
         ("authority", None) if on.certificates() == Certificates::Foreign => finding.advice(
-            "Add a new CA to that file on all members and clients. Then replace their \
-             certificates, and remove the old CA.",
+            "Add a new CA to the trusted CA file on all members and clients. \
+                Then replace their certificates, and remove the old CA.",
         ),
         ("authority", None) => {
             let on = survey.for_certificates();
-            let start = "Replace it. If `etcd cert` made it, begin on a machine that issues:";
+            let start = "Replace the CA. If `etcd cert` created the CA, start the \
+                rotation on a machine that runs a certificate issuer:";
             let finish = "Once all clients have new certificates, drop the old CAs:";
             let finding = finding.advise(start, &rotate(RotationStep::Start), &on);
             finding.advise(finish, &rotate(RotationStep::Finish), &on)
         }
         (_, Some(pods)) => finding.remedy(
-            "Renew its Secret. With `tls.source: builtin` the pod renews it, and its log says why that fails:",
+            "Renew the certificate in its Secret. With `tls.source: builtin`, \
+                the pod renews its own certificate, and its log says why the \
+                renewal fails:",
             pods.log(name),
         ),
-        (_, None) => finding.advise("On that machine:", &Advice::RenewCertificates, &on),
+        (_, None) => finding.advise(
+            "Renew the certificate on the member's machine:",
+            &Advice::RenewCertificates,
+            &on,
+        ),
     }
 }
 
@@ -130,8 +138,13 @@ fn client_certificates(survey: &Survey, seen: &[Seen<'_>], now: f64) -> Option<F
     let name = "etcd_rs_tls_client_certificate_first_not_after_timestamp_seconds";
     let ends = seen.iter().filter_map(|seen| {
         let end = seen.probe.metrics.with(name, "listener", "client")?.value;
-        (end > 0.0 && end - now < CLIENT_NOTICE)
-            .then(|| format!("one that was presented to {} {}", seen.name, expiry(end - now)))
+        (end > 0.0 && end - now < CLIENT_NOTICE).then(|| {
+            format!(
+                "a client certificate that was presented to {} {}",
+                seen.name,
+                expiry(end - now)
+            )
+        })
     });
     let evidence: Vec<String> = ends.collect();
     (!evidence.is_empty()).then(|| {
@@ -177,8 +190,9 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     for Seen { name, probe, .. } in seen.iter().filter(|seen| !seen.probe.metrics.is_empty()) {
         report.checked("refused clients");
         if probe.earlier.is_empty() {
-            report
-                .unchecked(format!("whether {name} refuses clients now: it gave only one sample"));
+            report.unchecked(format!(
+                "whether {name} refuses clients now: its metrics could be read only once"
+            ));
         }
         for sample in probe.metrics.0.iter().filter(|sample| sample.value > 0.0) {
             let Some(what) = refusal(sample) else { continue };
@@ -199,8 +213,9 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         if samples.any(|it| it.label("listener") == "peer" && it.label("reason") == "revoked") {
             finding = finding.advice("If a retired member still runs, stop it.");
         }
-        let text = "Unless another finding explains it, fix the client, its role or the limit. For \
-                    limits and handshakes, the member's log names the client:";
+        let text = "Unless another finding explains the rejections, fix the client, its \
+            role or the limit. The member's log names the clients that exceed a \
+            limit or fail a handshake:";
         let filter = "grep -E 'request refused|rate limit|rejected connection'";
         report.add(match &survey.pods {
             Some(pods) => finding.remedy(text, format!("{} | {filter}", pods.log("POD"))),
@@ -237,18 +252,25 @@ fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     }
     report.checked("TLS");
     if !evidence.is_empty() {
-        let summary = "Other machines reach ports without TLS.";
+        let summary = "Other machines can connect to etcd without TLS.";
         let finding = Finding::new(Severity::Warning, "plaintext", summary).evidence(evidence);
         let here = survey.here();
         report.add(match survey.pods {
             Some(_) => finding.advice(
-                "The chart's tls.source cannot change: install a release with another, and restore the archive there. Until then, set networkPolicy.enabled.",
+                "You cannot change tls.source in an installed release. \
+                    Install a new release with TLS, and restore the archive \
+                    there. Until then, set networkPolicy.enabled.",
             ),
-            None if matches!(here.certificates(), Certificates::Ours(_) | Certificates::Foreign) => {
+            None if matches!(
+                here.certificates(),
+                Certificates::Ours(_) | Certificates::Foreign
+            ) =>
+            {
                 finding.advice("Listen only on localhost, or change those URLs to https://.")
             }
             None => finding.advise(
-                "Listen only on localhost, or change those URLs to https://. This makes certificates:",
+                "Listen only on localhost, or change the URLs to https://. To \
+                    create certificates:",
                 &Advice::MakeCertificates,
                 &here,
             ),
@@ -263,7 +285,8 @@ fn authentication(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     };
     let reported = seen.iter().find_map(|seen| seen.probe.is_auth_enabled);
     let Some(is_enabled) = reported.or(seen.iter().all(has_no_users).then_some(false)) else {
-        return report.unchecked("whether authentication is enabled: `etcdctl auth status` says");
+        return report
+            .unchecked("whether authentication is enabled: run `etcdctl auth status` to find out");
     };
     report.checked("authentication");
     if is_enabled {
@@ -290,11 +313,12 @@ fn authentication(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     report.add(if open.is_empty() && survey.pods.is_some() {
         finding.advice("To give clients fewer rights, set auth.enabled, auth.roles and auth.users in the chart's values.")
     } else if open.is_empty() {
-        finding.advice("To give clients fewer rights, follow \"Enable authentication\" in the manual's page on users and roles.")
+        finding.advice("To restrict clients, enable authentication as described in the \
+            manual's page on users and roles.")
     } else if survey.pods.is_some() {
         finding.evidence(open).advice("Give every client a password, and set auth.enabled and auth.existingSecret in the chart's values.")
     } else {
-        let text = "Give every client a user, and then turn it on:";
+        let text = "Create a user for every client, and then enable authentication:";
         survey.advise_client(finding.evidence(open), text, ClientTask::EnableAuthentication)
     });
 }

@@ -249,7 +249,7 @@ impl LocalService {
         let unchecked = |why: &str| (Vec::new(), Membership::Unchecked(why.to_owned()));
         let is_wrapped = !self.installation.has_known_settings();
         let files = blocking(deadline, move || match launch {
-            Ok(_) if is_wrapped => unchecked("the unit runs another program"),
+            Ok(_) if is_wrapped => unchecked("the unit runs another binary"),
             Ok(launch) => match start_refusals(launch) {
                 (refusals, Some(config)) if refusals.is_empty() => {
                     (refusals, membership_on_this_thread(&config))
@@ -257,7 +257,7 @@ impl LocalService {
                 (_, Some(config)) if is_new(&config) => (Vec::new(), Membership::New),
                 (refusals, config) => {
                     let unusable =
-                        || Membership::Unchecked("that needs usable settings".to_owned());
+                        || Membership::Unchecked("the settings must be corrected first".to_owned());
                     (refusals, config.as_ref().and_then(with_only_cas).unwrap_or_else(unusable))
                 }
             },
@@ -318,7 +318,7 @@ fn with_only_cas(config: &Config) -> Option<Membership> {
         return None;
     }
     let error = format!(
-        "{}. First make its certificates with `{}`",
+        "{}. First create the member's certificates with `{}`",
         Refusal::AwaitsRecovery(note),
         CertTask::InitAtAddress.command(layout.dir())
     );
@@ -360,11 +360,13 @@ async fn membership(config: &Config) -> Membership {
                 Refusal::MemberFile(error) => after_member_file(error),
                 _ => None,
             };
-            Membership::Broken(format!("a start is refused: {refusal}"), advice)
+            Membership::Broken(format!("etcd refuses to start: {refusal}"), advice)
         }
-        Ok(step @ Step::Wait(_)) => Membership::Broken(format!("a start waits: {step}"), None),
+        Ok(step @ Step::Wait(_)) => {
+            Membership::Broken(format!("etcd waits at startup: {step}"), None)
+        }
         Ok(_) => Membership::Sound,
-        Err(error) => Membership::Broken(format!("a start is refused: {error}"), None),
+        Err(error) => Membership::Broken(format!("etcd refuses to start: {error}"), None),
     }
 }
 

@@ -16,7 +16,9 @@ use etcd_installation::{Advice, Installation};
 pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     let survey = &facts.survey;
     let Some((service, found)) = &facts.service else {
-        report.unchecked("the service and its files: run this as root on a member's machine");
+        report.unchecked(
+            "the service and its files: run `etcdctl doctor` as root on a member's machine",
+        );
         report.add_all(facts.joining.as_ref().map(|(key, on)| unfinished_join(key, false, on)));
         return facts.joining.is_some();
     };
@@ -29,16 +31,20 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
             "recovery-unfinished",
             summary,
         )
-        .evidence([format!("it has left the directory recovering in {}", data_dir.display())]);
-        let text = "Repeat that command, with the backup and the flags that it had:";
+        .evidence([format!(
+            "the recovery has left a directory named `recovering` in {}",
+            data_dir.display()
+        )]);
+        let text = "Repeat the recovery with the same backup and flags:";
         let finding = finding.advise(text, &Advice::Recover, on);
         if found.start.is_some() {
             report.add(finding);
             return true;
         }
-        report.add(
-            finding.advice("If the member serves the right data, delete that directory instead."),
-        );
+        report.add(finding.advice(
+            "If the member already serves the right data, delete the \
+                directory `recovering` instead.",
+        ));
     }
     let has_data = found.start.as_ref().is_none_or(|start| start.has_data);
     // A member of a larger cluster may have tried a token only for new certificates.
@@ -62,7 +68,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     let is_running = !service.is_unit() || found.unit.is_active();
     let files = facts.files.as_ref().filter(|_| found.responder.is_none());
     if files.is_some_and(|files| !files.expired(facts.now).is_empty()) {
-        let text = "Once its expired certificates are replaced, start it:";
+        let text = "After you have replaced the expired certificates, start etcd:";
         report.add_all((!is_running).then(|| finding.advise(text, &Advice::Restart, on)));
         return true;
     }
@@ -73,7 +79,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     let finding = files.into_iter().fold(finding, |finding, files| with_owners(finding, files, on));
     let needs_owner = !finding.remedies.is_empty();
     if needs_owner && !needs_repair {
-        report.add(finding.advise("Then start it:", &Advice::Restart, on));
+        report.add(finding.advise("Then start etcd:", &Advice::Restart, on));
     } else {
         report.add_all(advise(finding, on, found, start, awaited));
     }
@@ -84,11 +90,13 @@ fn with_owners(mut finding: Finding, files: &MemberFiles, on: &Installation) -> 
     let user = on.user.as_deref().unwrap_or_default();
     if files.is_locked_out {
         finding = finding
-            .evidence([format!("its user {user} cannot write its files, as after a run as root")])
-            .advise("Give them back:", &Advice::OwnFiles, on);
+            .evidence([format!(
+                "the service's user {user} cannot write its files; etcd may have been run as root"
+            )])
+            .advise("Restore the ownership of the files:", &Advice::OwnFiles, on);
     }
     for path in &files.wrong_keys {
-        let text = format!("Let its user {user} read {}, and close it to others:", path.display());
+        let text = format!("Make {} readable only by the service's user {user}:", path.display());
         finding = finding.advise(text, &Advice::ProtectKey { path: path.clone() }, on);
     }
     finding
@@ -97,23 +105,31 @@ fn with_owners(mut finding: Finding, files: &MemberFiles, on: &Installation) -> 
 fn settings(service: &LocalService, report: &mut Report) {
     let unknown = service.unknown_settings.clone();
     if !unknown.is_empty() {
-        let summary = "This machine's service has a setting that does not exist, and ignores it.";
+        let summary = "This machine's etcd service has an unknown setting, which etcd ignores.";
         let finding = Finding::new(Severity::Warning, "setting-unknown", summary).evidence(unknown);
-        let text = "Correct or remove it. Then:";
+        let text = "Correct or remove the setting. Then restart etcd:";
         report.add(finding.advise(text, &Advice::Restart, &service.installation));
     }
 }
 
 fn unfinished_join(key: &Path, has_data: bool, on: &Installation) -> Finding {
     let summary = if has_data {
-        "This machine's join is unfinished, and it still has its own data."
+        "`etcd join` is unfinished on this machine, which still has its previous data."
     } else {
-        "This machine's join is unfinished. Do not start the service: it could bootstrap an empty cluster."
+        "`etcd join` is unfinished on this machine. Do not start the service: \
+            it could bootstrap an empty cluster."
     };
     Finding::new(Severity::critical_if(!has_data), "join-unfinished", summary)
         .evidence([format!("the join has left {}", key.display())])
-        .advise("Repeat it, with a new token if that one has expired:", &Advice::Join, on)
-        .advice("If this machine is not to join, delete the files with that suffix.")
+        .advise(
+            "Repeat the join, with a new token if the first token has expired:",
+            &Advice::Join,
+            on,
+        )
+        .advice(
+            "If you no longer want this machine to join, delete the files that \
+            have the same suffix as the file above.",
+        )
 }
 
 /// The voters for which this machine's member waits, if it runs without a quorum.
@@ -128,12 +144,13 @@ fn is_denied(text: &str) -> bool {
 
 /// What keeps a start from succeeding.
 fn causes(start: &Start) -> Vec<String> {
-    let refusals = start.refusals.iter().map(|refusal| format!("a start is refused: {refusal}"));
+    let refusals = start.refusals.iter().map(|refusal| format!("etcd refuses to start: {refusal}"));
     let broken = match &start.membership {
         Membership::Broken(error, _) => Some(error.clone()),
         _ => None,
     };
-    let logged = start.last_error.iter().map(|error| format!("its log ends with: {error}"));
+    let logged =
+        start.last_error.iter().map(|error| format!("the service's log ends with: {error}"));
     refusals.chain(broken).filter(|text| !is_denied(text)).chain(logged).collect()
 }
 
@@ -144,8 +161,10 @@ fn describe(
     report: &mut Report,
 ) -> Finding {
     if start.refusals.iter().any(|refusal| is_denied(refusal)) {
-        report
-            .unchecked("the files of etcd.service, which this user may not read: run this as root");
+        report.unchecked(
+            "the files of etcd.service, which this user may not read: run \
+                `etcdctl doctor` as root",
+        );
     }
     match &start.membership {
         Membership::Broken(error, _) if !is_denied(error) => {}
@@ -162,8 +181,12 @@ fn describe(
         format!("{subject} does not serve on this machine."),
     )
     .evidence(causes(start))
-    .evidence(unit.state().map(|state| format!("systemd has it as {state} ({detail})")))
-    .evidence(unit.property("StatusText").map(|text| format!("its last status is: {text}")))
+    .evidence(
+        unit.state().map(|state| format!("systemd reports the service as {state} ({detail})")),
+    )
+    .evidence(
+        unit.property("StatusText").map(|text| format!("the service's last status is: {text}")),
+    )
 }
 
 fn advise(
@@ -174,73 +197,79 @@ fn advise(
     awaited: Option<Vec<String>>,
 ) -> Option<Finding> {
     if let Some(url) = &found.responder {
-        let finding =
-            finding.evidence([format!("what responds at {url} is another process")]).advise(
-                "If this machine is a copy of that member's, keep its service off:",
+        let finding = finding
+            .evidence([format!("the server that responds at {url} is another process")])
+            .advise(
+                "If this machine is a clone of that member's machine, keep \
+                    etcd disabled here:",
                 &Advice::KeepOff,
                 on,
             );
-        return Some(finding.advise("Otherwise read its log:", &Advice::ReadLog, on));
+        return Some(finding.advise("Otherwise, read the service's log:", &Advice::ReadLog, on));
     }
     let is_starting = found.unit.state() == Some("activating")
         && found.unit.property("SubState") != Some("auto-restart");
     Some(match (&start.membership, awaited) {
-        (Membership::New, _) => finding.evidence(["it has never been started".to_owned()]).advise(
-            "Start it:",
-            &Advice::Start,
-            on,
-        ),
+        (Membership::New, _) => finding
+            .evidence(["the service has never been started".to_owned()])
+            .advise("Start it:", &Advice::Start, on),
         (Membership::Repairable { plan, cause }, _) => {
             let finding = finding.evidence([format!("`etcd rejoin` finds: {plan}")]);
             if *cause == Some(Cause::OtherHistory) {
-                let text =
-                    "Only if they have begun empty by mistake, stop them, and keep this data:";
-                finding.advise("If the others have the right data:", &Advice::Rejoin, on).advise(
-                    text,
-                    &Advice::Recover,
-                    on,
-                )
+                let text = "Only if the other members were started without data by \
+                        mistake, stop them, and recover the cluster from this \
+                        member's data:";
+                finding
+                    .advise("If the other members have the right data:", &Advice::Rejoin, on)
+                    .advise(text, &Advice::Recover, on)
             } else if *cause == Some(Cause::Removed) {
-                finding.advise("If it is to return:", &Advice::Rejoin, on).advise(
-                    "If it is retired:",
+                finding.advise("To make this machine a member again:", &Advice::Rejoin, on).advise(
+                    "If this machine is retired:",
                     &Advice::KeepOff,
                     on,
                 )
             } else if start.has_data {
                 finding.advise("Repair it:", &Advice::Rejoin, on)
             } else {
-                finding.advise("Mount the disk if it is missing. Otherwise:", &Advice::Rejoin, on)
+                finding.advise(
+                    "If the data disk is not mounted, mount it. Otherwise:",
+                    &Advice::Rejoin,
+                    on,
+                )
             }
         }
         (Membership::Broken(_, Some(advice)), None) => {
             let text = if *advice == Advice::Rejoin {
-                "Unless only its disk is missing, repair it once the others have a quorum:"
+                "If the data disk is not mounted, mount it. Otherwise, repair \
+                    this member once the other members have a quorum:"
             } else {
-                "Unless only its disk is missing, restore the newest BACKUP:"
+                "If the data disk is not mounted, mount it. Otherwise, \
+                    restore the newest BACKUP:"
             };
             finding.advise(text, advice, on)
         }
         (_, Some(awaited)) => {
             let whom = if awaited.is_empty() { "a leader".to_owned() } else { awaited.join(", ") };
             finding.severity = Severity::Warning;
-            finding
-                .evidence([format!("it runs, and waits for {whom}")])
-                .advice("It serves once it is part of a quorum. A restart does not help.")
+            finding.evidence([format!("the member runs, and waits for {whom}")]).advice(
+                "The member will serve clients once it is part of a quorum. A \
+                    restart does not help.",
+            )
         }
         _ if !causes(start).is_empty() => {
-            finding.advise("Once that is corrected:", &Advice::Restart, on)
+            finding.advise("After you have fixed the cause:", &Advice::Restart, on)
         }
         _ if is_starting => {
             finding.severity = Severity::Warning;
-            finding.advise("It is starting. This shows its progress:", &Advice::ReadLog, on)
+            finding.advise("The member is starting. To see its progress:", &Advice::ReadLog, on)
         }
         _ if found.unit.is_active() || on.process().is_some() => return None,
         (membership, None) => {
             let is_sound = matches!(membership, Membership::Sound);
             finding
-                .evidence(is_sound.then(|| "no cause was found in its files".to_owned()))
+                .evidence(is_sound.then(|| "no cause was found in the member's settings, certificates or data directory".to_owned()))
                 .advise("Start it:", &Advice::Restart, on)
-                .advise("If it stops again, read its log:", &Advice::ReadLog, on)
+                .advise("If etcd stops again, read its log:", &Advice::ReadLog, on)
         }
     })
 }

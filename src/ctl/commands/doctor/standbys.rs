@@ -36,8 +36,12 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         let mut finding = Finding::new(Severity::warning_if(is_late), "standby", summary);
         if is_late {
             finding = finding
-                .evidence(["it lacks writes that all voters had a second earlier".to_owned()])
-                .advice("A takeover would lose them. Check its disk, and the network between the sites.");
+                .evidence(["the standby lacks writes that all voting members had a second earlier"
+                    .to_owned()])
+                .advice(
+                    "A failover to the standby would lose these writes. Check the \
+                    standby's disk and the network between the sites.",
+                );
         }
         report.add(finding);
     }

@@ -30,8 +30,9 @@ const OUTLIER_FACTOR: f64 = 5.0;
 const OUTLIER_SECONDS: f64 = 0.005;
 /// The mean of fewer syncs says little.
 const MIN_SYNCS: f64 = 20.0;
-const SAVE_SET_ASIDE: &str = "They may hold writes that the cluster has lost. Save what you need with `etcdutl \
-    snapshot save`, and delete them from set-aside in the data directory.";
+const SAVE_SET_ASIDE: &str = "The old stores may hold writes that the cluster has lost. Save what you need \
+    with `etcdutl snapshot save`. Then delete the old stores from set-aside in \
+    the data directory.";
 const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
@@ -93,10 +94,13 @@ fn full_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Fin
         let finding = Finding::new(Severity::Critical, "disk-full", summary)
             .evidence([format!("{free} are free")]);
         match &survey.pods {
-            Some(pods) => finding
-                .remedy("Enlarge its claim. Writes then resume by themselves:", pods.enlarge(name)),
+            Some(pods) => finding.remedy(
+                "Enlarge the member's PVC. Writes then resume automatically:",
+                pods.enlarge(name),
+            ),
             None => finding.advice(
-                "Free space on the disk of its data directory. Writes then resume by themselves.",
+                "Free space on the disk that holds the data directory. Writes \
+                    then resume automatically.",
             ),
         }
     })
@@ -106,7 +110,7 @@ fn damaged(survey: &Survey, Seen { name, probe, id, .. }: &Seen<'_>) -> Option<F
     probe.metrics.is_set("etcd_rs_store_damaged").then(|| {
         let summary = format!("A file in the store of {name} is damaged, so some reads may fail.");
         let finding = Finding::new(Severity::Critical, "damaged", summary)
-            .evidence(["its log names the file".to_owned()]);
+            .evidence(["the member's log names the file".to_owned()]);
         match (survey.members.len(), &survey.pods) {
             (1, None) => finding.advise(
                 "Check the disk, and restore the newest BACKUP:",
@@ -116,7 +120,8 @@ fn damaged(survey: &Survey, Seen { name, probe, id, .. }: &Seen<'_>) -> Option<F
             (1, Some(_)) => finding.advice("Check the disk, and restore a backup."),
             (_, Some(_)) => replace(survey, finding, name, *id),
             (_, None) => finding.advise(
-                "While the other members run, repair one member at a time, on its machine:",
+                "Repair one member at a time, while the other members are \
+                    running. On the damaged member's machine:",
                 &Advice::Rejoin,
                 &survey.installation_at(probe),
             ),
@@ -129,9 +134,10 @@ fn repaired(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     (kept > 0.0).then(|| {
         let summary = format!("{name} has replaced a damaged store, so its disk may be failing.");
         Finding::new(Severity::Warning, "repaired", summary)
-            .evidence([format!("damaged stores that it keeps: {kept}")])
+            .evidence([format!("damaged stores kept in the directory set-aside: {kept}")])
             .advice(
-                "Check the disk. Then delete those stores from set-aside in the data directory.",
+                "Check the disk. Then delete the damaged stores from \
+                    set-aside in the data directory.",
             )
     })
 }
@@ -141,7 +147,7 @@ fn differed(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     (kept > 0.0).then(|| {
         let summary = format!("{name} has replaced a store that differed from the cluster.");
         Finding::new(Severity::Warning, "differed", summary)
-            .evidence([format!("such stores that it keeps: {kept}")])
+            .evidence([format!("old stores kept in the directory set-aside: {kept}")])
             .advice(SAVE_SET_ASIDE)
     })
 }
@@ -149,10 +155,12 @@ fn differed(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
 fn other_history(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     let kept = probe.metrics.value("etcd_rs_foreign_stores_set_aside")?;
     (kept > 0.0).then(|| {
-        let summary =
-            format!("{name} has set aside a store of another history than the cluster's.");
+        let summary = format!(
+            "{name} has set aside a store from another lineage, such as its \
+                data from before a recovery."
+        );
         Finding::new(Severity::Note, "other-history", summary)
-            .evidence([format!("such stores that it keeps: {kept}")])
+            .evidence([format!("old stores kept in the directory set-aside: {kept}")])
             .advice(SAVE_SET_ASIDE)
     })
 }
@@ -170,7 +178,8 @@ fn slower_than_others(survey: &Survey, one: &Seen<'_>) -> Option<String> {
     let others = seen.iter().filter(|it| it.id != one.id).filter_map(mean_sync).reduce(f64::max)?;
     (own >= OUTLIER_SECONDS.max(others * OUTLIER_FACTOR)).then(|| {
         format!(
-            "its mean sync takes {:.1} ms, and that of the others at most {:.1} ms",
+            "a WAL sync takes {:.1} ms on average, against at most {:.1} ms \
+                on the other members",
             own * 1e3,
             others * 1e3
         )
@@ -181,14 +190,16 @@ fn slow_disk(survey: &Survey, one: &Seen<'_>) -> Option<Finding> {
     let Seen { name, probe, .. } = one;
     let mut evidence = Vec::new();
     if probe.metrics.is_set("etcd_rs_disk_slow") {
-        evidence.push("a sync of the log takes longer than the election timeout".to_owned());
+        evidence.push("a WAL sync takes longer than the election timeout".to_owned());
     }
     for (what, buckets, limit) in LATENCIES {
         let count = |bound| probe.metrics.with(buckets, "le", bound).map(|bucket| bucket.value);
         let (Some(all), Some(fast)) = (count("+Inf"), count(limit)) else { continue };
         let slow = all - fast;
         if slow >= MIN_SLOW_OPERATIONS && slow > all / 100.0 {
-            evidence.push(format!("{slow} of {all} {what} since its start took over {limit} s"));
+            evidence.push(format!(
+                "{slow} of {all} {what} since the member started took over {limit} s"
+            ));
         }
     }
     let severity = Severity::warning_if(!evidence.is_empty());
@@ -198,11 +209,11 @@ fn slow_disk(survey: &Survey, one: &Seen<'_>) -> Option<Finding> {
             .evidence(evidence)
             .advice(match survey.pods {
                 Some(_) => "Take other load off that disk, or use a faster storage class.",
-                None => "Take other load off that disk, or put --wal-dir on a faster one.",
+                None => "Take other load off that disk, or put --wal-dir on a faster disk.",
             });
         survey.advise_client(
             finding,
-            "If clients cause the load, this shows which:",
+            "To see which clients cause the most load:",
             ClientTask::ShowLoad,
         )
     })
@@ -243,7 +254,7 @@ impl<'a> Usage<'a> {
 
     fn with_compaction(&self, survey: &Survey, mut finding: Finding) -> Finding {
         if self.revision > self.compacted {
-            let text = "Drop the history; older revisions can then no longer be read:";
+            let text = "Compact the history; older revisions can then no longer be read:";
             finding = survey.advise_client(
                 finding,
                 text,
@@ -253,28 +264,32 @@ impl<'a> Usage<'a> {
         if self.seen.probe.is_ours() {
             return finding;
         }
-        survey.advise_client(finding, "Give the free pages back:", ClientTask::Defragment)
+        survey.advise_client(
+            finding,
+            "Defragment to release the freed space:",
+            ClientTask::Defragment,
+        )
     }
 }
 
 fn quota(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     (usage.share() > QUOTA_WARNING).then(|| {
         let severity = Severity::critical_if(usage.share() > QUOTA_CRITICAL);
-        let summary =
-            "Little or nothing is left of the space quota, beyond which writes are refused.";
+        let summary = "The space quota is nearly or completely used up. At the quota, \
+                the cluster rejects writes.";
         let finding = Finding::new(severity, "quota", summary).evidence([usage.describe()]);
         let doubled = (usage.quota.max(usage.used) * 2.0) as u64;
         let finding = set(
             survey,
             usage.with_compaction(survey, finding),
-            "If the present keys need the space, raise the quota on one member after the other:",
+            "If the current keys need the space, raise the quota on one member at a time:",
             "quota-backend-bytes",
             &doubled.to_string(),
         );
         if usage.seen.probe.is_ours() {
             survey.advise_client(
                 finding,
-                "This shows which keys take the space:",
+                "To see which keys take the space:",
                 ClientTask::ShowSpace,
             )
         } else {
@@ -306,7 +321,8 @@ fn history(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     Some(set(
         survey,
         finding,
-        "To keep one day of history from now on, set this on one member after the other:",
+        "To keep one day of history from now on, enable automatic compaction \
+            on one member at a time:",
         "auto-compaction-retention",
         "24h",
     ))
@@ -320,7 +336,8 @@ fn near_quota(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
         set(
             survey,
             finding.evidence([usage.describe()]),
-            "To give up the oldest history instead, set this on one member after the other:",
+            "To compact the oldest history automatically near the quota, \
+                change this setting on one member at a time:",
             "compact-near-quota",
             "true",
         )
@@ -364,8 +381,8 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
                 let finding = holder.fold(finding, |finding, it| save(survey, finding, it));
                 (replace(survey, finding, &name, id), "Then clear the alarm:")
             }
-            "NOSPACE" => (finding, "Once there is room in the quota, clear it:"),
-            _ => (finding, "Once the members hold the same data, clear it:"),
+            "NOSPACE" => (finding, "Once the data is below the quota, clear the alarm:"),
+            _ => (finding, "Once the members hold the same data, clear the alarm:"),
         };
         report.add(survey.advise_client(finding, text, ClientTask::DisarmAlarms));
     }
@@ -374,8 +391,14 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
 fn frozen(survey: &Survey) -> Finding {
     let summary = "The cluster is frozen for a migration, so it refuses writes.";
     let finding = Finding::new(Severity::Critical, "frozen", summary)
-        .evidence(["`etcdctl freeze` has raised an alarm, which is no sign of damage".to_owned()])
-        .advice("If a new cluster has taken over, point the clients there, and stop this one.");
-    let text = "Only if none has, stop `etcdctl follow`, and let this one write again:";
+        .evidence(
+            ["`etcdctl freeze` has raised an alarm on purpose; no data is damaged".to_owned()],
+        )
+        .advice(
+            "If a new cluster has taken over, point the clients to the new \
+            cluster, and stop the frozen cluster.",
+        );
+    let text =
+        "Only if no new cluster has taken over, stop `etcdctl follow`, and unfreeze this cluster:";
     survey.advise_client(finding, text, ClientTask::DisarmAlarms)
 }

@@ -129,7 +129,7 @@ fn a_service_that_does_not_start_is_explained_from_its_files() {
     assert!(report["machines_may_fail"].is_null());
 
     operator.write("state", "ActiveState=activating\nSubState=start\n");
-    assert_eq!(operator.finds("service", "It is starting")["severity"], "warning");
+    assert_eq!(operator.finds("service", "The member is starting")["severity"], "warning");
     operator.write("state", "");
 
     operator.write("etcd.conf", "ETCD_HEARTBEAT_INTERVAL=0\n");
@@ -149,7 +149,7 @@ fn a_service_that_does_not_start_is_explained_from_its_files() {
     operator.write("journal", &failed.output().join("\n"));
     operator.write("state", "ActiveState=failed\nSubState=failed\nStatusText=\n");
     let service = operator.finds("service", "already in use");
-    assert_has(&service, "systemd has it as failed");
+    assert_has(&service, "systemd reports the service as failed");
     operator.follow_to_systemd(&service, "systemctl", "restart etcd");
     let _server = machine.start(&machine.server);
     operator.write("state", SERVING);
@@ -215,7 +215,7 @@ fn an_archive_whose_agent_has_stopped() {
     clock.set(HOUR);
     let silent = operator.finds("backup", "The last backup in archive is 1h");
     assert_has(&silent["remedies"][0], "Do not restart an agent that runs");
-    assert_has(&silent["remedies"][1], "If no agent runs");
+    assert_has(&silent["remedies"][1], "If no archive agent is running");
     let _running = Process::start(&mut operator.shell(&agent));
     operator.loses(&["backup"]);
 }

@@ -162,7 +162,9 @@ async fn a_member_that_cannot_be_checked_and_one_that_is_corrupt() {
     operator.until("the exit code 3", |report| {
         report["status"] == "unknown"
             && report["members_may_fail"].is_null()
-            && report["not_checked"].to_string().contains("m1, which only the others reach")
+            && report["not_checked"]
+                .to_string()
+                .contains("m1, which the other members reach but etcdctl does not")
     });
     let endpoints = [0, 1].map(|member| cluster.members[member].client_url());
     operator.set("ETCDCTL_ENDPOINTS", &endpoints.join(","));

@@ -42,7 +42,7 @@ fn certificates_that_are_overdue() {
     assert_has(&finding(&report, "certificate", "ca.crt").unwrap(), "rotate-ca");
     let overdue = finding(&report, "certificate", "list.crl expired").unwrap();
     assert_eq!(overdue["severity"], "warning");
-    assert_has(&overdue, "sign a new list");
+    assert_has(&overdue, "sign a new revocation list");
 
     pki.empty_list(unix_time());
     issue("server", Purpose::Server, 89);

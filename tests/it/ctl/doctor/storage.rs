@@ -149,7 +149,7 @@ async fn a_disk_that_is_far_slower_than_the_others() {
     let operator = Operator::of(&cluster, slow);
     let found = eventually("a slower disk", || {
         operator.run("for n in $(seq 20); do etcdctl put key value; done");
-        finding(&operator.report(), "disk-slow", "that of the others")
+        finding(&operator.report(), "disk-slow", "ms on the other members")
     });
     assert_eq!(found["summary"], format!("The disk of m{slow} is slow."));
 }

@@ -20,7 +20,7 @@ fn beside_a_waiting_member(cluster: &Cluster) -> (Operator, Value) {
         finding(report, "no-quorum", "m0 runs, and waits for a quorum").is_some()
     });
     assert_eq!(report["findings"][0]["id"], "no-quorum");
-    let service = finding(&report, "service", "it runs, and waits for").unwrap();
+    let service = finding(&report, "service", "the member runs, and waits for").unwrap();
     for name in ["m1", "m2"] {
         assert_has(&report["findings"][0], &format!("{name} does not respond"));
         assert_has(&service["evidence"], name);
@@ -68,7 +68,7 @@ async fn the_last_survivor_has_rebooted() {
     assert_eq!(operator.succeed("etcdctl get key --print-value-only"), "value");
 
     operator.write("etcd.conf", "ETCD_FORCE_NEW_CLUSTER=true\n");
-    operator.follow(&operator.finds("force-new-cluster", "it is set by"), "config unset");
+    operator.follow(&operator.finds("force-new-cluster", "the flag is set by"), "config unset");
     Operator::beside(&cluster, 1).succeed("etcd rejoin");
     cluster.restart(1).await;
     let report = operator.loses(&["force-new-cluster", "no-quorum", "member-down", "service"]);

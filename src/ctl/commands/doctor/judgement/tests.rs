@@ -214,8 +214,13 @@ fn a_report_promises_no_more_than_is_true_and_raises_no_false_alarm() {
 fn a_server_that_is_no_longer_listed_is_named() {
     let mut survey = World { hosts: vec![1, 2, 3, 4], faults: Vec::new(), is_ours: true }.survey();
     survey.members.pop();
-    let text = judge(&Facts { survey, ..Facts::default() }).text();
+    let report = judge(&Facts { survey, ..Facts::default() });
+    let text = report.text();
     assert!(text.contains("WARNING not-a-member") && text.contains("as the member 4"), "{text}");
+    let runbook = "/usr/share/doc/etcd/docs/runbooks/unexpected-member.md";
+    assert!(text.contains(&format!("\n  Runbook: {runbook}\n")), "{text}");
+    let json = report.json();
+    assert!(json["findings"].as_array().unwrap().iter().any(|it| it["runbook"] == runbook));
 }
 
 #[test]
@@ -260,7 +265,7 @@ fn an_issuer_has_its_members_name_and_its_true_state_on_any_machine() {
         (Port::Open, 2, 0, "issuer-down", "runs, but"),
         (Port::Open, 1, 1, "issuer-down", "runs, but"),
         (Port::Closed, 2, 1, "issuer-down", "is down"),
-        (Port::Unknown, 2, 1, "issuer-down", "is not reached"),
+        (Port::Unknown, 2, 1, "issuer-down", "is unreachable"),
     ] {
         // Only the member's certificate shows that the second name is one of its machine.
         for issuer in ["https://host1:2382", "https://alias:2382"] {
