@@ -1,4 +1,4 @@
-# The worst days of a packaged cluster with users, from the blocks of docs/runbooks/lost-quorum.md.
+# The worst days of a packaged cluster with users, from the blocks of the runbooks and the recovery reference.
 # shellcheck shell=bash disable=SC2154 # run and hosts.sh set the variables
 
 # A block is played without a terminal, so the confirmation is a flag.
