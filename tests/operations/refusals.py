@@ -12,7 +12,7 @@ from gateway import Unavailable
 from processes import demand
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/reference/differences.md"
-HEADING = "## Where etcd is lucky\n"
+HEADING = "## When a member refuses to serve\n"
 LOST_DATA = "has lost data|has already been bootstrapped"
 WAITS = "had another store before"
 LEFT_OVER = "newer files are left over .*? run `([^`]+)`"
@@ -113,7 +113,13 @@ REFUSALS = [
         has_lost_the_quorum,
         force_and_rejoin,
     ),
-    Refusal("A silent member", "Start the silent member", f"{LOST_DATA}|{WAITS}", waits_for_a_member, start_the_others),
+    Refusal(
+        "An unreachable member",
+        "Start the unreachable member",
+        f"{LOST_DATA}|{WAITS}",
+        waits_for_a_member,
+        start_the_others,
+    ),
     Refusal(
         "Copy or original", "--initial-advertise-peer-urls", "or a copy of that member", may_be_a_copy, force_elsewhere
     ),
